@@ -44,7 +44,15 @@ def test_a_quorum_of_dead_members_comes_back(known: Bed) -> None:
 def any_lab(bed: Bed) -> Iterator[Bed]:
     """A lab that may be replaced by one of another flavour."""
     yield bed
-    lab(bed, "up", "--flavour", Flavour.KUBEADM)
+    _become(bed, Flavour.KUBEADM)
+
+
+def _become(before: Bed, flavour: Flavour) -> Bed:
+    """The lifeline file, too: it says where etcd has its data, which is elsewhere in each."""
+    lab(before, "up", "--flavour", flavour)
+    bed = Bed.of_lab()
+    bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
+    return bed
 
 
 @pytest.mark.evidence
@@ -64,9 +72,7 @@ TARGET_S = 60.0
 
 
 def _flavour(before: Bed, flavour: Flavour) -> Iterator[dict[str, Any]]:
-    lab(before, "up", "--flavour", flavour)
-    bed = Bed.of_lab()
-    bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
+    bed = _become(before, flavour)
     for name, lose in LOSSES.items():
         ways = [by_recover] * (TIMES if lose is incident else 1)
         for end in [*ways, *([by_playbook] if lose is incident else [])]:
