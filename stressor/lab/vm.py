@@ -1,8 +1,8 @@
-"""One virtual machine with Debian's own kernel: cgroup v2 with all controllers, every capability,
-and systemd as process 1, whatever kernel this machine has.
+"""Virtual machines with Debian's own kernel: cgroup v2 with all controllers, every capability,
+systemd as process 1 and real reboots, whatever kernel this machine has.
 
-It is emulated in software, so it is slow, takes both cores while it works, and is for trials that
-namespaces cannot carry. It hears nobody but this machine's loopback and reaches nobody at all.
+They are emulated in software, so they are slow, and are for trials that namespaces cannot carry.
+They are heard only on this machine, and reach nothing but the ports that they are given.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.lab import cpio, hostfiles, keys, vm_image
@@ -24,15 +25,14 @@ from stressor.lab.ledger import Ledger, Process, Record, alive, boot_id, exclusi
 from stressor.model import Host, Route
 
 PROGRAM = "qemu-system-x86_64"
-LIFE_S = 900
-"""It ends by then even when nobody ends it."""
+OUTSIDE = "10.0.2.100"
+"""Where a guest dials what it may reach. qemu answers for it: no packet has this address."""
 MEMORY_MIB = 1024
 _TRANSLATED_MIB = 256
 """What qemu keeps of translated code, beside the guest's memory; its default is 1 GiB."""
 _BOOT_LIMIT_S = 180.0
 """sshd answers after 15 to 40 s on two idle cores."""
 _OWNER = "owner"
-_HOST = p.Host("vm", 0, kubernetes=False)
 _IDLE = (
     *hostfiles.IDLE_UNITS,
     *("containerd.service", "serial-getty@.service", "modprobe@.service"),
@@ -42,42 +42,65 @@ _IDLE = (
 )
 """Start-up work that no trial needs: emulated, it takes half a minute."""
 _CPU = "max,la57=off,erms=off,fsrm=off"
-_KERNEL_WORDS = (
-    "console=ttyS0 psi=1 panic=1 random.trust_cpu=on mitigations=off norandmaps init_on_alloc=0"
-)
+_KERNEL_WORDS = "console=ttyS0 random.trust_cpu=on mitigations=off norandmaps init_on_alloc=0"
 """The emulator translates a program anew for each address that it is loaded to, and copies byte by
 byte where the CPU says that this is fast: starting a program costs a third with these."""
 
+_FIRST_BOOT = "linux /vmlinuz {words}\ninitrd /initrd.img\nboot\n"
+_GRUB = """\
+GRUB_TIMEOUT=0
+GRUB_TERMINAL=console
+GRUB_DISABLE_RECOVERY=true
+GRUB_DISABLE_SUBMENU=true
+GRUB_CMDLINE_LINUX="{words}"
+"""
+
 Say = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """`psi`: what it is booted with until somebody in it says otherwise. `files` go over those of
+    its disk. `serves`: ports of it, heard at the lab's CONTROL_ADDRESS; `reaches`: addresses and
+    ports that it may dial at OUTSIDE. After `life_s` it ends, even when nobody ends it."""
+
+    name: str = "vm"
+    psi: bool = True
+    cpus: int = 2
+    life_s: int = 900
+    files: tuple[cpio.Entry, ...] = ()
+    serves: tuple[int, ...] = ()
+    reaches: tuple[tuple[str, int], ...] = ()
 
 
 def _home(places: p.Places) -> Path:
     return places.state / "vm"
 
 
-def _ledger(places: p.Places) -> Path:
-    return _home(places) / "vm.json"
+def _ledger(places: p.Places, name: str) -> Path:
+    return _home(places) / f"{name}.json"
 
 
-def _files(places: p.Places) -> Path:
+def _files(places: p.Places, name: str) -> Path:
     """All that one start needs, and its log; gone afterwards."""
-    return _home(places) / "files"
+    return _home(places) / name
 
 
 def end_leftover(places: p.Places) -> None:
-    """End the machine of a process that is gone; one whose owner lives is left alone."""
-    ledger = Ledger.load(_ledger(places))
-    if ledger is None:
-        return
-    owner = ledger.process(_OWNER)
-    if ledger.record.boot_id != boot_id():
-        ledger.update(processes=())
-    elif owner is not None and alive(owner):
-        return
-    _end(ledger, places)
+    """End the machines of processes that are gone; one whose owner lives is left alone."""
+    for path in sorted(_home(places).glob("*.json")):
+        ledger = Ledger.load(path)
+        if ledger is None:
+            continue
+        owner = ledger.process(_OWNER)
+        if ledger.record.boot_id != boot_id():
+            ledger.update(processes=())
+        elif owner is not None and alive(owner):
+            continue
+        _end(ledger, _files(places, path.stem))
 
 
-def _end(ledger: Ledger, places: p.Places) -> None:
+def _end(ledger: Ledger, here: Path) -> None:
     machine = tuple(entry for entry in ledger.record.processes if entry.role != _OWNER)
     for number in (signal.SIGTERM, signal.SIGKILL):
         for process in machine:
@@ -86,54 +109,61 @@ def _end(ledger: Ledger, places: p.Places) -> None:
             break
     else:
         raise LabError(f"the virtual machine does not end: process {left[0].pid}")
-    shutil.rmtree(_files(places), ignore_errors=True)
+    shutil.rmtree(here, ignore_errors=True)
     ledger.remove()
 
 
-def _claim(places: p.Places) -> Ledger:
-    """The record of a machine that is about to start; raises LabRefused when one is in use."""
+def _claim(places: p.Places, name: str) -> Ledger:
+    """The record of a machine that is about to start; raises LabRefused when its name is in use."""
     with exclusive(_home(places)):
         end_leftover(places)
-        if (taken := Ledger.load(_ledger(places))) is not None:
+        if (taken := Ledger.load(_ledger(places, name))) is not None:
             raise LabRefused(f"a virtual machine is in use: {taken.record.processes}")
-        ledger = Ledger(_ledger(places), Record(boot_id(), "starting"))
+        ledger = Ledger(_ledger(places, name), Record(boot_id(), "starting"))
         ledger.enter(Process(_OWNER, os.getpid(), start_time(os.getpid()) or 0))
         return ledger
 
 
-def _own_files(places: p.Places) -> bytes:
-    """What makes the common root this machine: its name and keys, and no idle units."""
+def _own_files(machine: Machine, here: Path) -> bytes:
+    """What makes the common root this machine: its name, keys and boot, and no idle units."""
+    words = f"{_KERNEL_WORDS} psi={machine.psi:d}"
     texts = {
-        "etc/hostname": f"{_HOST.name}\n",
-        "etc/hosts": f"127.0.0.1 localhost {_HOST.name}\n",
+        "etc/hostname": f"{machine.name}\n",
+        "etc/hosts": f"127.0.0.1 localhost {machine.name}\n",
         "etc/machine-id": f"{os.urandom(16).hex()}\n",
+        "boot/grub/grub.cfg": _FIRST_BOOT.format(words=words),
+        "etc/default/grub": _GRUB.format(words=words),
         "etc/ssh/sshd_config.d/stressor.conf": hostfiles.SSHD,
-        "root/.ssh/authorized_keys": keys.public(_files(places) / "login") + "\n",
+        "root/.ssh/authorized_keys": keys.public(here / "login") + "\n",
     }
-    host_key = (_files(places) / "host").read_bytes()
     return cpio.archive(
         [
-            *(cpio.Entry(f"{vm_image.SEED}/{path}", text.encode()) for path, text in texts.items()),
-            cpio.secret(f"{vm_image.SEED}/etc/ssh/ssh_host_ed25519_key", host_key),
-            *(
-                cpio.link(f"{vm_image.SEED}/etc/systemd/system/{unit}", "/dev/null")
-                for unit in _IDLE
-            ),
+            *(cpio.Entry(path, text.encode()) for path, text in texts.items()),
+            cpio.secret("etc/ssh/ssh_host_ed25519_key", (here / "host").read_bytes()),
+            *(cpio.link(f"etc/systemd/system/{unit}", "/dev/null") for unit in _IDLE),
+            *machine.files,
         ]
     )
 
 
-def _argv(image: Path, initrd: Path, port: int) -> tuple[str, ...]:
+def _network(machine: Machine, ssh_port: int) -> str:
+    ways = ["user,id=lan,restrict=on", f"hostfwd=tcp:127.0.0.1:{ssh_port}-:22"]
+    ways += (f"hostfwd=tcp:{p.CONTROL_ADDRESS}:{port}-:{port}" for port in machine.serves)
+    for address, port in machine.reaches:
+        ways.append(f"guestfwd=tcp:{OUTSIDE}:{port}-cmd:busybox nc {address} {port}")
+    return ",".join(ways)
+
+
+def _argv(machine: Machine, image: Path, seed: Path, port: int) -> tuple[str, ...]:
     """qemu, which ends with the `timeout` above it, in whatever way that ends."""
-    disk = f"file={image}/disk,format=raw,if=virtio,cache=unsafe,snapshot=on"
-    network = f"user,id=lan,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:22"
+    disk = "format=raw,if=virtio,cache=unsafe,snapshot=on"
     return (
-        *("timeout", "--kill-after=5", str(LIFE_S), "setpriv", "--pdeathsig", "KILL"),
-        *(PROGRAM, "-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"),
-        *("-accel", f"tcg,thread=multi,tb-size={_TRANSLATED_MIB}", "-cpu", _CPU, "-smp", "2"),
-        *("-m", str(MEMORY_MIB), "-serial", "stdio"),
-        *("-kernel", str(image / "kernel"), "-initrd", str(initrd), "-append", _KERNEL_WORDS),
-        *("-drive", disk, "-netdev", network, "-device", "virtio-net-pci,netdev=lan,romfile="),
+        *("timeout", "--kill-after=5", str(machine.life_s), "setpriv", "--pdeathsig", "KILL"),
+        *(PROGRAM, "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
+        *("-accel", f"tcg,thread=multi,tb-size={_TRANSLATED_MIB}", "-cpu", _CPU),
+        *("-smp", str(machine.cpus), "-m", str(MEMORY_MIB), "-kernel", str(image / "loader")),
+        *("-drive", f"file={image}/disk,{disk}", "-drive", f"file={seed},{disk}"),
+        *("-netdev", _network(machine, port), "-device", "virtio-net-pci,netdev=lan,romfile="),
     )
 
 
@@ -144,14 +174,13 @@ def _free_port() -> int:
         return port
 
 
-def _start(ledger: Ledger, places: p.Places, image: Path) -> Route:
-    here = _files(places)
+def _start(ledger: Ledger, machine: Machine, here: Path, image: Path) -> Route:
     here.mkdir(mode=0o700)
     for name in ("host", "login"):
-        keys.pair(here / name, f"{_HOST.name} {name}")
-    (here / "initrd").write_bytes((image / "initrd").read_bytes() + _own_files(places))
+        keys.pair(here / name, f"{machine.name} {name}")
+    (here / "seed").write_bytes(_own_files(machine, here))
     port = _free_port()
-    launch(ledger, PROGRAM, _argv(image, here / "initrd", port), here / "log")
+    launch(ledger, PROGRAM, _argv(machine, image, here / "seed", port), here / "log")
     host_key = keys.public(here / "host")
     return Route("127.0.0.1", port, "root", key_path=str(here / "login"), host_key=host_key)
 
@@ -164,32 +193,32 @@ def _banner(port: int) -> bytes:
     return b""
 
 
-def _wait_booted(ledger: Ledger, places: p.Places, route: Route) -> None:
+def _wait_booted(ledger: Ledger, here: Path, route: Route) -> None:
     machine = ledger.process(PROGRAM)
     until_s = time.monotonic() + _BOOT_LIMIT_S
     while not _banner(route.port).startswith(b"SSH-"):
         late = time.monotonic() > until_s
         if late or machine is None or not alive(machine):
-            said = (_files(places) / "log").read_text(errors="replace")[-2000:]
+            said = (here / "log").read_text(errors="replace")[-2000:]
             raise LabError(f"the virtual machine {'is late' if late else 'has ended'}: {said}")
         time.sleep(0.2)
 
 
 @contextmanager
-def running(places: p.Places, say: Say) -> Iterator[Host]:
+def running(places: p.Places, say: Say, machine: Machine) -> Iterator[Host]:
     """A booted machine, reachable as root with a pinned host key; at the end nothing is left of it.
 
-    Raises LabRefused (qemu is missing, a machine is in use) or LabError.
+    Raises LabRefused (qemu is missing, its name is in use) or LabError.
     """
     if shutil.which(PROGRAM) is None:
         raise LabRefused(f"program {PROGRAM} is missing: apt-get install qemu-system-x86")
     image = vm_image.build(places, say)
-    ledger = _claim(places)
+    ledger, here = _claim(places, machine.name), _files(places, machine.name)
     try:
         say("virtual machine, emulated: usually 20-40 s")
-        route = _start(ledger, places, image)
-        _wait_booted(ledger, places, route)
+        route = _start(ledger, machine, here, image)
+        _wait_booted(ledger, here, route)
         ledger.update(phase="up")
-        yield Host(_HOST.name, (route,))
+        yield Host(machine.name, (route,))
     finally:
-        _end(ledger, places)
+        _end(ledger, here)

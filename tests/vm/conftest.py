@@ -14,7 +14,7 @@ def guest() -> Iterator[Guest]:
     def say(text: str) -> None:
         print(text, file=sys.stderr)
 
-    with vm.running(places.places(), say) as host:
+    with vm.running(places.places(), say, vm.Machine()) as host:
         yield Guest(host)
 
 
