@@ -24,7 +24,7 @@ def crossover(ctx: click.Context, file: str, baseline: str | None, output: str) 
 
     FILE (-: standard input) is CSV with the columns host, period (1 or 2), treatment, value and, if
     this was repeated, block; or JSON lines with these keys. Nothing is switched or measured here:
-    docs/crossover.md says how to do that.
+    `stressor psi crossover` does that for PSI, docs/crossover.md says how for anything else.
 
     Exit 0: it could show an effect, and the answer says whether it did. 6: it could not.
     """

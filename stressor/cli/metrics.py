@@ -68,7 +68,7 @@ def metrics(
     from stressor.remote.prometheus import prometheus
     from stressor.report.metrics import Collected, metrics_json, metrics_text
 
-    loaded = load_profile(profile, _given(given), step)
+    loaded = load_profile(profile, assigned(given), step)
     server = prometheus(url, token_file, ca_file)
     name, spans = _spans(run, start, end)
     found = Collected(loaded.name, url, name, spans, collect(loaded, spans, server, timeout))
@@ -77,7 +77,8 @@ def metrics(
     sys.exit(int(found.exit_code))
 
 
-def _given(pairs: Sequence[str]) -> dict[str, str]:
+def assigned(pairs: Sequence[str]) -> dict[str, str]:
+    """What `--set` says, by variable. Raises UsageError."""
     for pair in pairs:
         if "=" not in pair:
             raise click.UsageError(f"--set {pair}: write it like --set kubelet_job=kubelet")
@@ -91,7 +92,7 @@ def _spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "t
     if start is None:
         if end is not None:
             raise click.UsageError("--end belongs to --start")
-        return _phases(run)
+        return phases_of(run)
     if run is not None:
         raise click.UsageError("--run and --start contradict each other")
     now_s = time.time()
@@ -101,7 +102,8 @@ def _spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "t
     return "", (span,)
 
 
-def _phases(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
+def phases_of(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
+    """The name of `run` (None: the newest), and when its phases had load. Raises ConfigError."""
     from stressor.cli.runs import journal_of
     from stressor.journal import read
     from stressor.report.spans import spans

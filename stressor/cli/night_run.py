@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
@@ -20,6 +20,7 @@ from stressor.report import read
 from stressor.report.night import ENDED, SIGNALLED
 
 PASSED = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
+_ASK_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,10 +37,13 @@ class Ran:
 
 
 @contextmanager
-def followed(argv: Sequence[str], env: Mapping[str, str]) -> Iterator[Ran]:
+def followed(
+    argv: Sequence[str], env: Mapping[str, str], stopped: Callable[[], bool] = lambda: False
+) -> Iterator[Ran]:
     """Run `argv`, a `stressor run` that reports as JSON, to its end; then what is to be done with
     it. Signals that would end this process go to the run while there is one, and afterwards end the
-    block by SystemExit. Called in the main thread only."""
+    block by SystemExit. `stopped` is asked all the while: a yes is like a SIGTERM. Called in the
+    main thread only."""
     began_s = time.monotonic()
     with _Passing().taking_signals() as passing:
         # Memory: of a disk that hangs, the run's last words could not get rid.
@@ -47,7 +51,7 @@ def followed(argv: Sequence[str], env: Mapping[str, str]) -> Iterator[Ran]:
             # In a session of its own: else a Ctrl-C at the terminal would reach it twice, and the
             # second one leaves more than the first: units of etcd that a recovery has stopped.
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)
-            code = passing.wait(child)
+            code = passing.wait(child, stopped)
             out.seek(0)
             name = _name(out.read())
         code, took_s = SIGNALLED - code if code < 0 else code, time.monotonic() - began_s
@@ -109,11 +113,15 @@ class _Passing:
             for number, handler in kept.items():
                 signal.signal(number, handler)
 
-    def wait(self, child: subprocess.Popen[bytes]) -> int:
+    def wait(self, child: subprocess.Popen[bytes], stopped: Callable[[], bool]) -> int:
         """Its exit code, below 0 for a signal."""
         self.child = child
         while self.early:
             child.send_signal(self.early.pop())
+        while not stopped():
+            with suppress(subprocess.TimeoutExpired):
+                return child.wait(_ASK_S)
+        self._pass(signal.SIGTERM, None)
         return child.wait()
 
     def _pass(self, number: int, _frame: object) -> None:

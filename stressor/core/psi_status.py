@@ -62,6 +62,14 @@ class Support:
         return all(self.unread.get(name) == "" for name in RESOURCES)
 
 
+def measures(support: Support) -> bool | None:
+    """Whether its kernel does, by what reading the files answered; None: that says neither."""
+    if support.readable:
+        return True
+    absent = all(_ABSENT.search(support.unread.get(name, "")) for name in RESOURCES)
+    return False if absent else None
+
+
 @dataclass(frozen=True, slots=True)
 class Kubelet:
     """A kubelet by the API's word. `gates` are the feature gates that its configuration sets; None:

@@ -32,7 +32,7 @@ class NodeFacts:
     API's quantity could not be read. `addresses` are of every type, `internal_ips` those of type
     InternalIP; `roles` are the ends of its node-role.kubernetes.io/ labels. `labels` are all.
     `pod_limit` is how many pods its kubelet takes, `pod_cidr` the range for their addresses (empty:
-    the network has its own).
+    the network has its own). `boot_id` is that of the boot in which its kubelet last spoke.
     """
 
     name: str
@@ -55,6 +55,7 @@ class NodeFacts:
     labels: Mapping[str, str] = field(default_factory=dict)
     pod_limit: int | None = None
     pod_cidr: str = ""
+    boot_id: str = ""
 
     @property
     def versions(self) -> dict[str, str]:

@@ -68,6 +68,7 @@ def node_facts(node: Object) -> NodeFacts:
         labels=labels(node),
         pod_limit=None if pods is None else math.floor(pods),
         pod_cidr=spec.get("podCIDR") or "",
+        boot_id=info.get("bootID") or "",
     )
 
 

@@ -18,17 +18,19 @@ SHOWN = 3
 @dataclass(frozen=True, slots=True)
 class Counts:
     """Where a number of series comes from: `nodes` that were asked, or `pods` and `containers` (of
-    each pod, as kubelets report them) that somebody named."""
+    each pod, as kubelets report them) that somebody named, or the cgroups that a Prometheus has
+    `stored`."""
 
     metrics: int = METRICS
     nodes: tuple[Reported, ...] = ()
     pods: int = 0
     containers: int = 0
+    stored: int = 0
 
     @property
     def cgroups(self) -> int:
         """All that are reported."""
-        return sum(node.cgroups for node in self.nodes) + self.pods * self.containers
+        return sum(node.cgroups for node in self.nodes) + self.pods * self.containers + self.stored
 
     @property
     def series(self) -> int:
@@ -128,12 +130,15 @@ def size(size_bytes: int | None) -> str:
 
 
 def _series(counts: Counts) -> Iterator[str]:
-    if not counts.nodes:
+    if not counts.nodes and not counts.stored:
         formula = f"{counts.pods:,} pods x {counts.containers} cgroups x {counts.metrics} metrics"
         yield from row("series", f"{counts.series:,} = {formula}")
         return
     formula = f"{counts.cgroups:,} cgroups x {counts.metrics} metrics"
     yield from row("series", f"{counts.series:,} = {formula}")
+    if counts.stored:
+        yield from row("", "counted by Prometheus")
+        return
     asked = [node for node in counts.nodes if node.counted]
     yield from row("", f"counted by the kubelets of {len(asked)} of {len(counts.nodes)} nodes")
     yield from _reckoned([node for node in counts.nodes if not node.counted])

@@ -2,31 +2,22 @@
 and YAML to paste, with comments. Nobody here runs them.
 
 The value is always written out: what a kernel does without the argument is its maker's choice.
-Sources: grubby(8); rpm-ostree(1); Debian's grub-mkconfig, which reads /etc/default/grub.d;
-OpenShift 4.21, "Enabling Pressure Stall Information (PSI) monitoring"; KEP-4205.
+Sources: OpenShift 4.21, "Enabling Pressure Stall Information (PSI) monitoring"; KEP-4205.
 """
 
 from enum import StrEnum
 
+from stressor.core.reboots import Loader
+from stressor.probes.boot import SETTINGS
+
 _ONE_BY_ONE = """\
 # Then one node after the other: kubectl drain NODE --ignore-daemonsets, reboot,
 # kubectl uncordon NODE. To look: stressor psi status
+# Or have all of it done: add --dry-run, and then --confirm CLUSTER
 """
-_GRUB = """\
-# On each node, as root (Debian, Ubuntu)
-cat >/etc/default/grub.d/90-psi.cfg <<'END'
-GRUB_CMDLINE_LINUX_DEFAULT="$GRUB_CMDLINE_LINUX_DEFAULT psi={bit}"
-END
-update-grub
-"""
-_GRUBBY = """\
-# On each node, as root (RHEL, Fedora and their kin)
-grubby --update-kernel=ALL --args=psi={bit}
-"""
-_RPM_OSTREE = """\
-# On each node, as root. Not on OpenShift, whose operator manages the arguments
-rpm-ostree kargs --delete-if-present=psi={other} --append-if-missing=psi={bit}
-"""
+_GRUB = "# On each node, as root (Debian, Ubuntu)\n"
+_GRUBBY = "# On each node, as root (RHEL, Fedora and their kin)\n"
+_RPM_OSTREE = "# On each node, as root. Not on OpenShift, whose operator manages the arguments\n"
 # By the name: OpenShift's own 98-… says psi=0 in some versions, and the last one counts.
 _OPENSHIFT = """\
 # For oc apply -f. The operator then drains and reboots the nodes of the role,
@@ -70,9 +61,9 @@ class Platform(StrEnum):
 
 
 _TEXTS = {
-    Platform.GRUB: _GRUB + _ONE_BY_ONE,
-    Platform.GRUBBY: _GRUBBY + _ONE_BY_ONE,
-    Platform.RPM_OSTREE: _RPM_OSTREE + _ONE_BY_ONE,
+    Platform.GRUB: _GRUB + SETTINGS[Loader.GRUB] + _ONE_BY_ONE,
+    Platform.GRUBBY: _GRUBBY + SETTINGS[Loader.GRUBBY] + _ONE_BY_ONE,
+    Platform.RPM_OSTREE: _RPM_OSTREE + SETTINGS[Loader.RPM_OSTREE] + _ONE_BY_ONE,
     Platform.OPENSHIFT: _OPENSHIFT,
     Platform.KUBELET: _KUBELET,
 }

@@ -40,6 +40,7 @@ AROUND_STEP_S = 10.0
         ("cpu-placement", ["cpu-placement"]),
         ("memory", ["memory"]),
         ("density", ["density"]),
+        ("psi-containers", ["containers"]),
         ("soak", ["soak"]),
         ("report-003", ["cpu-ramp", "memory", "fsync", "network", "etcd-writes", "density"]),
     ],

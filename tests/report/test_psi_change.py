@@ -19,11 +19,10 @@ def commands(platform: Platform, *, on: bool) -> list[str]:
 @both
 def test_grub_keeps_the_arguments_that_are_there(on: bool, tmp_path: Path) -> None:
     """And comes after them: of several psi= the kernel heeds the last."""
-    path = "/etc/default/grub.d/90-psi.cfg"
-    write = change(Platform.GRUB, on=on).replace(path, str(tmp_path / "psi"))
+    write = change(Platform.GRUB, on=on).replace("/etc/default/grub.d", str(tmp_path / "d"))
     before = 'update-grub() { :; }; GRUB_CMDLINE_LINUX_DEFAULT="quiet psi=2"'
     script = f'{before}\n{write}\n. "$1"; echo "$GRUB_CMDLINE_LINUX_DEFAULT"'
-    argv = ["bash", "-c", script, "bash", str(tmp_path / "psi")]
+    argv = ["bash", "-c", script, "bash", str(tmp_path / "d" / "90-psi.cfg")]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=True)
     assert done.stdout == f"quiet psi=2 psi={int(on)}\n"
 

@@ -1,0 +1,256 @@
+"""What the verbs that reboot hosts stand on: the cluster, its lock, a journal, and an ear for
+`stressor abort`."""
+
+import os
+import queue
+import secrets
+import shlex
+import shutil
+import signal
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NoReturn
+
+from stressor.cli.by_ansible import stagehand
+from stressor.cli.clusters import kubeconfig_for
+from stressor.cli.holder import holder
+from stressor.cli.inventories import open_inventory
+from stressor.cli.night_run import warn
+from stressor.cli.psi_cluster import pinned
+from stressor.cli.psi_options import Aim
+from stressor.cli.wiring_etcd import diagnoser, reach
+from stressor.cli.wiring_ssh import whence, who
+from stressor.config.settings import settings
+from stressor.core import events as ev
+from stressor.core.reboots import Boot, Loader
+from stressor.engine.abort_script import publish
+from stressor.engine.clock import BootClock
+from stressor.engine.control import socket_path
+from stressor.engine.control_server import Control
+from stressor.engine.lock import refuse_held_hosts
+from stressor.engine.maintenance.course import RealCourse
+from stressor.engine.maintenance.mandate import Mandate
+from stressor.engine.maintenance.rolling import Rolling, survey
+from stressor.engine.maintenance.site import RealSite
+from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
+from stressor.journal import Header, JournalWriter
+from stressor.kube.kubectl import Kubectl
+from stressor.lifeline import RunEntry, close_run, record_run
+from stressor.model import Host, Inventory, Role, StopReason
+from stressor.remote.connect import connect_any, preload
+from stressor.report.lines import folded
+from stressor.report.maintenance import Ending, turns
+
+_JOURNAL = "journal.jsonl"
+_CLOSE_S = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Ground:
+    """What a verb works on. `hosts` are those that it may reboot."""
+
+    aim: Aim
+    inventory: Inventory
+    hosts: tuple[Host, ...]
+    state: Path
+    site: RealSite
+    kubectl: Kubectl
+
+    def survey(self, *, on: bool | None) -> dict[Host, Boot]:
+        """See rolling.survey. Raises Refused, and LockHeld where a run is on."""
+        warn(f"PSI       {self.inventory.cluster}: looking at hosts, nodes and etcd")
+        refuse_held_hosts(self.inventory.hosts, connect_any)
+        return survey(self.site, self.hosts, Loader(self.aim.platform), on=on)
+
+    def planned(self, lines: Sequence[str], *more: str) -> Ending:
+        """The end of a verb that was not confirmed; `more` are words that keep it to this plan."""
+        words = [word for word in sys.argv[1:] if word != "--dry-run"]
+        following = shlex.join(("stressor", *words, *more, "--confirm", self.inventory.cluster))
+        told = "hosts, nodes and etcd allow it; nothing was done"
+        return Ending(ExitCode.PASS, told, following, (*lines,), {"plan": lines})
+
+
+@dataclass(frozen=True, slots=True)
+class Maintenance:
+    """One that is under way. `name` is what `stressor abort --run` calls it."""
+
+    name: str
+    folder: Path
+    ground: Ground
+    course: RealCourse
+    mandate: Mandate
+    rolling: Rolling
+
+    def switch(self, hosts: Sequence[Host], *, on: bool) -> None:
+        """All of them in turn. Raises Halted."""
+        for host in hosts:
+            self.rolling.switch(host, on=on)
+
+    def announce(self, load_s: float) -> None:
+        """Tell the lifeline file of it, and that its load may live for so long from now: until then
+        an abort has late-comers killed. Raises ConfigError."""
+        entry = _entry(self.ground, self.folder, self.course.clock.unix_s(), load_s)
+        record_run(self.ground.state, self.ground.inventory.cluster, entry)
+
+
+def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
+    """Hosts of `spared` roles are never rebooted, and neither are bystanders. Raises ConfigError,
+    and Refused where the API does not say that it is the inventory's."""
+    chosen = settings(os.environ, inventory_flag=aim.inventory)
+    inventory = open_inventory(chosen.inventory_path)
+    if aim.confirm not in (None, inventory.cluster):
+        raise ConfigError((f"--confirm {aim.confirm}: the cluster is {inventory.cluster}",))
+    hosts = _hosts(inventory, aim.names, spared | {Role.BYSTANDER})
+    program, config = shutil.which("kubectl"), kubeconfig_for(inventory)
+    if program is None:
+        raise ConfigError(("nodes are drained by kubectl, and there is none on PATH",))
+    try:
+        kube = pinned(inventory)
+    except KubeError as error:
+        raise Refused(str(error)) from error
+    hand = stagehand(str(chosen.inventory_path)) if aim.via == "ansible" else None
+    here = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    site = RealSite(inventory.hosts, reach, kube, diagnoser(False).diagnose, here, hand)
+    kubectl = Kubectl(program, config.paths, config.context.name, aim.empty_dirs)
+    return Ground(aim, inventory, hosts, chosen.state_dir, site, kubectl)
+
+
+def _hosts(inventory: Inventory, names: Sequence[str], spared: frozenset[Role]) -> tuple[Host, ...]:
+    able = [host for host in inventory.hosts if not host.roles & spared]
+    if wrong := sorted({*names} - {host.name for host in able}):
+        roles = " or ".join(sorted(spared))
+        raise ConfigError((f"--host {', '.join(wrong)}: not in the inventory, or {roles}",))
+    return tuple(host for host in able if not names or host.name in names)
+
+
+def has_psi(boots: Mapping[Host, Boot]) -> dict[str, bool | None]:
+    """By the hosts' names."""
+    return {host.name: boot.psi for host, boot in boots.items()}
+
+
+def switch(aim: Aim, *, on: bool) -> Ending:
+    """`psi enable` and `psi disable` on hosts. Raises as `ground_of` and `Ground.survey`."""
+    ground = ground_of(aim)
+    boots = ground.survey(on=on)
+    if aim.confirm is None:
+        return ground.planned([*turns(has_psi(boots), on=on)])
+
+    def work(maintenance: Maintenance) -> Ending:
+        maintenance.switch([*boots], on=on)
+        told = f"psi={on:d} on {', '.join(has_psi(boots))}"
+        return Ending(ExitCode.PASS, told, "stressor psi status")
+
+    return maintain(ground, work)
+
+
+def maintain(ground: Ground, work: Callable[[Maintenance], Ending]) -> Ending:
+    """Do `work` under the cluster's lock; however it ends, what it left is said. Raises
+    ConfigError and JournalError before anything is done."""
+    with _begun(ground) as one:
+        try:
+            one.mandate.take(ground.hosts)
+            one.announce(0.0)
+            ending = work(one)
+        except StressorError as error:
+            ending = Ending(error.exit_code, str(error), "stressor psi status")
+        one.course.note("", f"ended with {ending.exit_code:d}")
+        if ending.exit_code is ExitCode.NOT_PROVEN_DEAD:
+            ending = replace(ending, next_command="stressor abort")
+        else:
+            _close(one)
+    left = {host: told for host, told in one.rolling.left.items() if told}
+    return replace(ending, left=left, rebooted=(*one.rolling.rebooted,))
+
+
+def _close(one: Maintenance) -> None:
+    ground = one.ground
+    try:
+        close_run(ground.state, ground.inventory.cluster, one.name, one.course.clock.unix_s())
+    except ConfigError as error:
+        warn(f"stressor: {error}")
+
+
+def conclude(verb: Callable[[], Ending], output: str) -> NoReturn:
+    """Say how `verb` ended, and end with its exit code."""
+    try:
+        ending = verb()
+    except Refused as refusal:
+        ending = Ending(ExitCode.REFUSED, f"{refusal}\nnothing was done")
+    sys.stdout.write(ending.as_json() if output == "json" else ending.text())
+    sys.exit(int(ending.exit_code))
+
+
+@contextmanager
+def _begun(ground: Ground) -> Iterator[Maintenance]:
+    name, clock = f"m{secrets.token_hex(3)}", BootClock.start()
+    path = ground.state / "maintenance" / name / _JOURNAL
+    inventory, stops = ground.inventory, queue.SimpleQueue[ev.Event]()
+    preload()
+    with ExitStack() as stack:
+        journal = JournalWriter(path, _header(name, ground, clock), clock=clock.now_s, aside=True)
+        stack.callback(journal.close, _CLOSE_S)
+        control = Control(name, clock, stops)
+        if (why := control.listen(socket_path(path))) is not None:
+            raise ConfigError((f"{path.parent}: `stressor abort` would not be heard: {why}",))
+        stack.callback(control.close, _CLOSE_S)
+        course = RealCourse(clock, stops, journal, lambda line: warn("\n".join(folded(line, 22))))
+        stack.enter_context(_signals(course))
+        publish(ground.state, inventory.cluster, inventory.hosts, clock.unix_s())
+        warn(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
+        loader, limit_s = Loader(ground.aim.platform), ground.aim.timeout_s
+        plane = inventory.with_role(Role.CONTROL_PLANE)
+        mandate = Mandate(name, holder(), ground.site.kube, ground.site, plane, course.note)
+        stack.callback(mandate.release)
+        rolling = Rolling(ground.site, ground.kubectl, course, loader, limit_s, mandate.doubts)
+        yield Maintenance(name, path.parent, ground, course, mandate, rolling)
+
+
+@contextmanager
+def _signals(course: RealCourse) -> Iterator[None]:
+    """They end it between two steps. A terminal that hangs up leaves no node half done."""
+
+    def stop(number: int, _frame: object) -> None:
+        reason = StopReason.TERMINATED if number == signal.SIGTERM else StopReason.OPERATOR
+        course.stops.put(ev.StopRequested(course.now_s(), reason, signal.Signals(number).name))
+
+    before = {one: signal.signal(one, stop) for one in (signal.SIGINT, signal.SIGTERM)}
+    before[signal.SIGHUP] = signal.signal(signal.SIGHUP, lambda _number, _frame: None)
+    try:
+        yield
+    finally:
+        for one, handler in before.items():
+            signal.signal(one, handler)
+
+
+def _header(name: str, ground: Ground, clock: BootClock) -> Header:
+    return Header(
+        run=name,
+        cluster=ground.inventory.cluster,
+        suite="maintenance",
+        anchor_unix_s=clock.anchor_unix_s,
+        anchor_boot_s=clock.anchor_s,
+        who=who(os.environ),
+        host=os.uname().nodename,
+        argv=tuple(sys.argv),
+        reason="psi",
+        pid=os.getpid(),
+        whence=whence(os.environ),
+    )
+
+
+def _entry(ground: Ground, folder: Path, now_unix_s: float, load_s: float) -> RunEntry:
+    return RunEntry(
+        run=folder.name,
+        started_unix_s=now_unix_s,
+        deadline_unix_s=now_unix_s + load_s,
+        # Whoever follows runs would take our journal, silent for minutes, for that of a dead one.
+        journal_path=os.devnull,
+        namespace="",
+        kubeconfig_path=os.pathsep.join(ground.kubectl.kubeconfigs),
+        context=ground.kubectl.context,
+        hosts=tuple(host.name for host in ground.inventory.hosts),
+        control_path=str(socket_path(folder / _JOURNAL)),
+    )

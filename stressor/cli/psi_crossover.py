@@ -1,0 +1,158 @@
+"""`stressor psi crossover`: the plan, the guards, and a table of measurements for each outcome."""
+
+import csv
+import queue
+import re
+import secrets
+import shlex
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from stressor.checks import drill
+from stressor.checks.base import Level
+from stressor.cli.holder import holder
+from stressor.cli.maintenance import Ground, Maintenance, ground_of, has_psi, maintain
+from stressor.cli.night_run import warn
+from stressor.cli.psi_options import Aim, Crossed
+from stressor.cli.wiring_ssh import cold_killer
+from stressor.config.experiment import parse_experiment
+from stressor.core.crossover import Experiment
+from stressor.core.periods import Period, blocks_needed, dealt
+from stressor.core.reboots import Boot
+from stressor.core.schedule import guarded_hosts, trip_limits
+from stressor.engine.fleet import Fleet
+from stressor.engine.maintenance.course import Halted, until
+from stressor.engine.maintenance.crossover import Crossing, Design, Value
+from stressor.engine.maintenance.guarded import Guarded, most_s
+from stressor.errors import ConfigError, Refused
+from stressor.guard.script import guard_argv
+from stressor.lifeline import access_of, path_of, read
+from stressor.model import TRIP_LIMITS, Host, Role
+from stressor.probes.outcomes import Benchmark, sched_pipe
+from stressor.remote.base import Outcome
+from stressor.remote.connect import connect_any
+from stressor.report.lines import row
+from stressor.report.maintenance import Ending, crossed, lot
+
+SLOW_FSYNC_S = 0.5
+"""Half of etcd's usual election time-out, as in a run."""
+_NAME = re.compile(r"[a-z][a-z0-9_]{0,59}")
+
+
+def crossover(aim: Aim, asked: Crossed) -> Ending:
+    """Raises ConfigError, Refused and LockHeld before anything is done."""
+    ground = ground_of(aim, spared=frozenset({Role.CONTROL_PLANE}))
+    seed = secrets.randbelow(10**6) if asked.seed is None else asked.seed
+    design = design_of([host.name for host in ground.hosts], asked, seed)
+    if design.benchmarks:
+        _refuse_undrilled(ground)
+    boots = ground.survey(on=None)
+    plan = [
+        *row("MEASURES", ", ".join(design.outcomes)),
+        *lot(has_psi(boots), design.periods, seed),
+    ]
+    if aim.confirm is None:
+        return ground.planned(plan, *(("--seed", str(seed)) if asked.seed is None else ()))
+    warn("\n".join(plan))
+    return maintain(ground, partial(_cross, design, boots))
+
+
+def design_of(hosts: Sequence[str], asked: Crossed, seed: int) -> Design:
+    """Raises ConfigError."""
+    if len(hosts) < 2:
+        raise ConfigError(("a crossover takes two workers that are not of the control plane",))
+    benchmarks = (*([sched_pipe(asked.loops)] if asked.loops else []), *map(_probe, asked.probes))
+    periods = dealt(hosts, asked.blocks or blocks_needed(len(hosts)), seed)
+    design = Design(periods, benchmarks, asked.washout_s, asked.hold_s, asked.repeats)
+    if len({*design.outcomes}) < len(design.outcomes):
+        raise ConfigError((f"--probe: a name is there twice: {', '.join(design.outcomes)}",))
+    return design
+
+
+def _probe(text: str) -> Benchmark:
+    name, _, command = text.partition("=")
+    try:
+        argv = tuple(shlex.split(command))
+    except ValueError as error:
+        raise ConfigError((f"--probe {text}: {error}",)) from error
+    if not _NAME.fullmatch(name) or not argv:
+        raise ConfigError((f"--probe {text}: write it like 'latency_s=/opt/bench --once'",))
+    return Benchmark(name, argv)
+
+
+def _guarded(ground: Ground) -> tuple[Host, ...]:
+    names = guarded_hosts(ground.inventory, (host.name for host in ground.hosts))
+    return tuple(map(ground.inventory.host, names))
+
+
+def _refuse_undrilled(ground: Ground) -> None:
+    """No load where nobody has tried an abort (I1)."""
+    path = path_of(ground.state, ground.inventory.cluster)
+    drills = read(path).drills if path.exists() else ()
+    found = drill.judge(
+        [drill.Now(host.name, access_of(host)) for host in _guarded(ground)],
+        [drill.Drilled(one.host, one.at_unix_s, one.ways, one.access) for one in drills],
+        now_unix_s=time.time(),
+    )
+    if whys := [f"{f.host}: {f.text}: {f.remedy}" for f in found if f.level is not Level.PASS]:
+        raise Refused("\n".join(whys))
+
+
+def _cross(design: Design, boots: Mapping[Host, Boot], work: Maintenance) -> Ending:
+    folder = work.folder
+    crossing = Crossing(design, boots, work.rolling, partial(_run, work), partial(keep, folder))
+    stop = None
+    try:
+        crossing.run()
+    except Halted as halted:
+        stop = halted
+    paths = {name: folder / f"{name}.csv" for name in design.outcomes}
+    ending = crossed({name: experiment_of(path) for name, path in paths.items()})
+    lines, facts = (*ending.lines, f"VALUES    {folder}"), {**ending.facts, "folder": str(folder)}
+    ending = replace(ending, lines=lines, facts=facts)
+    if stop is None:
+        return ending
+    return replace(ending, exit_code=stop.exit_code, result=str(stop))
+
+
+def _run(
+    work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
+) -> list[dict[Host, Outcome]]:
+    killer, course, ground = cold_killer(), work.course, work.ground
+    until(course, lambda: work.mandate.doubts(hosts), ground.aim.timeout_s)
+    work.announce(most_s(len(commands)))
+    ways = (connect_any, killer.rehearse, guard_argv(), holder(), killer.dialling)
+    fleet = Fleet(work.name, course.clock, queue.SimpleQueue(), *ways)
+    limits = trip_limits(TRIP_LIMITS, SLOW_FSYNC_S)
+    return Guarded(fleet, killer, ground.site, course, _guarded(ground), limits).run(
+        hosts, commands
+    )
+
+
+def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
+    """Add them to the tables of their outcomes, as `stressor crossover` reads those. Raises
+    Halted."""
+    try:
+        # Whoever reads a table takes its first treatment for the baseline.
+        for one in sorted(values, key=lambda one: one.host in period.treated):
+            with (folder / f"{one.outcome}.csv").open("a", newline="") as file:
+                rows = csv.writer(file, lineterminator="\n")
+                if not file.tell():
+                    rows.writerow(("host", "block", "period", "treatment", "value"))
+                treatment = "psi" if one.host in period.treated else "nopsi"
+                rows.writerow((one.host, period.block, period.number, treatment, one.value))
+    except OSError as error:
+        raise Halted(f"{folder}: cannot be written: {error.strerror}") from error
+
+
+def experiment_of(path: Path) -> Experiment | str:
+    """What `keep` wrote there, or why it is nothing to judge."""
+    try:
+        return parse_experiment(path.name, path.read_text())
+    except FileNotFoundError:
+        return "nothing was measured"
+    except (OSError, ConfigError) as error:
+        return str(error)

@@ -1,0 +1,162 @@
+"""Benchmarks on hosts between two reboots. They are load, and have the bounds of all load: guards
+first (I1), a scope with the marks and a deadline (I2), a proof afterwards (I5)."""
+
+import queue
+import secrets
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.core import events as ev
+from stressor.core.schedule import START_MARGIN_S
+from stressor.engine.abort import ColdKiller
+from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
+from stressor.engine.fleet import Fleet
+from stressor.engine.host_load import _ENTRY as ENTRY
+from stressor.engine.maintenance.course import Course, Halted
+from stressor.engine.maintenance.site import LOOK_S, RealSite, each
+from stressor.engine.tidy import tidy
+from stressor.errors import ExitCode
+from stressor.guard.script import STATE_DIR
+from stressor.model import PROVEN, Host, TripLimit
+from stressor.remote.base import Outcome
+
+COMMAND_S = 60
+"""A benchmark is killed after so long."""
+BEAT_S = 5.0
+"""As in a run: guards kill when they have heard nothing for so long."""
+_TICK_S = 0.5
+_ROUND_S = COMMAND_S + LOOK_S + START_MARGIN_S
+
+
+def most_s(commands: int) -> float:
+    """For how long guards are armed for so many."""
+    return ARM_WAIT_S + commands * _ROUND_S
+
+
+@dataclass(slots=True)
+class Guarded:
+    """One arming of `hosts` by a new `fleet`, with the guards' own `limits`."""
+
+    fleet: Fleet
+    killer: ColdKiller
+    site: RealSite
+    course: Course
+    hosts: tuple[Host, ...]
+    limits: tuple[TripLimit, ...]
+    _loaded: bool = field(default=False, init=False)
+
+    def run(
+        self, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
+    ) -> list[dict[Host, Outcome]]:
+        """One command after the other, each on all of `hosts` at once; how they ended. Whatever
+        happens, all is killed afterwards and proven dead. Raises Halted: with 98 where it is not,
+        with 99 when a guard tripped or was lost."""
+        self.course.begin("", f"arm {len(self.hosts)} guards, run {len(commands)} benchmarks")
+        self.fleet.start()
+        try:
+            self._arm(most_s(len(commands)))
+            ended = [self._round(hosts, argv) for argv in commands]
+        finally:
+            self._stop(hosts)
+        # Only now: after a stop the tombstones stay, against a command that is still on its way.
+        each(self._tidy, self.hosts)
+        return ended
+
+    def _arm(self, left_s: float) -> None:
+        waiting = {host.name for host in self.hosts}
+        until_s = self.course.now_s() + ARM_WAIT_S
+        self.fleet.arm(self.hosts, left_s=left_s, beat_s=BEAT_S, limits=self.limits)
+        while waiting:
+            if self.course.now_s() > until_s:
+                raise Halted(f"no guard in time on {', '.join(sorted(waiting))}")
+            self.fleet.order("beat", {host.name for host in self.hosts} - waiting)
+            self.course.wait(_TICK_S)
+            waiting -= {one.host for one in self._heard() if isinstance(one, ev.GuardArmed)}
+
+    def _round(self, hosts: Sequence[Host], argv: Sequence[str]) -> dict[Host, Outcome]:
+        ended: dict[Host, Outcome] = {}
+        self._beat()
+        scoped, until_s = self._scoped(argv), self.course.now_s() + _ROUND_S
+
+        def work(host: Host) -> None:
+            ended[host] = self.site.run(host, scoped, COMMAND_S + LOOK_S)
+
+        self._loaded = True
+        if not all(in_thread(partial(work, host), "benchmark") for host in hosts):
+            raise Halted(NO_THREAD)
+        while len(ended) < len(hosts):
+            if self.course.now_s() > until_s:
+                raise Halted(f"no end of {argv[0]} was heard of")
+            self.course.wait(_TICK_S)
+            self._beat()
+        return ended
+
+    def _beat(self) -> None:
+        """From the thread that decides, so that guards kill when it hangs. The others must not
+        starve while one is waited for."""
+        silent = self.fleet.round_trip(tuple(host.name for host in self.hosts), BEAT_S - 1.0)
+        self.course.wait()
+        self._heard()
+        if silent:
+            raise Halted(f"the guard of {', '.join(silent)} is silent", ExitCode.BREACH)
+
+    def _heard(self) -> list[ev.Event]:
+        """What guards have said since. Raises Halted where one guards no more."""
+        events = [*self._events(lambda: 0.0)]
+        for one in events:
+            if isinstance(one, ev.GuardRefused):
+                raise Halted(f"no guard on {one.host}: {one.reason}")
+            if isinstance(one, ev.GuardLost | ev.GuardTripped):
+                raise Halted(f"the guard of {one.host} has stopped: {one.reason}", ExitCode.BREACH)
+        return events
+
+    def _events(self, left_s: Callable[[], float]) -> Iterator[ev.Event]:
+        while True:
+            try:
+                yield self.fleet.events.get(timeout=max(0.0, left_s()))
+            except queue.Empty:
+                return
+
+    def _scoped(self, argv: Sequence[str]) -> tuple[str, ...]:
+        run, start_by = self.fleet.run, int(self.fleet.clock.unix_s() + START_MARGIN_S)
+        return (
+            *("systemd-run", "--quiet", "--collect", "--scope"),
+            f"--unit=stressor-{run}_{secrets.token_hex(3)}",
+            f"--property=RuntimeMaxSec={COMMAND_S}",
+            *("env", "LC_ALL=C", f"STRESSOR_RUN={run}"),
+            *("sh", "-c", ENTRY, "stressor-load", f"{STATE_DIR}/{run}"),
+            *(str(start_by), str(start_by + COMMAND_S), *argv),
+        )
+
+    def _stop(self, hosts: Sequence[Host]) -> None:
+        """By the guards, and cold where one gives no proof. Also after a good end: a command may
+        have left children."""
+        loaded = {host.name: host for host in hosts if self._loaded}
+        try:
+            self.fleet.order("kill over", loaded)
+            self.fleet.order("quit", {host.name for host in self.hosts} - {*loaded})
+            unproven = self._unproven(loaded)
+            self.fleet.order("quit", loaded)
+            proofs = each(lambda one: self.killer.kill(one, self.fleet.run, "over", None), unproven)
+            self.fleet.wait_quit(QUIT_WAIT_S)
+        finally:
+            self.fleet.close()
+        alive = [f"{one.host} {one.state}" for one in proofs.values() if one.state not in PROVEN]
+        if alive:
+            why = f"load may live ({', '.join(alive)}): stressor abort --run {self.fleet.run}"
+            raise Halted(why, ExitCode.NOT_PROVEN_DEAD)
+
+    def _unproven(self, loaded: dict[str, Host]) -> list[Host]:
+        waiting, until_s = dict(loaded), self.course.now_s() + PROOF_WAIT_S
+        for one in self._events(lambda: until_s - self.course.now_s() if waiting else 0.0):
+            if isinstance(one, ev.HostProven) and one.proof.state in PROVEN:
+                waiting.pop(one.proof.host, None)
+        return [*waiting.values()]
+
+    def _tidy(self, host: Host) -> None:
+        with closing(self.site.remote(host)) as remote:
+            if why := tidy(remote, host, self.fleet.run):
+                raise Halted(f"{why}: no guard would arm there again")

@@ -1,0 +1,143 @@
+"""Hosts, API and etcd as a maintenance asks them. Each question has a connection of its own: no
+connection outlives a reboot."""
+
+import json
+import shlex
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from stressor.core.member import Diagnosis, MemberFacts
+from stressor.core.quorum import etcd_hosts
+from stressor.core.reboots import Boot, Cluster, Node, unheard_voters
+from stressor.engine.played import Stagehand, told
+from stressor.errors import KubeError
+from stressor.kube.base import Kube, NodeFacts
+from stressor.model import Host
+from stressor.probes import boot
+from stressor.remote.base import (
+    Completed,
+    Outcome,
+    Remote,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+)
+from stressor.remote.command import last_line
+
+LOOK_S = 20.0
+"""For a login and a few reads, as a diagnosis has it."""
+AT_ONCE = 8
+"""Below the 10 logins at a time from which on a jump host's sshd drops some (MaxStartups)."""
+_T = TypeVar("_T")
+
+
+class Site(Protocol):
+    """Nothing here raises: who does not answer is said as such."""
+
+    def boot(self, host: Host) -> Boot | str:
+        """What the host says of itself, or why it said nothing."""
+        ...
+
+    def cluster(self) -> Cluster:
+        """A new look at nodes and etcd."""
+        ...
+
+    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+        """Run it there over SSH, at most once."""
+        ...
+
+    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+        """As `run`, for what changes the host: that may have to go another way."""
+        ...
+
+
+def each(ask: Callable[[Host], _T], hosts: Sequence[Host]) -> dict[Host, _T]:
+    """What `ask` says of each, side by side."""
+    with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="maintenance") as pool:
+        return dict(zip(hosts, pool.map(ask, hosts), strict=True))
+
+
+def failure(outcome: Outcome) -> str:
+    """Why a command is not known to have done its work; empty: it has."""
+    match outcome:
+        case Unreachable():
+            return f"not reached: {outcome.reason}: {outcome.detail}"
+        case TimedOut():
+            return f"no answer within {outcome.after_s:.0f} s"
+        case Completed():
+            said = last_line(outcome.stderr) or last_line(outcome.stdout)
+            return f"exit {outcome.returncode}: {said[:200]}" if outcome.returncode else ""
+
+
+def output(outcome: Outcome) -> str:
+    """What a command that ended well has printed; empty of any other."""
+    if isinstance(outcome, Completed) and outcome.returncode == 0:
+        return outcome.stdout.decode("utf-8", "replace")
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class RealSite:
+    """See Site. `hosts` are all of the inventory, `here` is this machine's boot id. With `hand`,
+    changes go by playbooks/host-change.yml."""
+
+    hosts: tuple[Host, ...]
+    connect: Callable[[Host, int], Remote]
+    kube: Kube
+    diagnose: Callable[[Sequence[Host]], tuple[Diagnosis, Sequence[MemberFacts]]]
+    here: str
+    hand: Stagehand | None = None
+
+    def boot(self, host: Host) -> Boot | str:
+        outcome = self.run(host, boot.argv(), LOOK_S)
+        return boot.parse(output(outcome)) or failure(outcome) or "its answer was cut off"
+
+    def cluster(self) -> Cluster:
+        nodes: tuple[Node, ...] | str
+        try:
+            nodes = tuple(map(_node, self.kube.nodes(deadline_s=LOOK_S)))
+        except KubeError as error:
+            nodes = str(error)
+        etcd, facts = self.diagnose(etcd_hosts(self.hosts))
+        return Cluster(self.hosts, nodes, etcd, self.here, unheard_voters(facts))
+
+    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+        with closing(self.remote(host)) as remote:
+            return remote.run(argv, deadline_s=deadline_s)
+
+    def remote(self, host: Host) -> Remote:
+        """By the first route that leads there, else by the last. A route that falls silent may have
+        carried a command, so they are tried with a harmless one."""
+        *others, last = range(max(len(host.routes), 1))
+        for route in others:
+            remote = self.connect(host, route)
+            if isinstance(remote.run(("true",), deadline_s=LOOK_S), Completed):
+                return remote
+            remote.close()
+        return self.connect(host, last)
+
+    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+        if self.hand is None:
+            return self.run(host, argv, deadline_s)
+        order = json.dumps({"host": host.name, "command": shlex.join(argv)})
+        try:
+            text, ending = self.hand.ask("host-change", {}, 1, deadline_s, order)
+            if text:
+                return told(text)[host.name]["change"]
+        except (OSError, ValueError, KeyError) as error:
+            ending = f"ansible-runner: {error!r}"
+        return Unreachable(host.name, UnreachableReason.LOST, ending)
+
+
+def _node(facts: NodeFacts) -> Node:
+    return Node(
+        name=facts.name,
+        boot_id=facts.boot_id,
+        ready=facts.ready is True,
+        cordoned=facts.unschedulable,
+        control_plane=facts.control_plane or not {"master", "etcd"}.isdisjoint(facts.roles),
+        addresses=facts.addresses,
+    )

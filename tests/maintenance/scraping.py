@@ -1,0 +1,56 @@
+"""A real Prometheus whose two hours are half a minute, and pages for it to scrape."""
+
+import json
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from tests.exporter.test_prometheus import page, started, within
+from tests.sshd import free_port
+
+
+@contextmanager
+def serving(text: Callable[[], str]) -> Iterator[str]:
+    """The address of a page that is made anew for each who asks."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            body = text().encode()
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_: object) -> None:
+            """Nothing."""
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}/metrics"
+        finally:
+            server.shutdown()
+
+
+@contextmanager
+def scraping(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[str]:
+    """Its URL. It scrapes itself, and each job's pages (ADDRESS/PATH), every 5 s."""
+    own = f"127.0.0.1:{free_port()}"
+    scrapes = [
+        # By cAdvisor's own stamps a series would count for 5 minutes after its pod.
+        {"job_name": job, "honor_timestamps": False, "static_configs": [*map(_target, pages)]}
+        for job, pages in {"prometheus": [f"{own}/metrics"], **jobs}.items()
+    ]
+    config = folder / "prometheus.yml"
+    config.write_text(json.dumps({"global": {"scrape_interval": "5s"}, "scrape_configs": scrapes}))
+    blocks = (f"--storage.tsdb.{end}-block-duration=30s" for end in ("min", "max"))
+    files = (f"--config.file={config}", f"--storage.tsdb.path={folder}/data")
+    with started("prometheus", *files, *blocks, f"--web.listen-address={own}"):
+        within(60.0, lambda: page(f"http://{own}/-/ready"))
+        yield f"http://{own}"
+
+
+def _target(text: str) -> dict[str, object]:
+    address, _, path = text.partition("/")
+    return {"targets": [address], "labels": {"__metrics_path__": f"/{path}", "metrics_path": path}}
