@@ -3,6 +3,7 @@ against which disruption budget is its makers' to know."""
 
 import os
 import subprocess
+import textwrap
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -56,7 +57,9 @@ class Kubectl:
             finally:
                 child.kill()
         if child.returncode != 0:
-            raise KubeError(f"{what}: {' '.join(said.split())[-_SHOWN:]}")
+            # The cause comes first, again at each try; at the end it only says that time is up.
+            lines = dict.fromkeys(one for one in said.splitlines() if not one.startswith("Warning"))
+            raise KubeError(f"{what}: {textwrap.shorten(' '.join(lines), _SHOWN)}")
 
 
 def _complaints(child: subprocess.Popen[bytes], limit_s: float, check: Callable[[], None]) -> str:
