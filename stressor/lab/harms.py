@@ -62,6 +62,15 @@ def _fsthaw(site: Site) -> None:
     attempt(["fsfreeze", "--unfreeze", str(site.places.frozen(site.host))], timeout_s=10)
 
 
+def _hang(site: Site) -> None:
+    """In force when it returns: until its next write an etcd is well on a disk that hangs. The
+    write is made here, and gets no answer."""
+    spindle.hold(site.places.spindle_delay, site.host.name, True)
+    if site.host.kubernetes:
+        write = (*site.ledger.layout.etcdctl, "--command-timeout=2s", "del", "stressor-lab-nothing")
+        attempt([*hosting.entering(site.ledger, site.host), *write], timeout_s=30)
+
+
 def _partition(site: Site, cut: bool) -> None:
     """The other nodes are out of reach, the operator is not: a route that leads nowhere."""
     for other in p.hosts(site.ledger.record.nodes):
@@ -178,7 +187,7 @@ HARMS: Mapping[str, Harm] = MappingProxyType(
         ),
         "fsfreeze": Harm(_fsfreeze, _fsthaw),
         "diskhang": Harm(
-            lambda site: spindle.hold(site.places.spindle_delay, site.host.name, True),
+            _hang,
             lambda site: spindle.hold(site.places.spindle_delay, site.host.name, False),
         ),
         "logpipe": Harm(_unread, _read_again),
