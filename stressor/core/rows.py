@@ -262,7 +262,9 @@ def _slow(look: Look) -> Found | None:
     gave_up = error is not None and error.took_s > s.SLOW_ANSWER_S
     line = s.logged(own, "slow fdatasync") or s.logged(own, "took too long")
     # One fsync may take longer than we look: then its own log says what its counters cannot.
-    late = (unheard and _works(own)) or (gave_up and (_works(own) or line is not None))
+    # But requests take too long behind a disk that hangs, too, and etcd logs the same of them.
+    stands = s.in_disk_wait(own) is True and s.frozen(own.counters, s.PROOF_SPAN_S) is True
+    late = (unheard and _works(own)) or (gave_up and (_works(own) or (bool(line) and not stands)))
     queues = _waits_for_slow_disk(own) and (s.longest_silence_s(own) is not None or gave_up)
     late = late or queues
     if not slow_disk and answer_s is None and not late:
