@@ -171,6 +171,18 @@ def test_a_late_error_of_a_member_that_works_is_slowness() -> None:
     assert (left_behind.state, left_behind.signs) == (MemberState.WEDGED_UNPROVEN, ())
 
 
+def test_a_log_line_does_not_make_a_hanging_disk_a_slow_one() -> None:
+    """As on the lab, a minute after `lab break diskhang`."""
+    late, log = (
+        (Try(False, 8.6, "etcdserver: request timed out"),),
+        ("apply request took too long",),
+    )
+    own = member(linearizable=late, counters=still(), log_tail=log, threads=WAITS)
+    found = judged(replace(own, disk=None, watched_s=15.9))
+    assert (found.state, found.signs) == (MemberState.WEDGED_UNPROVEN, ())
+    assert "its disk may be slow, or hang" in found.evidence
+
+
 def test_the_way_to_a_member_is_not_its_slowness() -> None:
     far: dict[str, Any] = {"serializable": (Try(True, 1.9),), "linearizable": (Try(True, 2.1),)}
     assert judged(member(**far)).state is MemberState.HEALTHY
