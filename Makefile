@@ -2,7 +2,7 @@
 .DELETE_ON_ERROR:
 .PHONY: help setup check lint-playbooks test demo lab-up lab-down lock evidence-abort evidence-abort-latency evidence-sigkill \
 	evidence-cgroup2 evidence-diagnosis evidence-nightly evidence-postgres evidence-profiles evidence-prometheus \
-	evidence-recovery evidence-replay evidence-suite bench-abort bench-changepoint clean
+	evidence-crossover evidence-psi evidence-recovery evidence-replay evidence-suite bench-abort bench-changepoint clean
 
 VENV := .venv/bin
 SHELL_SCRIPTS := $(shell git ls-files '*.sh' .ci/run scripts)
@@ -72,7 +72,15 @@ evidence-replay: setup ## Field report 003 on a lab like its cluster: each phase
 evidence-cgroup2: ## The guard on cgroup v2 with all controllers, in an emulated virtual machine
 	@sh scripts/setup.sh qemu-system-x86
 	$(VENV)/stressor lab build --vm
-	$(PYTEST) -q -s -m vm tests/vm
+	$(PYTEST) -q -s -m vm tests/vm/test_cgroup2.py
+
+evidence-crossover: ## Two virtual machines swap PSI by real reboots, and are measured: a quarter of an hour
+	@sh scripts/setup.sh qemu-system-x86
+	$(PYTEST) -q -s -m evidence tests/vm/test_crossover.py
+
+evidence-psi: ## A node is drained and rebooted with PSI, and a real Prometheus says what it cost: half an hour
+	@sh scripts/setup.sh qemu-system-x86 prometheus prometheus-node-exporter
+	$(PYTEST) -q -s -m evidence tests/vm/test_psi.py tests/maintenance/test_many_pods.py
 
 evidence-postgres: ## A history in a real PostgreSQL, with its driver in a folder of its own
 	@sh scripts/setup.sh postgresql

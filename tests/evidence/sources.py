@@ -21,6 +21,12 @@ class Concern:
     rooms: tuple[str, ...]
 
 
+_REBOOTS = (
+    "stressor/core/reboots.py",
+    "stressor/engine/maintenance/rolling.py",
+    "stressor/probes/boot.py",
+)
+_COMPARISON = "stressor/core/before_after.py"
 CONCERNED: Mapping[str, Concern] = {
     # An hour for each change of the whole core would be too dear: two of its cases are in
     # `make test`. What ends the load has to be tried in all of them.
@@ -37,6 +43,10 @@ CONCERNED: Mapping[str, Concern] = {
         ("stressor.cli.run",), ("stressor/guard/", "stressor/core/", "stressor/engine/")
     ),
     "cgroup2": Concern(("stressor.guard.script", "stressor.guard.protocol"), ("stressor/guard/",)),
+    "crossover": Concern(
+        ("stressor.cli.psi_crossover",),
+        (*_REBOOTS, "stressor/engine/maintenance/crossover.py", "stressor/probes/outcomes.py"),
+    ),
     # What is seen of a member, and how it is judged: the papers, flags and units that only say
     # where to look have their own tests.
     "diagnosis": Concern(
@@ -71,6 +81,10 @@ CONCERNED: Mapping[str, Concern] = {
         ("stressor.profiles.decode",),
         ("stressor/profiles/decode.py", "stressor/profiles/wire.py"),
     ),
+    "psi": Concern(
+        ("stressor.cli.psi_experiment",), (*_REBOOTS, _COMPARISON, "stressor/kube/kubectl.py")
+    ),
+    "psi-pods": Concern(("stressor.cli.psi_experiment",), (_COMPARISON,)),
     "recovery": Concern(
         ("stressor.cli.recover",),
         (

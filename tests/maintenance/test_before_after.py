@@ -33,17 +33,25 @@ PLAIN: Mapping[str, Means] = {
 }
 
 
-def compared(otherwise: Mapping[str, Means]) -> b.Compared:
+def measured(otherwise: Mapping[str, Means]) -> list[Measured]:
     """Of the twelve means of each query; None: Prometheus has nothing of that batch."""
     spans = [batch for span in SPANS for batch in b.batches(span)]
-    measured = [
+    return [
         Measured(name, span.name, "", problems=("no series \x1b[2J",))
         if mean is None
         else Measured(name, span.name, "", figures=(Figures({}, 9, mean, mean, mean, mean, mean),))
         for name, means in {**PLAIN, **otherwise}.items()
         for span, mean in zip(spans, means, strict=True)
     ]
-    return b.compare(*SPANS, measured)
+
+
+def compared(otherwise: Mapping[str, Means]) -> b.Compared:
+    return b.compare(*SPANS, measured(otherwise))
+
+
+def test_a_first_span_without_a_truncation_is_worth_no_reboot() -> None:
+    assert b.useless(SPANS[0], measured({})) == []
+    assert "not truncated" in "".join(b.useless(SPANS[0], measured({b.TRUNCATIONS: step(3, 4)})))
 
 
 def test_a_cost_with_its_interval() -> None:

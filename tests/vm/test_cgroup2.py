@@ -204,6 +204,9 @@ def test_the_kernel_takes_stall_triggers_of_half_a_second(
             ).strip(),
         }
     assert answers["500 ms"].isdigit(), answers
+    # The last byte is overwritten: without an end of its own, 2 s become 0.2 s.
+    write = 'printf "some 100000 2000000$1" >/proc/pressure/io 2>/dev/null; echo $?'
+    assert [guest.run(write, end).strip() == "0" for end in ("\n", "")] == [True, False]
     assert answers["400 ms"] == "EINVAL"
     assert answers["500 ms without CAP_SYS_RESOURCE"] == "EINVAL"
     figures["stall trigger fires after ms, or is refused"] = answers

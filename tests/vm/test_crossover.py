@@ -1,0 +1,43 @@
+"""Two virtual machines swap PSI by GRUB and real reboots (`make evidence-crossover`).
+
+Emulation's noise is larger than what PSI costs. So one outcome has a known effect: a probe that
+prints 10 more where it can read the pressure.
+"""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+from stressor.lab import vm
+from tests.lab.bed import Bed
+from tests.vm.workers import LIFE_S, MARKS, beside, drill, ended, psi
+
+pytestmark = MARKS
+
+KNOWN = (
+    "known_count=sh -c 'cat /proc/pressure/cpu >/dev/null 2>&1 && more=1; "
+    "echo 1${more:-0}0.$(date +%N)'"
+)
+SHORT = ("--washout", "3s", "--hold", "3s", "--loops", "5000", "--repeats", "1")
+BLOCKS = ("--blocks", "3")
+"""Twelve reboots: enough for an interval, too few for a p below 0.25."""
+
+
+def test_evidence_crossover(lab: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
+    machines = [vm.Machine(f"vm{on}", psi=bool(on), cpus=1, life_s=LIFE_S) for on in (0, 1)]
+    with beside(lab, tmp_path, *machines) as bed:
+        words = ("crossover", "--for", "grub", *SHORT, "--probe", KNOWN, "--seed", "1")
+        code, said = ended(psi(bed, *words, "--confirm", "lab"))
+        assert (code, "vm0: no abort was ever tried here" in said) == (3, True)
+        drill(bed)
+        assert "no p below 1.0 is possible" in ended(psi(bed, *words, "--blocks", "1"))[1]
+        code, said = ended(psi(bed, *words, *BLOCKS, "--confirm", "lab", "-o", "json"))
+        booted = [bed.ssh(one.name, "cat", "/proc/cmdline").split()[-1] for one in machines]
+    found = json.loads(said)
+    assert (code, found["left"], booted) == (6, {}, ["psi=0", "psi=1"])
+    effects = {name: one["effects"]["treatment"] for name, one in found["outcomes"].items()}
+    assert sorted(effects) == ["cpu_busy_ratio", "known_count", "sched_pipe_us"]
+    assert all(one["low"] < one["value"] < one["high"] for one in effects.values())
+    assert 9 < effects["known_count"]["value"] < 11
+    assert found["outcomes"]["known_count"]["p"] == 0.25
+    record({"reboots": len(found["rebooted"]), "outcomes": found["outcomes"]})

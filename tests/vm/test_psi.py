@@ -1,0 +1,160 @@
+"""A node of the lab that is a virtual machine with cgroup v2: drained, rebooted with PSI, and
+watched by a real Prometheus (`make evidence-psi`)."""
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from stressor.lab import places as p
+from tests.exporter.test_prometheus import page
+from tests.lab.bed import Bed, wait_for
+from tests.maintenance.scraping import scraping, serving
+from tests.vm.workers import (
+    EXPORTER_PORT,
+    MARKS,
+    METRICS_PORT,
+    beside,
+    drill,
+    ended,
+    node,
+    psi,
+)
+
+pytestmark = MARKS
+
+AIM = ("--for", "grub", "--host", "vm", "--confirm", "lab", "-o", "json")
+TENANT = f"""\
+apiVersion: apps/v1
+kind: ReplicaSet
+metadata: {{name: tenant}}
+spec:
+  selector: {{matchLabels: {{app: tenant}}}}
+  template:
+    metadata: {{labels: {{app: tenant}}}}
+    spec:
+      nodeSelector: {{kubernetes.io/hostname: vm}}
+      containers: [{{name: idle, image: "{p.IMAGE_REPOSITORY}/pause:{p.PAUSE_TAG}"}}]
+"""
+# Not on the machine: to start pods under a guard there takes both cores from the API servers.
+LOAD = """\
+suite: containers
+baseline: 3s
+phases:
+  - name: containers
+    kind: density
+    placement: {nodes: [node2]}
+    warm_up: 10s
+    hold: 120s
+    deadline: 300s
+    params: {pods: 2, cpu_request: 500m, startup_limit_s: 60}
+    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]
+"""
+
+
+@pytest.fixture(scope="module")
+def bed(lab: Bed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
+    """With somebody else's pod on the machine."""
+    with beside(lab, tmp_path_factory.mktemp("vm"), node(lab, "vm")) as both:
+        lab.kubectl("apply", "-f", "-", stdin=TENANT)
+        try:
+            tenant(both)
+            yield both
+        finally:
+            lab.kubectl("delete", "replicaset,pod", "-l", "app=tenant", "--force")
+            lab.kubectl("delete", "replicaset", "tenant", "--ignore-not-found")
+
+
+def tenant(bed: Bed) -> str:
+    """The name of its pod, once that runs."""
+    words = ("get", "pods", "-l", "app=tenant", "--field-selector=status.phase=Running", "-oname")
+    log = partial(bed.ssh, "vm", "journalctl", "-n", "40")
+    return wait_for(lambda: bed.kubectl(*words) or None, 300, log)
+
+
+def boot_id(bed: Bed) -> str:
+    return bed.ssh("vm", "cat", "/proc/sys/kernel/random/boot_id")
+
+
+def cordoned(bed: Bed) -> bool:
+    return bed.kubectl("get", "node", "vm", "-ojsonpath={.spec.unschedulable}") == "true"
+
+
+@contextmanager
+def untouched(bed: Bed) -> Iterator[None]:
+    """A disruption budget keeps the tenant, and afterwards all is as it was."""
+    before = tenant(bed), boot_id(bed)
+    bed.kubectl("create", "pdb", "tenant", "--selector=app=tenant", "--min-available=1")
+    try:
+        yield
+    finally:
+        bed.kubectl("delete", "pdb", "tenant")
+    assert (tenant(bed), boot_id(bed), cordoned(bed)) == (*before, False)
+
+
+def test_a_disruption_budget_keeps_a_node_from_its_reboot(bed: Bed) -> None:
+    with untouched(bed):
+        code, said = ended(psi(bed, "enable", *AIM, "--timeout", "10s"))
+    assert (code, json.loads(said)["left"]) == (7, {})
+    assert "disruption budget" in said
+
+
+def test_an_abort_ends_it_in_a_drain(bed: Bed) -> None:
+    with untouched(bed):
+        child = psi(bed, "enable", *AIM, "--timeout", "2m")
+        try:
+            wait_for(lambda: cordoned(bed) or None, 120, str)
+            aborted = bed.stressor("abort")
+            print(aborted.stdout)
+        finally:
+            code, said = ended(child)
+    assert (aborted.returncode, code) == (0, 130)
+    assert json.loads(said)["result"].startswith("stressor abort by")
+
+
+def state_metrics(bed: Bed) -> str:
+    """The two series of kube-state-metrics that field report 000 counts by."""
+    lines = []
+    for pod in json.loads(bed.kubectl("get", "pods", "-A", "-ojson"))["items"]:
+        named = 'namespace="{namespace}",pod="{name}"'.format(**pod["metadata"])
+        lines.append(f'kube_pod_status_phase{{{named},phase="{pod["status"]["phase"]}"}} 1\n')
+        for one in pod["status"].get("containerStatuses", ()):
+            lines.append(f'kube_pod_container_info{{{named},container="{one["name"]}"}} 1\n')
+    return "".join(lines)
+
+
+def test_evidence_psi(bed: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
+    (tmp_path / "load.yaml").write_text(LOAD)
+    kubelet = f"{p.CONTROL_ADDRESS}:{METRICS_PORT}/metrics"
+    jobs = {
+        "kubelet": [kubelet, f"{kubelet}/cadvisor"],
+        "node": [f"{p.CONTROL_ADDRESS}:{EXPORTER_PORT}/metrics"],
+    }
+    before = tenant(bed)
+    with (
+        serving(partial(state_metrics, bed)) as state,
+        scraping(tmp_path, {**jobs, "state": [state]}) as url,
+    ):
+        drill(bed)
+        query, targets = f"{url}/api/v1/query?query=container_memory_rss", f"{url}/api/v1/targets"
+        wait_for(lambda: "tenant" in page(query) or None, 180, partial(page, targets))
+        asked = ("--prometheus", url, "--step", "5s", "--set", "rate=15s")
+        load = ("--load", str(tmp_path / "load.yaml"), "--settle", "20s")
+        code, said = ended(psi(bed, "experiment", *AIM, *asked, *load, "--via", "ansible"))
+        found = json.loads(said)
+        assert (found["rebooted"], found["left"]) == (["vm"], {})
+        spans = ["--{name}={from_unix_s}/{to_unix_s}".format(**span) for span in found["spans"]]
+        again, table = ended(psi(bed, "compare", *asked, *spans))
+    assert (tenant(bed) != before, cordoned(bed)) == (True, False)
+    assert bed.ssh("vm", "cat", "/proc/pressure/cpu").startswith("some ")
+    rows = found["rows"]
+    assert [name for name, one in rows.items() if "problem" in one] == []
+    assert rows["measuring_series_count"]["before"] == 0 < rows["measuring_series_count"]["after"]
+    assert (found["prometheus_restarted"], found["kubelets_restarted"]) == (False, True)
+    assert all(found["truncations"])
+    # A Prometheus that is minutes old may still grow, and then that has to be said.
+    assert code == again == (6 if rows["prometheus_rss_bytes"]["marks"] else 0)
+    record({"exit_code": code, "table": table.splitlines()})

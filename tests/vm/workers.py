@@ -1,0 +1,162 @@
+"""Virtual machines as workers of the lab: hosts that can really be rebooted."""
+
+import base64
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+import yaml
+
+from stressor.config.inventory import load_inventory
+from stressor.lab import cpio, hostfiles, vm, vm_image
+from stressor.lab import places as p
+from stressor.lab.flavours import layout
+from stressor.lab.profiles import profile
+from tests.lab.bed import Bed
+
+KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
+LIFE_S = 3000
+MARKS = [
+    pytest.mark.vm,
+    pytest.mark.evidence,
+    pytest.mark.timeout(LIFE_S),
+    # A machine is one of the lab's processes, which outlive what starts them.
+    pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning"),
+]
+_UNIT = "[Service]\n{}\nRestart=always\nRestartSec=2\n"
+# The API servers dial a kubelet at its node's address: that is one of this machine, in the lab.
+# The kubelet wants it on a device; answers to it have to go out all the same, by qemu's gateway.
+_PREPARE = f"""\
+#!/bin/sh -e
+ip address replace {p.CONTROL_ADDRESS}/32 dev eth0
+ip route flush table local {p.CONTROL_ADDRESS}
+sysctl -qw net.ipv4.conf.all.accept_local=1
+ip route replace {p.SUBNET}.0/{p.PREFIX_LENGTH} via 10.0.2.2 src {vm_image.ADDRESS}
+for image in /images/*; do
+    [ ! -e "$image" ] || ctr -n k8s.io images import "$image"
+done
+rm -rf /images
+"""
+_UNITS = {
+    "runtime": "ExecStartPre=modprobe overlay\nExecStart=containerd\nDelegate=yes\nType=notify",
+    "kubelet": "TimeoutStartSec=0\nExecStartPre=/prepare\nExecStart=kubelet --config=/kubelet.yaml "
+    f"--kubeconfig=/kubeconfig --node-ip={p.CONTROL_ADDRESS}",
+    "exporter": "ExecStart=prometheus-node-exporter --collector.disable-defaults --collector.cpu "
+    f"--collector.pressure --web.listen-address=:{EXPORTER_PORT}",
+}
+_KUBELET = {
+    "apiVersion": "kubelet.config.k8s.io/v1beta1",
+    "kind": "KubeletConfiguration",
+    "port": KUBELET_PORT,
+    "readOnlyPort": METRICS_PORT,
+    "resolvConf": "",
+    "makeIPTablesUtilChains": False,
+    "authentication": {"x509": {"clientCAFile": "/ca.crt"}},
+}
+
+
+def program(name: str) -> Path:
+    """One of those that the lab was built with."""
+    return Path(json.loads((p.places().state / "lab.json").read_text())["facts"]["programs"][name])
+
+
+def node(lab: Bed, name: str) -> vm.Machine:
+    """A machine without PSI whose kubelet joins the lab, with a node_exporter beside it."""
+    return vm.Machine(
+        name,
+        psi=False,
+        life_s=LIFE_S,
+        files=(*_programs(), *_settings(name)),
+        serves=(KUBELET_PORT, METRICS_PORT, EXPORTER_PORT),
+        reaches=((lab.inventory.host("node1").routes[0].address, p.API_PORT),),
+    )
+
+
+def _programs() -> Iterator[cpio.Entry]:
+    for path in (program("kubelet"), Path(shutil.which("prometheus-node-exporter") or "")):
+        yield cpio.program(f"usr/bin/{path.name}", path.read_bytes())
+    for image in (p.places().cache / "lab" / "images").iterdir():
+        if "pause" in image.name:
+            yield cpio.Entry(f"images/{image.name}", image.read_bytes())
+    yield cpio.program("prepare", _PREPARE.encode())
+    for name, text in _UNITS.items():
+        unit = f"{name}.service"
+        yield cpio.Entry(f"etc/systemd/system/{unit}", _UNIT.format(text).encode())
+        yield cpio.link(f"etc/systemd/system/multi-user.target.wants/{unit}", f"../{unit}")
+
+
+def _settings(name: str) -> Iterator[cpio.Entry]:
+    login = yaml.safe_load(p.places().kubeconfig.read_text())
+    for one in login["clusters"]:
+        one["cluster"]["server"] = f"https://{vm.OUTSIDE}:{p.API_PORT}"
+        one["cluster"]["tls-server-name"] = "kubernetes"
+    authority = login["clusters"][0]["cluster"]["certificate-authority-data"]
+    yield cpio.Entry("ca.crt", base64.b64decode(authority))
+    yield cpio.secret("kubeconfig", json.dumps(login).encode())
+    yield cpio.Entry("kubelet.yaml", json.dumps(_KUBELET).encode())
+    host, keys = p.Host(name, 9, kubernetes=True), hostfiles.Identity("", "")
+    for file in hostfiles.host_files(host, (host,), keys, layout("kubeadm"), profile("plain")):
+        if file.path.startswith(("etc/containerd/", "etc/cni/")):
+            yield cpio.Entry(file.path, file.text.encode())
+
+
+@contextmanager
+def beside(lab: Bed, folder: Path, *machines: vm.Machine) -> Iterator[Bed]:
+    """The lab with these as workers in its inventory, and a state of its own."""
+    inventory = yaml.safe_load(lab.inventory_path.read_text())
+    with ExitStack() as stack:
+        for machine in machines:
+            stack.callback(lab.kubectl, "delete", "node", machine.name, "--ignore-not-found")
+            (route,) = stack.enter_context(vm.running(p.places(), print, machine)).routes
+            inventory["all"]["children"]["workers"]["hosts"][machine.name] = {
+                "ansible_host": route.address,
+                "ansible_port": route.port,
+                "ansible_ssh_private_key_file": route.key_path,
+                "stressor_host_key": route.host_key,
+            }
+            with (folder / "known_hosts").open("a") as known:
+                known.write(f"[{route.address}]:{route.port} {route.host_key}\n")
+        path = folder / "inventory.yaml"
+        path.write_text(yaml.safe_dump(inventory))
+        yield Bed(path, load_inventory(path), folder / "state")
+
+
+def environment(bed: Bed) -> dict[str, str]:
+    """With kubectl on PATH, and the machines' keys known to Ansible."""
+    known = bed.inventory_path.with_name("known_hosts")
+    return bed.env(
+        PATH=f"{program('kubectl').parent}:{os.environ['PATH']}",
+        ANSIBLE_SSH_ARGS=f"-o ControlMaster=no -o UserKnownHostsFile={known}",
+    )
+
+
+def psi(bed: Bed, *words: str) -> subprocess.Popen[str]:
+    """`stressor psi`, begun. What it narrates is shown as it comes."""
+    argv = (sys.executable, "-m", "stressor", "psi", *words)
+    return subprocess.Popen(argv, env=environment(bed), stdout=subprocess.PIPE, text=True)
+
+
+def ended(child: subprocess.Popen[str]) -> tuple[int, str]:
+    """Its exit code, and what it printed."""
+    with child:
+        try:
+            said = child.communicate(timeout=LIFE_S)[0]
+        finally:
+            child.terminate()
+    print(said, flush=True)
+    return child.returncode, said
+
+
+def drill(bed: Bed) -> None:
+    """Set-up, and so tried again: a first scan of an emulated host may take too long."""
+    for _ in range(3):
+        done = bed.stressor("drill", timeout_s=600)
+        if done.returncode == 0:
+            return
+    raise AssertionError(done.stdout + done.stderr)
