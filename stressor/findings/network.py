@@ -6,7 +6,7 @@ what arrived, by the receiver's word.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 
 from stressor.core import fabric
@@ -67,11 +67,13 @@ class Leg:
         return tuple(t for t in self.turns if t.path == path and t.arrived_bps is not None)
 
     def ends(self, path: str) -> tuple[End, ...]:
-        """Both nodes under the last turn over that path in which they knew the way to each other's
-        pod, or else told anything. A pod may carry traffic before the API knows its address."""
-        said = [end for turn in self.of(path) for end, _ in told(turn.step)]
-        found = {end.host: end for end in said}
-        return tuple((found | {end.host: end for end in said if end.overlay}).values())
+        """Both nodes under the last turn over that path in which they told anything. A pod may
+        carry traffic before the API knows its address, in every turn: the device that leads to pods
+        is then the one that the node named at another time."""
+        found = {end.host: end for turn in self.of(path) for end, _ in told(turn.step)}
+        named = (end for turn in (*self.turns, *self.of(path)) for end, _ in told(turn.step))
+        devices = {end.host: end.overlay for end in named if end.overlay}
+        return tuple(replace(end, overlay=devices.get(host)) for host, end in found.items())
 
     def throughput(self, path: str) -> Throughput | None:
         """None: that path has no turn that counts."""

@@ -93,10 +93,11 @@ def test_field_report_003_an_overlay_that_costs_18_times_is_found_with_its_cause
     assert figure(result, "pod_tcp_1_softirq_ratio").value == 0.99
 
 
-def test_a_pod_whose_address_came_late_once_hides_no_tunnel() -> None:
+def test_a_pod_whose_address_came_late_hides_no_tunnel() -> None:
     late = facts(End("", VIRTIO, None, BUSY), Machine("n1", "boot-1"), Machine("n2", "boot-2"))
     early, last = turns((13.4, 0.8, 0.79, 13.4), REPORT), turns((13.4, 0.8, 0.79, 13.4), late)
     assert judge(phase("network", [*early[:2], *last[2:]])).binds == "offload"
+    assert judge(phase("network", [early[0], *last[1:]])).binds == "offload", "late in every turn"
     assert judge(phase("network", last)).binds == "cause unknown"
 
 
