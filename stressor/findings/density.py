@@ -21,6 +21,7 @@ from stressor.core.startups import (
 )
 from stressor.core.validity import moved
 from stressor.core.verdict import merge
+from stressor.findings.readiness import readiness
 from stressor.model import Verdict
 
 LIMIT_S = 5.0
@@ -63,8 +64,8 @@ class _Judged:
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """The largest burst that counts, judged leg by leg. Without any, what there is of the largest
-    is shown, and the verdict is UNKNOWN."""
+    """The largest burst that counts, judged leg by leg, and the API servers under all. Without any,
+    what there is of the largest is shown, and the verdict is UNKNOWN."""
     bursts = [_burst(phase, step) for step in phase.steps]
     void = tuple(f"step {one.step.index}: {flaw}" for one in bursts for flaw in one.flaws)
     counted = [one for one in bursts if not one.flaws] or bursts
@@ -73,7 +74,8 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     burst = max(counted, key=lambda one: one.expected)
     limit_s = _number(burst.step.params.get("startup_limit_s")) or LIMIT_S
     legs = tuple(_judged(burst, leg, limit_s) for leg in _legs(burst))
-    verdict = merge(one.verdict for one in legs)
+    ready = readiness(phase)
+    verdict = merge((ready.verdict, *(one.verdict for one in legs)))
     rates = rates_per_s(burst.pods)
     ceilings = _ceilings(burst.step)
     return PhaseResult(
@@ -81,12 +83,12 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=Verdict.UNKNOWN if burst.flaws else verdict,
         measured=_measured(legs, typical(rates)),
-        limit=f"p50 of {limit_s:g} s a leg",
+        limit=f"p50 of {limit_s:g} s a leg, API ready",
         binds=_binds(ceilings),
         confidence=f"{len(burst.pods)} of {burst.expected} pods, stamps of 1 s",
-        figures=(*_figures(burst), _rate(burst, rates)),
-        reasons=(*void, *(one.why for one in legs if one.why)),
-        findings=(*_slow(legs, limit_s), *_room(ceilings)),
+        figures=(*_figures(burst), _rate(burst, rates), *ready.figures),
+        reasons=(*void, *(one.why for one in legs if one.why), *ready.reasons),
+        findings=(*_slow(legs, limit_s), *ready.findings, *_room(ceilings)),
     )
 
 

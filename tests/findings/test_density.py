@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.evidence import Fact, PhaseEvidence, StepEvidence
+from stressor.core.evidence import Fact, PhaseEvidence, Series, StepEvidence
 from stressor.core.findings import Figure, PhaseResult
 from stressor.findings import judge
 from stressor.model import LoadResult, Verdict
@@ -48,8 +48,14 @@ def slow(**params: object) -> StepEvidence:
     return burst({node: [pod(index) for index in range(EACH)] for node in NODES}, **params)
 
 
-def judged(*steps: StepEvidence) -> PhaseResult:
-    return judge(phase("density", steps))
+def ready(unready: range = range(0)) -> Series:
+    """An API server, but for those seconds."""
+    values = {float(at): float(at not in unready) for at in range(400)}
+    return series("apiserver_ready", "n1", values)
+
+
+def judged(*steps: StepEvidence, unready: range = range(0)) -> PhaseResult:
+    return judge(phase("density", steps, [ready(unready)]))
 
 
 def figure(result: PhaseResult, name: str) -> Figure:
@@ -70,6 +76,14 @@ def test_a_slow_kubelet_is_not_called_a_slow_scheduler() -> None:
     assert result.reasons == ()
 
 
+def test_an_api_server_that_flaps_under_the_burst_fails_it() -> None:
+    fine = slow(startup_limit_s=60)
+    result = judged(fine, unready=range(33, 39))
+    assert (judged(fine).verdict, result.verdict) == (Verdict.PASS, Verdict.FAIL)
+    assert "not ready: n1 for 6 s" in result.findings[0].text
+    assert judge(phase("density", [fine])).verdict is Verdict.UNKNOWN, "nobody has asked them"
+
+
 def test_each_figure_says_how_many_pods_and_how_exact() -> None:
     result = judged(slow())
     ninth = figure(result, "scheduler_p90_s")
@@ -86,7 +100,7 @@ def test_a_slow_scheduler_is_named() -> None:
 
 def test_a_phase_may_have_a_limit_of_its_own() -> None:
     result = judged(slow(startup_limit_s=40))
-    assert (result.verdict, result.limit) == (Verdict.PASS, "p50 of 40 s a leg")
+    assert (result.verdict, result.limit) == (Verdict.PASS, "p50 of 40 s a leg, API ready")
 
 
 def test_what_stamps_cannot_tell_from_the_limit_is_no_pass_and_no_fail() -> None:
@@ -162,7 +176,7 @@ def test_what_was_stopped_keeps_its_figures_and_has_no_verdict() -> None:
 
 def test_a_leader_that_moves_in_the_burst_voids_it() -> None:
     moves = series("etcd_leader_changes_count", "n1", {31.0: 1.0})
-    evidence: PhaseEvidence = phase("density", [slow()], [moves])
+    evidence: PhaseEvidence = phase("density", [slow()], [moves, ready()])
     assert judge(evidence).reasons == ("step 0: etcd's leader changed",)
 
 
