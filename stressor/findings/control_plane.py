@@ -104,6 +104,8 @@ def _flushes(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, fl
     if step.held is None:
         return
     leading = leaders(phase, step.held)
+    # A bystander leads an etcd of its own.
+    leading = leading & etcd_room.members(step) or leading
     for one in phase.of("etcd_wal_fsync_mean_s"):
         known = [value for _, value in one.within(step.held) if value is not None]
         if known and one.source in leading:

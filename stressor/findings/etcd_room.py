@@ -79,6 +79,11 @@ def _now(phase: PhaseEvidence, member: str) -> int | None:
     return next((one.size_bytes for one in found if one.member == member), None)
 
 
+def members(step: StepEvidence) -> frozenset[str]:
+    """Those of the etcd that was written to, as far as they answered before the load."""
+    return frozenset(one.member for one in _sizes(step, DB_BEFORE))
+
+
 def _sizes(step: StepEvidence, topic: str) -> tuple[DbSize, ...]:
     rows = next((fact.data.get("members") for fact in step.facts if fact.topic == topic), ())
     found = (_size(row) for row in (rows if isinstance(rows, Sequence) else ()))

@@ -64,6 +64,15 @@ def test_a_disk_that_is_quick_is_not_what_holds_writes_back() -> None:
     assert result.binds == "not the disk: a flush takes 2 ms on n1"
 
 
+def test_the_disk_of_a_bystander_is_not_that_of_the_leader() -> None:
+    """It leads an etcd of its own."""
+    flushes = series("etcd_wal_fsync_mean_s", "n1", dict.fromkeys(SECONDS, 0.002))
+    theirs = series("etcd_wal_fsync_mean_s", "b1", dict.fromkeys(SECONDS, 0.124))
+    one = replace(tried(0, SLOW), facts=(EMPTY, db(12, 10, "before")))
+    result = judged([one], flushes, theirs, replace(LEADS, source="b1"))
+    assert result.binds == "not the disk: a flush takes 2 ms on n1"
+
+
 def test_a_larger_load_that_is_not_carried_is_good_to_know() -> None:
     larger = GOOD | {"etcd_writes_per_s": 620.0}
     result = judged([tried(0, GOOD), tried(1, larger, "m")])
