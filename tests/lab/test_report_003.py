@@ -1,23 +1,25 @@
 """Field report 003 replayed: on a lab set up like its cluster, phases find what it found there."""
 
 import json
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from stressor.lab.places import SCRATCH
 from tests.evidence.sources import ROOT
-from tests.lab.bed import Bed
+from tests.lab.bed import Bed, Run, wait_for
 from tests.lab.recovery import lab as verb
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(1200)]
 
 SERIES = ROOT / "phases" / "report-003.yaml"
 OPTIONS = ("--election-timeout", "5", "--accept", "snapshot=this lab is made anew, not restored")
-BUSY_FLUSH_MS = "30"
-"""At which etcd takes three quarters of the writes that are the least; the report's took 70 %. Not
-for longer: preflight would refuse an etcd that is so slow without load."""
+BUSY_FLUSH_MS = "24"
+"""At 20 etcd may just take its writes. At 30 /readyz takes about as long as it is waited for, and
+the run is mostly stopped for that, before etcdctl has told anything."""
 
 
 @pytest.fixture(scope="module")
@@ -33,15 +35,17 @@ def replica(lab: Bed) -> Iterator[Bed]:
         verb(lab, "up", "--profile", "plain")
 
 
-def judged(bed: Bed, folder: Path, phase: str, flush_ms: str | None = None) -> dict[str, Any]:
-    """One phase of the series, run to its end and judged. `flush_ms`: the spindle's, from the quiet
-    time before the phase until its load has ended: an etcd that is slow is not defragmented."""
-    run = bed.start(SERIES, "--phases", phase, *OPTIONS, log=folder / f"{phase}.log")
+def judged(
+    bed: Bed,
+    folder: Path,
+    phase: str,
+    meanwhile: Callable[[Run], None] = lambda _: None,
+    series: Path = SERIES,
+) -> dict[str, Any]:
+    """One phase of the series, run to its end and judged."""
+    run = bed.start(series, "--phases", phase, *OPTIONS, log=folder / f"{phase}.log")
     try:
-        if flush_ms is not None:
-            verb(bed, "break", "spindle", "--ms", flush_ms)
-            run.wait_kind("event.LoadFinished", 400.0)
-            verb(bed, "heal")
+        meanwhile(run)
         run.end(600)
     finally:
         bed.heal()
@@ -87,6 +91,50 @@ def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(
     assert "no StorageClass standard" in done.stdout + done.stderr
 
 
+def test_the_disk_part_of_a_soak_is_refused(replica: Bed, tmp_path: Path) -> None:
+    """Where the cluster is not disposable, as the report's was not; no written reason helps."""
+    inventory, path = tmp_path / "inventory.yaml", tmp_path / "soak.yaml"
+    written = replica.inventory_path.read_text()
+    inventory.write_text(written.replace("disposable: true", "disposable: false"))
+    soak = SERIES.with_name("soak.yaml").read_text().replace("kind: soak", "kind: soak_disk")
+    path.write_text(soak.replace("params: {", f"params: {{host_path: {SCRATCH}, "))
+    reason = ("--accept-unknown-storage", "it is another pool")
+    done = replica.stressor("run", str(path), *OPTIONS, *reason, "--inventory", str(inventory))
+    print(done.stdout, done.stderr)
+    assert done.returncode == 3
+    assert "shared" in done.stdout + done.stderr
+
+
+def test_an_api_server_that_flaps_under_the_burst_is_named(replica: Bed, tmp_path: Path) -> None:
+    """The report's flapped because its etcd's disk stalled. Eighteen pods do not do that to this
+    one, so it is held for some seconds while they come up."""
+
+    def stall(run: Run) -> None:
+        run.wait_loading(120.0)
+        verb(replica, "break", "diskhang", "node3")
+        time.sleep(3.0)
+        verb(replica, "heal")
+
+    found = judged(replica, tmp_path, "density", stall)
+    flaps = [one["text"] for one in found["findings"] if one["text"].startswith("API servers")]
+    assert found["verdict"] != "pass"
+    assert any("node3" in text for text in flaps), found
+
+
+def test_load_beside_the_leader_is_compared_with_its_interval(replica: Bed, tmp_path: Path) -> None:
+    """Nodes that share their cores cannot show that it is worse, and nor can three blocks."""
+    path = tmp_path / "placement.yaml"
+    written = SERIES.with_name("cpu-placement.yaml").read_text().replace("turns: 6", "turns: 3")
+    path.write_text(
+        written + "    gates: [{signal: etcd_wal_fsync_p99_s, above: 256ms, hold: 10s}]"
+    )
+    found = judged(replica, tmp_path, "cpu-placement", series=path)
+    (ratio,) = (one for one in found["figures"] if one["name"] == "leader_against_spread_ratio")
+    assert ratio["low"] < ratio["value"] < ratio["high"]
+    assert found["verdict"] == "unknown"
+    assert "6 are needed" in " ".join(found["reasons"])
+
+
 def test_the_control_plane_is_storage_bound(replica: Bed, tmp_path: Path) -> None:
     found = judged(replica, tmp_path, "fsync")
     assert found["verdict"] == "fail"
@@ -112,7 +160,14 @@ def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(
 def test_etcd_takes_less_than_the_least_and_gives_its_room_back(
     replica: Bed, tmp_path: Path
 ) -> None:
-    found = judged(replica, tmp_path, "etcd-writes", BUSY_FLUSH_MS)
+    def busy(run: Run) -> None:
+        """Only until the load has ended: an etcd that is slow is not defragmented."""
+        verb(replica, "break", "spindle", "--ms", BUSY_FLUSH_MS)
+        ends = {"event.LoadFinished", "effect.StopLoad"}
+        wait_for(lambda: ends & {*run.kinds()} or None, 400.0, run.said)
+        verb(replica, "heal")
+
+    found = judged(replica, tmp_path, "etcd-writes", busy)
     assert found["verdict"] == "fail"
     assert "etcd does not carry 150 writes/s" in findings(found, "fail")
     assert found["binds"].startswith("etcd's disk")
