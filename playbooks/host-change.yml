@@ -27,6 +27,6 @@
         ansible_python_interpreter: "{{ ansible_playbook_python }}"
         stressor_document:
           schema_version: 1
-          hosts: "{{ {inventory_hostname: {'change': stressor_said} } }}"
+          hosts: "{{ {inventory_hostname: {'change': stressor_said}} }}"
       delegate_to: localhost
       when: inventory_hostname == stressor_step.host
