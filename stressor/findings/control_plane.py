@@ -22,6 +22,7 @@ from stressor.model import Verdict
 SLOW_FLUSH_S = 0.010
 """For a healthy disk etcd's makers want the 99th percentile below this (etcd, FAQ); a mean above it
 is a disk that holds back all writes."""
+_NOT_DISK = "not the disk"
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
@@ -95,7 +96,7 @@ def _binds(phase: PhaseEvidence, short: Sequence[StepEvidence]) -> str:
         return ""
     host, mean_s = max(flushes, key=lambda one: one[1])
     if mean_s < SLOW_FLUSH_S:
-        return f"not the disk: a flush takes {1000 * mean_s:.0f} ms on {host}"
+        return f"{_NOT_DISK}: a flush takes {1000 * mean_s:.0f} ms on {host}"
     return f"etcd's disk: a flush takes {1000 * mean_s:.0f} ms on {host}"
 
 
@@ -144,17 +145,19 @@ def _findings(
     ready: Sequence[Finding],
 ) -> Iterator[Finding]:
     least = min((found.asked_per_s for _, found in tries), default=0)
-    for _, found in tries:
+    for step, found in tries:
         lines = shortfalls(found)
         if lines:
             severity = Verdict.FAIL if found.asked_per_s == least else Verdict.PASS
             text = f"etcd does not carry {found.asked_per_s} writes/s: {'; '.join(lines)}"
-            yield Finding(severity, text, _advice(found))
+            yield Finding(severity, text, _advice(found, _binds(phase, [step])))
     yield from ready
     yield from etcd_room.findings(phase)
 
 
-def _advice(found: Measured) -> str:
+def _advice(found: Measured, binds: str) -> str:
     if found.asked_per_s == LOADS["s"].writes_per_s:
-        return "this is the least that etcd's makers ask for: give it a disk of its own, an SSD"
+        other = "look at its hosts' CPU, the network between them, and single slow flushes"
+        remedy = other if binds.startswith(_NOT_DISK) else "give it a disk of its own, an SSD"
+        return f"this is the least that etcd's makers ask for: {remedy}"
     return "keep the cluster below the size that this load stands for"

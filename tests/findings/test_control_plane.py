@@ -62,6 +62,8 @@ def test_a_disk_that_is_quick_is_not_what_holds_writes_back() -> None:
     follower = series("etcd_wal_fsync_mean_s", "n2", dict.fromkeys(SECONDS, 0.2))
     result = judged([tried(0, SLOW)], flushes, follower)
     assert result.binds == "not the disk: a flush takes 2 ms on n1"
+    assert "SSD" not in result.findings[0].advice
+    assert "CPU" in result.findings[0].advice
 
 
 def test_the_disk_of_a_bystander_is_not_that_of_the_leader() -> None:
