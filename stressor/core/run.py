@@ -7,6 +7,7 @@ seconds of the run's clock and come in with the events.
 """
 
 import math
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
@@ -16,7 +17,7 @@ from stressor.core import events as ev
 from stressor.core.needs import give_up, pass_over
 from stressor.core.schedule import flaws
 from stressor.core.state import STOPPED, RunState, Stage
-from stressor.core.thresholds import breach, observe, watches
+from stressor.core.thresholds import Watch, breach, observe, observed, watches
 from stressor.core.trips import described
 from stressor.core.verdict import merge, worse
 from stressor.model import (
@@ -152,13 +153,17 @@ def _watch(state: RunState, gates: tuple[Gate, ...], at_s: float) -> RunState:
 
 
 def _sample(state: RunState, sample: Sample, at_s: float) -> Decision:
+    """Only the gates of its source are judged; ticks find those that fell silent. All of them for
+    each sample would cost the square of the number of hosts (docs/scale.md)."""
     lead, sample = leadership.excuse(state.lead, sample)
-    state = replace(state, lead=lead, watches=tuple(observe(w, sample) for w in state.watches))
-    return _judge(state, at_s)
+    watches, own = observed(state.watches, sample)
+    return _judge(replace(state, lead=lead, watches=watches), own, at_s)
 
 
-def _judge(state: RunState, at_s: float) -> Decision:
-    breaches = [b for b in (breach(w, at_s) for w in state.watches) if b is not None]
+def _judge(state: RunState, watches: Iterable[Watch], at_s: float) -> Decision:
+    breaches = [b for b in (breach(w, at_s) for w in watches) if b is not None]
+    if not breaches:
+        return state, ()
     stops = [b for b in breaches if b.gate.action is GateAction.STOP]
     if stops:
         return stopping.breached(state, at_s, min(stops, key=lambda b: b.stale))
@@ -178,7 +183,7 @@ def _tick(state: RunState, event: ev.Tick) -> Decision:
     if silent and state.stage is not Stage.ARMING:
         why = f"no answer from the guard of {', '.join(silent)} for {SILENCE_LIMIT_S:.0f} s"
         return stopping.stop(state, event.at_s, StopReason.GUARD_LOST, why)
-    state, warnings = _judge(state, event.at_s)
+    state, warnings = _judge(state, state.watches, event.at_s)
     if state.stage in STOPPED:
         return state, warnings
     state, effects = _advance(state, event.at_s)

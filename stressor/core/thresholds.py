@@ -79,6 +79,15 @@ def observe(watch: Watch, sample: Sample) -> Watch:
     )
 
 
+def observed(known: Iterable[Watch], sample: Sample) -> tuple[tuple[Watch, ...], list[Watch]]:
+    """All watches after `sample`, and those of them that are at its source."""
+    after, source = list(known), sample.source
+    own = [at for at, watch in enumerate(after) if watch.source == source]
+    for at in own:
+        after[at] = observe(after[at], sample)
+    return tuple(after), [after[at] for at in own]
+
+
 def judge(watch: Watch, at_s: float) -> GateState:
     """Where the gate stands at `at_s`."""
     if at_s - _newest(watch) > STALE_PERIODS * watch.period_s:
