@@ -17,10 +17,11 @@ import subprocess
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
 from pathlib import Path
+from typing import Any
 
 from stressor.errors import JournalError
 
@@ -313,19 +314,22 @@ def _create(path: Path, header: bytes) -> int:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        fd = os.open(path, flags, 0o600)
-        _write_all(fd, header)
-        os.fsync(fd)
-        _sync_folder(path.parent)
+        with _own_folder(path.parent) as folder:
+            fd = os.open(path.name, flags, 0o600, dir_fd=folder)
+            _write_all(fd, header)
+            os.fsync(fd)
+            os.fsync(folder)
     except OSError as error:
         raise JournalError(f"{path}: cannot be written: {error.strerror}") from error
     return fd
 
 
-def _sync_folder(path: Path) -> None:
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+@contextlib.contextmanager
+def _own_folder(path: Path) -> Iterator[int]:
+    """Not through a link: whoever laid it would choose where the run writes."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC | os.O_NOFOLLOW)
     try:
-        os.fsync(fd)
+        yield fd
     finally:
         os.close(fd)
 
@@ -352,13 +356,23 @@ def _header(value: dict[str, object], where: str) -> Header:
         raise JournalError(f"{where}: damaged: the first line is no journal header")
     if schema > SCHEMA:
         raise JournalError(f"{where}: schema {schema} is newer than this program ({SCHEMA})")
-    known = {field.name for field in fields(Header)}
-    argv = value.get("argv")
+    kinds = {field.name: field.type for field in fields(Header)}
+    kept: dict[str, Any] = {name: inner for name, inner in value.items() if name in kinds}
+    for name in [name for name, inner in kept.items() if not _fits(inner, kinds[name])]:
+        if kinds[name] is not str:
+            raise JournalError(f"{where}: damaged: the header is not complete: {name}")
+        kept[name] = ""
     try:
-        kept = {name: inner for name, inner in value.items() if name in known}
-        return Header(**{**kept, "argv": tuple(argv)})  # type: ignore[arg-type]
-    except TypeError as error:
+        return Header(**{**kept, "argv": tuple(kept["argv"])})
+    except (KeyError, TypeError) as error:
         raise JournalError(f"{where}: damaged: the header is not complete") from error
+
+
+def _fits(value: object, kind: object) -> bool:
+    if kind in (int, float):
+        return isinstance(value, int | float) and abs(value) <= sys.float_info.max
+    words = [value] if kind is str else value
+    return isinstance(words, list) and all(isinstance(word, str) for word in words)
 
 
 def _record(value: dict[str, object], where: str) -> Record:

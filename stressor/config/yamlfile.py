@@ -15,6 +15,10 @@ import yaml
 from stressor.errors import ConfigError
 
 Place = tuple[str | int, ...]
+LARGEST_BYTES = 16 * 2**20
+"""Five times an inventory of 5,000 hosts, each with an RSA key."""
+DEEPEST = 100
+"""Levels. PyYAML takes the square of their number in time."""
 _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null"))
 _TEXT_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "timestamp", "value"))
 
@@ -118,8 +122,6 @@ def parse_yaml(shown: str, text: str) -> Document:
         root = yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.YAMLError as error:
         raise ConfigError((_syntax_mistake(shown, text, error),)) from error
-    except RecursionError as error:
-        raise ConfigError((f"{shown}:1: nested too deeply to be read",)) from error
     if root is None:
         raise ConfigError((f"{shown}:1: the file is empty",))
     reading = _Reading()
@@ -129,7 +131,11 @@ def parse_yaml(shown: str, text: str) -> Document:
 
 def _text(path: Path) -> str:
     try:
-        return path.read_bytes().decode("utf-8")
+        with path.open("rb") as file:
+            raw = file.read(LARGEST_BYTES + 1)
+        if len(raw) > LARGEST_BYTES:
+            raise ConfigError((f"{path}:1: is larger than {LARGEST_BYTES >> 20} MiB",))
+        return raw.decode("utf-8")
     except OSError as error:
         raise ConfigError((f"{path}:1: cannot be read: {error.strerror}",)) from error
     except UnicodeDecodeError as error:
@@ -141,10 +147,20 @@ def _refuse_aliases(path: str, text: str) -> None:
         path,
         (
             Mistake(_line(event.start_mark), f"alias `*{event.anchor}`: write the value out")
-            for event in yaml.parse(text, Loader=yaml.SafeLoader)
+            for event in _events(path, text)
             if isinstance(event, yaml.AliasEvent)
         ),
     )
+
+
+def _events(path: str, text: str) -> Iterator[yaml.Event]:
+    depth = 0
+    for event in yaml.parse(text, Loader=yaml.SafeLoader):
+        depth += isinstance(event, yaml.CollectionStartEvent)
+        depth -= isinstance(event, yaml.CollectionEndEvent)
+        if depth > DEEPEST:
+            raise ConfigError((f"{path}:1: nested too deeply to be read",))
+        yield event
 
 
 def _line(mark: object) -> int:
@@ -197,7 +213,7 @@ class _Reading:
             return Opaque(node.tag)
         try:
             return yaml.SafeLoader("").construct_object(node)
-        except ValueError:
+        except (LookupError, ValueError):
             self._mistake(node, f"`{node.value}` is not a value that YAML knows")
             return None
 

@@ -56,7 +56,10 @@ def parse(lines: Iterable[bytes]) -> ApiPage | str:
                 tally.add(line)
             except ValueError:
                 return f"not a metric: {line[:200].decode('utf-8', 'replace')}"
-    return tally.page()
+    try:
+        return tally.page()
+    except (OverflowError, ValueError):
+        return "not a metric: a count is no number"
 
 
 def difference(before: ApiPage | str, after: ApiPage | str) -> Served | str:

@@ -36,7 +36,7 @@ def read(text: str, parse: Callable[[Any], T]) -> T | None:
     """What `parse` makes of the JSON document; None where it is none, or of another shape."""
     try:
         return parse(json.loads(text))
-    except (AttributeError, IndexError, KeyError, RecursionError, TypeError, ValueError):
+    except (AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError):
         return None
 
 

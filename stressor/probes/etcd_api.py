@@ -27,7 +27,9 @@ def status(body: bytes) -> Status | None:
     header = data.get("header")
     if not isinstance(header, dict) or "version" not in data:
         return None
-    errors = data.get("errors") or ()
+    errors = data.get("errors") or []
+    if not isinstance(errors, list):
+        return None
     return Status(
         str(header.get("cluster_id", "")),
         str(header.get("member_id", "")),
@@ -55,6 +57,9 @@ def members(body: bytes) -> tuple[ListedMember, ...] | None:
     """None when the answer is no list of members."""
     rows = _object(body).get("members")
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
+        return None
+    urls = (row.get(key) or [] for row in rows for key in ("peerURLs", "clientURLs"))
+    if not all(isinstance(some, list) and all(isinstance(u, str) for u in some) for some in urls):
         return None
     return tuple(
         ListedMember(
@@ -87,7 +92,7 @@ def message(body: bytes) -> str:
 def _object(body: bytes) -> Mapping[str, Any]:
     try:
         data = json.loads(body)
-    except ValueError:
+    except (ValueError, RecursionError):
         return {}
     return data if isinstance(data, dict) else {}
 
@@ -96,5 +101,5 @@ def _whole(data: Mapping[str, Any], name: str) -> int:
     """The gateway leaves out what is zero, and writes 64 bits as text."""
     try:
         return int(data.get(name, 0))
-    except (TypeError, ValueError):
+    except (OverflowError, TypeError, ValueError):
         return 0

@@ -91,6 +91,6 @@ def _read(text: str) -> object:
     for line in reversed(text.splitlines()):
         try:
             return json.loads(line)
-        except ValueError:
+        except (ValueError, RecursionError):
             continue
     return None

@@ -34,7 +34,7 @@ SIGNALS = (
     ),
 )
 
-_TOTAL = re.compile(r"^(some|full) .*\btotal=(\d+)$", re.MULTILINE)
+_TOTAL = re.compile(r"^(some|full) .*\btotal=(\d{1,20})$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)

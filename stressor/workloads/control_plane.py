@@ -86,7 +86,7 @@ def _metrics(text: str) -> Iterator[tuple[str, float]]:
             # It prints the whole number above the rate: 135 stands for 134.0 to 134.99.
             value -= 1
         # Where no write at all succeeded, there is nothing to take a deviation of.
-        if not math.isnan(value):
+        if math.isfinite(value):
             yield name, value
     if _WORD.search(text):
         yield "etcd_write_error_count", float(sum(int(n) for _, n in _ERROR.findall(text)))

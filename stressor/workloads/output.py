@@ -3,6 +3,9 @@
 import json
 from collections.abc import Iterator, Mapping
 
+LARGEST = 1e30
+"""Far beyond any counter of 64 bits, and far from where sums become infinite: the journal takes
+no infinity, and the decider ends over what it cannot write down."""
 _ANY_TOOL = {
     124: "ended by its own time limit",
     137: "killed (SIGKILL)",
@@ -17,7 +20,7 @@ def documents(text: str) -> Iterator[Mapping[str, object]]:
     while start >= 0:
         try:
             document, end = decoder.raw_decode(text, start)
-        except ValueError:
+        except (ValueError, RecursionError):
             return
         yield document
         start = text.find("{", end)
@@ -31,11 +34,12 @@ def at(said: object, *path: str) -> object:
 
 
 def figure(said: object, *path: str, scale: float = 1.0) -> float | None:
-    """The number at `path`, times `scale`; None where there is none. `true` is no number."""
+    """The number at `path`, times `scale`; None where there is none. Neither `true` nor NaN is
+    one."""
     value = at(said, *path)
     if isinstance(value, bool) or not isinstance(value, int | float):
         return None
-    return value * scale
+    return value * scale if abs(value) < LARGEST else None
 
 
 def exit_problems(tool: str, exit_code: int | None, words: Mapping[int, str]) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from stressor.workloads import output
 
 # "metrc: [pid] stressor, bogo ops, real time, user time, system time, bogo ops per s of real time"
 _METRIC = re.compile(
-    r"metrc: \[\d+\] (\S+)\s+(\d+)\s+([\d.]+)\s+([\d.]+)\s+([\d.]+)\s+([\d.]+)\s+[\d.]+$",
+    r"metrc: \[\d+\] (\S+)\s+(\d{1,20})" + 4 * r"\s+(\d{1,20}(?:\.\d+)?)" + r"\s+[\d.]+$",
     re.MULTILINE,
 )
 _EXIT_WORDS = {
