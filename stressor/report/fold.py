@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from stressor.core.findings import PhaseResult
 from stressor.core.needs import Continued
 from stressor.core.verdict import merge, of_exit_code
+from stressor.errors import ExitCode
 from stressor.journal import Journal, Record
 from stressor.model import HostState, Verdict
 from stressor.report import read
@@ -29,9 +30,9 @@ from stressor.report.facts import (
 )
 from stressor.report.leaders import left
 from stressor.report.phases import outcome, results
+from stressor.report.proofs import Proofs
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
-_SILENT = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
 
 
 def fold(journal: Journal) -> RunReport:
@@ -54,7 +55,7 @@ class _Fold:
     warnings: list[BreachFact] = field(default_factory=list)
     guarded: tuple[str, ...] = ()
     guards: dict[str, GuardFact] = field(default_factory=dict)
-    proofs: dict[str, ProofFact] = field(default_factory=dict)
+    proofs: Proofs = field(default_factory=Proofs)
     acked_s: dict[str, float] = field(default_factory=dict)
     proven_s: dict[str, float] = field(default_factory=dict)
     arrived_s: dict[tuple[str, str], float] = field(default_factory=dict)
@@ -144,7 +145,7 @@ class _Fold:
         index = read.whole(step, "index")
         if index is None:
             return
-        self.step, self.proofs = index, {}
+        self.step, self.proofs = index, Proofs()
         self.steps[index] = StepFact(
             index=index,
             phase=read.text(step, "phase"),
@@ -178,7 +179,8 @@ class _Fold:
         step = read.whole(record.data, "step")
         self._change_step(step, lambda s: replace(s, results=(*s.results, result)))
 
-    def on_prove(self, _: Record) -> None:
+    def on_prove(self, record: Record) -> None:
+        self.proofs.ask(read.texts(record.data, "hosts") if self.stop else (), record.t)
         self._reach("proving")
 
     def on_warning(self, record: Record) -> None:
@@ -191,7 +193,8 @@ class _Fold:
         breach = read.breach(read.part(record.data, "breach"))
         reason, detail = read.text(record.data, "reason"), read.text(record.data, "detail")
         self.stop = StopFact(record.t, reason, detail, breach, self._cause_s(breach), ())
-        self.proofs = {}
+        self.proofs = Proofs()
+        self.proofs.ask(self.guarded, record.t)
         if breach is not None:
             self._change_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
         self._reach("aborting")
@@ -203,14 +206,7 @@ class _Fold:
         return self.arrived_s.get((breach.signal, breach.source))
 
     def on_proven(self, record: Record) -> None:
-        """As the decider does: silence never replaces proof, nor does "nothing here" replace what
-        the first kill counted."""
-        cold = record.data.get("cold") is True
-        proof = read.proof(read.part(record.data, "proof"), record.t, cold)
-        old = self.proofs.get(proof.host)
-        again = proof.proven and proof.stopped == 0
-        if old is None or not old.proven or not (again or proof.state in _SILENT):
-            self.proofs[proof.host] = proof
+        proof = self.proofs.take(record)
         if self.stop is not None and proof.proven:
             self.proven_s.setdefault(proof.host, record.t)
         elif proof.state is HostState.SURVIVORS:
@@ -297,7 +293,8 @@ def _counted(old: SignalFact, value: float | None, at_s: float) -> SignalFact:
 def _report(journal: Journal, state: _Fold) -> RunReport:
     header = journal.header
     started = any(not step.never_was for step in state.steps.values())
-    proofs = _final_proofs(state) if started else ()
+    accepted = state.exit_code not in (None, ExitCode.NOT_PROVEN_DEAD)
+    proofs = state.proofs.final(state.guarded, accepted=accepted) if started else ()
     steps = tuple(_judged(step, state) for step in state.steps.values())
     phases = results(journal)
     summary = left(journal) if state.exit_code is None else state.summary
@@ -334,16 +331,6 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
     )
 
 
-def _final_proofs(state: _Fold) -> tuple[ProofFact, ...]:
-    """One for each host that must be proven; where there was no word, that is said."""
-    hosts = dict.fromkeys((*state.guarded, *state.proofs))
-    none = HostState.UNVERIFIED
-    return tuple(
-        state.proofs.get(host, ProofFact(host, none, None, 0, (), "no proof in the journal", False))
-        for host in hosts
-    )
-
-
 def _judged(step: StepFact, state: _Fold) -> StepFact:
     """A step's verdict: its results, one of each node, and a stop that fell into it."""
     verdicts = [result.verdict for result in step.results]
@@ -374,7 +361,7 @@ def _next_command(
     run: str | None, state: _Fold, started: bool, proofs: tuple[ProofFact, ...]
 ) -> str:
     proven = bool(proofs) and all(proof.proven for proof in proofs)
-    if run is None or (started and not proven):
+    if run is None or (started and not proven) or state.exit_code == ExitCode.NOT_PROVEN_DEAD:
         return "stressor abort"
     if state.recovery is not None and state.recovery.next_command:
         return state.recovery.next_command
