@@ -8,7 +8,7 @@ Invariants are checked after every event; `Violation` names the seed. Same seed,
 import heapq
 import random
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from stressor.core import effects as fx
@@ -17,17 +17,9 @@ from stressor.core.run import begin, step
 from stressor.core.state import STOPPED, RunState
 from stressor.core.stopping import START_BY_S
 from stressor.errors import ExitCode
-from stressor.model import (
-    HostProof,
-    HostState,
-    LoadResult,
-    Plan,
-    Sample,
-    StopReason,
-    Survivor,
-    Verdict,
-)
-from stressor.testing.simhost import Fault, SimHost
+from stressor.model import HostProof, LoadResult, Plan, Sample, StopReason, Verdict
+from stressor.testing.observer import Observer
+from stressor.testing.simhost import PROCESSES, Fault, SimHost
 from stressor.testing.story import HOSTS, a_plan, one_step
 
 TICK_S = 0.25
@@ -40,7 +32,6 @@ VOID_S = 2.0
 """A start whose API request is slower than this was sent, and cannot be called back."""
 WATCHER_S = 5.0
 """How often a guard looks for late-comers after a kill (design.md, Kill)."""
-SURVIVOR = Survivor(4711, "fio", "D", "blk_mq_get_tag", 9.0)
 
 
 class Violation(AssertionError):
@@ -70,6 +61,7 @@ class SimCluster:
     ended_s: float | None = None
     stop_sent: bool = False
     _state: RunState = field(init=False)
+    _observer: Observer = field(init=False)
     _hosts: dict[str, SimHost] = field(init=False)
     _due: list[tuple[float, int, Action]] = field(default_factory=list, init=False)
     _serial: int = 0
@@ -91,7 +83,8 @@ class SimCluster:
         """To the end of the run and of all load; the exit code, None if the process was killed.
         Raises Violation."""
         self._hosts = {name: SimHost(name) for name in self.plan.guarded}
-        self._lame = self.rng.choice(HOSTS)
+        self._lame = self.rng.choice(self.plan.guarded)
+        self._observer = Observer(self.plan)
         for fault, at_s in self.faults.items():
             self._later(at_s, partial(self._break, fault))
         self._state, effects = begin(self.plan)
@@ -135,6 +128,7 @@ class SimCluster:
         was = self._state.stage
         self._state, effects = step(self._state, event)
         self.history.append(("event", event))
+        self._observer.hear(event)
         if self._state.stop is not None and self._state.stage not in STOPPED:
             self._fail("a stopped run went on (I3)")
         if was in STOPPED and self._state.stage not in STOPPED:
@@ -148,13 +142,16 @@ class SimCluster:
             self.history.append(("effect", effect))
             if self.stop_sent and isinstance(effect, fx.StartLoad | fx.ArmGuards | fx.Beat):
                 self._fail(f"{type(effect).__name__} after the stop (I3)")
+            for what in self._observer.broken(effect, self.at_s):
+                self._fail(what)
             self._act(effect)
 
     def _act(self, effect: fx.Effect) -> None:
         match effect:
             case fx.ArmGuards():
+                slowest_s = 2.0 + 1.5 * self.faults.get(Fault.ARMING_SLOW, 0.0)
                 for host in self._hosts.values():
-                    self._later(self.rng.uniform(0.05, 2.0), partial(self._arm, host))
+                    self._later(self.rng.uniform(0.05, slowest_s), partial(self._arm, host))
             case fx.Beat():
                 self._beat_s = self.at_s
                 for host in self._hosts.values():
@@ -236,21 +233,13 @@ class SimCluster:
                 return
             if kill and not cold:
                 self._tell(ev.GuardAcknowledged(self.at_s, name, "kill", self.at_s - sent_s))
-            had = host.kill(self.at_s) if kill else False
-            alive = host.loaded(self.at_s)
-            state = HostState.STOPPED if had else HostState.CLEAN
-            survivors = (SURVIVOR,) if alive else ()
-            state = HostState.SURVIVORS if alive else state
-            self._later(
-                0.6 + host.proof_delay_s,
-                lambda: self._tell(
-                    ev.HostProven(
-                        self.at_s,
-                        HostProof(name, state, int(had), survivors, self.at_s - sent_s),
-                        cold,
-                    )
-                ),
-            )
+            answer = partial(answered, host.proof(self.at_s, kill=kill, cold=cold))
+            self._later(0.6 + host.proof_delay_s, answer)
+            if self._broken(Fault.PROOF_REPEATED):
+                self._later(self.rng.uniform(1.0, 20.0), answer)
+
+        def answered(proof: HostProof) -> None:
+            self._tell(ev.HostProven(self.at_s, replace(proof, took_s=self.at_s - sent_s), cold))
 
         self._later(1.0 if cold else 0.02, arrive)
 
@@ -258,7 +247,7 @@ class SimCluster:
         host = self._hosts[name]
         if host.reachable(self.at_s):
             hidden = Fault.LOAD_NEVER_SEEN in self.faults
-            count = 4 if host.loaded(self.at_s) and not hidden else 0
+            count = PROCESSES if host.loaded(self.at_s) and not hidden else 0
             self._tell(ev.LoadSeen(self.at_s, name, count, ("fio",) if count else ()))
 
     # --- load and API
@@ -331,16 +320,19 @@ class SimCluster:
 
     # --- signals and faults
 
+    def reading(self, signal: str, source: str) -> float | None:
+        """What a probe finds now."""
+        if self._broken(Fault.PROBE_NONE):
+            return None
+        return 0.6 if self._broken(Fault.SLOW_FSYNC) else 0.005
+
     def _sample(self) -> None:
         if not self._running():
             return
-        value: float | None = 0.6 if self._broken(Fault.SLOW_FSYNC) else 0.005
-        if self._broken(Fault.PROBE_NONE):
-            value = None
         if not self._broken(Fault.PROBE_DEAD):
             for signal, sources in self.plan.sources.items():
                 for source in sources:
-                    reading = Sample(self.at_s, signal, source, value)
+                    reading = Sample(self.at_s, signal, source, self.reading(signal, source))
                     self._tell(ev.SampleTaken(self.at_s, reading))
         self._later(1.0, self._sample)
 
@@ -350,17 +342,16 @@ class SimCluster:
     def _break(self, fault: Fault) -> None:
         host = self._hosts[self._lame]
         match fault:
-            case Fault.CHANNEL_FROZEN:
-                host.channel_frozen_s = self.at_s
             case Fault.CHANNEL_CLOSED if host.armed:
                 host.channel_open = False
                 self._tell(ev.GuardLost(self.at_s, host.name, "eof"))
-            case Fault.HOST_FROZEN:
-                host.frozen_until_s = self.at_s + self.rng.uniform(1.0, 90.0)
-            case Fault.D_STATE:
-                host.stuck_until_s = self.at_s + self.rng.uniform(1.0, 60.0)
-            case Fault.PROOF_LATE:
-                host.proof_delay_s = self.rng.uniform(0.5, 15.0)
+            case Fault.JOURNAL_DISK_FULL:
+                self._tell(ev.StopRequested(self.at_s, StopReason.LATE_JOURNAL, "no space"))
+            case Fault.API_SAYS_ENDED if (on := self._observer.step) is not None:
+                # Of load that runs. Said of load that is yet to begin it is believed: a known
+                # limit (docs/reliability.md).
+                for node in (n for n in on.nodes if self._hosts[n].loaded(self.at_s)):
+                    self._tell(ev.LoadFinished(self.at_s, on.index, LoadResult(node, Verdict.PASS)))
             case Fault.DECIDER_PAUSED:
                 self._resume_s = self.at_s + self.rng.uniform(0.5, 20.0)
             case Fault.ORCHESTRATOR_KILLED:
@@ -372,7 +363,7 @@ class SimCluster:
                 if host.reachable(self.at_s):
                     self._tell(ev.GuardTripped(self.at_s, host.name, "tombstone"))
             case _:
-                pass
+                host.suffer(fault, self.at_s, self.rng)
 
     # --- invariants
 

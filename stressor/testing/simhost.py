@@ -1,7 +1,14 @@
 """The machines of a simulated cluster, and what may go wrong with them. Times are absolute."""
 
+import random
 from dataclasses import dataclass
 from enum import StrEnum
+
+from stressor.model import HostProof, HostState, Survivor
+
+PROCESSES = 4
+"""Of the load on one host."""
+SURVIVOR = Survivor(4711, "fio", "D", "blk_mq_get_tag", 9.0)
 
 
 class Fault(StrEnum):
@@ -25,6 +32,12 @@ class Fault(StrEnum):
     LOAD_OVERRUNS = "load_overruns"
     OPERATOR_STOPS = "operator_stops"
     ABORTED_ELSEWHERE = "aborted_elsewhere"
+    HOST_REBOOTS = "host_reboots"
+    ARMING_SLOW = "arming_slow"
+    PROOF_CUT = "proof_cut"
+    PROOF_REPEATED = "proof_repeated"
+    API_SAYS_ENDED = "api_says_ended"
+    JOURNAL_DISK_FULL = "journal_disk_full"
 
 
 @dataclass(slots=True)
@@ -45,6 +58,36 @@ class SimHost:
     channel_frozen_s: float | None = None
     channel_open: bool = True
     proof_delay_s: float = 0.0
+    cuts_proofs: bool = False
+
+    def suffer(self, fault: Fault, at_s: float, rng: random.Random) -> None:
+        """Those faults of which nobody is told."""
+        match fault:
+            case Fault.CHANNEL_FROZEN:
+                self.channel_frozen_s = at_s
+            case Fault.HOST_FROZEN:
+                self.frozen_until_s = at_s + rng.uniform(1.0, 90.0)
+            case Fault.D_STATE:
+                self.stuck_until_s = at_s + rng.uniform(1.0, 60.0)
+            case Fault.PROOF_LATE:
+                self.proof_delay_s = rng.uniform(0.5, 15.0)
+            case Fault.PROOF_CUT:
+                self.cuts_proofs = True
+            case Fault.HOST_REBOOTS:
+                # Guard, tombstone and timer were in memory. A pod that had not begun may yet.
+                self.armed = self.tombstone = False
+                self.load_until_s, self.frozen_until_s = None, at_s + rng.uniform(10.0, 200.0)
+            case _:
+                pass
+
+    def proof(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
+        """Its answer to an order; how long that took is not said."""
+        had = kill and self.kill(at_s)
+        if self.cuts_proofs and not cold:
+            return HostProof(self.name, HostState.UNVERIFIED, detail="half a line")
+        if self.loaded(at_s):
+            return HostProof(self.name, HostState.SURVIVORS, PROCESSES * had, (SURVIVOR,))
+        return HostProof(self.name, HostState.STOPPED if had else HostState.CLEAN, PROCESSES * had)
 
     def loaded(self, at_s: float) -> bool:
         """Whether load is alive, a frozen or a stuck one too."""

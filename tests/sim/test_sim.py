@@ -19,15 +19,17 @@ from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS
 from tests.report.journals import journal
+from tests.simulations import trial
 
-FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:200").split(":"))
+FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
 BATCH = 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(FIRST, LAST, BATCH))
 def test_no_seed_breaks_an_invariant(first: int) -> None:
     for seed in range(first, min(first + BATCH, LAST)):
-        SimCluster.seeded(seed).run()
+        trial(seed)
 
 
 def test_same_seed_same_run() -> None:

@@ -1,0 +1,69 @@
+"""The outage that stressor began with, under the real decider and the real gates: disk load on two
+workers, whose disks also carry the etcd of another cluster.
+
+Every reading is made up. Only the slowest fsync is of that day (docs/incidents.md).
+"""
+
+import math
+import random
+
+from stressor.core import schedule
+from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
+from stressor.probes import SIGNALS
+from stressor.testing.sim import SimCluster
+from stressor.workloads.gates import safety_gates, slow_fsync_s
+
+NEIGHBOUR = "mgmt-1"
+WORKERS = ("work-1", "work-2")
+SLOWEST_FSYNC_S = 1.258
+ELECTION_TIMEOUT_S = 1.0
+GROWTH = 1.75
+"""Of the neighbour's fsyncs, each second of load: they break the limit after about eight."""
+SEED = 3
+
+
+class Incident(SimCluster):
+    """Quiet until load comes; then the neighbour's fsyncs take longer and longer."""
+
+    def reading(self, signal: str, source: str) -> float | None:
+        """Made up."""
+        ages_s = (self.at_s - h.started_s for h in self._hosts.values() if h.loaded(self.at_s))
+        loaded_s = max(ages_s, default=0.0) if source in (NEIGHBOUR, *WORKERS) else 0.0
+        fsync_s, noise = (
+            min(SLOWEST_FSYNC_S, 0.006 * math.pow(GROWTH, loaded_s)),
+            self.rng.uniform(1.0, 1.3),
+        )
+        return {
+            "etcd_wal_fsync_slow_count": float(fsync_s > slow_fsync_s(ELECTION_TIMEOUT_S)),
+            "etcd_wal_fsync_p99_s": fsync_s * noise,
+            "etcd_has_leader": 1.0,
+            "apiserver_ready": 1.0,
+            "psi_io_full_ratio": (0.005 + 0.03 * loaded_s) * noise,
+        }.get(signal, 0.0)
+
+
+def incident(run: str) -> Incident:
+    """Not yet run. The same each time."""
+    return Incident(SEED, random.Random(SEED), _plan(run))
+
+
+def _plan(run: str) -> Plan:
+    plane, url = frozenset({Role.CONTROL_PLANE}), "simulated"
+    hosts = (
+        Host("cp-1", (), plane, etcd_metrics_url=url, apiserver_url=url),
+        Host(NEIGHBOUR, (), frozenset({Role.BYSTANDER}), etcd_metrics_url=url),
+        *(Host(name, (), frozenset({Role.WORKER})) for name in WORKERS),
+    )
+    disk = Phase("disk", "disk", WORKERS, 60.0, 120.0, params={"jobs": 32})
+    gates = safety_gates(ELECTION_TIMEOUT_S)
+    return schedule.plan(
+        Suite("incident", 2.0, (disk,)),
+        Inventory("simulated", hosts),
+        run=run,
+        image="none",
+        signals=[spec for spec in SIGNALS if any(gate.signal == spec.name for gate in gates)],
+        safety_gates=gates,
+        storage_notes=(
+            f"storage of load and of etcd on {NEIGHBOUR}: unknown; accepted: another pool",
+        ),
+    )

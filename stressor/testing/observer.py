@@ -1,0 +1,153 @@
+"""The invariants as an onlooker can check them, from what goes into the decider and what comes out.
+
+It shares neither code nor constants with `core`: a limit that is wrong there must not be wrong here
+as well. Its figures are those of ARCHITECTURE.md.
+"""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from stressor.core import effects as fx
+from stressor.core import events as ev
+from stressor.errors import ExitCode
+from stressor.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
+
+SILENCE_S = 3.0
+LATENESS_S = 1.0
+STALE_PERIODS = 3.0
+ABORT_S = 30.0
+ARRIVAL_S = 62.0
+"""For so long after its order load may begin; an abort has its time from then on."""
+SLACK_S = 0.01
+
+
+@dataclass(slots=True)
+class Observer:
+    """Of one run. `cause`: why it has to stop; empty: it need not. `doubt_s`: proofs that were
+    ordered before then say nothing. `unseen`: load that was ordered and that no guard saw."""
+
+    plan: Plan
+    step: Step | None = None
+    armed_s: dict[str, float] = field(default_factory=dict)
+    heard_s: dict[str, float] = field(default_factory=dict)
+    known_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    proven: set[str] = field(default_factory=set)
+    gone_cold: set[str] = field(default_factory=set)
+    unseen: set[tuple[int, str]] = field(default_factory=set)
+    starts: int = 0
+    doubt_s: float = 0.0
+    verdict_by_s: float = math.inf
+    cause: str = ""
+    through: bool = False
+
+    def hear(self, event: ev.Event) -> None:
+        """What the decider is told."""
+        match event:
+            case ev.GuardArmed():
+                self.armed_s[event.host] = self.heard_s[event.host] = event.at_s
+            case ev.GuardAcknowledged():
+                self.heard_s[event.host] = event.at_s
+            case ev.SampleTaken():
+                self._sample(event.sample)
+            case ev.HostProven():
+                self._proof(event.proof, event.at_s)
+            case ev.LoadSeen() if event.processes and self.step is not None:
+                self.unseen.discard((self.step.index, event.host))
+            case ev.StartDropped(created=0):
+                self.starts -= 1
+            case ev.GuardLost() | ev.GuardTripped() | ev.GuardRefused() | ev.StopRequested():
+                self._must_stop(type(event).__name__)
+            case ev.Tick() if event.lateness_s > LATENESS_S and self._armed():
+                self._must_stop("a late tick")
+                self.verdict_by_s += event.lateness_s
+            case _:
+                pass
+
+    def broken(self, effect: fx.Effect, at_s: float) -> Iterator[str]:
+        """What is wrong with doing this now. To be read to its end, for each effect in turn."""
+        match effect:
+            case fx.StartLoad():
+                yield from self._starting(effect.step, at_s)
+            case fx.Beat() if not self.through:
+                yield from self._going_on(at_s)
+            case fx.StopLoad():
+                self.proven = set()
+                self.verdict_by_s = max(at_s, self.doubt_s + ARRIVAL_S) + ABORT_S
+                self._must_stop("the order to stop")
+            case fx.ColdKill():
+                self.gone_cold.add(effect.host)
+                late = at_s > self.verdict_by_s + LATENESS_S
+                yield from ("an abort went on beyond its time",) if late else ()
+            case fx.CleanUp(suspend_only=False):
+                self.through = True
+            case fx.Disarm() if self._unproven():
+                yield f"guards were told to quit without proof of {self._unproven()} (I5)"
+            case fx.Finish():
+                yield from self._ending(effect.exit_code)
+            case _:
+                pass
+
+    def _armed(self) -> bool:
+        return self.armed_s.keys() >= set(self.plan.guarded)
+
+    def _must_stop(self, cause: str) -> None:
+        self.cause = self.cause or ("" if self.through else cause)
+
+    def _stops(self) -> Iterator[Gate]:
+        gates = (self.step or self.plan.steps[0]).gates
+        return (gate for gate in gates if gate.action is GateAction.STOP)
+
+    def _needed(self) -> Iterator[tuple[str, str]]:
+        return ((g.signal, at) for g in self._stops() for at in self.plan.sources.get(g.signal, ()))
+
+    def _sample(self, sample: Sample) -> None:
+        if sample.value is None or not self._armed():
+            return
+        self.known_s[sample.signal, sample.source] = sample.at_s
+        for gate in self._stops():
+            at_once = gate.signal == sample.signal and not (gate.hold_s or gate.window_s)
+            side = 1 if gate.comparison is Comparison.ABOVE else -1
+            if at_once and side * (sample.value - gate.limit) > 0:
+                self._must_stop(f"{gate.signal} broke its limit")
+
+    def _proof(self, proof: HostProof, at_s: float) -> None:
+        fresh = proof.took_s is not None and at_s - proof.took_s >= self.doubt_s - SLACK_S
+        if proof.state in (HostState.CLEAN, HostState.STOPPED) and fresh:
+            self.proven.add(proof.host)
+        elif proof.state is HostState.SURVIVORS:
+            self.proven.discard(proof.host)
+
+    def _unproven(self) -> list[str]:
+        return sorted(set(self.plan.guarded) - self.proven) if self.starts else []
+
+    def _starting(self, step: Step, at_s: float) -> Iterator[str]:
+        if self._unproven():
+            yield f"a start, and the load before it is not proven dead on {self._unproven()} (I5)"
+        self.step, self.starts, self.proven, self.doubt_s = step, self.starts + 1, set(), at_s
+        self.unseen |= {(step.index, node) for node in step.nodes if step.kind != "api"}
+        if not self._armed():
+            yield "a start before every guard is armed (I1)"
+        if not self.known_s.keys() >= set(self._needed()):
+            yield "a start before every gate has had a value (I1)"
+        yield from self._going_on(at_s)
+
+    def _going_on(self, at_s: float) -> Iterator[str]:
+        if self.cause:
+            yield f"the run went on after {self.cause} (I3)"
+        if not self._armed():
+            return
+        if at_s - min(self.heard_s.values()) > SILENCE_S + SLACK_S:
+            yield "the run went on with a silent guard (I1)"
+        for signal, source in self._needed():
+            age_s = at_s - self.known_s.get((signal, source), max(self.armed_s.values()))
+            if age_s > STALE_PERIODS * self.plan.periods_s[signal] + SLACK_S:
+                yield f"the run went on without {signal} of {source} (I4)"
+
+    def _ending(self, code: int) -> Iterator[str]:
+        if self._unproven() and code != ExitCode.NOT_PROVEN_DEAD:
+            yield f"exit {code} without proof of {self._unproven()} (I5)"
+        if not self.through and not self.gone_cold >= set(self._unproven()):
+            yield "a host was given up, and no new connection was tried (I5)"
+        if code == ExitCode.PASS and (self.cause or self.unseen):
+            yield f"a pass after {self.cause or 'load that nobody saw'} (I4)"

@@ -1,0 +1,66 @@
+"""Bugs for the decider, each of which the simulation has to notice. They go into a copy of it."""
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from tests.evidence.sources import ROOT
+
+MUTANTS: Mapping[str, tuple[str, str, str]] = {
+    "one armed guard is enough": ("run", "not state.armed >= frozenset(state.plan.guarded)", "0"),
+    "load starts before gates have values": ("run", "w.last_good_s is not None for", "True for"),
+    "a silent guard is borne": ("run", "SILENCE_LIMIT_S = 3.0", "SILENCE_LIMIT_S = 30.0"),
+    "a late tick is borne": ("run", "LATENESS_LIMIT_S = 1.0", "LATENESS_LIMIT_S = 10.0"),
+    "a tripped guard is passed over": (
+        "run",
+        "return stopping.stop(state, event.at_s, reason, why)",
+        "return state, ()",
+    ),
+    "a step has no deadline": ("run", "> state.step.deadline_s", "> 1e9"),
+    "unseen load passes": ("run", "if node in state.seen or", "if True or"),
+    "one proof is enough between steps": ("run", "if state.unproven(state.plan.guarded):", "if 0:"),
+    "nothing becomes stale": ("thresholds", "STALE_PERIODS = 3.0", "STALE_PERIODS = 300.0"),
+    "no value is a zero": (
+        "thresholds",
+        "math.isnan(sample.value):\n        return watch",
+        "math.isnan(sample.value):\n        sample = replace(sample, value=0.0)",
+    ),
+    "a gate fires a sample late": ("thresholds", "held >= watch", "held > watch"),
+    "an old proof counts": ("state", "ORDER_SLACK_S = 0.01", "ORDER_SLACK_S = 1e9"),
+    "any answer is a proof": ("state", " or self.proofs[h].state not in PROVEN", ""),
+    "late pods are not waited for": ("stopping", "at_s >= state.arrivals_until_s", "True"),
+    "no cold kill": ("stopping", "if _needs_cold(state, h, at_s)", "if False"),
+    "guards quit without proof": (
+        "stopping",
+        "() if state.unproven(state.plan.guarded)",
+        "() if 0",
+    ),
+    "99 without proof": ("stopping", "    if missing:", "    if False:"),
+    "an abort has no end": ("stopping", "BUDGET_S = 30.0", "BUDGET_S = 1e9"),
+}
+"""By name: the module of `core`, what stands there, and what stands there instead."""
+_HUNT = """
+from stressor.testing.sim import SimCluster, Violation
+for seed in range(500):
+    try:
+        SimCluster.seeded(seed).run()
+    except Violation as error:
+        print(f"seed {seed}: {error}".splitlines()[0])
+        break
+"""
+
+
+def caught(name: str, folder: Path) -> str:
+    """By which of the seeds of `make test`, and as what; empty: by none."""
+    module, sound, wrong = MUTANTS[name]
+    for room in ("", "core", "testing"):
+        (folder / "stressor" / room).mkdir(parents=True)
+        for file in (ROOT / "stressor" / room).glob("*.py"):
+            shutil.copy(file, folder / "stressor" / room)
+    path = folder / "stressor" / "core" / f"{module}.py"
+    assert path.read_text().count(sound) == 1, f"{name}: the code has changed"
+    path.write_text(path.read_text().replace(sound, wrong))
+    argv = (sys.executable, "-S", "-c", _HUNT)
+    return subprocess.check_output(argv, cwd=folder, text=True, timeout=200).strip()

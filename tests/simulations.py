@@ -1,0 +1,42 @@
+"""One seed of the simulation, with what can be asked of a run only when it is over."""
+
+from stressor.core import effects as fx
+from stressor.core import events as ev
+from stressor.core.run import begin, step
+from stressor.errors import ExitCode
+from stressor.journal import Journal
+from stressor.model import Verdict
+from stressor.report.fold import fold
+from stressor.testing.recorded import records
+from stressor.testing.sim import SimCluster
+from tests.report.journals import HEADER
+
+
+def trial(seed: int) -> SimCluster:
+    """Raises AssertionError, with the command that does it again."""
+    sim = SimCluster.seeded(seed)
+    sim.run()
+    again = f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim"
+    assert _is_decided_alike(sim), f"the same events, other effects (I9)\n{again}"
+    assert _is_reported(sim), f"the report is better than the run (I8)\n{again}"
+    return sim
+
+
+def _is_decided_alike(sim: SimCluster) -> bool:
+    state, first = begin(sim.plan)
+    said = list(first)
+    for event in (item for _, item in sim.history if isinstance(item, ev.Event)):
+        state, effects = step(state, event)
+        said += effects
+    done = [item for kind, item in sim.history if kind == "effect" and item != fx.Beat()]
+    return done == [effect for effect in said if effect != fx.Beat()]
+
+
+def _is_reported(sim: SimCluster) -> bool:
+    report = fold(Journal(HEADER, tuple(records(sim)), cut=False))
+    if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
+        return not all_clean and (report.exit_code, report.next_command) == (98, "stressor abort")
+    return sim.exit_code == ExitCode.PASS or (
+        report.exit_code == sim.exit_code and report.verdict is not Verdict.PASS
+    )
