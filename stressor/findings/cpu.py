@@ -4,6 +4,7 @@ The latency that counts is that of a client, which asks every API server once a 
 servers say of themselves, etcd's fsyncs and the nodes' CPU pressure stand beside it as figures.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean, median
@@ -41,6 +42,9 @@ LEAST_CPU = 0.7
 when it waits for half of its time (ColinIanKing/stress-ng#288); below, it was another load."""
 SEED = 1
 """Of the hinge's interval: the same journal gives the same report."""
+
+KNEE, HINGE = "knee_cores", "hinge_cores"
+_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {BESIDE[CLIENT][0]}")
 
 Answer = Knee | NoKnee | Inconclusive
 
@@ -215,14 +219,20 @@ def _confidence(phase: PhaseEvidence) -> str:
 # --- figures and findings
 
 
+def latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
+    """Of a ramp's figures, what a client waited at each number of busy cores, the fewest first."""
+    named = ((_LATENCY_AT.fullmatch(figure.name), figure.value) for figure in result.figures)
+    return tuple(sorted((float(at[1]), value) for at, value in named if at and value is not None))
+
+
 def _knee_figures(answer: Answer, server: str) -> Iterator[Figure]:
     if not isinstance(answer, Knee):
         return
     by = BESIDE[CLIENT][1].format(server)
-    yield Figure("knee_cores", answer.load, by, low=answer.calm_to, high=answer.load)
+    yield Figure(KNEE, answer.load, by, low=answer.calm_to, high=answer.load)
     if answer.hinge is not None:
         found = answer.hinge
-        yield Figure("hinge_cores", found.at, by, low=found.low, high=found.high)
+        yield Figure(HINGE, found.at, by, low=found.low, high=found.high)
 
 
 def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator[Figure]:

@@ -37,6 +37,8 @@ _SOURCES = {
     "sandbox": "API and node stamps of 1 s",
     "container": "node stamps of 1 s",
 }
+LEGS = frozenset(f"{leg}_{share}_s" for leg in _SOURCES for share in _SHARES)
+"""The figures that time a leg of a pod's start."""
 _WHO = {"scheduler": "the scheduler", "kubelet": "kubelet, runtime and network"}
 _ADVICE = {
     "scheduler": "read the scheduler's log; time writes to the API (kind control-plane)",

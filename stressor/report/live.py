@@ -27,6 +27,7 @@ _NEWEST: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
         "event.GuardAcknowledged": (("host",), ("verb",)),
         "event.LoadSeen": (("host",),),
         "effect.GrantRequests": (),
+        "effect.WatchLoad": (),
         "event.Tick": (),
         "note.Text": (),
         "note.Fact": (),

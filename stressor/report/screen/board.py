@@ -1,0 +1,223 @@
+"""How a run stands, for a screen: a fold over its journal whose size does not grow with its length.
+
+It decides nothing. Gates are judged by the decider's own functions, from the samples that the
+decider has had.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from stressor.core import leadership
+from stressor.core.effects import Finish
+from stressor.core.events import LeaderMoved
+from stressor.core.remaining import Left, left
+from stressor.core.run import ARMING_LIMIT_S
+from stressor.core.state import STOPPED, RunState, Stage
+from stressor.core.thresholds import Watch, observe, watches
+from stressor.errors import ExitCode
+from stressor.journal import Record
+from stressor.model import Gate, Plan, Sample, Step
+from stressor.report import read
+from stressor.report.facts import BreachFact, ProofFact
+from stressor.report.happenings import told
+from stressor.report.planned import plan_of, step_of
+from stressor.report.proofs import Proofs
+from stressor.report.status import SILENCE_S
+
+PAST_S = 60.0
+"""What a sparkline shows."""
+EVENTS_KEPT = 200
+
+
+@dataclass(slots=True)
+class Board:
+    """Times are seconds since the run's anchor. `step` was ordered last; None: none yet.
+
+    By signal and source, `watched` has the gates in force and `past` the readings of PAST_S. By
+    host, `answers` has when its guard last answered and after how long, `troubles` what became of
+    it instead, `load` what is known of the step there, and `proofs` its word since the last order.
+    `count` is how many `events` there were, of which the latest are kept. `cause` stopped the run.
+    """
+
+    plan: Plan = field(default_factory=lambda: plan_of({}))
+    stage: Stage = Stage.ARMING
+    since_s: float = 0.0
+    last_s: float | None = None
+    step: Step | None = None
+    finish: Finish | None = None
+    cause: BreachFact | None = None
+    watched: dict[tuple[str, str], list[Watch]] = field(default_factory=dict)
+    past: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
+    answers: dict[str, tuple[float, float | None]] = field(default_factory=dict)
+    troubles: dict[str, str] = field(default_factory=dict)
+    load: dict[str, str] = field(default_factory=dict)
+    proofs: Proofs = field(default_factory=Proofs)
+    skipped: set[str] = field(default_factory=set)
+    events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=EVENTS_KEPT))
+    count: int = 0
+    _lead: leadership.Lead = field(default_factory=leadership.Lead)
+
+    def take(self, records: Iterable[Record]) -> None:
+        """The next records of the journal."""
+        for record in records:
+            self.last_s = record.t
+            if handler := _HANDLERS.get(record.kind):
+                handler(self, record)
+            if self.finish is None and (text := told(record)) is not None and self._is_news(text):
+                self.events.append((record.t, text))
+                self.count += 1
+
+    def silent(self, now_s: float) -> bool:
+        """Whether the run has stopped writing before its end. A last word from the future is of an
+        earlier boot. Until a host has answered there may be nothing to write."""
+        limit_s = SILENCE_S + (0.0 if self.answers else ARMING_LIMIT_S)
+        return self.finish is None and not -SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
+
+    @property
+    def unproven_end(self) -> bool:
+        """Whether it has ended with load that may be alive."""
+        return self.finish is not None and self.finish.exit_code == ExitCode.NOT_PROVEN_DEAD
+
+    def words(self) -> tuple[ProofFact, ...]:
+        """What stands for each guarded host."""
+        accepted = self.finish is not None and not self.unproven_end
+        return self.proofs.final(self.plan.guarded, accepted=accepted)
+
+    @property
+    def upcoming(self) -> tuple[Step, ...]:
+        """The steps that are still to be ordered."""
+        after = -1 if self.step is None else self.step.index
+        return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
+
+    def left(self, now_s: float) -> Left | None:
+        """As `core.remaining.left`."""
+        steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
+        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
+        return left(state, now_s) if steps else None
+
+    def _is_news(self, text: str) -> bool:
+        return not self.events or self.events[-1][1] != text
+
+    def _enter(self, stage: Stage, at_s: float) -> None:
+        if self.stage not in STOPPED or stage in STOPPED:
+            self.stage, self.since_s = stage, at_s
+
+    def _watch(self, steps: Iterable[Step], at_s: float) -> None:
+        gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
+        known = tuple(watch for some in self.watched.values() for watch in some)
+        self.watched = {}
+        for one in watches(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, known):
+            self.watched.setdefault((one.gate.signal, one.source), []).append(one)
+
+    def on_plan(self, record: Record) -> None:
+        self.plan = plan_of(record.data)
+
+    def on_answer(self, record: Record) -> None:
+        took_s = read.number(record.data, "round_trip_s")
+        self.answers[read.text(record.data, "host")] = (record.t, took_s)
+        if self.stage is Stage.ARMING and self.answers.keys() >= set(self.plan.guarded):
+            self._enter(Stage.BASELINE, record.t)
+            self._watch(self.upcoming[:1], record.t)
+
+    def on_trouble(self, record: Record) -> None:
+        """A clean-up trips every guard: that is how a run ends."""
+        if self.stage not in (Stage.CLEANING, Stage.ENDED):
+            word = record.kind.removeprefix("event.Guard").upper()
+            self.troubles[read.text(record.data, "host")] = word
+
+    def on_sample(self, record: Record) -> None:
+        data = read.part(record.data, "sample")
+        key, value = (
+            (read.text(data, "signal"), read.text(data, "source")),
+            read.number(data, "value"),
+        )
+        if key not in self.watched or value is None:
+            return
+        taken = Sample(read.number(data, "at_s") or record.t, *key, value)
+        self._lead, sample = leadership.excuse(self._lead, taken)
+        self.watched[key] = [observe(watch, sample) for watch in self.watched[key]]
+        past = self.past.setdefault(key, deque())
+        past.append((record.t, value))
+        while record.t - past[0][0] > PAST_S:
+            past.popleft()
+
+    def on_move(self, record: Record) -> None:
+        self._lead = self._lead.ordered(read.text(record.data, "to"), self.plan.members)
+
+    def on_moved(self, record: Record) -> None:
+        said = (read.text(record.data, key) for key in ("to", "was", "now", "problem"))
+        self._lead = self._lead.answered(LeaderMoved(record.t, *said))
+
+    def on_start(self, record: Record) -> None:
+        self.step, self.load, self.proofs = step_of(read.part(record.data, "step")), {}, Proofs()
+        self._lead = self._lead.settled()
+        self._enter(Stage.STARTING, record.t)
+        self._watch((self.step,), record.t)
+
+    def on_seen(self, record: Record) -> None:
+        host, count = read.text(record.data, "host"), read.whole(record.data, "processes")
+        if self.stage in (Stage.STARTING, Stage.LOADING) and (count or host in self.load):
+            self._there({host: f"{count} running"}, record.t)
+
+    def on_granted(self, record: Record) -> None:
+        self._there(dict.fromkeys(self.step.nodes if self.step else (), "asked"), record.t)
+
+    def _there(self, load: Mapping[str, str], at_s: float) -> None:
+        self.load |= load
+        if self.stage is Stage.STARTING and self.step and self.load.keys() >= set(self.step.nodes):
+            self._enter(Stage.LOADING, at_s)
+
+    def on_finished(self, record: Record) -> None:
+        self.load[read.text(read.part(record.data, "result"), "node")] = "ended"
+
+    def on_prove(self, record: Record) -> None:
+        self.proofs.ask(read.texts(record.data, "hosts"), record.t)
+        self._enter(Stage.PROVING, record.t)
+
+    def on_proven(self, record: Record) -> None:
+        self.proofs.take(record)
+        if self.stage is Stage.PROVING and self.step and not self.proofs.asked_s:
+            self._enter(Stage.COOLING, record.t)
+            self._watch((self.step, *self.upcoming[:1]), record.t)
+
+    def on_skip(self, record: Record) -> None:
+        self.skipped.add(read.text(record.data, "phase"))
+
+    def on_stop(self, record: Record) -> None:
+        self.proofs, self.cause = Proofs(), read.breach(read.part(record.data, "breach"))
+        self.proofs.ask(self.plan.guarded, record.t)
+        self._enter(Stage.ABORTING, record.t)
+
+    def on_cleaning(self, record: Record) -> None:
+        """An abort suspends Jobs while it still waits for proofs."""
+        if self.stage is not Stage.ABORTING:
+            self._enter(Stage.CLEANING, record.t)
+
+    def on_end(self, record: Record) -> None:
+        if (code := read.whole(record.data, "exit_code")) is not None:
+            self.finish = Finish(code, read.text(record.data, "summary"))
+            self._enter(Stage.ENDED, record.t)
+
+
+_HANDLERS: Mapping[str, Callable[[Board, Record], None]] = {
+    "note.Plan": Board.on_plan,
+    "event.GuardArmed": Board.on_answer,
+    "event.GuardAcknowledged": Board.on_answer,
+    "event.GuardRefused": Board.on_trouble,
+    "event.GuardLost": Board.on_trouble,
+    "event.GuardTripped": Board.on_trouble,
+    "event.SampleTaken": Board.on_sample,
+    "event.LeaderMoved": Board.on_moved,
+    "event.LoadSeen": Board.on_seen,
+    "event.LoadFinished": Board.on_finished,
+    "event.HostProven": Board.on_proven,
+    "effect.MoveLeader": Board.on_move,
+    "effect.StartLoad": Board.on_start,
+    "effect.GrantRequests": Board.on_granted,
+    "effect.ProveClean": Board.on_prove,
+    "effect.SkipPhase": Board.on_skip,
+    "effect.StopLoad": Board.on_stop,
+    "effect.CleanUp": Board.on_cleaning,
+    "effect.Finish": Board.on_end,
+}

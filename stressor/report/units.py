@@ -1,0 +1,21 @@
+"""Values as people read them, by the unit that ends their signal's name."""
+
+from stressor.report.lines import number
+
+
+def shown(name: str, value: float | None) -> str:
+    """`38 ms`, `1.26 s`, `4.1 %`, or the number alone; `?` for unknown."""
+    if value is None:
+        return "?"
+    if name.endswith("_ratio"):
+        return f"{value * 100:.3g} %"
+    if name.endswith("_s") and not name.endswith("_per_s"):
+        return f"{value * 1000:.3g} ms" if abs(value) < 0.9995 else f"{number(round(value, 2))} s"
+    return number(value)
+
+
+def clock(span_s: float) -> str:
+    """`3:07`, or `1:03:07` from an hour on."""
+    minutes, seconds = divmod(round(span_s), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02}:{seconds:02}" if hours else f"{minutes}:{seconds:02}"
