@@ -4,7 +4,9 @@ Third-party exceptions are mapped to these at the seam where they arise, with th
 that nothing above an adapter has to know which library was in use.
 """
 
+from collections.abc import Mapping
 from enum import IntEnum
+from types import MappingProxyType
 
 
 class ExitCode(IntEnum):
@@ -24,6 +26,26 @@ class ExitCode(IntEnum):
     BUDGET = 124
     INTERRUPTED = 130
     TERMINATED = 143
+
+
+MEANINGS: Mapping[ExitCode, str] = MappingProxyType(
+    {
+        ExitCode.PASS: "passed, or every host is proven clean",
+        ExitCode.INTERNAL: "an error without a code of its own, or a bug",
+        ExitCode.USAGE: "a mistake in options or files; nothing was touched",
+        ExitCode.REFUSED: "a precondition is not met; nothing was started",
+        ExitCode.UNVERIFIED_HOSTS: "some host is unreachable, unverified or not well",
+        ExitCode.LOCK_HELD: "another run holds the cluster or a host",
+        ExitCode.INCONCLUSIVE: "nothing failed, and something is not known",
+        ExitCode.FAILED: "a verdict failed, without a breach; etcd is sick",
+        ExitCode.REGRESSION: "a metric has become worse, in more than one run",
+        ExitCode.NOT_PROVEN_DEAD: "load may be alive: page a human, run `stressor abort`",
+        ExitCode.BREACH: "load was stopped, and every host is proven clean",
+        ExitCode.BUDGET: "the verb's own time ran out",
+        ExitCode.INTERRUPTED: "Ctrl-C; a run has started nothing, or proven it dead",
+        ExitCode.TERMINATED: "SIGTERM; the same",
+    }
+)
 
 
 class StressorError(Exception):

@@ -7,12 +7,16 @@ import resource
 import sys
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
-from typing import TextIO
+from typing import TYPE_CHECKING, TextIO
 
 import click
+from click.exceptions import Exit
 
 from stressor import __version__
-from stressor.errors import StressorError
+from stressor.errors import ExitCode, StressorError
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
@@ -23,15 +27,18 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
         ),
         "cleanup": ("stressor.cli.cleanup:cleanup", "Remove what a run left behind"),
         "compare": ("stressor.cli.compare:compare", "What differs between two runs"),
+        "completion": ("stressor.cli.manual:completion", "Tab completion for bash, zsh and fish"),
         "config": ("stressor.cli.config:config", "Which settings hold, and who set them"),
         "crossover": (
             "stressor.cli.crossover:crossover",
             "What a setting does, by hosts that swapped it",
         ),
-        "demo": ("stressor.lab.demo:demo", "The main job, shown on the lab"),
+        "demo": ("stressor.lab.demo:demo", "The main job, on the lab or --simulated in 20 s"),
         "diagnose": ("stressor.cli.diagnose:diagnose", "What is wrong with etcd, over SSH alone"),
         "drill": ("stressor.cli.drill:drill", "Try every way of an abort before it is needed"),
         "etcd": ("stressor.cli.etcd:etcd", "Its db: room, snapshots, compaction, defragmentation"),
+        "examples": ("stressor.cli.manual:examples", "Copy the shipped phase files and playbooks"),
+        "exit-codes": ("stressor.cli.manual:exit_codes", "What each exit code means"),
         "exporter": (
             "stressor.cli.exporter:exporter",
             "Metrics of runs for a Prometheus, live and afterwards",
@@ -39,6 +46,7 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "history": ("stressor.cli.history:history", "What became of each figure over many runs"),
         "init": ("stressor.cli.init:init", "Draft an inventory from what is there already"),
         "lab": ("stressor.lab.command:lab", "A real Kubernetes on this machine, with faults"),
+        "man": ("stressor.cli.manual:man", "Write man pages"),
         "manifests": (
             "stressor.cli.manifests:manifests",
             "Roles, schedules, alerts, a dashboard: printed, not applied",
@@ -66,9 +74,11 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "run": ("stressor.cli.run:run", "Run a phase file: watched, guarded, stopped at a limit"),
         "unlock": ("stressor.cli.unlock:unlock", "Give back the lock of a run that is over"),
         "status": ("stressor.cli.status:status", "Where a run stands, from its journal"),
+        "watch": ("stressor.cli.watch:watch", "A run, live: in this terminal or in a browser"),
     }
 )
-
+FOR_ABORT = frozenset({"stop", "kill", "cancel", "halt"})
+"""What people type who mean it."""
 
 DESCRIPTORS = 65536
 """Far above what thousands of hosts take. Not the hard limit, which may be a billion: some programs
@@ -89,6 +99,39 @@ class Verbs(click.Group):
         assert isinstance(found, click.Command)
         return found
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] not in VERBS and not ctx.resilient_parsing:
+            import difflib
+
+            meant = ["abort"] if args[0] in FOR_ABORT else difflib.get_close_matches(args[0], VERBS)
+            ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {meant[0]}?' if meant else ''}")
+        return super().resolve_command(ctx, args)
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
+        """click's own would import every verb, for seconds."""
+        from click.shell_completion import CompletionItem
+
+        names = (name for name in sorted(VERBS) if name.startswith(incomplete))
+        verbs = [CompletionItem(name, help=VERBS[name][1]) for name in names]
+        return [*verbs, *click.Command.shell_complete(self, ctx, incomplete)]
+
+    def invoke(self, ctx: click.Context) -> object:
+        """The top of every verb: what nobody has named ends here, as some lines."""
+        try:
+            return super().invoke(ctx)
+        except (StressorError, click.ClickException, click.Abort, Exit, BrokenPipeError):
+            raise
+        except KeyboardInterrupt:
+            with contextlib.suppress(OSError):
+                click.echo("stressor: interrupted", err=True)
+            sys.exit(ExitCode.INTERRUPTED)
+        except Exception as error:
+            if ctx.params["debug"]:
+                raise
+            raise StressorError(_unforeseen(error)) from error
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
             formatter.write_dl([(name, VERBS[name][1]) for name in sorted(VERBS)])
@@ -99,8 +142,11 @@ class Verbs(click.Group):
 @click.option("-v", "--verbose", count=True, help="Log to stderr what is done; -vv: everything.")
 @click.option("-q", "--quiet", is_flag=True, help="Log errors only.")
 @click.option("--log-file", metavar="FILE", help="Append the log to FILE, too.")
+@click.option("--debug", is_flag=True, help="Show the traceback of an unforeseen error.")
 @click.pass_context
-def stressor(ctx: click.Context, verbose: int, quiet: bool, log_file: str | None) -> None:
+def stressor(
+    ctx: click.Context, verbose: int, quiet: bool, log_file: str | None, debug: bool
+) -> None:
     """Find out what a Kubernetes cluster can carry, without killing it.
 
     In an emergency: `stressor abort`, from any terminal. It needs no Kubernetes API.
@@ -118,13 +164,36 @@ def _log_level(verbose: int, quiet: bool) -> str | None:
     return (None, "info", "debug")[min(verbose, 2)]
 
 
-def main(argv: Sequence[str] | None = None) -> None:
+def _unforeseen(error: Exception) -> str:
+    """What happened, where, and what to do."""
+    import traceback
+
+    if isinstance(error, OSError) and error.filename is not None:
+        return f"{error.filename}: {error.strerror}\n  If load may be on: stressor abort"
+    frames = traceback.extract_tb(error.__traceback__)
+    last = [frame for frame in frames if frame.filename.startswith(os.path.dirname(__file__))][-1]
+    return (
+        f"unforeseen {type(error).__name__}: {error}\n"
+        f"  in {os.path.basename(last.filename)}:{last.lineno} of version {__version__}\n"
+        "  If load may be on: stressor abort. For a bug report: stressor --debug ..."
+    )
+
+
+def kubectl_plugin() -> None:
+    """`kubectl stressor`: kubectl finds a program of the name kubectl-stressor on PATH."""
+    main(called="kubectl stressor")
+
+
+def main(argv: Sequence[str] | None = None, called: str = "stressor") -> None:
     """Run the command line; errors that stressor names end with their exit code, others with 1."""
     raise_descriptor_limit()
     try:
-        stressor.main(args=None if argv is None else list(argv), prog_name="stressor")
+        stressor.main(args=None if argv is None else list(argv), prog_name=called)
     except StressorError as error:
-        print(f"stressor: {error}", file=sys.stderr)
+        # It may quote a host, and a terminal that has gone must not change the exit code.
+        told = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
+        with contextlib.suppress(OSError):
+            print(f"stressor: {told}", file=sys.stderr)
         sys.exit(int(error.exit_code))
     finally:
         _let_go(sys.stdout)

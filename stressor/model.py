@@ -53,7 +53,8 @@ class Host:
     `fence_check` is the argv of its harmless form, which only asks for the power's state.
     `hypervisor` names the machine that it stands on, by the operator's word; None: nobody said.
     `ceph_pools` are all that its disks are in, by the same word. `openstack_server` is its id in
-    `openstack_cloud`, an entry of the operator's clouds.yaml.
+    `openstack_cloud`, an entry of the operator's clouds.yaml. `protected`: its inventory forbids
+    changes; said by each host, because hosts are all that an emergency knows of an inventory.
     """
 
     name: str
@@ -71,6 +72,7 @@ class Host:
     ceph_pools: tuple[str, ...] = ()
     openstack_server: str | None = None
     openstack_cloud: str | None = None
+    protected: bool = False
 
 
 @dataclass(frozen=True, slots=True)

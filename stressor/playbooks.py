@@ -15,11 +15,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from stressor import shipped
+
 INVENTORY_PROGRAM = "ansible-inventory"
 TEMPLATE_PROGRAM = "ansible"
 RUNNER_PROGRAM = "ansible-runner"
-FOLDER = Path(__file__).parents[1] / "playbooks"
-"""The playbooks of the tree that this module is in; a wheel has none."""
+FOLDER = shipped.folder("playbooks")
 _REAP_S = 2.0
 CANCEL_S = 5.0
 """For ansible-runner to end Ansible, which it does when the time is up."""

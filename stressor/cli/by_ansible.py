@@ -14,7 +14,7 @@ from stressor.cli.diagnose import conclude
 from stressor.core.diagnosis import diagnose as judge
 from stressor.engine.played import Stagehand, command, members
 from stressor.errors import ConfigError
-from stressor.playbooks import FOLDER, RUNNER_PROGRAM, Playbooks, find_ansible
+from stressor.playbooks import RUNNER_PROGRAM, Playbooks, find_ansible
 
 
 def stagehand(inventory: str | None) -> Stagehand:
@@ -24,8 +24,6 @@ def stagehand(inventory: str | None) -> Stagehand:
         raise ConfigError(("--via ansible: name the inventory by --inventory",))
     if ansible is None or not (ansible.folder / RUNNER_PROGRAM).exists():
         raise ConfigError(("--via ansible: pip install ansible-core ansible-runner",))
-    if not FOLDER.is_dir():
-        raise ConfigError((f"--via ansible: works from a clone only; there is no {FOLDER}",))
     return Stagehand(Playbooks(ansible, Path(inventory)).play)
 
 

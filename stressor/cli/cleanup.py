@@ -13,6 +13,7 @@ import click
 from stressor.cli import wiring_ssh
 from stressor.cli.clusters import open_cluster_of
 from stressor.cli.logs import start_anyway
+from stressor.cli.output import output_option
 from stressor.cli.runs import entry_of
 from stressor.engine.tidy import tidy
 from stressor.errors import ConfigError, ExitCode, KubeError
@@ -59,9 +60,7 @@ class Outcome:
 @click.option("--suspend", is_flag=True, help="Only suspend its Jobs in the API; touch no host.")
 @click.option("--keep-lock", is_flag=True, hidden=True, help="The run still needs it.")
 @click.option("--timeout", default=60.0, show_default=True, help="Seconds for the API's part.")
-@click.option(
-    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True
-)
+@output_option
 def cleanup(run_name: str, suspend: bool, keep_lock: bool, timeout: float, output: str) -> None:
     """Remove what a run left in the cluster and on its hosts.
 

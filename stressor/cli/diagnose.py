@@ -15,6 +15,7 @@ import click
 
 from stressor.cli.abort_hosts import Asked, hosts_of, require_usable_keys
 from stressor.cli.lifelines import choose
+from stressor.cli.output import output_option
 from stressor.core.quorum import etcd_hosts
 from stressor.errors import ConfigError
 from stressor.lifeline import Lifeline, permission_warning, state_dir
@@ -54,7 +55,7 @@ class Patients:
 @click.option("--inventory", envvar="STRESSOR_INVENTORY", help="With --via ansible.")
 @click.option("--command", metavar="QUESTION", help="What a playbook runs next, by --answers.")
 @click.option("--answers", metavar="FILE", help="Judge what a playbook has brought. -: stdin.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@output_option
 def diagnose(
     cluster: str | None,
     names: tuple[str, ...],

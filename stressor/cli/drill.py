@@ -20,6 +20,8 @@ from stressor.cli import drill_text, wiring_ssh
 from stressor.cli.drill_lifeline import lifeline
 from stressor.cli.holder import holder
 from stressor.cli.inventories import open_inventory
+from stressor.cli.output import output_option
+from stressor.cli.protection import refuse_protected
 from stressor.config.settings import settings
 from stressor.engine import drill_fence, fence
 from stressor.engine import sleeper as sleeping
@@ -55,7 +57,7 @@ class Asked:
 def _options(command: Any) -> Any:
     """The options of `drill` and of `drill abort`, which are the same verb."""
     for option in (
-        click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text"),
+        output_option,
         click.option(
             "--export-sh",
             type=click.Path(path_type=Path),
@@ -127,6 +129,7 @@ def _rehearse(asked: Asked) -> None:
     site = open_inventory(chosen.inventory_path)
     hosts, state = _hosts(site, asked.names), chosen.state_dir
     path = publish(state, site.cluster, site.hosts, time.time())
+    refuse_protected(site.cluster, site.hosts)
     refuse_held_hosts(hosts, connect)
     preload()
     results, crew = Results(asked.output), Crew()

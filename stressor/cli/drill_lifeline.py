@@ -13,6 +13,7 @@ import click
 
 from stressor.cli.inventories import open_inventory
 from stressor.cli.lifelines import choose
+from stressor.cli.output import output_option
 from stressor.cli.wiring_ssh import cold_killer
 from stressor.config.settings import settings
 from stressor.engine.clock import BootClock
@@ -41,7 +42,7 @@ class Reached:
 @click.command()
 @click.option("--cluster", help="The cluster; needed only when several are known.")
 @click.option("--inventory", help="The inventory to compare with. Also $STRESSOR_INVENTORY.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@output_option
 def lifeline(cluster: str | None, inventory: str | None, output: str) -> None:
     """Dial every route of every host as an abort would: from the lifeline file alone.
 

@@ -11,11 +11,12 @@ from typing import Any
 import click
 
 from stressor.cli.abort_hosts import Asked
+from stressor.cli.output import output_option
+from stressor.cli.protection import refuse_protected
 from stressor.cli.recover import F, Site, site_of, typed
 from stressor.errors import ConfigError, ExitCode
 
 _CLUSTER = click.option("--cluster", help="The cluster; needed only when several are known.")
-_OUTPUT = click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
 _CONFIRM = click.option(
     "--confirm", metavar="CLUSTER", help="Do it. Without this, only the plan is shown."
 )
@@ -23,7 +24,7 @@ _CONFIRM = click.option(
 
 def _aimed(command: F) -> F:
     """With the options that say whose etcd it is."""
-    return _CLUSTER(typed(_OUTPUT(command)))
+    return _CLUSTER(typed(output_option(command)))
 
 
 @click.group()
@@ -85,6 +86,8 @@ def _chore(verb: str, confirm: str | None, output: str, aim: dict[str, Any]) -> 
     site = _site(f"etcd {verb}", **aim)
     if confirm is not None and confirm != site.cluster:
         raise ConfigError((f"--confirm {confirm}: the cluster is called {site.cluster}",))
+    if confirm is not None:
+        refuse_protected(site.cluster, site.hosts)
     do = chores.show if confirm is None else chores.run
     _end(do(site, Chore(verb), output == "json"))
 

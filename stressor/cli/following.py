@@ -4,13 +4,13 @@ A journal grows by a gigabyte in days. Who asks every quarter of a minute how th
 not read it from its beginning each time: the run has the same CPU and the same disk.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
 
 from stressor.errors import JournalError
-from stressor.journal import Header, parse
+from stressor.journal import Header, Record, parse
 from stressor.report.live import Present, Stand
 
 CHUNK = 2**20
@@ -34,31 +34,24 @@ class Growing:
 
 
 @dataclass(slots=True)
-class Following:
-    """One journal, read as far as it was written. `_head` is its first line."""
+class Tail:
+    """The records of one journal, each given once. `header` None: nothing has begun."""
 
     path: Path
+    header: Header | None = None
     _head: bytes = b""
-    _header: Header | None = None
     _growing: Growing = field(init=False)
-    _present: Present = field(default_factory=Present)
-    _stand: Stand | None = None
 
     def __post_init__(self) -> None:
         self._growing = Growing(self.path)
 
-    def stand(self) -> Stand | None:
-        """How its run stands; None: nothing has begun. Raises JournalError."""
-        if self._go_on() and self._header is not None:
-            self._stand = self._present.stand(self._header)
-        return self._stand
-
-    def _go_on(self) -> bool:
-        """Take what was written since the last time; whether there was anything."""
+    def go_on(self, take: Callable[[tuple[Record, ...]], None]) -> bool:
+        """Have `take` take what was written since the last time; whether there was anything.
+        Raises JournalError."""
         has_grown = False
         try:
             for lines in self._growing.news():
-                self._take(lines)
+                take(self._records(lines))
                 has_grown = True
         except FileNotFoundError:
             # The lifeline file that names it may come from another machine.
@@ -67,12 +60,30 @@ class Following:
             raise JournalError(f"{self.path}: cannot be read: {error.strerror}") from error
         return has_grown
 
-    def _take(self, lines: bytes) -> None:
+    def _records(self, lines: bytes) -> tuple[Record, ...]:
         head = self._head or lines[: lines.index(b"\n") + 1]
-        records = lines if self._head else lines[len(head) :]
-        journal = parse(head + records, str(self.path))
-        self._present.take(journal.records)
-        self._header, self._head = journal.header, head
+        journal = parse(self._head + lines, str(self.path))
+        self.header, self._head = journal.header, head
+        return journal.records
+
+
+@dataclass(slots=True)
+class Following:
+    """One journal, read as far as it was written."""
+
+    path: Path
+    _tail: Tail = field(init=False)
+    _present: Present = field(default_factory=Present)
+    _stand: Stand | None = None
+
+    def __post_init__(self) -> None:
+        self._tail = Tail(self.path)
+
+    def stand(self) -> Stand | None:
+        """How its run stands; None: nothing has begun. Raises JournalError."""
+        if self._tail.go_on(self._present.take) and self._tail.header is not None:
+            self._stand = self._present.stand(self._tail.header)
+        return self._stand
 
 
 def _whole_lines(file: BinaryIO) -> Iterator[bytes]:

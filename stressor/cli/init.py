@@ -26,6 +26,7 @@ from stressor.cli.init_facts import (
     pin_of,
     source_of,
 )
+from stressor.cli.output import output_option
 from stressor.config.ansible_inventory import Ask
 from stressor.config.distros import LAYOUTS
 from stressor.config.draft import (
@@ -82,7 +83,7 @@ class Drafted:
 )
 @click.option("--offline", is_flag=True, help="Ask no API: no network at all.")
 @click.option("--dry-run", is_flag=True, help="Print both files, write nothing.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@output_option
 def init(output: str, **typed: Any) -> None:
     """Draft inventory.yaml and stressor.yaml from a kubeconfig, a host list, or an inventory.
 

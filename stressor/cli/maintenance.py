@@ -19,6 +19,7 @@ from stressor.cli.clusters import kubeconfig_for
 from stressor.cli.holder import holder
 from stressor.cli.inventories import open_inventory
 from stressor.cli.night_run import warn
+from stressor.cli.protection import refuse_protected
 from stressor.cli.psi_cluster import pinned
 from stressor.cli.psi_options import Aim
 from stressor.cli.wiring_etcd import diagnoser, reach
@@ -103,6 +104,8 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
     inventory = open_inventory(chosen.inventory_path)
     if aim.confirm not in (None, inventory.cluster):
         raise ConfigError((f"--confirm {aim.confirm}: the cluster is {inventory.cluster}",))
+    if aim.confirm is not None:
+        refuse_protected(inventory.cluster, inventory.hosts)
     hosts = _hosts(inventory, aim.names, spared | {Role.BYSTANDER})
     program, config = shutil.which("kubectl"), kubeconfig_for(inventory)
     if program is None:

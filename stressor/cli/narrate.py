@@ -19,9 +19,12 @@ from stressor.core.thresholds import GateState, judge
 from stressor.log import Screen
 from stressor.model import Breach
 from stressor.report.lines import ascii_only, folded
+from stressor.report.units import clock
 from stressor.workloads import on_host
 
 PULSE_S = 5.0
+HEARTBEAT_S = 60.0
+"""Between two pulses off a terminal, once a stage has lasted as long: a soak fills no CI log."""
 _OVER = frozenset({Stage.CLEANING, Stage.ENDED})
 INDENT = 27
 """Columns before the text of a line: wall-clock time, run time, and its first word."""
@@ -106,6 +109,10 @@ class Narrator:
         self._told.add(text)
         return told
 
+    def _pulse_is_due(self, state: RunState, at_s: float) -> bool:
+        is_log = not self.fold and at_s - state.stage_since_s > HEARTBEAT_S
+        return at_s - self._pulse_s > (HEARTBEAT_S if is_log else PULSE_S)
+
     def _stage_line(self, state: RunState, at_s: float) -> None:
         if state.stage is not self._stage:
             self._stage = state.stage
@@ -118,7 +125,7 @@ class Narrator:
                 self.say(at_s, f"abort  jobs may still arrive: last proof in {wait_s:.0f} s")
             if state.stage is Stage.BASELINE:
                 self.say(at_s, f"ARMED  all guards; baseline {state.plan.baseline_s:g} s")
-        elif at_s - self._pulse_s > PULSE_S and state.stop is None and state.stage not in _OVER:
+        elif self._pulse_is_due(state, at_s) and state.stop is None and state.stage not in _OVER:
             self._pulse_s = at_s
             self.say(at_s, f"       {state.stage}: {_worst(state, at_s)}{_left(state, at_s)}")
 
@@ -129,13 +136,6 @@ def _left(state: RunState, at_s: float) -> str:
     if found is None:
         return ""
     return f"; left {clock(found.phase_s)} of {state.step.phase}, {clock(found.run_s)} in all"
-
-
-def clock(span_s: float) -> str:
-    """`3:07`, or `1:03:07` from an hour on."""
-    minutes, seconds = divmod(round(span_s), 60)
-    hours, minutes = divmod(minutes, 60)
-    return f"{hours}:{minutes:02}:{seconds:02}" if hours else f"{minutes}:{seconds:02}"
 
 
 def late_lines(late_s: Mapping[str, float], now_unix_s: float) -> Iterator[str]:

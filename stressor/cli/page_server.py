@@ -1,10 +1,10 @@
-"""The HTTP server of `stressor exporter serve`. It stands beside a run that may have to be aborted:
-whoever asks, it takes few threads, and none for long."""
+"""The HTTP server of `exporter serve` and `watch --serve`. It stands beside a run that may have to
+be aborted: whoever asks, it takes few threads, and none for long."""
 
 import threading
 from contextlib import suppress
 from http import HTTPStatus
-from http.server import ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socket import AF_INET6, socket
 from urllib.parse import urlsplit
 
@@ -34,11 +34,13 @@ class _Page(MetricsHandler):
             super().do_GET()
 
 
-class _Server(ThreadingHTTPServer):
+class BoundedServer(ThreadingHTTPServer):
+    """A thread for each connection, and AT_ONCE of them."""
+
     # With fewer waiting, a Prometheus would have to knock again after a second, and after three.
     request_queue_size = 4 * AT_ONCE
 
-    def __init__(self, address: tuple[str, int], page: type[_Page]) -> None:
+    def __init__(self, address: tuple[str, int], page: type[BaseHTTPRequestHandler]) -> None:
         self._places = threading.BoundedSemaphore(AT_ONCE)
         super().__init__(address, page)
 
@@ -65,13 +67,13 @@ class _Server(ThreadingHTTPServer):
             self._places.release()
 
 
-class _Server6(_Server):
+class _Server6(BoundedServer):
     address_family = AF_INET6
 
 
 def server(address: str, port: int, registry: CollectorRegistry) -> ThreadingHTTPServer:
     """Listens already; `serve_forever` answers. Raises OSError."""
-    kind = _Server6 if ":" in address else _Server
+    kind = _Server6 if ":" in address else BoundedServer
     page = type("Page", (_Page,), {"registry": registry, "only_own": is_here(address)})
     return kind((address, port), page)
 

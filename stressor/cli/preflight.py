@@ -13,6 +13,7 @@ from stressor.checks.base import Finding
 from stressor.cli import audit
 from stressor.cli.inspection import NAMES, Inspection, inspect
 from stressor.cli.inventories import open_inventory
+from stressor.cli.output import outputs
 from stressor.cli.plan_source import Asked, open_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.settings import settings
@@ -34,13 +35,7 @@ from stressor.workloads.gates import slow_fsync_s
 @click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
 @click.option("--script", is_flag=True, help="Print what playbooks/host-audit.yml runs, and end.")
 @click.option("--answers", metavar="FILE", help="Judge what that playbook has brought. -: stdin.")
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json", "junit"]),
-    default="text",
-    show_default=True,
-)
+@outputs("junit")
 def preflight(
     phasefile: Path | None,
     inventory: str | None,

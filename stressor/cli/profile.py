@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from stressor import __version__
-from stressor.cli.output import output_option
+from stressor.cli.output import output_option, outputs
 from stressor.engine.profile_folder import program_of, read
 from stressor.errors import ConfigError
 from stressor.lifeline import state_dir
@@ -99,14 +99,7 @@ def collect(
 @_SVG
 @_SPEEDSCOPE
 @_FORCE
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json", "folded"]),
-    default="text",
-    show_default=True,
-    help="folded: a line a stack, for flamegraph.pl.",
-)
+@outputs("folded", says="folded: a line a stack, for flamegraph.pl.")
 def show(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
     """Which functions took the CPU time of FILE."""
     one = _read(file)

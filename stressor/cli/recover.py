@@ -16,6 +16,8 @@ import click
 from stressor.cli.abort_hosts import Asked, hosts_of, require_usable_keys
 from stressor.cli.diagnose import members_of
 from stressor.cli.lifelines import choose, may_live
+from stressor.cli.output import output_option
+from stressor.cli.protection import refuse_protected
 from stressor.core.ladder import Options
 from stressor.errors import ConfigError
 from stressor.lifeline import permission_warning, state_dir
@@ -93,7 +95,7 @@ def typed(command: F) -> F:
 @click.option("--write-plan", metavar="FILE", help="For playbooks/etcd-recover.yml.")
 @click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="Who logs in.")
 @click.option("--inventory", envvar="STRESSOR_INVENTORY", help="With --via ansible.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@output_option
 def recover(
     cluster: str | None,
     confirm: str | None,
@@ -133,6 +135,8 @@ def recover(
         raise ConfigError(("--write-plan only writes it down; --confirm does it",))
     if confirm is not None and confirm != site.cluster:
         raise ConfigError((f"--confirm {confirm}: the cluster is called {site.cluster}",))
+    if confirm is not None or write_plan is not None:
+        refuse_protected(site.cluster, site.hosts)
     hands = None
     if via == "ansible":
         if prove or names:

@@ -2,6 +2,7 @@
 
 import click
 
+from stressor.cli.output import outputs
 from stressor.cli.runs import journal_of
 from stressor.journal import read
 from stressor.report import json as as_json
@@ -12,16 +13,15 @@ from stressor.report.fold import fold
 
 @click.command()
 @click.argument("run", required=False)
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json", "markdown"]),
-    default="text",
-    show_default=True,
-    help="markdown: its scorecard, as a page to be kept.",
-)
+@outputs("markdown", "html", says="markdown: its scorecard. html: one file, with charts.")
 def report(run: str | None, output: str) -> None:
-    """What RUN (default: the newest) did and found, and what to do next."""
-    folded = fold(read(journal_of(run)))
+    """What RUN (default: the newest; or a journal's path) did and found, and what to do next."""
+    journal = read(journal_of(run))
+    if output == "html":
+        # Here and not above: a run waits for the JSON at its end.
+        from stressor.report.page.render import render as as_page
+
+        click.echo(as_page(journal).encode(), nl=False)
+        return
     render = {"text": as_text.render, "json": as_json.render, "markdown": as_markdown.render}
-    click.echo(render[output](folded), nl=False)
+    click.echo(render[output](fold(journal)), nl=False)

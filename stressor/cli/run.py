@@ -4,8 +4,9 @@ import contextlib
 import os
 import sys
 import time
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -20,14 +21,20 @@ from stressor.cli.inspection import (
     refuse_unfit,
 )
 from stressor.cli.judging import judged, reported
+from stressor.cli.live.detach import run_detached
+from stressor.cli.live.relay import relayed
+from stressor.cli.live.terminal import takes_frames
 from stressor.cli.narrate import Unwaited
+from stressor.cli.output import output_option
 from stressor.cli.plan_source import Asked, open_source, refuse_late, refuse_moved_cluster
 from stressor.cli.planning import make_plan, storage_kinds
+from stressor.cli.protection import refuse_protected
 from stressor.cli.resuming import resumed
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.login import login_of
 from stressor.config.settings import resolve
 from stressor.core import placement
+from stressor.core.effects import Finish
 from stressor.core.needs import Continued
 from stressor.engine import openstack
 from stressor.engine.abort_script import publish
@@ -35,15 +42,35 @@ from stressor.engine.lock import refuse_held_hosts
 from stressor.errors import Refused
 from stressor.kube.base import Kube
 from stressor.kube.client import connect as connect_kube
-from stressor.lifeline import path_of, permission_warning, read, state_dir
+from stressor.lifeline import journal_path, path_of, permission_warning, read, state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.remote.connect import connect_any as connect
 from stressor.report.ending import ending
+from stressor.report.facts import RecoveryFact
 from stressor.report.lines import row
 from stressor.report.quorum import rule
 from stressor.workloads.gates import slow_fsync_s
 
 API_DEADLINE_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The command line, as it was typed."""
+
+    phasefile: Path
+    inventory: str | None
+    image: str | None
+    reason: str
+    accept_unknown_storage: str | None
+    accept: tuple[str, ...]
+    election_timeout: float | None
+    phases: str | None
+    max_duration: str | None
+    resume: str | None
+    plain: bool
+    output: str
+    debug_hang_after: float | None
 
 
 @click.command()
@@ -64,48 +91,67 @@ API_DEADLINE_S = 10.0
 @click.option("--phases", metavar="NAME,NAME", help="Only these phases, in the file's order.")
 @click.option("--max-duration", metavar="2h", help="Refuse when the worst-case end is later.")
 @click.option("--resume", metavar="RUN", help="Go on after the last phase that RUN began.")
-@click.option(
-    "-o", "--output", type=click.Choice(["text", "json"]), default="text", help="json: the report."
-)
+@click.option("-d", "--detach", is_flag=True, help="Return once it is armed; it goes on by itself.")
+@click.option("--plain", is_flag=True, help="Lines instead of a screen, as in a pipe.")
+@output_option
 @click.option("--debug-hang-after", type=float, hidden=True)
-def run(
-    phasefile: Path,
-    inventory: str | None,
-    image: str | None,
-    reason: str,
-    accept_unknown_storage: str | None,
-    accept: tuple[str, ...],
-    election_timeout: float | None,
-    phases: str | None,
-    max_duration: str | None,
-    resume: str | None,
-    output: str,
-    debug_hang_after: float | None,
-) -> None:
+def run(detach: bool, **words: Any) -> None:
     """Run PHASEFILE, or a plan file: guards armed first, load as Jobs, stopped over SSH when a
     limit breaks. A plan is refused when what it stands on has changed.
 
     Ctrl-C aborts and verifies; from any other terminal: stressor abort.
     """
-    reasons = accepted(accept)
-    asked = Asked(inventory, image, election_timeout, phases, max_duration)
+    if detach:
+        sys.exit(run_detached(click.get_current_context(), as_json=words["output"] == "json"))
+    options = Options(**words)
+    screen = Unwaited(sys.stderr)
+    request = _request(options, screen)
+    name = request.plan.run
+    finish, recovery = _execute(request, screen, plain=options.plain)
+    finish, found = judged(name, finish)
+    if options.output == "json":
+        with contextlib.suppress(OSError):
+            click.echo(reported(name, finish), nl=False)
+    screen.write("\n".join([*ending(name, finish, recovery, found), ""]))
+    screen.drain()
+    sys.exit(finish.exit_code)
+
+
+def _execute(
+    request: wiring.Request, screen: Unwaited, *, plain: bool
+) -> tuple[Finish, RecoveryFact | None]:
+    with contextlib.ExitStack() as stack:
+        stack.callback(screen.drain)
+        if not plain and takes_frames(sys.stderr, os.environ):
+            journal = journal_path(state_dir(os.environ), request.plan.run)
+            screen = stack.enter_context(relayed(journal, screen))
+        log = stack.enter_context(logs.start(resolve(os.environ, flags=logs.given()), screen))
+        return wiring.execute(replace(request, screen=screen, log=log))
+
+
+def _request(options: Options, screen: Unwaited) -> wiring.Request:
+    """Read, check and plan. Raises ConfigError, Refused and LockHeld; nothing is started."""
+    reasons = accepted(options.accept)
+    limits = (options.election_timeout, options.phases, options.max_duration)
+    asked = Asked(options.inventory, options.image, *limits)
     state = state_dir(os.environ)
     source = open_source(
-        phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster))
+        options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster))
     )
-    source, continued = resumed(resume, source)
+    source, continued = resumed(options.resume, source)
     refuse_late(source)
     for text in source.notes:
         _say(f"NOTE  {text}")
     hosts, suite = source.inventory, source.suite
     # From here on `stressor abort` works from here too, also against somebody else's run.
     path = publish(state, hosts.cluster, hosts.hosts, time.time())
+    refuse_protected(hosts.cluster, hosts.hosts)
     refuse_held_hosts(hosts.hosts, connect)
     slow_s = slow_fsync_s(source.election_timeout_s)
     checks = frozenset(NAMES) - ASKED_BY_RUN
     inspection = Inspection(hosts, read(path), slow_s, checks, suite, source.plan)
     kept = refuse_unfit(inspection, reasons, _say)
-    storage = _storage(suite, hosts, accept_unknown_storage)
+    storage = _storage(suite, hosts, options.accept_unknown_storage)
     kubeconfig = kubeconfig_for(hosts)
     login = login_of(kubeconfig)
     kube = connect_kube(login)
@@ -123,35 +169,20 @@ def run(
     etcdctls = etcdctls_for(plan, hosts)
     _announce(plan, continued)
     api = wiring.Api(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
-    screen = Unwaited(sys.stderr)
-    try:
-        with logs.start(resolve(os.environ, flags=logs.given()), screen) as log:
-            finish, recovery = wiring.execute(
-                wiring.Request(
-                    plan,
-                    hosts,
-                    api,
-                    names,
-                    slow_s,
-                    reason,
-                    screen,
-                    debug_hang_after,
-                    log,
-                    etcdctls,
-                    continued=continued,
-                    seats=openstack.seats(plan, hosts.hosts, _say),
-                    versions=versions,
-                )
-            )
-    finally:
-        screen.drain()
-    finish, found = judged(plan.run, finish)
-    if output == "json":
-        with contextlib.suppress(OSError):
-            click.echo(reported(plan.run, finish), nl=False)
-    screen.write("\n".join([*ending(plan.run, finish, recovery, found), ""]))
-    screen.drain()
-    sys.exit(finish.exit_code)
+    return wiring.Request(
+        plan,
+        hosts,
+        api,
+        names,
+        slow_s,
+        options.reason,
+        screen,
+        options.debug_hang_after,
+        etcdctls=etcdctls,
+        continued=continued,
+        seats=openstack.seats(plan, hosts.hosts, _say),
+        versions=versions,
+    )
 
 
 def _warn_of_lifeline(path: Path) -> None:

@@ -1,6 +1,7 @@
 """Finding a run by name, or the newest one, in the state folder. Standard library only."""
 
 import os
+import shlex
 from pathlib import Path
 
 from stressor.cli.lifelines import read_each
@@ -9,7 +10,10 @@ from stressor.lifeline import RunEntry, journal_path, runs_dir, state_dir
 
 
 def journal_of(run: str | None) -> Path:
-    """The journal of `run`, or of the run that was started last. Raises ConfigError without one."""
+    """The journal of `run`, or of the run that was started last. With a slash in it, `run` is the
+    path of a journal or of its folder. Raises ConfigError without one."""
+    if run is not None and "/" in run:
+        return _by_path(Path(run))
     state = state_dir(os.environ)
     runs = runs_dir(state)
     names = sorted(folder.name for folder in runs.glob("*"))
@@ -23,6 +27,27 @@ def journal_of(run: str | None) -> Path:
     if not journals:
         raise ConfigError((f"no run in {runs} yet: stressor run PHASEFILE",))
     return max(journals, key=lambda path: path.stat().st_mtime)
+
+
+def name_of(journal: Path) -> str:
+    """What `journal_of` finds it by, as a word for a shell."""
+    name = journal.parent.name
+    return shlex.quote(
+        name if journal == journal_path(state_dir(os.environ), name) else str(journal)
+    )
+
+
+def _by_path(given: Path) -> Path:
+    path = given.absolute()
+    try:
+        path = path / "journal.jsonl" if path.is_dir() else path
+        path.open("rb").close()
+    except PermissionError as error:
+        why = "only its owner and root may read it: sudo, or their `stressor watch --serve`"
+        raise ConfigError((f"{path}: {why}",)) from error
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
+    return path
 
 
 def entry_of(run: str) -> tuple[str, RunEntry]:

@@ -18,6 +18,7 @@ import click
 from stressor.checks.leftovers import Hold
 from stressor.cli.clusters import open_cluster, open_cluster_of
 from stressor.cli.inventories import open_inventory
+from stressor.cli.output import output_option
 from stressor.cli.runs import entry_of
 from stressor.engine.lock import API_DEADLINE_S, EXPIRES_S, holds
 from stressor.errors import ConfigError, ExitCode, KubeError
@@ -55,7 +56,7 @@ class Site:
 @click.command()
 @click.argument("run", metavar="RUN")
 @click.option("--inventory", help="The cluster, where this machine does not know the run.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@output_option
 def unlock(run: str, inventory: str | None, output: str) -> None:
     """Give back the lock that RUN has left in the cluster, once it is proven over.
 

@@ -240,7 +240,8 @@ def _drive(
     fact = _fact_noter(clock, journal)
     requesting = api_loads(plan, request.inventory, request.api.login, clock, events, fact)
     starter.requesting = requesting
-    results = Results(plan, clock, events, request.api.kube, hostname, note, fact)
+    aloud = _aloud(note, lambda text: narrator.say(clock.now_s(), text))
+    results = Results(plan, clock, events, request.api.kube, hostname, aloud, fact)
     hosts = {host.name: host for host in request.inventory.hosts}
     ends = (fleet, starter, killer, partial(_cleanup_argv, plan.run), narrator.warn)
     lead = _leadership(request, clock, events, journal, starter)
@@ -265,6 +266,21 @@ def _drive(
         sampler.stop()
         results.stop()
         fleet.close()
+
+
+def _aloud(
+    note: Callable[[str, str], None], say: Callable[[str], None]
+) -> Callable[[str, str], None]:
+    """A run that gets no results ends at its deadline: why is said, once."""
+    unsaid = {"results"}
+
+    def both(topic: str, text: str) -> None:
+        note(topic, text)
+        if topic in unsaid:
+            unsaid.remove(topic)
+            say(f"api    results cannot be read, and are asked for again: {text}")
+
+    return both
 
 
 def _on_hosts(

@@ -163,6 +163,9 @@ def _cluster(draft: Draft) -> Iterator[str]:
     if "disposable" in draft.carried:
         yield from comment("Allows load on storage that an etcd is known to share.", 4)
         yield from entry(4, "disposable", draft.carried["disposable"])
+    if "protected" in draft.carried:
+        yield from comment("Refuses every verb that would change this cluster.", 4)
+        yield from entry(4, "protected", draft.carried["protected"])
     if "stressor_recover_unattended" in draft.carried:
         yield from comment("Lets a run bring etcd's quorum back while nobody looks.", 4)
         known = draft.carried["stressor_recover_unattended"]

@@ -52,7 +52,7 @@ def inventory_of(path: Path, groups: Groups, more: Iterable[Mistake] = ()) -> In
     refuse(str(path), mistakes)
     return Inventory(
         cluster=str(cluster["stressor_cluster"]),
-        hosts=hosts,
+        hosts=tuple(replace(host, protected=cluster.get("protected") is True) for host in hosts),
         kubeconfig_path=reading.path_of(cluster.get("stressor_kubeconfig")),
         context=_text(cluster.get("stressor_context")),
         cluster_uid=_text(cluster.get("stressor_cluster_uid")),

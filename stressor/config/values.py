@@ -182,6 +182,7 @@ CLUSTER_VARIABLES: Mapping[str, Reader] = {
     "stressor_ceph_user": plain_name,
     "stressor_ceph_cluster_id": text,
     "disposable": flag,
+    "protected": flag,
     "stressor_recover_unattended": flag,
 }
 _KEYS_ONLY = "passwords are not read: log in with a key, and let `sudo -n` work"

@@ -49,7 +49,7 @@ deadline in the midst of it would stop the run, as if the cluster had suffered."
 EARLY_S = 1.0
 """So much less than its whole time, and it was ended early."""
 
-_ENTRY = """\
+ENTRY = """\
 refuse() {
     echo "stressor: $*" >&2
     exit 78
@@ -158,7 +158,7 @@ class HostLoads:
             f"--unit=stressor-{run}_{step.index}",
         )
         marked = (f"--property=RuntimeMaxSec={most_s}", *ENVIRONMENT, f"STRESSOR_RUN={run}")
-        entry = ("sh", "-c", _ENTRY, "stressor-load", f"{self.state_dir}/{run}")
+        entry = ("sh", "-c", ENTRY, "stressor-load", f"{self.state_dir}/{run}")
         times = (str(start_by), str(end_by))
         _, *asked = workload(step.kind).argv(step.params, step.warm_up_s + step.hold_s)
         return (*scope, *marked, *entry, *times, *ctl.words, *asked, f"--prefix={prefix(run)}")

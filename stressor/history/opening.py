@@ -120,7 +120,8 @@ def _revision(connection: Connection) -> str | None:
     """The state of the tables; None: there are none. Raises HistoryError for those of others."""
     there = inspect(connection).get_table_names()
     if REVISION_TABLE in there:
-        return connection.execute(text(f"SELECT version_num FROM {REVISION_TABLE}")).scalar()
+        asked = f"SELECT version_num FROM {REVISION_TABLE}"  # noqa: S608 (a constant)
+        return connection.execute(text(asked)).scalar()
     if there:
         name = name_of(connection.engine)
         raise HistoryError(

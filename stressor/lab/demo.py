@@ -20,8 +20,11 @@ from typing import Any
 import click
 import yaml
 
+from stressor import shipped
 from stressor.errors import ExitCode, StressorError
 from stressor.lab import places as p
+from stressor.lab.simulated import show
+from stressor.lifeline import state_dir
 
 SLOW_DISK_MS = 20
 """With 32 synced writers in turn on one spindle of 20 ms each etcd fsync takes over half a second,
@@ -65,11 +68,15 @@ class Stage:
 @click.option(
     "--phases",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    default=Path(__file__).resolve().parents[2] / "phases",
+    default=shipped.folder("phases"),
     help="Where demo-cpu.yaml and demo-disk.yaml are.",
 )
-def demo(phases: Path) -> None:
+@click.option("--simulated", is_flag=True, help="The incident in 20 s: no root, no cluster.")
+def demo(phases: Path, simulated: bool) -> None:
     """The main job on the lab: load, breach, abort, proof, report. Ends by itself."""
+    if simulated:
+        show(state_dir(os.environ))
+        return
     began_s = time.monotonic()
     places = p.places()
     env = {**os.environ, "STRESSOR_INVENTORY": str(places.inventory)}
@@ -145,7 +152,7 @@ def _next_steps(run: str, places: p.Places) -> tuple[str, ...]:
         f"  export STRESSOR_INVENTORY={places.inventory}",
         "  .venv/bin/stressor run phases/demo.yaml     and, from another terminal,",
         "  .venv/bin/stressor abort                    at any moment",
-        f"  .venv/bin/stressor report {run}",
+        f"  .venv/bin/stressor report {run} -o html > report.html",
         "  .venv/bin/stressor lab break apiserver all  an abort needs no API: try it",
         "  .venv/bin/stressor lab down                 take the lab down: nothing is left",
     )

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from stressor import shipped
+
 KUBERNETES_VERSION = "v1.34.4"
 ETCD_VERSION = "3.6.16"
 PAUSE_TAG = "3.10.1"
@@ -148,11 +150,10 @@ def places(environ: Mapping[str, str] | None = None) -> Places:
     env = os.environ if environ is None else environ
     cache = env.get("STRESSOR_CACHE")
     state = env.get("STRESSOR_STATE")
-    image = Path(__file__).resolve().parents[2] / "image"
     return Places(
         cache=Path(cache).absolute() if cache else _base(env, "XDG_CACHE_HOME", ".cache"),
         state=(Path(state).absolute() if state else _base(env, "XDG_STATE_HOME", ".local/state"))
         / "lab",
         cache_chosen=bool(cache),
-        image_folder=image if image.is_dir() else None,
+        image_folder=shipped.folder("image"),
     )

@@ -124,7 +124,7 @@ class Master:
 
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
-        self.socket = Path(tempfile.mktemp(prefix="mux-", dir=folder.path))
+        self.socket = Path(tempfile.mktemp(prefix="mux-", dir=folder.path))  # noqa: S306 (ours alone)
         self.log = folder.log()
         self.child = _spawn_master(folder, self.socket, self.log)
 

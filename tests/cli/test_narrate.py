@@ -6,13 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.narrate import Narrator, Unwaited, clock, late_lines
+from stressor.cli.narrate import Narrator, Unwaited, late_lines
 from stressor.core import events as ev
 from stressor.core.effects import SkipPhase
 from stressor.core.run import begin
 from stressor.core.state import Stage
 from stressor.model import HostProof, HostState, Survivor
 from stressor.report.lines import WIDTH
+from stressor.report.units import clock
 from tests.cli.test_abort_contract import stuck
 from tests.report.journals import PLAN
 

@@ -133,7 +133,7 @@ def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: Bed, tmp_path
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         ("setsid", "--ctty", sys.executable, "-m", "stressor", "run", str(phases)),
-        env=bed.env(),
+        env=bed.env(TERM="xterm", CI=""),
         stdin=theirs,
         stdout=theirs,
         stderr=theirs,
@@ -143,7 +143,7 @@ def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: Bed, tmp_path
     said = run.log.open("ab")
     try:
         deadline_s = time.monotonic() + 60.0
-        while " LOAD   phase " not in run.said():
+        while "step 1/1  loading" not in run.said():
             assert time.monotonic() < deadline_s, run.said()
             assert process.poll() is None, f"the run has ended:\n{run.said()}"
             said.write(os.read(ours, 4096).replace(b"\r\n", b"\n"))

@@ -38,6 +38,7 @@ FULL_HOST = Host(
     ceph_pools=("vms", "images"),
     openstack_server="0a1b2c3d",
     openstack_cloud="staging",
+    protected=True,
 )
 ENTRY = RunEntry(
     "7f3a",

@@ -14,7 +14,7 @@ from stressor.engine.abort import ColdKiller
 from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.engine.fleet import Fleet
-from stressor.engine.host_load import _ENTRY as ENTRY
+from stressor.engine.host_load import ENTRY
 from stressor.engine.maintenance.course import Course, Halted
 from stressor.engine.maintenance.site import LOOK_S, RealSite, each
 from stressor.engine.tidy import tidy

@@ -1,0 +1,17 @@
+# stressor itself, for `stressor manifests cronjob`. In a clone, after `make dist` with Python 3.11:
+#   podman build -f containers/cronjob.Containerfile -t REGISTRY/stressor:1 dist
+ARG BASE=debian:12-slim
+FROM ${BASE}
+# ssh does not start for a user without a name.
+RUN apt-get update \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
+        ca-certificates openssh-client python3-venv \
+    && rm -rf /var/lib/apt/lists/* \
+    && { getent passwd 1000 || useradd --uid 1000 --create-home stressor; }
+COPY requirements.txt wheelhouse /usr/src/stressor/
+RUN python3 -m venv /opt/stressor \
+    && /opt/stressor/bin/pip install --no-cache-dir --no-index --find-links /usr/src/stressor \
+        --require-hashes -r /usr/src/stressor/requirements.txt \
+    && ln -s /opt/stressor/bin/stressor /usr/local/bin/stressor
+USER 1000:1000
+ENTRYPOINT ["stressor"]

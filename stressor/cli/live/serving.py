@@ -1,0 +1,98 @@
+"""`stressor watch --serve`: the report page of a run that goes on, on loopback, to be read only.
+
+Other users of this machine reach loopback, too, and so does any page in a browser: only who knows
+the link gets an answer.
+"""
+
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+
+from stressor.cli.following import Tail
+from stressor.cli.page_server import PATIENCE_S, BoundedServer
+from stressor.errors import ConfigError, JournalError
+from stressor.journal import Record, read
+from stressor.report.live import Present
+from stressor.report.page.render import render, render_live
+from stressor.report.page.timeline import Timeline
+from stressor.report.screen.board import Board
+
+LAST_S = 3.0
+"""How long a page is served after the run's end: an open one asks every 2 s."""
+
+
+class Pages:
+    """The page of one journal, made when somebody asks. Thread-safe."""
+
+    def __init__(self, path: Path) -> None:
+        self._tail, self._lock = Tail(path), threading.Lock()
+        self._present, self._timeline, self._board = Present(), Timeline(), Board()
+        self._final: str | None = None
+
+    def now(self) -> str:
+        """Raises JournalError."""
+        with self._lock:
+            self._tail.go_on(self._take)
+            if self._board.finish is not None:
+                self._final = self._final or render(read(self._tail.path))
+                return self._final
+            if (header := self._tail.header) is None:
+                raise JournalError("the run has not begun its journal")
+            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
+            return render_live(self._present.stand(header), self._timeline, self._board, now_s)
+
+    def _take(self, records: Iterable[Record]) -> None:
+        for taker in (self._present, self._timeline, self._board):
+            taker.take(records)
+
+
+@contextmanager
+def served(page: Callable[[], str], port: int) -> Iterator[str]:
+    """The link to `page`, for a while; no open connection makes that longer. Port 0: a free one.
+    Raises ConfigError."""
+    path = f"/{secrets.token_urlsafe(16)}"
+    try:
+        server = BoundedServer(("127.0.0.1", port), _handler(page, path))
+    except OSError as error:
+        raise ConfigError((f"--port {port}: {error.strerror}: name another, or none",)) from error
+    threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+    try:
+        yield f"http://127.0.0.1:{server.server_port}{path}"
+    finally:
+        server.shutdown()
+        server.server_close()
+
+
+def _handler(page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]:
+    class Handler(BaseHTTPRequestHandler):
+        timeout = PATIENCE_S
+
+        def handle(self) -> None:
+            with suppress(ConnectionError):
+                super().handle()
+
+        def do_GET(self) -> None:
+            if not secrets.compare_digest(self.path.encode(), path.encode()):
+                self.send_error(HTTPStatus.NOT_FOUND)
+                return
+            try:
+                body = page().encode()
+            except JournalError as error:
+                self.send_error(HTTPStatus.SERVICE_UNAVAILABLE, explain=str(error))
+                return
+            self.send_response(HTTPStatus.OK)
+            self.send_header("Content-Type", "text/html; charset=utf-8")
+            self.send_header("Content-Length", str(len(body)))
+            self.send_header("Cache-Control", "no-store")
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, format: str, *args: object) -> None:  # noqa: A002
+            """It would stand in the middle of a frame."""
+
+    return Handler

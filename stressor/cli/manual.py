@@ -1,0 +1,118 @@
+"""What the program says of itself: `completion`, `man`, `exit-codes`, `examples`. Help, man pages
+and the reference in docs/ are all made of the commands as click has them."""
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+from click.shell_completion import get_completion_class
+
+from stressor import __version__, shipped
+from stressor.cli.output import output_option
+from stressor.errors import MEANINGS, ConfigError, ExitCode
+from stressor.report.document import document
+from stressor.report.table import table
+
+
+@click.command()
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+@click.pass_context
+def completion(ctx: click.Context, shell: str) -> None:
+    """Print what makes a shell complete verbs and options.
+
+    \b
+    bash, zsh:  eval "$(stressor completion bash)"
+    fish:       stressor completion fish | source
+    """
+    kind = get_completion_class(shell)
+    assert kind is not None
+    click.echo(kind(ctx.find_root().command, {}, "stressor", "_STRESSOR_COMPLETE").source())
+
+
+@click.command("exit-codes")
+@output_option
+def exit_codes(output: str) -> None:
+    """What each exit code means. They are the same for every verb."""
+    if output == "json":
+        codes = [{"code": int(c), "name": c.name, "meaning": MEANINGS[c]} for c in ExitCode]
+        click.echo(document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)
+    else:
+        rows = [(str(int(code)), code.name, MEANINGS[code]) for code in ExitCode]
+        click.echo("\n".join(table(("CODE", "NAME", "MEANING"), rows)))
+
+
+@click.command()
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+def examples(folder: Path) -> None:
+    """Copy what comes with stressor into FOLDER: phase files, an inventory, playbooks, and what
+    images are built from. Nothing is overwritten."""
+    if there := [name for name in shipped.FOLDERS if (folder / name).exists()]:
+        raise ConfigError((f"{folder} has {', '.join(there)} already: name another folder",))
+    for name in shipped.FOLDERS:
+        click.echo(shutil.copytree(shipped.folder(name), folder / name))
+
+
+@click.command()
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.pass_context
+def man(ctx: click.Context, folder: Path) -> None:
+    """Write a man page for each verb into FOLDER, such as ~/.local/share/man/man1."""
+    folder.mkdir(parents=True, exist_ok=True)
+    verbs = list(commands(ctx.find_root().command))
+    for one in verbs:
+        (folder / f"{_title(one)}.1").write_text("\n".join(_roff(one)) + "\n", encoding="ascii")
+    click.echo(f"{len(verbs)} pages in {folder}: man stressor, man stressor-abort")
+
+
+def commands(
+    command: click.Command, name: str = "stressor", parent: click.Context | None = None
+) -> Iterator[click.Context]:
+    """It and all below it, each as on a terminal of 80 columns. Imports every verb."""
+    ctx = click.Context(command, parent, name, terminal_width=78, **command.context_settings)
+    yield ctx
+    for word, below in _below(ctx):
+        yield from commands(below, word, ctx)
+
+
+def _below(ctx: click.Context) -> Iterator[tuple[str, click.Command]]:
+    if isinstance(ctx.command, click.Group):
+        found = ((n, ctx.command.get_command(ctx, n)) for n in ctx.command.list_commands(ctx))
+        yield from ((name, one) for name, one in found if one is not None and not one.hidden)
+
+
+def _title(ctx: click.Context) -> str:
+    return ctx.command_path.replace(" ", "-")
+
+
+def _roff(ctx: click.Context) -> Iterator[str]:
+    command = ctx.command
+    yield f'.TH {_title(ctx).upper()} 1 "" "stressor {__version__}"\n.ad l\n.nh'
+    yield f".SH NAME\n{_plain(f'{_title(ctx)} - {command.get_short_help_str(200)}')}"
+    yield f".SH SYNOPSIS\n.B {ctx.command_path}"
+    yield _plain(" ".join(command.collect_usage_pieces(ctx)))
+    yield ".SH DESCRIPTION"
+    for paragraph in (command.help or "").strip().split("\n\n"):
+        text = _plain(paragraph.replace("\b", "").strip())
+        yield f".PP\n.nf\n{text}\n.fi" if "\b" in paragraph else f".PP\n{text}"
+    records = (param.get_help_record(ctx) for param in command.get_params(ctx))
+    yield from _section("OPTIONS", [record for record in records if record])
+    below = [(f"{_title(ctx)}-{n}(1)", one.get_short_help_str(200)) for n, one in _below(ctx)]
+    yield from _section("COMMANDS", below)
+    if ctx.parent is None:
+        yield from _section("EXIT STATUS", [(str(int(code)), MEANINGS[code]) for code in ExitCode])
+    else:
+        yield ".SH SEE ALSO\nstressor(1)"
+
+
+def _section(name: str, entries: list[tuple[str, str]]) -> Iterator[str]:
+    if entries:
+        yield f".SH {name}"
+    yield from (f".TP\n\\fB{_plain(term)}\\fR\n{_plain(text)}" for term, text in entries)
+
+
+def _plain(text: str) -> str:
+    """As text to roff, whatever a line begins with; hyphens are those that can be typed."""
+    escaped = text.replace("\\", "\\e").replace("-", "\\-").replace("'", "\\(aq")
+    letters = "".join(c if c.isascii() else f"\\[u{ord(c):04X}]" for c in escaped)
+    return "\n".join(f"\\&{line.strip()}" for line in letters.split("\n"))

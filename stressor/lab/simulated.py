@@ -1,0 +1,67 @@
+"""`stressor demo --simulated`: a simulated run is written to a journal at the pace of a real one,
+and the real `watch` and `report` show it.
+
+It lies apart from the runs: no history, no exporter and no `report` without a name ever takes
+made-up figures for measured ones.
+"""
+
+import os
+import secrets
+import subprocess
+import sys
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+import click
+
+from stressor import __version__
+from stressor.engine.clock import BootClock
+from stressor.errors import StressorError
+from stressor.journal import Header, JournalWriter, Record, read
+from stressor.model import Plan
+from stressor.report.lines import row
+from stressor.report.page.render import render
+from stressor.testing.incident import NEIGHBOUR, incident
+from stressor.testing.recorded import records
+
+MADE_UP = "SIMULATED: the decisions are real; hosts and figures are made up."
+STORY = (
+    f"Disk load on two workers slowed the etcd of another cluster, {NEIGHBOUR}, whose storage "
+    "was believed to be apart. Its first slow fsync stopped all load."
+)
+PATIENCE_S = 30.0
+
+
+def show(state: Path) -> None:
+    """About 20 s. Raises JournalError, and StressorError where it could not be shown."""
+    sim = incident(f"s{secrets.token_hex(3)}")
+    sim.run()
+    path, clock = state / "simulated" / sim.plan.run / "journal.jsonl", BootClock.start()
+    click.echo(MADE_UP)
+    journal = JournalWriter(
+        path, header(sim.plan, clock.unix_s(), clock.anchor_s), clock=clock.now_s
+    )
+    with subprocess.Popen((sys.executable, "-m", "stressor", "watch", str(path))) as watch:
+        try:
+            _play(records(sim), journal, clock)
+            if watch.wait(PATIENCE_S) != 0:
+                raise StressorError(f"`stressor watch` ended with {watch.returncode}")
+        finally:
+            watch.terminate()
+    page = path.with_name("report.html")
+    page.write_text(render(read(path)), encoding="utf-8")
+    click.echo("\n".join(["", *row("SIMULATED", STORY), f"PAGE      {page.as_uri()}"]))
+
+
+def header(plan: Plan, unix_s: float, boot_s: float) -> Header:
+    """Of a simulated run with this anchor."""
+    who = ("nobody", "no machine", ("stressor", "demo", "--simulated"), MADE_UP, os.getpid())
+    return Header(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *who, version=__version__)
+
+
+def _play(story: Iterable[Record], journal: JournalWriter, clock: BootClock) -> None:
+    for record in story:
+        time.sleep(max(0.0, record.t - clock.now_s()))
+        journal.append(record.kind, record.t, record.data)
+    journal.close(PATIENCE_S)

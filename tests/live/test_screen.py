@@ -1,0 +1,113 @@
+"""The live screen, from journals: what it says, and what it must never say."""
+
+from dataclasses import replace
+from functools import cache
+
+import pytest
+from syrupy.assertion import SnapshotAssertion
+
+from stressor.cli.live.terminal import painted
+from stressor.core import effects as fx
+from stressor.core import events as ev
+from stressor.journal import Record
+from stressor.model import HostProof, HostState
+from stressor.report.fold import fold
+from stressor.report.screen.board import Board
+from stressor.report.screen.frame import Line, Tone, View, frame, heartbeat
+from stressor.testing.incident import incident
+from stressor.testing.recorded import records
+from tests.report import journals as j
+
+
+@cache
+def story() -> tuple[Record, ...]:
+    sim = incident("r1")
+    assert sim.run() == 99
+    return tuple(records(sim))
+
+
+def board_at(now_s: float) -> Board:
+    board = Board()
+    board.take(record for record in story() if record.t <= now_s)
+    return board
+
+
+def screen(items: list[j.Item], now_s: float) -> str:
+    board = Board()
+    board.take(j.journal(items).records)
+    return "\n".join(line.text for line in frame(j.HEADER, board, now_s, View()))
+
+
+@pytest.mark.parametrize(
+    ("now_s", "size"), [(1.0, (80, 24)), (12.0, (80, 24)), (14.3, (80, 24)), (12.0, (50, 12))]
+)
+def test_the_incident(snapshot: SnapshotAssertion, now_s: float, size: tuple[int, int]) -> None:
+    lines = frame(j.HEADER, board_at(now_s), now_s, View(*size, "keys"))
+    beat = heartbeat(j.HEADER, board_at(now_s), now_s)
+    assert "\n".join([*(line.text for line in lines), beat]) == snapshot
+
+
+def test_it_fits_any_terminal_and_keeps_the_worst_gate() -> None:
+    board = board_at(12.0)
+    for columns in (2, 20, 40, 72, 73, 80, 300):
+        for count in (1, 2, 5, 8, 12, 24):
+            lines = frame(j.HEADER, board, 12.0, View(columns, count, "keys", wide=True))
+            assert len(lines) <= count
+            assert max(len(line.text) for line in lines) < columns
+            assert columns < 40 or count < 8 or any("OVER" in line.text for line in lines)
+
+
+def test_i4_a_run_that_is_silent_is_neither_armed_nor_ok() -> None:
+    shown = screen(j.loading(), 30.0)
+    assert ("SILENT" in shown, "STALE" in shown, "stressor abort" in shown) == (True,) * 3
+    assert ("ARMED" in shown, " ok" in shown, "left" in shown) == (False,) * 3
+
+
+def test_one_silent_guard_among_hundreds_is_named() -> None:
+    hosts = tuple(f"n{n}" for n in range(200))
+    items: list[j.Item] = [(0.0, "note.Plan", replace(j.PLAN, guarded=hosts))]
+    items += [j.event(ev.GuardArmed(1.0, host, ())) for host in hosts]
+    assert "ABORT ARMED" in screen(items, 2.0)
+    items += [j.event(ev.GuardAcknowledged(5.0, host, "beat", 0.01)) for host in hosts[:-1]]
+    shown = screen(items, 5.0)
+    assert "GUARD MISSING" in shown
+    assert "LIFELINE  n199 SILENT" in shown
+    assert "+194 more" in shown
+
+
+def test_i5_a_host_without_a_word_is_not_shown_as_clean() -> None:
+    assert "PROOF     far1 not yet  node1 STOPPED" in screen(j.stopping(), 13.0)
+    again = [*j.stopping(), j.effect(13.0, fx.ProveClean(("node1",)))]
+    assert "PROOF     node1 not yet" in screen(again, 13.0)
+
+
+def test_what_hosts_say_moves_no_cursor() -> None:
+    shown = screen(j.unproven(), 43.0)
+    assert "fio\\x1b[2J" in shown
+    assert shown.isascii()
+    assert "\x1b" not in shown
+
+
+def test_a_board_does_not_grow_with_its_run() -> None:
+    board = Board()
+    board.take(j.journal([*j.loading(), *(j.sample(12.0 + n, 0.0) for n in range(500))]).records)
+    assert [len(past) for past in board.past.values()] == [61]
+
+
+def test_no_color_means_none() -> None:
+    lines = [Line("STOP", Tone.BAD)]
+    assert "31m" in painted(lines, {})
+    assert painted(lines, {"NO_COLOR": "1"}) == "\x1b[HSTOP\x1b[J"
+
+
+def test_i5_an_answer_to_an_earlier_order_is_no_proof() -> None:
+    items = [
+        *j.stopping(),
+        j.event(ev.HostProven(13.0, HostProof("far1", HostState.CLEAN, took_s=5))),
+    ]
+    assert "PROOF     far1 not yet" in screen(items, 13.0)
+    assert [one.host for one in fold(j.journal(items)).proofs if not one.proven] == ["far1"]
+
+
+def test_i5_an_end_without_proof_is_not_just_an_end() -> None:
+    assert "NOT PROVEN DEAD" in screen(j.unproven(), 43.0).splitlines()[1]
