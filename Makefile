@@ -2,9 +2,11 @@
 .DELETE_ON_ERROR:
 .PHONY: help setup check lint-playbooks test demo lab-up lab-down lock evidence-abort evidence-abort-latency evidence-sigkill \
 	evidence-cgroup2 evidence-diagnosis evidence-nightly evidence-postgres evidence-profiles evidence-prometheus \
-	evidence-crossover evidence-psi evidence-recovery evidence-replay evidence-suite bench-abort bench-changepoint clean
+	evidence-crossover evidence-psi evidence-recovery evidence-replay evidence-suite evidence-faults evidence-fuzz \
+	evidence-package evidence-page evidence-scale evidence-sim docs dist bench-abort bench-changepoint clean
 
 VENV := .venv/bin
+TOOLS := .venv-tools/bin
 SHELL_SCRIPTS := $(shell git ls-files '*.sh' .ci/run scripts)
 PYTEST := $(VENV)/python -m pytest
 
@@ -14,7 +16,7 @@ help: ## This list
 setup: ## Debian packages and the virtual environment (seconds when done before)
 	@sh scripts/setup.sh
 
-check: ## Lint, types, contracts, fast tests: under a minute, no root, no lab
+check: ## Lint, types, contracts, fast tests: some minutes, no root, no lab
 	@test -x $(VENV)/ruff || sh scripts/setup.sh
 	$(VENV)/ruff check .
 	$(VENV)/ruff format --check .
@@ -100,6 +102,43 @@ evidence-nightly: setup ## Nights in a row on the lab, then with slow kubelets: 
 	$(VENV)/stressor lab build
 	$(PYTEST) -q -s -m evidence tests/lab/test_nightly.py
 
+evidence-sim: setup ## Seeds of the simulation for MINUTES (55), from where the last call ended
+	STRESSOR_SIM_MINUTES=$(or $(MINUTES),55) $(PYTEST) -q -s -m evidence tests/sim
+
+evidence-fuzz: setup ## 2,000 damaged inputs for each parser: minutes
+	STRESSOR_FUZZ_SEEDS=0:2000 $(PYTEST) -q tests/hostile
+
+evidence-scale: setup ## What deciding and journal cost, by hosts and by hours, to docs/scale.md: minutes
+	$(PYTEST) -q -s -m evidence tests/scale
+
+evidence-faults: ## Runs on the lab behind a fault proxy, with clocks that jump; the runbooks: a quarter of an hour
+	@sh scripts/setup.sh libfaketime
+	@test -x build/toxiproxy/server || GOBIN=$(CURDIR)/build/toxiproxy PATH=$$PATH:$(CURDIR)/$(VENV) \
+		go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0
+	$(PYTEST) -q -s -m evidence tests/lab/test_faults.py tests/lab/test_runbooks.py
+
+evidence-page: ## The report page in Chromium: axe, clicks, pictures for docs/: two minutes
+	@sh scripts/setup.sh chromium $(if $(shell command -v npm),,npm)
+	@test -d build/node/node_modules/axe-core || npm install --silent --no-save --no-package-lock \
+		--prefix build/node playwright-core@1.66.1 axe-core@4.14.1
+	NODE_PATH=$(CURDIR)/build/node/node_modules $(PYTEST) -q -s -m evidence tests/page
+
+evidence-package: dist ## What `make dist` made, installed without a network, and as images: minutes
+	@sh scripts/setup.sh buildah
+	$(VENV)/stressor lab build
+	$(PYTEST) -q -m evidence tests/package
+
+$(TOOLS)/mkdocs:
+	python3 -m venv .venv-tools
+	$(TOOLS)/pip install -q --disable-pip-version-check mkdocs==1.6.1 build==1.6.1 cyclonedx-bom==9.0.0 pipx==1.21.8
+
+docs: setup $(TOOLS)/mkdocs ## Write docs/cli.md anew, and build the site into site/
+	$(VENV)/python -m tests.docs.reference >docs/cli.md
+	$(TOOLS)/mkdocs build --strict
+
+dist: setup $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
+	sh scripts/dist.sh
+
 bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansible …; writes README's table
 	$(VENV)/python -m bench.abort setup
 	$(VENV)/python -m bench.abort run
@@ -117,4 +156,4 @@ lock: ## Write requirements.lock anew from pyproject.toml
 		--output-file requirements.lock pyproject.toml
 
 clean: ## Remove the virtual environment and tool caches of this tree
-	rm -rf .venv .venv-lint .venv-otava .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	rm -rf .venv .venv-lint .venv-otava .venv-tools .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

@@ -26,6 +26,7 @@ _REBOOTS = (
     "stressor/engine/maintenance/rolling.py",
     "stressor/probes/boot.py",
 )
+_DECIDER = tuple(f"stressor/core/{name}.py" for name in ("run", "stopping", "state", "thresholds"))
 _COMPARISON = "stressor/core/before_after.py"
 CONCERNED: Mapping[str, Concern] = {
     # An hour for each change of the whole core would be too dear: two of its cases are in
@@ -77,6 +78,7 @@ CONCERNED: Mapping[str, Concern] = {
             "stressor/core/tonight.py",
         ),
     ),
+    "page": Concern(("stressor.report.page.render",), ("stressor/report/page/",)),
     "profiles": Concern(
         ("stressor.profiles.decode",),
         ("stressor/profiles/decode.py", "stressor/profiles/wire.py"),
@@ -94,6 +96,8 @@ CONCERNED: Mapping[str, Concern] = {
             "stressor/core/steps",
         ),
     ),
+    "scale": Concern(("stressor.core.run", "stressor.journal"), (*_DECIDER, "stressor/journal.py")),
+    "sim": Concern(("stressor.testing.sim",), (*_DECIDER, "stressor/testing/")),
     "sigkill": Concern(
         tuple(f"stressor.cli.{verb}" for verb in ("run", "abort", "cleanup", "report")),
         ("stressor/guard/", "stressor/engine/", "stressor/journal.py", "stressor/cli/"),
@@ -117,7 +121,8 @@ def files(name: str) -> tuple[Path, ...]:
     concern = CONCERNED[name]
     rooms = (ROOT / "stressor" / room for room in ("guard", "probes"))
     shells = (path for room in rooms for path in room.glob("*.sh"))
-    paths = {*shells, *reached(concern.verbs)}
+    page = (ROOT / "stressor" / "report" / "page").glob("*.*")
+    paths = {*shells, *page, *reached(concern.verbs)}
     return tuple(
         path for path in sorted(paths) if str(path.relative_to(ROOT)).startswith(concern.rooms)
     )

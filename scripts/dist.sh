@@ -1,0 +1,29 @@
+#!/bin/sh
+# A release, into dist/. The wheel is built from the sdist; what it needs is fetched in the versions
+# and with the hashes of requirements.lock, which are those that the tests have run with.
+set -eu
+cd "$(dirname "$0")/.."
+tools=.venv-tools/bin
+export PIP_DISABLE_PIP_VERSION_CHECK=1
+
+rm -rf dist build/release
+"$tools/python" -m build --quiet --outdir dist .
+mkdir -p build/release
+grep -oE '^[^ #]+==[^ ;]+' requirements.lock >build/release/versions.txt
+"$tools/pip" download -q --only-binary :all: -c build/release/versions.txt -d dist/wheelhouse dist/*.whl
+
+for wheel in dist/wheelhouse/*.whl; do
+    pin=$(basename "$wheel" | awk -F- '{ print $1 "==" $2 }')
+    hash=$(sha256sum "$wheel" | cut -c1-64)
+    if [ "${pin%==*}" != stressor ] && ! grep -q "sha256:$hash" requirements.lock; then
+        echo "dist: $wheel is not the file that requirements.lock names" >&2
+        exit 1
+    fi
+    echo "$pin --hash=sha256:$hash"
+done >dist/requirements.txt
+
+"$tools/python" -m venv --without-pip build/release/venv
+"$tools/pip" --python build/release/venv/bin/python install -q --no-compile --no-index \
+    --find-links dist/wheelhouse --require-hashes -r dist/requirements.txt
+"$tools/cyclonedx-py" environment --output-reproducible -o dist/sbom.cdx.json build/release/venv
+ls dist

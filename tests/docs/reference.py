@@ -1,0 +1,15 @@
+"""docs/cli.md, from the commands themselves: `make docs` writes it."""
+
+from stressor.cli.manual import commands
+from stressor.main import stressor
+
+HEAD = "# Commands\n\nWhat `--help` prints for each verb. `make docs` writes this page.\n"
+
+
+def reference() -> str:
+    helps = (f"\n## {c.command_path}\n\n```text\n{c.get_help()}\n```\n" for c in commands(stressor))
+    return HEAD + "".join(helps)
+
+
+if __name__ == "__main__":
+    print(reference(), end="")

@@ -1,0 +1,50 @@
+"""The docs name no verb and no option that the program lacks, and the site leaves no page out."""
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import click
+
+from stressor.main import stressor
+from tests.evidence.sources import ROOT
+
+_COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
+
+
+def unknown(line: str) -> Iterator[str]:
+    command: click.Command = stressor
+    for word in re.sub(r"'.*|-o \w+", "", line).split():
+        ctx = click.Context(command)
+        if word.startswith("--") and word != "--":
+            options = (name for param in command.get_params(ctx) for name in param.opts)
+            passes_on = command.context_settings.get("ignore_unknown_options")
+            if word.partition("=")[0] not in options and not passes_on:
+                yield word
+        elif isinstance(command, click.Group) and re.fullmatch(r"[a-z][a-z-]+", word):
+            below = command.get_command(ctx, word)
+            yield from (word,) if below is None else ()
+            command = below or command
+
+
+def test_what_does_not_exist_is_noticed() -> None:
+    assert [*unknown("etcd shrink"), *unknown("abort --run r1 --force")] == ["shrink", "--force"]
+
+
+def test_every_command_in_the_docs_exists() -> None:
+    pages = (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"))
+    lines = {(page.name, line) for page in pages for line in _COMMAND.findall(page.read_text())}
+    assert len(lines) > 200
+    assert sorted(one for one in lines if any(unknown(one[1]))) == []
+
+
+def test_the_reference_is_what_help_prints() -> None:
+    """By another process: a command that a test has called by itself has lost its `-h` for good."""
+    said = subprocess.check_output((sys.executable, "-m", "tests.docs.reference"), cwd=ROOT)
+    assert (ROOT / "docs" / "cli.md").read_bytes() == said, "make docs"
+
+
+def test_every_page_is_on_the_site() -> None:
+    pages = {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")}
+    assert set(re.findall(r"\S+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)) == pages

@@ -1,0 +1,30 @@
+"""Whoever can lay a link in the state folder does not choose what stressor writes to."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from stressor import lifeline
+from stressor.errors import ConfigError, JournalError
+from stressor.journal import JournalWriter
+from tests.report.journals import HEADER
+
+
+@pytest.mark.parametrize(("link", "to"), [("run", "theirs"), ("run/journal.jsonl", "theirs/file")])
+def test_no_journal_is_written_through_a_link(tmp_path: Path, link: str, to: str) -> None:
+    (tmp_path / "theirs").mkdir()
+    (tmp_path / link).parent.mkdir(exist_ok=True)
+    (tmp_path / link).symlink_to(tmp_path / to)
+    with pytest.raises(JournalError, match="cannot be written"):
+        JournalWriter(tmp_path / "run" / "journal.jsonl", HEADER, clock=float)
+    assert list((tmp_path / "theirs").iterdir()) == []
+
+
+@pytest.mark.parametrize("link", ["c.lock", ".c.json.PID"])
+def test_no_lifeline_file_is_written_through_a_link(tmp_path: Path, link: str) -> None:
+    (tmp_path / "lifeline").mkdir()
+    (tmp_path / "lifeline" / link.replace("PID", str(os.getpid()))).symlink_to(tmp_path / "theirs")
+    with pytest.raises(ConfigError, match="cannot be written"):
+        lifeline.refresh(tmp_path, "c", (), 0.0)
+    assert not (tmp_path / "theirs").exists()

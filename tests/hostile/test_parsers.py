@@ -1,0 +1,189 @@
+"""Whatever hosts, tools, files and the API say: a parser answers, or raises an error that has a
+name. `STRESSOR_FUZZ_SEEDS=0:5000` tries other or more seeds."""
+
+import json
+import os
+import random
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from stressor.config.inventory import load_inventory
+from stressor.config.phases import load_suite
+from stressor.errors import ConfigError, JournalError
+from stressor.journal import encode, parse
+from stressor.probes import (
+    api_requests,
+    apiserver_metrics,
+    cadvisor,
+    ceph,
+    counters,
+    etcd,
+    etcd_api,
+    etcd_flags,
+    etcdctl,
+    openstack,
+    processes,
+    prometheus_api,
+    psi,
+    psi_support,
+)
+from stressor.report import json as as_json
+from stressor.report import markdown, text
+from stressor.report.fold import fold
+from stressor.report.page.render import render
+from stressor.report.screen.board import Board
+from stressor.report.screen.frame import View, frame, heartbeat
+from stressor.workloads import workload
+from tests.evidence.sources import ROOT
+from tests.hostile.damage import damaged
+from tests.report import journals
+
+SEEDS = range(*map(int, os.environ.get("STRESSOR_FUZZ_SEEDS", "0:60").split(":")))
+PROBES, TOOLS = "tests/probes/fixtures", "tests/workloads/fixtures"
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
+
+
+def tool(kind: str) -> Callable[[str], object]:
+    """What it makes of the output goes into the journal, which takes no NaN."""
+    return lambda said: encode(workload(kind).parse(said, 0, 2.0, "n1"))
+
+
+def lines(said: str) -> list[bytes]:
+    return said.encode().splitlines()
+
+
+def refusing(parser: Callable[[str], object]) -> Callable[[str], None]:
+    def parse_or_refuse(said: str) -> None:
+        with suppress(ValueError):
+            parser(said)
+
+    return parse_or_refuse
+
+
+def load_phases(path: Path) -> object:
+    return load_suite(path, inventory=None)
+
+
+PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
+    "cpu": (f"{TOOLS}/stress_ng/*.txt", tool("cpu")),
+    "memory": (f"{TOOLS}/stress_ng/*.txt", tool("memory")),
+    "soak": (f"{TOOLS}/stress_ng/soak*.txt", tool("soak_disk")),
+    "fio": (f"{TOOLS}/fio/*.txt", tool("disk")),
+    "iperf3": (f"{TOOLS}/iperf3/*.txt", tool("network")),
+    "etcdctl-perf": (f"{TOOLS}/etcdctl/*.txt", tool("control_plane")),
+    "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", etcdctl.sizes),
+    "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.seat),
+    "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.key_count),
+    "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse),
+    "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: counters.parse(s.encode(), at_s=1.0)),
+    "etcd-status": (f"{PROBES}/member/status*.json", lambda s: etcd_api.status(s.encode())),
+    "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.members(s.encode())),
+    "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.hash_of(s.encode())),
+    "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.of_file),
+    # A known limit (docs/reliability.md): where the kernel gives a number, it wants one.
+    "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse)),
+    "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse({"io": s, "cpu": s}, boot_s=1.0)),
+    "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse),
+    "api-metrics": (f"{PROBES}/apiserver/metrics*", lambda s: apiserver_metrics.parse(lines(s))),
+    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse(lines(s))),
+    "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse(s.encode())),
+    "prometheus": (
+        f"{PROBES}/prometheus/*.json",
+        refusing(lambda s: prometheus_api.parse(200, s.encode())),
+    ),
+    "ceph": (
+        f"{PROBES}/ceph/*.json",
+        lambda s: [one(s) for one in (ceph.pools, ceph.rules, ceph.tree, ceph.placed, ceph.osds)],
+    ),
+    "openstack": (
+        f"{PROBES}/openstack/*.json",
+        lambda s: (openstack.server(s, "c"), openstack.volume(s), openstack.rbd_pools(s)),
+    ),
+}
+
+
+def each_seed(trial: Callable[[random.Random], object]) -> None:
+    for seed in SEEDS:
+        try:
+            trial(random.Random(seed))
+        except Exception as error:
+            error.add_note(f"again: STRESSOR_FUZZ_SEEDS={seed}:{seed + 1}")
+            raise
+
+
+def recorded(pattern: str) -> list[str]:
+    found = [path.read_text() for path in sorted(ROOT.glob(pattern))]
+    assert found, pattern
+    return found
+
+
+@pytest.mark.parametrize("name", PARSERS)
+def test_a_damaged_answer_raises_nothing(name: str) -> None:
+    pattern, parser = PARSERS[name]
+    sound = recorded(pattern)
+    each_seed(lambda rng: parser(damaged(rng.choice(sound), rng)))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "load"),
+    [("phases/*.yaml", load_phases), ("inventories/*.yaml", load_inventory)],
+    ids=["phases", "inventory"],
+)
+def test_a_damaged_file_is_read_or_refused(
+    tmp_path: Path, pattern: str, load: Callable[[Path], object]
+) -> None:
+    path = tmp_path / "file.yaml"
+    sound = [re.sub(r"(?m)^ *#.*\n", "", one) for one in recorded(pattern)]
+
+    def trial(rng: random.Random) -> None:
+        path.write_text(damaged(rng.choice(sound), rng))
+        with suppress(ConfigError):
+            load(path)
+
+    each_seed(trial)
+
+
+@pytest.mark.parametrize(
+    "said",
+    [
+        "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n}, ' * 9}]\n" for n in range(30)),
+        "[" * 100_000,
+        "suite: !!python/object/apply:os.system [id]",
+        "suite: " + "9" * 5000,
+        "suite: !!int x",
+        "suite: !!bool x",
+        "# " + "x" * 2**25,
+    ],
+    ids=["laughs", "deep", "code", "digits", "no-int", "no-bool", "huge"],
+)
+def test_a_bomb_is_refused_with_its_file(tmp_path: Path, said: str) -> None:
+    (path := tmp_path / "bomb.yaml").write_text(said)
+    for load in (load_phases, load_inventory):
+        with pytest.raises(ConfigError, match=r"bomb\.yaml:\d"):
+            load(path)
+
+
+def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
+    stories = (journals.clean(), journals.unproven(), journals.cared_for(), journals.loading())
+
+    def trial(rng: random.Random) -> None:
+        said = journals.raw(rng.choice(stories)).decode().splitlines()
+        at = rng.choice((0, 1, rng.randrange(len(said)), rng.randrange(len(said))))
+        said[at] = damaged(said[at], rng)
+        try:
+            journal = parse("\n".join([*said, ""]).encode(), "j")
+        except JournalError:
+            return
+        report, board = fold(journal), Board()
+        board.take(journal.records)
+        assert journal.header is not None
+        shown = [text.render(report), markdown.render(report), render(journal)]
+        shown += [line.text for line in frame(journal.header, board, 12.0, View())]
+        assert "\x1b" not in "".join(shown) + heartbeat(journal.header, board, 12.0)
+        assert json.loads(as_json.render(report))["verdict"] == report.verdict
+
+    each_seed(trial)

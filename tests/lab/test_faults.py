@@ -1,0 +1,136 @@
+"""Real faults between a run and its cluster: `make evidence-faults`. After each the verdict is
+true, the report agrees with it, and a clean-up leaves nothing."""
+
+import base64
+import json
+import stat
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+import yaml
+
+from stressor.lab.places import places
+from tests.lab.bed import Bed, Run
+from tests.lab.broken import Site
+from tests.lab.conftest import cpu_phases
+from tests.lab.test_own_troubles import NODES, moved
+from tests.lab.toxiproxy import proxy
+
+pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]
+SHORT = cpu_phases(hold="10s", deadline="25s")
+
+
+@pytest.fixture
+def site(bed: Bed, tmp_path: Path) -> Site:
+    """The lab with an inventory and a state folder that may be changed."""
+    (tmp_path / "state").mkdir()
+    document = yaml.safe_load(bed.inventory_path.read_text())
+    return Site(moved(bed, tmp_path / "state"), tmp_path, document)
+
+
+@contextmanager
+def loading(site: Site, phases: str = SHORT) -> Iterator[Run]:
+    (path := site.folder / "phases.yaml").write_text(phases)
+    log, bed = site.folder / "run.log", site.bed
+    run = bed.start(path, "--inventory", str(site.write()), log=log, nodes=NODES)
+    try:
+        run.wait_loading()
+        yield run
+        assert "Traceback" not in run.said()
+        report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
+        print(f"\nexit {report['exit_code']}: {report['summary']}")
+        assert report["exit_code"] == run.end()
+        assert not any(bed.marked(host, run.name) for host in NODES)
+        cleaned = bed.stressor("cleanup", "--run", run.name)
+        assert cleaned.returncode == 0, cleaned.stdout + cleaned.stderr
+        assert run.name not in bed.kubectl("get", "namespaces")
+    finally:
+        run.make_sure()
+
+
+@pytest.mark.parametrize("fault", ["slow", "reset", "half-open", "cut"])
+def test_the_way_to_the_api(site: Site, fault: str) -> None:
+    """Where no result comes, the step's deadline ends the run."""
+    kubeconfig = site.kubeconfig()
+    cluster = kubeconfig["clusters"][0]["cluster"]
+    with proxy(cluster["server"].removeprefix("https://")) as way:
+        cluster |= {"server": f"https://127.0.0.1:{way.port}", "tls-server-name": "kubernetes"}
+        site.use_kubeconfig(kubeconfig)
+        with loading(site) as run, way.being(fault):
+            assert run.end(120.0) == (0 if fault == "slow" else 99), run.said()
+            assert fault == "slow" or "results cannot be read" in run.said(), run.said()
+
+
+@pytest.mark.parametrize("fault", ["reset", "half-open"])
+def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
+    """Its load dies there, and nobody here can know it."""
+    node = site.group("control_plane")["node1"]
+    with proxy(f"{node['ansible_host']}:22") as way:
+        node |= {"ansible_host": "127.0.0.1", "ansible_port": way.port}
+        drilled = site.bed.stressor("drill", "--inventory", str(site.write()), "--host", "node1")
+        assert drilled.returncode == 0, drilled.stdout
+        with loading(site, cpu_phases(hold="90s", deadline="120s")) as run, way.being(fault):
+            run.wait_gone(NODES, 15.0)
+            assert run.end(120.0) == 98, run.said()
+            assert "NOT PROVEN DEAD on node1:" in run.said()
+
+
+@pytest.mark.parametrize("jump_s", [3600, -3600])
+def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
+    """For the run alone, before the second step gets the times of its start and its end."""
+    (offset := site.folder / "offset").write_text("+0")
+    (library,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
+    monkeypatch.setenv("LD_PRELOAD", str(library))
+    monkeypatch.setenv("FAKETIME_TIMESTAMP_FILE", str(offset))
+    monkeypatch.setenv("FAKETIME_CACHE_DURATION", "1")
+    monkeypatch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+    with loading(site, SHORT + "    steps: [{}, {}]\n") as run:
+        offset.write_text(f"{jump_s:+}")
+        told_s = float(subprocess.check_output(("date", "+%s")))
+        assert told_s - offset.stat().st_mtime == pytest.approx(jump_s, abs=30)
+        monkeypatch.undo()
+        assert run.end() == 0, run.said()
+
+
+def test_a_quota_refuses_the_second_step(site: Site) -> None:
+    with loading(site, SHORT + "    steps: [{}, {}]\n") as run:
+        quota = ("create", "quota", "two", "--hard=count/jobs.batch=2")
+        site.kubectl(*quota, "-n", f"stressor-{run.name}")
+        assert run.end(150.0) == 99, run.said()
+        assert "exceeded quota" in run.said()
+
+
+def test_no_secret_is_written_or_shown(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nor may anybody else read what is written."""
+    kubeconfig, log = site.kubeconfig(), site.folder / "debug.log"
+    user = kubeconfig["users"][0]["user"]
+    user["token"] = "planted-as-a-token"
+    site.use_kubeconfig(kubeconfig)
+    keys = (base64.b64decode(user["client-key-data"]).decode(), places().client_key.read_text())
+    secrets = ["planted-", user["client-key-data"][200:240], *(k.splitlines()[4] for k in keys)]
+    monkeypatch.setenv("OS_PASSWORD", "planted-in-the-environment")
+    monkeypatch.setenv("STRESSOR_LOG_LEVEL", "debug")
+    monkeypatch.setenv("STRESSOR_LOG_FILE", str(log))
+    with loading(site, cpu_phases(hold="60s", deadline="120s")) as run:
+        shown = [*_command_lines(), site.kubectl("get", "jobs,pods,leases", "-A", "-o", "json")]
+        shown.append(site.bed.stressor("abort", "--run", run.name).stdout)
+        assert run.end() == 99
+    shown += [site.bed.stressor("report", "-o", form).stdout for form in ("text", "html")]
+    state = site.folder / "state"
+    files = [
+        log,
+        *(p for name in ("runs", "lifeline", "aborts") for p in (state / name).rglob("*")),
+    ]
+    shown += [run.said(), *(path.read_text() for path in files if path.is_file())]
+    assert sum(run.name in text for text in shown) > 6
+    assert [n for n, secret in enumerate(secrets) if any(secret in text for text in shown)] == []
+    assert [path for path in files if stat.S_IMODE(path.stat().st_mode) & 0o077] == []
+
+
+def _command_lines() -> Iterator[str]:
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            yield path.read_text(errors="replace")

@@ -1,0 +1,65 @@
+"""One TCP proxy on loopback that can be made to misbehave (Shopify/toxiproxy)."""
+
+import http.client
+import json
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from tests.evidence.sources import ROOT
+from tests.lab.bed import wait_for
+
+TOXICS = {
+    "slow": ("latency", {"latency": 300}),
+    "reset": ("reset_peer", {"timeout": 0}),
+    "half-open": ("timeout", {"timeout": 0}),
+    "cut": ("limit_data", {"bytes": 3500}),
+}
+"""All on the way back. `cut`: a handshake comes through, and a list of pods does not."""
+
+
+@dataclass(frozen=True, slots=True)
+class Proxy:
+    control: int
+    port: int
+
+    @contextmanager
+    def being(self, name: str) -> Iterator[None]:
+        kind, attributes = TOXICS[name]
+        _post(self.control, "/proxies/one/toxics", {"type": kind, "attributes": attributes})
+        try:
+            yield
+        finally:
+            _post(self.control, "/reset", {})
+
+
+@contextmanager
+def proxy(upstream: str) -> Iterator[Proxy]:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        control = free.getsockname()[1]
+    argv = (ROOT / "build" / "toxiproxy" / "server", "-host", "127.0.0.1", "-port", str(control))
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as server:
+        try:
+            wanted = {"name": "one", "listen": "127.0.0.1:0", "upstream": upstream}
+            wait_for(lambda: _listens(control), 20.0, lambda: "no toxiproxy")
+            made = _post(control, "/proxies", wanted)
+            yield Proxy(control, int(made["listen"].rpartition(":")[2]))
+        finally:
+            server.kill()
+
+
+def _listens(port: int) -> bool | None:
+    with socket.socket() as knock:
+        return knock.connect_ex(("127.0.0.1", port)) == 0 or None
+
+
+def _post(port: int, path: str, body: object) -> Any:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+        connection.request("POST", path, json.dumps(body))
+        answer = connection.getresponse()
+        said = answer.read()
+    assert answer.status < 300, said
+    return json.loads(said or b"null")

@@ -1,0 +1,82 @@
+"""What `make dist` has made, away from the checkout: `make evidence-package`."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from stressor import __version__, shipped
+from stressor.lab import rootfs
+from stressor.lab.places import places
+from tests.evidence.sources import ROOT
+
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(1200)]
+DIST = ROOT / "dist"
+WHEEL = DIST / f"stressor-{__version__}-py3-none-any.whl"
+
+
+def said(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:
+    known = {**os.environ, "PYTHONPATH": "", **env}
+    done = subprocess.run(argv, cwd=cwd, env=known, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+    return done.stdout
+
+
+def test_the_wheel_has_every_file() -> None:
+    own = {name for name in said("git", "ls-files", "stressor").split() if (ROOT / name).is_file()}
+    own |= {f"stressor/shipped/{n}" for n in said("git", "ls-files", *shipped.FOLDERS).split()}
+    with zipfile.ZipFile(WHEEL) as wheel:
+        assert own - set(wheel.namelist()) == set()
+
+
+def test_the_sbom_names_what_is_installed() -> None:
+    components = json.loads((DIST / "sbom.cdx.json").read_text())["components"]
+    listed = {f"{one['name']}=={one['version']}".lower().replace("-", "_") for one in components}
+    assert listed == set((DIST / "requirements.txt").read_text().lower().split()[::2])
+
+
+def test_pipx_installs_it_and_it_works_without_a_network(tmp_path: Path) -> None:
+    homes = {f"PIPX_{name}": str(tmp_path / name) for name in ("HOME", "BIN_DIR", "MAN_DIR")}
+    offline = f"--pip-args=--no-index --find-links {DIST / 'wheelhouse'}"
+    said(ROOT / ".venv-tools/bin/pipx", "install", offline, WHEEL, cwd=tmp_path, **homes)
+
+    def alone(*words: str) -> str:
+        path, state = f"{tmp_path / 'BIN_DIR'}:/usr/bin", str(tmp_path)
+        return said("unshare", "--net", *words, cwd=tmp_path, PATH=path, STRESSOR_STATE=state)
+
+    assert "Usage: kubectl stressor abort" in alone("kubectl-stressor", "abort", "--help")
+    assert "stressor-abort" in alone("stressor", "man", "man1")
+    assert "own/playbooks" in alone("stressor", "examples", "own")
+    assert "report.html" in alone("stressor", "demo", "--simulated")
+
+
+def test_the_older_kubernetes_client_keeps_the_contract(tmp_path: Path) -> None:
+    said(sys.executable, "-m", "pip", "install", "-q", "--target", tmp_path, "kubernetes==36.*")
+    asked = "import kubernetes; print(kubernetes.__version__)"
+    assert said(sys.executable, "-c", asked, PYTHONPATH=str(tmp_path)).startswith("36.")
+    tests = ("-q", "-m", "not lab", "tests/contract/kube")
+    assert " passed" in said(sys.executable, "-m", "pytest", *tests, PYTHONPATH=str(tmp_path))
+
+
+def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None:
+    """On the Debian of the lab's nodes: no registry is asked."""
+
+    def buildah(*words: str | Path) -> str:
+        store = ("--root", tmp_path / "root", "--runroot", tmp_path / "run")
+        return said("unshare", "--mount", "buildah", *store, *words, BUILDAH_ISOLATION="chroot")
+
+    buildah("from", "--name", "debian", "scratch")
+    buildah("add", "debian", rootfs.folder(places()), "/")
+    buildah("commit", "debian", "base")
+    for name, context in (("load", "image"), ("cronjob", "dist")):
+        file = f"containers/{name}.Containerfile"
+        buildah("build", "--build-arg", "BASE=localhost/base", "-f", file, "-t", name, context)
+        buildah("from", "--name", name, f"localhost/{name}")
+    ends = (f"STRESSOR_{name}={int(time.time()) + 300}" for name in ("RUN", "START_BY", "END_BY"))
+    assert "fio-3.33" in buildah("run", "load", "--", "env", *ends, "stressor-entry", "fio", "-v")
+    assert "--detach" in buildah("run", "cronjob", "--", "stressor", "run", "--help")

@@ -1,0 +1,24 @@
+"""A made-up soak of the size that a page must bear: every host reports every signal, and each
+reading is noise, which is what takes the most room."""
+
+import random
+from collections.abc import Iterator
+
+from stressor.journal import Journal, Record
+from stressor.probes import SIGNALS
+from tests.report import journals as j
+
+
+def soak(hosts: int = 10, length_s: int = 3600) -> Journal:
+    begun = j.journal(j.loading())
+    return Journal(begun.header, (*begun.records, *_samples(hosts, length_s)), cut=False)
+
+
+def _samples(hosts: int, length_s: int) -> Iterator[Record]:
+    rng = random.Random(1)
+    for at_s in range(12, 12 + length_s):
+        for spec in (spec for spec in SIGNALS if at_s % spec.period_s == 0):
+            for host in range(hosts):
+                value = 0.0 if spec.name == "etcd_leader_changes_count" else rng.random()
+                sample = {"signal": spec.name, "source": f"node{host}", "value": value}
+                yield Record(float(at_s), "event.SampleTaken", {"sample": sample})

@@ -1,0 +1,102 @@
+"""The report page, without a browser."""
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+
+from stressor.core.findings import Figure, PhaseResult
+from stressor.core.needs import Continued
+from stressor.journal import Journal, parse
+from stressor.model import Verdict
+from stressor.report import json as as_json
+from stressor.report.fold import fold
+from stressor.report.page import figures
+from stressor.report.page.charts import Chart, charts
+from stressor.report.page.render import render
+from stressor.report.page.timeline import BUCKETS, Timeline
+from tests.page.soak import soak
+from tests.report import journals as j
+
+HOSTILE = "</script><img src=x onerror=alert(1)>\"'\x1b[2J\ud800{{7*7}}"
+
+
+def hostile() -> Journal:
+    said = json.dumps(HOSTILE)[1:-1].encode()
+    names = rb"node1|lab|demo|ops|weekly|slow fsyncs|spare|host timer|etcd_wal|disk"
+    return parse(re.sub(names, lambda _: said, j.raw(j.unproven())), "j")
+
+
+def chart_of(items: list[j.Item]) -> Chart:
+    timeline = Timeline()
+    timeline.take(j.journal([*j.armed(), *items]).records)
+    (chart,) = charts(timeline, frozenset())
+    return chart
+
+
+def test_overrides_come_first_then_the_verdict_and_the_json_is_the_reports() -> None:
+    journal = j.journal(j.aborted())
+    page = render(journal)
+    assert page.index("a spare node") < page.index("<b>FAIL</b> exit code 99")
+    (embedded,) = re.findall(r'id="data">(.*?)</script>', page)
+    assert json.loads(embedded) == json.loads(as_json.render(fold(journal)))
+
+
+@pytest.mark.parametrize("journal", [j.killed(), j.journal(j.unproven())], ids=["killed", "98"])
+def test_i5_load_that_may_live_stands_beside_the_verdict(journal: Journal) -> None:
+    verdict = render(journal).partition('id="verdict"')[2].partition("</section>")[0]
+    assert "Load may still run on far1" in verdict
+    assert "<code>stressor abort</code>" in verdict
+
+
+def test_i8_a_journal_that_ends_anywhere_has_a_page_that_does_not_pass() -> None:
+    said = j.raw(j.clean()).splitlines(keepends=True)
+    for count in range(len(said)):
+        assert "<title>PASS" not in render(parse(b"".join(said[:count]), "j"))
+
+
+def test_no_name_becomes_markup() -> None:
+    page = render(hostile()).encode()
+    assert page.count(b"&lt;img src=x") > 10
+    assert (page.count(b"</script>"), page.count(b"<img"), page.count(b"\x1b")) == (2, 0, 0)
+
+
+def test_one_reading_among_thousands_is_still_drawn() -> None:
+    chart = chart_of([j.sample(float(n), 8.0 * (n == 1234)) for n in range(4000)])
+    (trace,) = chart.traces
+    assert (chart.top, trace.span, trace.path.count("v-400")) == (8.0, "0 to 8", 1)
+    assert trace.path.count("l") < BUCKETS
+
+
+def test_i4_no_line_is_drawn_where_nothing_was_known() -> None:
+    values = (1.0, 1.0, None, None, None, None, 0.5)
+    (trace,) = chart_of([j.sample(float(n), value) for n, value in enumerate(values)]).traces
+    assert trace.path == "m0 0v0l4 0m20 200v0"
+
+
+def test_of_many_hosts_the_worst_and_the_silent_are_drawn() -> None:
+    chart = chart_of([j.sample(1.0, float(n) or None, f"n{n}") for n in range(30)])
+    assert [one.source for one in chart.traces] == ["n0", *(f"n{n}" for n in range(21, 30))]
+    assert (chart.hidden, chart.traces[0].span) == (20, "no value")
+
+
+def test_a_ramp_has_its_known_points_and_its_knee() -> None:
+    at = {0: 0.01, 0.5: None, 2: 0.05}
+    points = (Figure(f"at {n} cores: apiserver_readyz_p50_s", s, "") for n, s in at.items())
+    knee = Figure("knee_cores", 2.0, "", low=0.5, high=2.0)
+    phase = PhaseResult("p", "cpu", Verdict.PASS, "", figures=(knee, *points))
+    assert figures.ramp(phase) == figures.Ramp(((0.0, 0.01), (2.0, 0.05)), 2.0, 0.06, knee, None)
+    assert figures.legs(phase) is None
+    leg = replace(phase, phase="q", figures=(Figure("kubelet_p50_s", 3.0, "", low=2.0, high=4.0),))
+    earlier = (0.0, "note.Continued", Continued("r0", (phase, leg), ()))
+    page = render(j.journal([earlier, *j.clean()]))
+    assert '<rect class="band" x="25.00%" width="75.00%"' in page
+    assert '<line y1="9" y2="9" x1="50.00%" x2="100.00%"/>' in page
+
+
+@pytest.mark.slow
+def test_an_hour_of_ten_hosts_is_below_one_and_a_half_mib() -> None:
+    page = render(soak())
+    assert page.count("<path") == 210
+    assert len(page.encode()) < 1.5 * 2**20

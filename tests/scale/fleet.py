@@ -1,0 +1,67 @@
+"""The real decider and journal under the events of many hosts, in virtual time. No host is there:
+what SSH costs is measured by bench/abort."""
+
+import pickle
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from stressor.cli.planning import make_plan
+from stressor.core import events as ev
+from stressor.core.run import begin, step
+from stressor.core.state import Stage
+from stressor.journal import JournalWriter, kind_of
+from stressor.model import Host, Inventory, Phase, Plan, Role, Sample, Suite
+from tests.report.journals import HEADER
+
+
+@dataclass(frozen=True, slots=True)
+class Cost:
+    """Of deciding and writing down. `cores` is CPU time by the run's time; `state_bytes` is the
+    decider's state at the end."""
+
+    hosts: int
+    length_s: int
+    cores: float
+    journal_bytes: int
+    state_bytes: int
+
+
+def plan_of(count: int, length_s: int) -> Plan:
+    """Load on all of them, three of which are the control plane."""
+    plane, worker = frozenset({Role.CONTROL_PLANE}), frozenset({Role.WORKER})
+    hosts = [Host(f"cp{n}", (), plane, etcd_metrics_url="u", apiserver_url="u") for n in range(3)]
+    hosts += [Host(f"node{n}", (), worker) for n in range(count - 3)]
+    phase = Phase("p", "cpu", tuple(host.name for host in hosts), length_s, length_s + 60)
+    site = Inventory("c", tuple(hosts))
+    return make_plan(Suite("s", 0.0, (phase,)), site, run="r1", image="i", election_timeout_s=1.0)
+
+
+def second(plan: Plan, at_s: int) -> Iterator[ev.Event]:
+    """As in a real run: every signal once a second, but an API server's own once in ten."""
+    for host in plan.guarded:
+        yield from (ev.GuardArmed(0, host, ()),) if at_s == 0 else ()
+        yield ev.GuardAcknowledged(at_s, host, "beat", 0.012345678)
+    yield from (ev.LoadCreated(1, 0),) if at_s == 1 else ()
+    yield from (ev.LoadSeen(at_s, host, 2, ("x",)) for host in plan.guarded if at_s % 10 == 1)
+    for signal, sources in plan.sources.items():
+        value = 0.0 if signal.endswith("_count") else 0.012345678
+        value = 1.0 if signal.endswith(("_ready", "_leader")) else value
+        if plan.periods_s[signal] < 10 or at_s % 10 == 0:
+            yield from (ev.SampleTaken(at_s, Sample(at_s, signal, one, value)) for one in sources)
+    yield from (ev.Tick(at_s + quarter / 4, 0.0) for quarter in range(4))
+
+
+def cost(count: int, length_s: int, path: Path) -> Cost:
+    plan, began_s = plan_of(count, length_s), time.process_time()
+    journal = JournalWriter(path, HEADER, clock=float, queue_limit=10**6)
+    journal.append("note.Plan", 0.0, plan)
+    state, _ = begin(plan)
+    for event in (event for at_s in range(length_s) for event in second(plan, at_s)):
+        state, _ = step(state, event)
+        if not isinstance(event, ev.Tick):
+            journal.append(kind_of("event", event), event.at_s, event)
+    assert (state.stage, journal.close(60.0), journal.dropped) == (Stage.LOADING, True, 0)
+    cores = round((time.process_time() - began_s) / length_s, 4)
+    return Cost(count, length_s, cores, path.stat().st_size, len(pickle.dumps(state)))

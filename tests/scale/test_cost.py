@@ -1,0 +1,34 @@
+"""What a run costs its own machine, by hosts and by hours: `make evidence-scale`."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+
+from tests.evidence import sections
+from tests.scale.fleet import cost
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(3000)
+def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> None:
+    costs = [cost(10, 3600, tmp_path / "hour")]
+    report = _reported(tmp_path / "hour")
+    costs += [cost(count, 20, tmp_path / str(count)) for count in (50, 200, 500, 1000)]
+    hour, day = cost(3, 3600, tmp_path / "short"), cost(3, 24 * 3600, tmp_path / "day")
+    (tmp_path / "day").unlink()
+    assert day.state_bytes < 1.5 * hour.state_bytes
+    record({"costs": [asdict(one) for one in (hour, day, *costs)], "report": report})
+    sections.write("scale")
+
+
+def _reported(journal: Path) -> dict[str, float]:
+    argv = (sys.executable, "-m", "stressor", "report", str(journal))
+    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as child:
+        _, status, used = os.wait4(child.pid, 0)
+    assert status == 0
+    return {"cpu_s": round(used.ru_utime + used.ru_stime, 1), "memory_bytes": used.ru_maxrss * 1024}

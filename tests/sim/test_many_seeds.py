@@ -1,0 +1,39 @@
+"""`make evidence-sim`: as many seeds as the time gives. The next call goes on after the last one,
+as long as decider and simulation are the same."""
+
+import os
+import time
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from stressor.lab.places import places
+from tests.evidence import progress, sections
+from tests.mutants import MUTANTS, caught
+from tests.simulations import trial
+
+BATCH = 200
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(0)
+def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
+    folder = places().cache / "evidence"
+    done = progress.so_far(folder, "sim").get("all", {"seeds": 0, "took_s": 0.0, "ends": {}})
+    end_s = time.monotonic() + 60 * float(os.environ["STRESSOR_SIM_MINUTES"])
+    while (began_s := time.monotonic()) < end_s:
+        codes = (trial(done["seeds"] + n).exit_code for n in range(BATCH))
+        ends = Counter("killed" if code is None else f"exit {code}" for code in codes)
+        took_s = round(done["took_s"] + time.monotonic() - began_s, 1)
+        done = {
+            "seeds": done["seeds"] + BATCH,
+            "took_s": took_s,
+            "ends": ends + Counter(done["ends"]),
+        }
+        progress.keep(folder, "sim", {"all": done})
+    mutants = {name: caught(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
+    assert all(mutants.values()), mutants
+    record({**done, "mutants": mutants})
+    sections.write("sim")
