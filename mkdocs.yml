@@ -1,0 +1,77 @@
+site_name: stressor
+# Readable from a disk, with no network: it may be needed when there is none.
+use_directory_urls: false
+theme: {name: mkdocs, highlightjs: false, color_mode: auto}
+validation: {anchors: warn}
+nav:
+  - Start:
+      - index.md
+      - install.md
+      - tutorial.md
+      - lab.md
+      - limitations.md
+  - Emergency:
+      - runbooks/stop-load.md
+      - runbooks/lost-quorum.md
+      - abort.md
+      - diagnosis.md
+      - recovery.md
+  - Phases:
+      - phases/api.md
+      - phases/control-plane.md
+      - phases/cpu.md
+      - phases/density.md
+      - phases/disk.md
+      - phases/memory.md
+      - phases/network.md
+      - phases/soak.md
+      - suites.md
+      - example-scorecard.md
+  - How to:
+      - drill.md
+      - plan.md
+      - watch.md
+      - etcd.md
+      - node-config.md
+      - overlay.md
+      - playbooks.md
+      - manifests.md
+      - metrics.md
+      - exporter.md
+      - notify.md
+      - history.md
+      - nightly.md
+      - profiles.md
+      - psi.md
+      - psi-experiments.md
+      - crossover.md
+  - Reference:
+      - cli.md
+      - exit-codes.md
+      - phase-file.md
+      - inventory.md
+      - configuration.md
+      - signals.md
+      - journal.md
+      - guard-protocol.md
+      - changepoint.md
+  - Evidence:
+      - security.md
+      - reliability.md
+      - scale.md
+      - abort-evidence.md
+      - diagnosis-evidence.md
+      - recovery-evidence.md
+      - incidents.md
+      - complaints.md
+  - Decisions:
+      - decisions/0001-decide-in-pure-functions.md
+      - decisions/0002-ssh-guards-and-two-marks.md
+      - decisions/0003-paramiko-first-openssh-beside.md
+      - decisions/0004-the-lab-is-a-feature.md
+      - decisions/0005-recovery-one-rung-then-look-again.md
+      - decisions/0006-playbooks-carry-and-do-not-decide.md
+      - decisions/0007-a-new-member-is-proven-to-join.md
+      - decisions/0008-a-stopped-suite-goes-on-as-a-new-run.md
+      - decisions/0009-reboots-are-no-run.md
+      - decisions/0010-screens-are-other-processes.md
