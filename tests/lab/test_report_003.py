@@ -106,7 +106,7 @@ def test_the_disk_part_of_a_soak_is_refused(replica: Bed, tmp_path: Path) -> Non
 
 
 def test_an_api_server_that_flaps_under_the_burst_is_named(replica: Bed, tmp_path: Path) -> None:
-    """The report's flapped because its etcd's disk stalled. Eighteen pods do not do that to this
+    """The report's flapped because its etcd's disk stalled. Two dozen pods do not do that to this
     one, so it is held for some seconds while they come up."""
 
     def stall(run: Run) -> None:
