@@ -90,7 +90,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         confidence=f"{len(burst.pods)} of {burst.expected} pods, stamps of 1 s",
         figures=(*_figures(burst), _rate(burst, rates), *ready.figures),
         reasons=(*void, *(one.why for one in legs if one.why), *ready.reasons),
-        findings=(*_slow(legs, limit_s), *ready.findings, *_room(ceilings)),
+        findings=(*_slow(legs, limit_s), *ready.findings, *_reported_late(burst), *_room(ceilings)),
     )
 
 
@@ -143,10 +143,11 @@ def _judged(burst: _Burst, leg: Leg, limit_s: float) -> _Judged:
         return _Judged(leg, Verdict.UNKNOWN, why)
     if leg.name == "kubelet" and (why := _clocks(burst)):
         return _Judged(leg, Verdict.UNKNOWN, why)
-    half_s = leg.quantile(0.5) or 0.0
-    if half_s - leg.error_s <= limit_s < half_s + leg.error_s:
+    half_s, lag_s = leg.quantile(0.5) or 0.0, _lag_s(burst, leg)
+    if half_s - leg.error_s <= limit_s < half_s + leg.error_s + lag_s:
         took = f"half of the pods took {_seconds(half_s)} for {_WHO[leg.name]}"
-        why = f"{took}, give or take {leg.error_s:g} s: too near to {limit_s:g} s to tell"
+        error_s = leg.error_s + lag_s
+        why = f"{took}, give or take {error_s:.0f} s: too near to {limit_s:g} s to tell"
         return _Judged(leg, Verdict.UNKNOWN, why)
     return _Judged(leg, Verdict.FAIL if half_s > limit_s else Verdict.PASS)
 
@@ -154,10 +155,34 @@ def _judged(burst: _Burst, leg: Leg, limit_s: float) -> _Judged:
 def _clocks(burst: _Burst) -> str:
     """The nodes whose stamps cannot be compared with an API server's, in words."""
     off = {node: by_s for node, by_s in offsets_s(burst.pods).items() if abs(by_s) > OFFSET_S}
+    off = {node: by_s for node, by_s in off.items() if node not in _late_s(burst)}
     if not off:
         return ""
     said = ", ".join(f"{node} {by_s:+.0f} s" for node, by_s in sorted(off.items()))
-    return f"latencies across clocks do not count, these are off (or report late): {said}"
+    return f"latencies across clocks do not count, these are off: {said}"
+
+
+def _late_s(burst: _Burst) -> dict[str, float]:
+    """The nodes whose stamps are seen late, and by how much. A starved kubelet does that, which is
+    what this phase is to find; and so does a clock that is behind. That makes a leg look shorter,
+    never longer, so the leg still counts. Not where a pod began before it had a node."""
+    behind = {
+        pod.node for pod in burst.pods if any(s < -OFFSET_S for s in kubelet((pod,), 1).spans_s)
+    }
+    found = offsets_s(burst.pods).items()
+    return {node: -by_s for node, by_s in found if by_s < -OFFSET_S and node not in behind}
+
+
+def _lag_s(burst: _Burst, leg: Leg) -> float:
+    """How much longer than its stamps say a leg may have been, beyond its own error."""
+    return max(_late_s(burst).values(), default=0.0) if leg.name in ("kubelet", "sandbox") else 0.0
+
+
+def _reported_late(burst: _Burst) -> Iterator[Finding]:
+    if late_s := _late_s(burst):
+        said = ", ".join(f"{node} by {by_s:.0f} s" for node, by_s in sorted(late_s.items()))
+        text = f"kubelets report late, or their clocks are behind and pods took longer: {said}"
+        yield Finding(Verdict.UNKNOWN, text, "stressor preflight --only clock tells which")
 
 
 def _measured(legs: tuple[_Judged, ...], rate_per_s: float | None) -> str:
@@ -185,7 +210,7 @@ def _figures(burst: _Burst) -> Iterator[Figure]:
                 n=len(leg.spans_s),
                 expected=leg.expected,
                 low=None if value is None else max(0.0, value - leg.error_s),
-                high=None if value is None else value + leg.error_s,
+                high=None if value is None else value + leg.error_s + _lag_s(burst, leg),
             )
 
 

@@ -28,7 +28,7 @@ CALM = ("cpu-ramp/back_to_quiet_within_s", "memory/available_bytes", "network/po
 def cluster(number: int, cores: float | None) -> PastRun:
     """What a night measures. A pod waits for its kubelet, and the longer, the less that has."""
     chance = Random(number)
-    leg_s = 3.0 if cores is None else 3.0 + round(0.8 / cores)
+    leg_s = 3.0 if cores is None else 3.0 + round(0.1 / cores)
     leg_s += chance.choice((0.0, 0.0, 1.0))
     density = (
         figure("kubelet_p50_s", leg_s, low=max(0.0, leg_s - 3), high=leg_s + 3),

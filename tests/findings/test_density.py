@@ -154,6 +154,16 @@ def test_a_clock_that_is_off_voids_what_was_measured_across_clocks(ahead_s: floa
     assert figure(result, "scheduler_p50_s").value == 1.0
 
 
+@pytest.mark.parametrize(("limit_s", "verdict"), [(5, "fail"), (33, "unknown"), (60, "pass")])
+def test_a_kubelet_that_is_too_slow_to_report_is_still_measured(limit_s: int, verdict: str) -> None:
+    pods = [pod(index) for index in range(EACH)]
+    late = [{**one, "started_seen_unix_s": one["started_seen_unix_s"] + 10} for one in pods]
+    result = judged(burst(dict.fromkeys(NODES, late), startup_limit_s=limit_s))
+    half = figure(result, "kubelet_p50_s")
+    assert (result.verdict, half.low, half.high) == (verdict, 24.0, pytest.approx(38.4))
+    assert any("report late" in one.text and "n2 by 8 s" in one.text for one in result.findings)
+
+
 def test_the_sandbox_is_told_apart_only_where_the_kubelet_does() -> None:
     def networked(after_s: float) -> PhaseResult:
         pods = [pod(index) for index in range(EACH)]

@@ -19,8 +19,9 @@ SUITE = ROOT / "phases" / "smoke.yaml"
 QUIET = 12
 """Nights before anything is changed. What is normal is known from the tenth on."""
 LEAST_SLOW, MOST_SLOW = 3, 8
-CORES = 0.1
-"""Of each kubelet, at first."""
+CORES = 0.0125
+"""Of each kubelet, at first. With twice as much pods take 5 s instead of 3, which is within what
+the stamps of two clocks leave open."""
 LEG = "kubelet_p50_s"
 """Of the phase density: how long half of its pods waited for their kubelet."""
 TAKES_S = 600.0
