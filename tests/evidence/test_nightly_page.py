@@ -109,7 +109,7 @@ def test_a_share_that_shows_nothing_is_halved_and_one_that_lets_no_pod_start_is_
     calm = [quiet] * QUIET
     assert planned(calm[1:]) == planned([*calm[1:], {**quiet, "figures": 0}]) == Plan()
     assert planned(calm) == Plan(CORES)
-    assert planned([*calm, slow]) == Plan(CORES / 2)
+    assert planned([*calm, slow]) == Plan(CORES)
     assert planned([*calm, told]) == Plan(CORES)
     assert planned([*calm, {**slow, "leg_s": None}]) == Plan(CORES * 2)
     assert planned([*calm, told, sure]) == Plan(CORES)

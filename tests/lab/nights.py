@@ -21,7 +21,7 @@ QUIET = 12
 LEAST_SLOW, MOST_SLOW = 3, 8
 CORES = 0.0125
 """Of each kubelet, at first. With twice as much pods take 5 s instead of 3, which is within what
-the stamps of two clocks leave open."""
+the stamps of two clocks leave open; the kernel gives no less than 0.01."""
 LEG = "kubelet_p50_s"
 """Of the phase density: how long half of its pods waited for their kubelet."""
 TAKES_S = 600.0
@@ -68,7 +68,7 @@ def planned(nights: Sequence[Night]) -> Plan | None:
     if slow[-1]["leg_s"] is None:
         # So slow that pods did not come up in time.
         return Plan(2 * cores)
-    return Plan(cores if standings else cores / 2)
+    return Plan(cores)
 
 
 def trouble(nights: Sequence[Night]) -> str:
