@@ -62,6 +62,7 @@ nav:
       - abort-evidence.md
       - diagnosis-evidence.md
       - recovery-evidence.md
+      - nightly-evidence.md
       - incidents.md
       - complaints.md
   - Decisions:

@@ -6,19 +6,8 @@ import pytest
 
 from tests.evidence.sources import CONCERNED, ROOT, digest, files
 
-OWED = {"nightly"}
-"""Never made yet. Once it is, this test fails until it is taken from here."""
 
-
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=pytest.mark.xfail(strict=True, reason="was never made"))
-        if name in OWED
-        else name
-        for name in sorted(CONCERNED)
-    ],
-)
+@pytest.mark.parametrize("name", sorted(CONCERNED))
 def test_evidence_is_of_this_code(name: str) -> None:
     path = ROOT / "docs" / "evidence" / f"{name}.json"
     assert path.exists(), f"run `make evidence-{name}`"

@@ -11,7 +11,6 @@ from stressor.cli import nights_store
 from stressor.core.changepoint import Rules
 from stressor.core.past import PastRun
 from stressor.history.store import open_store
-from tests.evidence.nightly_page import THROUGH_KUBELET
 from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
 
@@ -60,9 +59,7 @@ def planned(nights: Sequence[Night]) -> Plan | None:
     if not slow:
         return Plan(CORES)
     cores = slow[-1]["cores"]
-    standings = {
-        told["standing"] for told in slow[-1]["told"] if THROUGH_KUBELET.fullmatch(told["metric"])
-    }
+    standings = {told["standing"] for told in slow[-1]["told"] if told["metric"].endswith(LEG)}
     if len(slow) >= MOST_SLOW or (len(slow) >= LEAST_SLOW and "confirmed" in standings):
         return None
     if slow[-1]["leg_s"] is None:
