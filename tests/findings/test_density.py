@@ -160,7 +160,8 @@ def test_a_kubelet_that_is_too_slow_to_report_is_still_measured(limit_s: int, ve
     late = [{**one, "started_seen_unix_s": one["started_seen_unix_s"] + 10} for one in pods]
     result = judged(burst(dict.fromkeys(NODES, late), startup_limit_s=limit_s))
     half = figure(result, "kubelet_p50_s")
-    assert (str(result.verdict), half.low, half.high) == (verdict, 24.0, pytest.approx(38.4))
+    assert (str(result.verdict), half.low) == (verdict, 24.0)
+    assert half.high == pytest.approx(38.4)
     assert any("report late" in one.text and "n2 by 8 s" in one.text for one in result.findings)
 
 
