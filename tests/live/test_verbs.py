@@ -78,7 +78,8 @@ def terminal(*argv: str, **env: str) -> Iterator[Terminal]:
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(ours, (24, 80))
     known = {**os.environ, "TERM": "xterm", "CI": "", "NO_COLOR": "1", **env}
-    words = ("setsid", "--ctty", *argv)
+    # Tests that a script has put into the background inherit an ignored SIGINT.
+    words = ("env", "--default-signal=INT", "setsid", "--ctty", *argv)
     with subprocess.Popen(words, stdin=theirs, stdout=theirs, stderr=theirs, env=known) as process:
         try:
             yield Terminal(ours, process)
