@@ -14,6 +14,7 @@ import click
 from stressor.cli.judging import judged
 from stressor.cli.live.terminal import FRAME_S, own_screen, painted, takes_frames, view_of
 from stressor.cli.live.watched import Watched
+from stressor.cli.narrate import HEARTBEAT_S
 from stressor.cli.runs import journal_of, name_of
 from stressor.errors import ExitCode
 from stressor.report.ending import ending
@@ -21,7 +22,8 @@ from stressor.report.lines import RULE, ascii_only, row
 from stressor.report.screen.frame import heartbeat, stamp
 
 KEYS = "to stop load: stressor abort     Ctrl-C: leave, the run goes on"
-HEARTBEAT_S = 60.0
+LAST_S = 3.0
+"""How long a page is served after the run's end: an open one asks every 2 s."""
 GONE_S = 30.0
 """A run that has written nothing for so long is waited for no more: the longest time for which
 guards wait for it (model.GuardRules)."""
@@ -66,7 +68,7 @@ def watch(
             _paint(watched, keys, wide)
         code = _end(watched, as_json=output == "jsonl")
         if serve:
-            _linger()
+            time.sleep(LAST_S)
     sys.exit(code if exit_code else ExitCode.PASS)
 
 
@@ -76,12 +78,6 @@ def _serve(stack: ExitStack, watched: Watched, port: int) -> str:
     link = stack.enter_context(served(Pages(watched.path).now, port))
     click.echo(f"PAGE      {link}", err=True)
     return f"{link}   to stop load: stressor abort"
-
-
-def _linger() -> None:
-    from stressor.cli.live.serving import LAST_S
-
-    time.sleep(LAST_S)
 
 
 def _looks(watched: Watched) -> Iterator[None]:

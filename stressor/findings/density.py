@@ -48,12 +48,14 @@ _ADVICE = {
 
 @dataclass(frozen=True, slots=True)
 class _Burst:
-    """The pods of one step, `expected` of them, and why they do not count."""
+    """The pods of one step, `expected` of them, and why they do not count. `late_s`: by node, how
+    late its stamps were seen, where they were."""
 
     step: StepEvidence
     pods: tuple[Startup, ...]
     expected: int
     flaws: tuple[str, ...]
+    late_s: Mapping[str, float]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +105,9 @@ def _burst(phase: PhaseEvidence, step: StepEvidence) -> _Burst:
         for name, said in pods.items() if isinstance(pods, Mapping) else ():
             known[str(data.get("node")), str(name)] = said if isinstance(said, Mapping) else {}
     found = tuple(_startup(node, said) for (node, _), said in known.items())
-    return _Burst(step, found, each * len(step.nodes), tuple(_flaws(phase, step, found)))
+    return _Burst(
+        step, found, each * len(step.nodes), tuple(_flaws(phase, step, found)), _late_s(found)
+    )
 
 
 def _startup(node: str, said: Mapping[str, object]) -> Startup:
@@ -155,31 +159,29 @@ def _judged(burst: _Burst, leg: Leg, limit_s: float) -> _Judged:
 def _clocks(burst: _Burst) -> str:
     """The nodes whose stamps cannot be compared with an API server's, in words."""
     off = {node: by_s for node, by_s in offsets_s(burst.pods).items() if abs(by_s) > OFFSET_S}
-    off = {node: by_s for node, by_s in off.items() if node not in _late_s(burst)}
+    off = {node: by_s for node, by_s in off.items() if node not in burst.late_s}
     if not off:
         return ""
     said = ", ".join(f"{node} {by_s:+.0f} s" for node, by_s in sorted(off.items()))
     return f"latencies across clocks do not count, these are off: {said}"
 
 
-def _late_s(burst: _Burst) -> dict[str, float]:
+def _late_s(pods: tuple[Startup, ...]) -> dict[str, float]:
     """The nodes whose stamps are seen late, and by how much. A starved kubelet does that, which is
     what this phase is to find; and so does a clock that is behind. That makes a leg look shorter,
     never longer, so the leg still counts. Not where a pod began before it had a node."""
-    behind = {
-        pod.node for pod in burst.pods if any(s < -OFFSET_S for s in kubelet((pod,), 1).spans_s)
-    }
-    found = offsets_s(burst.pods).items()
+    behind = {pod.node for pod in pods if any(s < -OFFSET_S for s in kubelet((pod,), 1).spans_s)}
+    found = offsets_s(pods).items()
     return {node: -by_s for node, by_s in found if by_s < -OFFSET_S and node not in behind}
 
 
 def _lag_s(burst: _Burst, leg: Leg) -> float:
     """How much longer than its stamps say a leg may have been, beyond its own error."""
-    return max(_late_s(burst).values(), default=0.0) if leg.name in ("kubelet", "sandbox") else 0.0
+    return max(burst.late_s.values(), default=0.0) if leg.name in ("kubelet", "sandbox") else 0.0
 
 
 def _reported_late(burst: _Burst) -> Iterator[Finding]:
-    if late_s := _late_s(burst):
+    if late_s := burst.late_s:
         said = ", ".join(f"{node} by {by_s:.0f} s" for node, by_s in sorted(late_s.items()))
         text = f"kubelets report late, or their clocks are behind and pods took longer: {said}"
         yield Finding(Verdict.UNKNOWN, text, "stressor preflight --only clock tells which")

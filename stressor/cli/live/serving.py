@@ -22,9 +22,6 @@ from stressor.report.page.render import render, render_live
 from stressor.report.page.timeline import Timeline
 from stressor.report.screen.board import Board
 
-LAST_S = 3.0
-"""How long a page is served after the run's end: an open one asks every 2 s."""
-
 
 class Pages:
     """The page of one journal, made when somebody asks. Thread-safe."""
