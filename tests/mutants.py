@@ -19,8 +19,13 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
         "return state, ()",
     ),
     "a step has no deadline": ("run", "> state.step.deadline_s", "> 1e9"),
-    "unseen load passes": ("run", "if node in state.seen or", "if True or"),
-    "one proof is enough between steps": ("run", "if state.unproven(state.plan.guarded):", "if 0:"),
+    "unseen load passes": ("proving", "if node in state.seen or", "if True or"),
+    "one proof is enough between steps": (
+        "proving",
+        "if state.unproven(state.plan.guarded):",
+        "if 0:",
+    ),
+    "the API's word is enough": ("proving", "or verdict is Verdict.PASS", "or True"),
     "nothing becomes stale": ("thresholds", "STALE_PERIODS = 3.0", "STALE_PERIODS = 300.0"),
     "no value is a zero": (
         "thresholds",

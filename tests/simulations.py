@@ -1,4 +1,5 @@
-"""One seed of the simulation, with what can be asked of a run only when it is over."""
+"""One seed of the simulation: a run, what can be asked of it when it is over, an abort without it,
+and a recovery."""
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
@@ -9,16 +10,23 @@ from stressor.model import Verdict
 from stressor.report.fold import fold
 from stressor.testing.recorded import records
 from stressor.testing.sim import SimCluster
+from tests.recovery.test_simulated_clusters import recovered
 from tests.report.journals import HEADER
+from tests.sim_aborts import aborted
 
 
 def trial(seed: int) -> SimCluster:
     """Raises AssertionError, with the command that does it again."""
     sim = SimCluster.seeded(seed)
     sim.run()
-    again = f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim"
-    assert _is_decided_alike(sim), f"the same events, other effects (I9)\n{again}"
-    assert _is_reported(sim), f"the report is better than the run (I8)\n{again}"
+    try:
+        assert _is_decided_alike(sim), "the same events, other effects (I9)"
+        assert _is_reported(sim), "the report is better than the run (I8)"
+        aborted(seed)
+        recovered(seed)
+    except AssertionError as error:
+        error.add_note(f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim")
+        raise
     return sim
 
 

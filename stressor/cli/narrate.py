@@ -100,7 +100,8 @@ class Narrator:
         """Whether a line would tell nothing new. A guard refuses every beat after its trip. And a
         clean-up kills once more before it removes anything: its tombstone trips every guard, whose
         word is no news of a load that was proven dead before."""
-        if state.stage in _OVER:
+        # The stage in which it arrived: the last proof of an abort is what ends that.
+        if (self._stage or state.stage) in _OVER:
             survived = isinstance(event, ev.HostProven) and event.proof.survivors
             return isinstance(event, ev.GuardTripped | ev.HostProven) and not survived
         if not isinstance(event, ev.GuardTripped):
@@ -123,6 +124,11 @@ class Narrator:
             if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
                 self.say(at_s, f"abort  jobs may still arrive: last proof in {wait_s:.0f} s")
+            if state.stage is Stage.PROVING and state.arrivals_until_s is not None:
+                wait_s = max(0.0, state.arrivals_until_s - at_s)
+                self.say(
+                    at_s, f"wait   not all load was seen, and may yet begin for {wait_s:.0f} s"
+                )
             if state.stage is Stage.BASELINE:
                 self.say(at_s, f"ARMED  all guards; baseline {state.plan.baseline_s:g} s")
         elif self._pulse_is_due(state, at_s) and state.stop is None and state.stage not in _OVER:

@@ -88,7 +88,7 @@ class Follower:
             step = json.loads(line)["data"]["step"]
             self.load = Load.BEGUN if step["phase"] == self.phase else Load.AWAITED
             self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
-        elif b'"effect.ProveClean"' in kind:
+        elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind:
             self.load = Load.AWAITED
         elif self.load is Load.BEGUN and _is_load(kind, line):
             self.load, self._warm_s = Load.ON, time.monotonic() + self._warm_up_s

@@ -11,31 +11,29 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
-from stressor.core import api_load, leadership, stopping
+from stressor.core import api_load, leadership, proving, stopping
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.needs import give_up, pass_over
+from stressor.core.needs import give_up
 from stressor.core.schedule import flaws
 from stressor.core.state import STOPPED, RunState, Stage
-from stressor.core.thresholds import Watch, breach, observe, observed, watches
+from stressor.core.thresholds import Watch, breach, observe, observed
 from stressor.core.trips import described
-from stressor.core.verdict import merge, worse
+from stressor.core.verdict import worse
 from stressor.model import (
-    PROVEN,
-    Gate,
     GateAction,
-    HostProof,
-    HostState,
     Plan,
     Sample,
     StopReason,
-    Verdict,
 )
 
 Decision = tuple[RunState, tuple[fx.Effect, ...]]
 
 ARMING_LIMIT_S = 45.0
 """Two tries of a 15 s handshake and a round trip each: more is an unreachable host."""
+ARMING_EACH_S = 0.5
+"""For each host, where that comes to more: 200 took a minute on two cores (bench/abort). The run's
+deadline does not move for it."""
 STARTING_LIMIT_S = 55.0
 """A start is void after 2 s; then each of its API requests is given up within 5 s, and load that
 needs the address of its peer waits 30 s at most for it. Longer without a word, and whoever carries
@@ -48,10 +46,6 @@ SILENCE_LIMIT_S = 3.0
 """Three unanswered 1 Hz beats: a frozen peer was seen after 3.9 s by TCP keepalives at best."""
 LATENESS_LIMIT_S = 1.0
 """A decider that is later than one tick may be a suspended laptop (design.md, Beat)."""
-PROVING_LIMIT_S = 10.0
-"""A container that ended by itself is torn down in well under this; what is left then is killed."""
-LOOK_PERIOD_S = 1.0
-"""Between two looks for what is awaited: load that is to appear, or to be gone."""
 LOADING_LOOK_PERIOD_S = 10.0
 """Between two looks at load that all hosts have shown. A look costs a host 20 to 90 ms of CPU
 (docs/guard-protocol.md), and watching may take 1 % of a core (I10)."""
@@ -91,7 +85,7 @@ def _running(state: RunState, event: ev.Event) -> Decision:
         case ev.LeaderMoved():
             return _led(state, event)
         case ev.HostProven():
-            return _proven(state, event.proof, event.at_s)
+            return proving.take(state, event.proof, event.at_s)
         case ev.StopRequested():
             return stopping.stop(state, event.at_s, event.reason, event.detail)
         case ev.CleanupDone():
@@ -102,10 +96,6 @@ def _running(state: RunState, event: ev.Event) -> Decision:
 
 def _acknowledged(state: RunState, host: str, at_s: float) -> RunState:
     return replace(state, last_ack_s={**state.last_ack_s, host: at_s})
-
-
-def _enter(state: RunState, stage: Stage, at_s: float) -> RunState:
-    return replace(state, stage=stage, stage_since_s=at_s)
 
 
 # --- guards
@@ -140,13 +130,8 @@ def _armed(state: RunState, event: ev.GuardArmed) -> Decision:
     state = replace(state, armed=state.armed | {event.host})
     if state.stage is not Stage.ARMING or not state.armed >= frozenset(state.plan.guarded):
         return state, ()
-    state = _enter(state, Stage.BASELINE, event.at_s)
-    return _watch(state, state.step.gates, event.at_s), ()
-
-
-def _watch(state: RunState, gates: tuple[Gate, ...], at_s: float) -> RunState:
-    sources, periods_s = dict(state.plan.sources), dict(state.plan.periods_s)
-    return replace(state, watches=watches(gates, sources, periods_s, at_s, state.watches))
+    state = state.entering(Stage.BASELINE, event.at_s)
+    return state.watching(state.step.gates, event.at_s), ()
 
 
 # --- samples and gates
@@ -193,10 +178,11 @@ def _tick(state: RunState, event: ev.Tick) -> Decision:
 
 def _advance(state: RunState, at_s: float) -> Decision:
     elapsed_s = at_s - state.stage_since_s
+    arming_s = max(ARMING_LIMIT_S, ARMING_EACH_S * len(state.plan.guarded))
     match state.stage:
-        case Stage.ARMING if elapsed_s > ARMING_LIMIT_S:
+        case Stage.ARMING if elapsed_s > arming_s:
             missing = ", ".join(sorted(frozenset(state.plan.guarded) - state.armed))
-            why = f"{missing} did not arm within {ARMING_LIMIT_S:.0f} s"
+            why = f"{missing} did not arm within {arming_s:.0f} s"
             return stopping.stop(state, at_s, StopReason.GUARD_LOST, why)
         case Stage.BASELINE if elapsed_s >= state.plan.baseline_s and _all_measured(state):
             return _begin(state, at_s)
@@ -205,7 +191,7 @@ def _advance(state: RunState, at_s: float) -> Decision:
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise(state, at_s)
         case Stage.PROVING:
-            return _prove_again(state, at_s)
+            return proving.go_on(state, at_s)
         case Stage.COOLING if elapsed_s >= state.step.cool_down_s and _all_measured(state):
             return _next(state, at_s)
         case _:
@@ -229,7 +215,7 @@ def _begin(state: RunState, at_s: float) -> Decision:
 
 def _move(state: RunState, to: str, at_s: float, *, back: bool = False) -> Decision:
     state = replace(state, lead=state.lead.ordered(to, state.plan.members, back=back))
-    return _enter(state, Stage.MOVING, at_s), (fx.MoveLeader(to, at_s),)
+    return state.entering(Stage.MOVING, at_s), (fx.MoveLeader(to, at_s),)
 
 
 def _led(state: RunState, event: ev.LeaderMoved) -> Decision:
@@ -263,7 +249,7 @@ def _not_led(state: RunState, at_s: float, why: str) -> Decision:
         return _next(state, at_s)
     why = f"{state.lead.wanted} was to lead etcd: {why}"
     verdicts, given_up = give_up(state.plan, state.verdicts, why)
-    state, effects = _cool(replace(state, verdicts=verdicts), at_s)
+    state, effects = proving.cool(replace(state, verdicts=verdicts), at_s)
     return state, (given_up, *effects)
 
 
@@ -271,12 +257,12 @@ def _not_led(state: RunState, at_s: float, why: str) -> Decision:
 
 
 def _start(state: RunState, at_s: float) -> Decision:
-    state = replace(_enter(state, Stage.STARTING, at_s), started=True, seen=frozenset())
+    state = replace(state.entering(Stage.STARTING, at_s), started=True, seen=frozenset())
     state = replace(state, finished=(), proofs={}, load_since_s=at_s, looked_s=None)
     # Requests come from here: none arrives at a host behind anybody's back.
     until_s = None if api_load.is_api(state.step) else at_s + stopping.START_BY_S
     state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
-    return _watch(state, state.step.gates, at_s), (fx.StartLoad(state.step, at_s),)
+    return state.watching(state.step.gates, at_s), (fx.StartLoad(state.step, at_s),)
 
 
 def _supervise(state: RunState, at_s: float) -> Decision:
@@ -297,7 +283,7 @@ def _supervise(state: RunState, at_s: float) -> Decision:
         return api_load.grant(state, at_s)
     if state.stage is Stage.LOADING and at_s >= (state.arrivals_until_s or math.inf):
         state = replace(state, arrivals_until_s=None)
-    period_s = LOADING_LOOK_PERIOD_S if state.stage is Stage.LOADING else LOOK_PERIOD_S
+    period_s = LOADING_LOOK_PERIOD_S if state.stage is Stage.LOADING else proving.LOOK_PERIOD_S
     if state.looked_s is not None and at_s - state.looked_s < period_s:
         return state, ()
     return replace(state, looked_s=at_s), (fx.WatchLoad(state.step.nodes),)
@@ -313,17 +299,19 @@ def _load(
         ):
             # Nothing will appear on a host: what is asked for is what the decider grants.
             state = replace(state, seen=frozenset(state.step.nodes))
-            return _conclude(_enter(state, Stage.LOADING, event.at_s), event.at_s)
+            return proving.begin(state.entering(Stage.LOADING, event.at_s), event.at_s)
         case ev.LoadCreated() if state.stage is Stage.STARTING and ours:
-            state = replace(_enter(state, Stage.APPEARING, event.at_s), pods=event.pods)
-            return _conclude(state, event.at_s)
+            state = replace(state.entering(Stage.APPEARING, event.at_s), pods=event.pods)
+            return proving.begin(state, event.at_s)
         case ev.StartDropped() if state.stage is Stage.STARTING and ours:
             return stopping.dropped(state, event)
         case ev.LoadSeen() if state.stage is Stage.APPEARING and event.processes > 0:
             return _seen(state, event)
+        case ev.LoadSeen() if state.stage is Stage.PROVING and event.processes > 0:
+            return proving.seen(state, event)
         case ev.LoadFinished() if ours:
             finished = worse(state.finished, event.result)
-            return _conclude(replace(state, finished=finished), event.at_s)
+            return proving.begin(replace(state, finished=finished), event.at_s)
         case _:
             return state, ()
 
@@ -333,59 +321,8 @@ def _seen(state: RunState, event: ev.LoadSeen) -> Decision:
     if state.seen >= frozenset(state.step.nodes):
         # The first of several pods says nothing of the last.
         until_s = None if state.pods == 1 else state.arrivals_until_s
-        state = replace(_enter(state, Stage.LOADING, event.at_s), arrivals_until_s=until_s)
+        state = replace(state.entering(Stage.LOADING, event.at_s), arrivals_until_s=until_s)
     return state, ()
-
-
-def _conclude(state: RunState, at_s: float) -> Decision:
-    """On to the proof when the load of all nodes has ended by itself."""
-    if not {r.node for r in state.finished} >= set(state.step.nodes):
-        return state, ()
-    if state.stage not in (Stage.APPEARING, Stage.LOADING):
-        return state, ()
-    verdicts = tuple(_seen_verdict(state, r.node, r.verdict) for r in state.finished)
-    state = replace(state, verdicts=(*state.verdicts, merge(verdicts)), looked_s=at_s)
-    state = replace(state, proofs_since_s=at_s, arrivals_until_s=None)
-    return _enter(state, Stage.PROVING, at_s), (fx.ProveClean(state.plan.guarded),)
-
-
-def _seen_verdict(state: RunState, node: str, verdict: Verdict) -> Verdict:
-    """A load that no guard ever saw proves nothing, whatever its output says (I4)."""
-    return verdict if node in state.seen or verdict is Verdict.FAIL else Verdict.UNKNOWN
-
-
-def _proven(state: RunState, proof: HostProof, at_s: float) -> Decision:
-    quiet = state.stage in (Stage.COOLING, Stage.MOVING)
-    if quiet and proof.state is HostState.SURVIVORS:
-        why = f"load was found on {proof.host} after its proof of death"
-        return stopping.stop(state, at_s, StopReason.LEFTOVERS, why)
-    if state.stage is not Stage.PROVING or not state.counts(proof, at_s):
-        return state, ()
-    state = replace(state, proofs={**state.proofs, proof.host: proof})
-    if state.unproven(state.plan.guarded):
-        return state, ()
-    return _cool(state, at_s)
-
-
-def _cool(state: RunState, at_s: float) -> Decision:
-    """What comes next is known from here on: its gates are watched, so that they have good values
-    before it."""
-    verdicts, skipped = pass_over(state.plan, state.verdicts)
-    state = replace(state, verdicts=verdicts)
-    gates = dict.fromkeys((*state.step.gates, *(g for s in state.upcoming for g in s.gates)))
-    return _watch(_enter(state, Stage.COOLING, at_s), tuple(gates), at_s), skipped
-
-
-def _prove_again(state: RunState, at_s: float) -> Decision:
-    if at_s - state.stage_since_s > PROVING_LIMIT_S:
-        hosts = ", ".join(state.unproven(state.plan.guarded))
-        why = f"load ended, but {hosts} could not be proven clean"
-        return stopping.stop(state, at_s, StopReason.LEFTOVERS, why)
-    if at_s - (state.looked_s or 0.0) < LOOK_PERIOD_S:
-        return state, ()
-    doubtful = tuple(h for h, p in state.proofs.items() if p.state not in PROVEN)
-    again = (fx.ProveClean(doubtful),) if doubtful else ()
-    return replace(state, looked_s=at_s), again
 
 
 def _next(state: RunState, at_s: float) -> Decision:
@@ -397,4 +334,4 @@ def _next(state: RunState, at_s: float) -> Decision:
         return _begin(replace(state, step_index=state.following), at_s)
     if not state.started:
         return stopping.refuse(state, at_s, f"no phase could begin; {state.lead.told()}")
-    return _enter(state, Stage.CLEANING, at_s), (fx.CleanUp(suspend_only=False),)
+    return state.entering(Stage.CLEANING, at_s), (fx.CleanUp(suspend_only=False),)

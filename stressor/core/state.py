@@ -1,12 +1,12 @@
 """The run as one value, and the small questions that the decider asks of it."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from stressor.core.leadership import Lead
-from stressor.core.thresholds import Watch
-from stressor.model import PROVEN, HostProof, LoadResult, Plan, Step, StopReason, Verdict
+from stressor.core.thresholds import Watch, watches
+from stressor.model import PROVEN, Gate, HostProof, LoadResult, Plan, Step, StopReason, Verdict
 
 
 class Stage(StrEnum):
@@ -93,6 +93,15 @@ class RunState:
     def upcoming(self) -> tuple[Step, ...]:
         """The next step; nothing after the last."""
         return self.plan.steps[self.following : self.following + 1]
+
+    def entering(self, stage: Stage, at_s: float) -> "RunState":
+        """The same run in `stage`, from `at_s` on."""
+        return replace(self, stage=stage, stage_since_s=at_s)
+
+    def watching(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
+        """The same run with these gates; those that it had keep what they have seen."""
+        sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
+        return replace(self, watches=watches(gates, sources, periods_s, at_s, self.watches))
 
     def silent(self, since_s: float) -> tuple[str, ...]:
         """The hosts whose guards have answered nothing since then."""

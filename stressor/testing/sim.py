@@ -14,8 +14,8 @@ from functools import partial
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.run import begin, step
+from stressor.core.schedule import START_MARGIN_S
 from stressor.core.state import STOPPED, RunState
-from stressor.core.stopping import START_BY_S
 from stressor.errors import ExitCode
 from stressor.model import HostProof, LoadResult, Plan, Sample, StopReason, Verdict
 from stressor.testing.observer import Observer
@@ -269,7 +269,7 @@ class SimCluster:
                 self._tell(ev.StartDropped(self.at_s, index, "refused", 0))
                 return
             for node in effect.step.nodes:
-                last_s = effect.issued_at_s + START_BY_S
+                last_s = effect.issued_at_s + START_MARGIN_S
                 self._later(
                     self.rng.uniform(0.2, 6.0),
                     partial(self._appear, node, effect, last_s),
@@ -287,7 +287,7 @@ class SimCluster:
                 partial(self._appear, name, effect, last_s),
             )
             return
-        if self.at_s > last_s or self._api_suspended:
+        if self.at_s + host.clock_ahead_s > last_s or self._api_suspended:
             return
         if self.exit_code is not None and host.quit:
             self._fail(f"load came to {name} after its guard was told to quit (I5)")
@@ -348,9 +348,7 @@ class SimCluster:
             case Fault.JOURNAL_DISK_FULL:
                 self._tell(ev.StopRequested(self.at_s, StopReason.LATE_JOURNAL, "no space"))
             case Fault.API_SAYS_ENDED if (on := self._observer.step) is not None:
-                # Of load that runs. Said of load that is yet to begin it is believed: a known
-                # limit (docs/reliability.md).
-                for node in (n for n in on.nodes if self._hosts[n].loaded(self.at_s)):
+                for node in on.nodes:
                     self._tell(ev.LoadFinished(self.at_s, on.index, LoadResult(node, Verdict.PASS)))
             case Fault.DECIDER_PAUSED:
                 self._resume_s = self.at_s + self.rng.uniform(0.5, 20.0)

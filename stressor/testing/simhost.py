@@ -38,6 +38,7 @@ class Fault(StrEnum):
     PROOF_REPEATED = "proof_repeated"
     API_SAYS_ENDED = "api_says_ended"
     JOURNAL_DISK_FULL = "journal_disk_full"
+    CLOCK_SKEWED = "clock_skewed"
 
 
 @dataclass(slots=True)
@@ -59,6 +60,7 @@ class SimHost:
     channel_open: bool = True
     proof_delay_s: float = 0.0
     cuts_proofs: bool = False
+    clock_ahead_s: float = 0.0
 
     def suffer(self, fault: Fault, at_s: float, rng: random.Random) -> None:
         """Those faults of which nobody is told."""
@@ -73,6 +75,9 @@ class SimHost:
                 self.proof_delay_s = rng.uniform(0.5, 15.0)
             case Fault.PROOF_CUT:
                 self.cuts_proofs = True
+            case Fault.CLOCK_SKEWED:
+                # Behind by more, it starts load after the last proof: docs/reliability.md.
+                self.clock_ahead_s = rng.choice((-2.0, 30.0, 3600.0))
             case Fault.HOST_REBOOTS:
                 # Guard, tombstone and timer were in memory. A pod that had not begun may yet.
                 self.armed = self.tombstone = False

@@ -123,3 +123,11 @@ def test_a_terminal_that_takes_nothing_does_not_keep_the_decider_waiting() -> No
             narrator.say(float(second), "ABORT  operator: Ctrl-C")
         narrator.leave()
         assert time.monotonic() - began_s < 20.0
+
+
+def test_the_proof_that_ends_an_abort_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+    narrator = Narrator(0.0)
+    for stage, host in ((Stage.ABORTING, "n1"), (Stage.CLEANING, "n2")):
+        proven = ev.HostProven(2.0, HostProof(host, HostState.CLEAN))
+        narrator.watch(replace(begin(PLAN)[0], stage=stage), proven, ())
+    assert "proof  n2" in capsys.readouterr().err

@@ -133,9 +133,23 @@ def test_i4_stale_fires_like_a_breach() -> None:
     assert story.state.stop.reason is StopReason.STALE
 
 
+def test_many_hosts_have_longer_to_arm() -> None:
+    story = Story(a_plan(guarded=tuple(f"n{number}" for number in range(200))))
+    assert (story.tick(99.0).exit_code, story.tick(2.0).exit_code) == (None, ExitCode.REFUSED)
+
+
 def test_i4_nothing_measured_at_all_is_unknown() -> None:
-    story = Story().to_starting().created().finished().proven().quiet(2.5).cleaned()
+    story = Story().to_starting().created().finished().quiet(63.0).proven().quiet(2.5).cleaned()
     assert story.exit_code == ExitCode.INCONCLUSIVE
+
+
+@pytest.mark.parametrize(("pods", "seen"), [(1, ("n1",)), (3, ("n1", "n2"))])
+def test_i5_a_pod_that_is_called_ended_may_yet_begin(pods: int, seen: tuple[str, ...]) -> None:
+    story = Story().to_starting().tell(ev.LoadCreated(2.25, 0, pods)).seen(*seen)
+    story.finished(verdict=Verdict.UNKNOWN).quiet(5.0).seen("n1").proven().quiet(45.0)
+    assert (story.stage, story.count(fx.ProveClean)) == (Stage.PROVING, 0)
+    why = "load runs on n2, though the API has called it ended"
+    assert story.seen("n2").last[0] == fx.StopLoad(StopReason.LEFTOVERS, why, None)
 
 
 @settings(max_examples=40, deadline=None)

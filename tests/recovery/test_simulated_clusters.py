@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from stressor.core.ladder import NotNeeded, Options, Plan, Refusal
+from stressor.core.ladder import Options, Plan, Refusal
 from stressor.core.member import (
     Alarm,
     Certificate,
@@ -88,18 +88,22 @@ def _options(facts: tuple[MemberFacts, ...], chance: random.Random) -> Options:
     return replace(c.OPTIONS, without=without, yes=chance.random() < 0.5)
 
 
+def recovered(seed: int) -> list[str]:
+    """What is decided for the cluster of this seed. Raises AssertionError."""
+    chance = random.Random(seed)
+    facts = a_cluster(chance)
+    options, diagnosis = _options(facts, chance), c.diagnosed(*facts)
+    decisions = outlook(facts, diagnosis, options)
+    assert broken_rules(facts, diagnosis.members, options, decisions) == [], f"seed {seed} (I7)"
+    return [one.rung if isinstance(one, Plan) else type(one).__name__ for one in decisions]
+
+
 @pytest.mark.slow
 def test_i7_no_simulated_cluster_breaks_a_rule() -> None:
     seen: Counter[str] = Counter()
     for seed in range(SEEDS):
-        chance = random.Random(seed)
-        facts = a_cluster(chance)
-        options, diagnosis = _options(facts, chance), c.diagnosed(*facts)
-        decisions = outlook(facts, diagnosis, options)
-        assert broken_rules(facts, diagnosis.members, options, decisions) == [], f"seed {seed}"
-        seen.update(one.rung if isinstance(one, Plan) else type(one).__name__ for one in decisions)
+        seen.update(recovered(seed))
     # A simulation that never gets as far as a rung says nothing about it.
     assert all(seen[rung] > 20 for rung in ("R1", "R2", "R3", "R4")), seen
     assert seen["R5"] > 0
     assert seen[Refusal.__name__] > 0
-    assert seen[NotNeeded.__name__] >= 0

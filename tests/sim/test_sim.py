@@ -19,6 +19,7 @@ from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS
 from tests.report.journals import journal
+from tests.sim_aborts import aborted
 from tests.simulations import trial
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
@@ -41,6 +42,7 @@ def test_same_seed_same_run() -> None:
 def test_seeds_reach_every_kind_of_end() -> None:
     codes = Counter(SimCluster.seeded(seed).run() for seed in range(150))
     assert {None, 0, 3, 6, 98, 99, 130} <= set(codes)
+    assert {aborted(seed) for seed in range(20)} == {0, 4}
 
 
 def test_a_run_without_faults_passes() -> None:
