@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from decimal import Decimal
 
-_QUANTITY = re.compile(r"([+-]?\d+(?:\.\d*)?(?:[eE][+-]?\d+)?)([a-zA-Z]*)")
+_QUANTITY = re.compile(r"([+-]?\d{1,30}(?:\.\d*)?(?:[eE][+-]?\d{1,2})?)([a-zA-Z]*)")
 _SCALES: Mapping[str, Decimal] = {
     **{unit: Decimal(10) ** power for unit, power in zip("num", (-9, -6, -3), strict=True)},
     **{unit: Decimal(1000) ** power for power, unit in enumerate(("", "k", "M", "G", "T", "P"))},

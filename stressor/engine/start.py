@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from http import HTTPStatus
 from typing import Protocol
 
 from stressor.core import effects as fx
@@ -22,9 +23,11 @@ from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused, PodFacts
+from stressor.kube.survey import NO_DRY_RUN
 from stressor.model import Plan, Step
 from stressor.workloads import on_host, pods_of, workload
 from stressor.workloads.job import (
+    Manifest,
     job_manifest,
     job_name,
     namespace_manifests,
@@ -120,6 +123,7 @@ class Starter:
         try:
             self._check(effect)
             self._namespace()
+            self._try_out(effect)
             peer = ""
             for node in effect.step.nodes:
                 self._halt()
@@ -129,7 +133,9 @@ class Starter:
             pods = workload(effect.step.kind).needs(effect.step.params).pods
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except KubeRefused as error:
-            return self._dropped(effect, str(error), created - 1)
+            # A server whose etcd is slow gives up waiting, and the Job is stored all the same.
+            refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR
+            return self._dropped(effect, str(error), created - refused)
         except (Dropped, KubeError) as error:
             return self._dropped(effect, str(error), created)
 
@@ -207,15 +213,30 @@ class Starter:
         except KubeError:
             return ()
 
-    def _create(self, effect: fx.StartLoad, node: str, peer: str) -> None:
-        step = effect.step
-        ordered_unix_s = self.clock.unix_s() - self.clock.now_s() + effect.issued_at_s
-        if on_host(step):
-            self._begin_on_host(step, node, ordered_unix_s)
+    def _try_out(self, effect: fx.StartLoad) -> None:
+        """A dry run of the step's first Job: load whose marks admission has taken could not be
+        found again. Under a webhook that knows none, only the stored Job tells. Raises Dropped."""
+        if on_host(effect.step):
             return
+        first = self._manifest(effect, effect.step.nodes[0], "")
+        (trial,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
+        if not trial.accepted and NO_DRY_RUN not in trial.message:
+            raise Dropped(trial.message)
+
+    def _create(self, effect: fx.StartLoad, node: str, peer: str) -> None:
+        if on_host(effect.step):
+            self._begin_on_host(effect.step, node, self._ordered_unix_s(effect))
+        else:
+            self.kube.create_job(self._manifest(effect, node, peer), deadline_s=API_DEADLINE_S)
+
+    def _ordered_unix_s(self, effect: fx.StartLoad) -> float:
+        return self.clock.unix_s() - self.clock.now_s() + effect.issued_at_s
+
+    def _manifest(self, effect: fx.StartLoad, node: str, peer: str) -> Manifest:
+        step = effect.step
         needs = workload(step.kind).needs(step.params)
-        start_by, end_by = load_bounds_unix_s(ordered_unix_s, step.deadline_s)
-        manifest = job_manifest(
+        start_by, end_by = load_bounds_unix_s(self._ordered_unix_s(effect), step.deadline_s)
+        return job_manifest(
             run=self.plan.run,
             namespace=self.plan.namespace,
             image=self.plan.image,
@@ -227,7 +248,6 @@ class Starter:
             deadline_s=_job_deadline_s(step, needs),
             needs=needs,
         )
-        self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
 
     def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:
         why = "nobody here starts load on hosts"

@@ -16,7 +16,7 @@ from stressor.kube.volumes import FreeVolume, StorageClassFacts
 
 
 class KubeRefused(KubeError):
-    """The API answered with an error: it did not do what was asked. `status` is HTTP's."""
+    """The API answered with an error. `status` is HTTP's: from 500 on it may have acted."""
 
     def __init__(self, message: str, status: int) -> None:
         super().__init__(message)
@@ -336,7 +336,7 @@ class Kube(Protocol):
         ...
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
-        """Create a Job. One of the same name and run is returned as it is: repeating is safe."""
+        """Create a Job; repeating is safe. Raises KubeError, too, where it is `kube.rewritten`."""
         ...
 
     def jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:

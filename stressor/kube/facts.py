@@ -63,7 +63,9 @@ def node_facts(node: Object) -> NodeFacts:
         kernel_version=info.get("kernelVersion", ""),
         os_image=info.get("osImage", ""),
         runtime=info.get("containerRuntimeVersion", ""),
-        internal_ips=tuple(a["address"] for a in addresses if a.get("type") == "InternalIP"),
+        internal_ips=tuple(
+            a["address"] for a in addresses if a.get("type") == "InternalIP" and "address" in a
+        ),
         roles=tuple(sorted(k.removeprefix(_ROLE) for k in labels(node) if k.startswith(_ROLE))),
         labels=labels(node),
         pod_limit=None if pods is None else math.floor(pods),

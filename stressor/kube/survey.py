@@ -23,6 +23,7 @@ from stressor.kube.calls import NOT_FOUND, Budget, Calls
 from stressor.kube.limits import LimitRangeFacts, QuotaFacts
 from stressor.kube.paths import EVENTS, JOBS, NAMESPACES, NODES, PODS, collection_of
 from stressor.kube.pods import NodeRequests
+from stressor.kube.rewritten import rewritten
 from stressor.kube.transport import Request, document, refuse_errors
 from stressor.kube.volumes import FreeVolume, StorageClassFacts
 from stressor.workloads.job import RUN_LABEL
@@ -36,7 +37,7 @@ _UNENDED = ",".join(f"status.phase!={phase}" for phase in found.ENDED)
 _REQUEST_TIMEOUT, _TOO_MANY, _SERVER_ERROR = 408, 429, 500
 _NODES_AND_EVICTIONS = ("involvedObject.kind=Node", "reason=Evicted")
 """Of the events of an hour, which may be tens of thousands, only these are asked for."""
-_NO_DRY_RUN = "does not support dry run"
+NO_DRY_RUN = "does not support dry run"
 """What the API server says (400) of a webhook with side effects: it was not asked at all."""
 
 T = TypeVar("T")
@@ -161,6 +162,8 @@ class Survey(Calls):
             return DryRun(kind, namespace, name, decided, str(error))
         except KubeError as error:
             return DryRun(kind, namespace, name, None, str(error))
+        if how := rewritten(manifest, thing):
+            return DryRun(kind, namespace, name, False, how)
         told, labels = response.warnings, dict(facts.labels(thing))
         return DryRun(kind, namespace, name, True, "", told, labels)
 
@@ -186,5 +189,5 @@ def _undecided(error: KubeRefused) -> bool:
     return (
         error.status in (NOT_FOUND, _REQUEST_TIMEOUT, _TOO_MANY)
         or error.status >= _SERVER_ERROR
-        or _NO_DRY_RUN in str(error)
+        or NO_DRY_RUN in str(error)
     )

@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from stressor.errors import KubeError
 from stressor.kube.base import KubeRefused
+from stressor.kube.shape import ANSWER, checked
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,15 +46,21 @@ class Transport(Protocol):
 
 def document(request: Request, response: Response, *, deadline_s: float) -> dict[str, Any]:
     """The JSON object of a successful answer. Raises KubeRefused for an error status, KubeError for
-    anything that is no JSON object (a proxy's page, a cut body)."""
+    anything that is no JSON object (a proxy's page, a cut body) or not of the API's shape."""
     refuse_errors(request, response, deadline_s=deadline_s)
     try:
         parsed = json.loads(response.body)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise KubeError(f"{request}: the answer is not JSON (deadline {deadline_s:g} s)") from error
     if not isinstance(parsed, dict):
         raise KubeError(f"{request}: the answer is not an object (deadline {deadline_s:g} s)")
-    return parsed
+    if request.method == "DELETE":
+        # It may be a Status, whose fields are others. Nobody reads it.
+        return parsed
+    try:
+        return dict(checked(parsed, ANSWER))
+    except ValueError as error:
+        raise KubeError(f"{request}: the answer is nonsense: {error}") from error
 
 
 def refuse_errors(request: Request, response: Response, *, deadline_s: float) -> None:
@@ -68,7 +75,7 @@ def _message(body: bytes) -> str:
     """The server's own words: the message of a Status object, else the body's beginning."""
     try:
         parsed = json.loads(body)
-    except ValueError:
+    except (ValueError, RecursionError):
         parsed = None
     if isinstance(parsed, dict) and isinstance(parsed.get("message"), str):
         return str(parsed["message"])

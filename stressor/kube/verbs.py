@@ -23,6 +23,7 @@ from stressor.kube.base import (
 )
 from stressor.kube.calls import CONFLICT, NOT_FOUND, Budget
 from stressor.kube.paths import JOBS, NAMESPACES, PODS, collection_of, item_of, path_of
+from stressor.kube.rewritten import rewritten
 from stressor.kube.survey import Survey
 from stressor.kube.transport import Request, Response, document, refuse_errors
 from stressor.workloads.job import LEASE_NAME, RUN_LABEL, checked_run, lease_manifest
@@ -53,8 +54,9 @@ class ApiKube(Survey):
         self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float
     ) -> None:
         budget = Budget("create namespace", deadline_s)
-        created = [self._create_or_own(manifest, budget) for manifest in manifests]
-        for thing in created:
+        for manifest in manifests:
+            self._create_or_own(manifest, budget)
+        for thing in manifests:
             if thing.get("kind") == "Namespace":
                 name = facts.metadata(thing)["name"]
                 self._await(f"{NAMESPACES}/{name}/serviceaccounts/default", _exists, budget)
@@ -65,7 +67,10 @@ class ApiKube(Survey):
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
         budget = Budget("create job", deadline_s)
-        return facts.job_facts(self._create_or_own(manifest, budget))
+        stored = self._create_or_own(manifest, budget)
+        if how := rewritten(manifest, stored):
+            raise KubeError(how)
+        return facts.job_facts(stored)
 
     def jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
         found = map(facts.job_facts, self._of_run(JOBS, run, Budget("list jobs", deadline_s)))

@@ -28,19 +28,22 @@ def status(body: bytes) -> Status | None:
     if not isinstance(header, dict) or "version" not in data:
         return None
     errors = data.get("errors") or []
-    if not isinstance(errors, list):
+    raft = _wholes(data, "raftTerm", "raftIndex", "raftAppliedIndex")
+    revision = _wholes(header, "revision")
+    if not isinstance(errors, list) or raft is None or revision is None:
         return None
+    term, index, applied = raft
     return Status(
         str(header.get("cluster_id", "")),
         str(header.get("member_id", "")),
         None if data.get("leader") in (None, "0", 0) else str(data["leader"]),
-        _whole(data, "raftTerm"),
-        _whole(data, "raftIndex"),
-        _whole(data, "raftAppliedIndex"),
+        term,
+        index,
+        applied,
         str(data["version"]),
         data.get("isLearner") is True,
         tuple(str(one).strip() for one in errors),
-        _whole(header, "revision"),
+        revision[0],
     )
 
 
@@ -78,8 +81,8 @@ def hash_of(body: bytes) -> Hash | None:
     data = _object(body)
     if "hash" not in data or "hash_revision" not in data:
         return None
-    revision = _whole(data, "hash_revision")
-    return Hash(revision, _whole(data, "hash"), _whole(data, "compact_revision"))
+    numbers = _wholes(data, "hash_revision", "hash", "compact_revision")
+    return None if numbers is None else Hash(*numbers)
 
 
 def message(body: bytes) -> str:
@@ -97,9 +100,9 @@ def _object(body: bytes) -> Mapping[str, Any]:
     return data if isinstance(data, dict) else {}
 
 
-def _whole(data: Mapping[str, Any], name: str) -> int:
-    """The gateway leaves out what is zero, and writes 64 bits as text."""
+def _wholes(data: Mapping[str, Any], *names: str) -> tuple[int, ...] | None:
+    """The gateway leaves out what is zero, and writes 64 bits as text. None: one is damaged."""
     try:
-        return int(data.get(name, 0))
+        return tuple(int(data.get(name, 0)) for name in names)
     except (OverflowError, TypeError, ValueError):
-        return 0
+        return None

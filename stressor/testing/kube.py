@@ -24,8 +24,8 @@ Object = dict[str, Any]
 class Fault:
     """What happens to the next `times` requests of `method` whose path contains `path`.
 
-    `status` 0: no answer comes (KubeError); with `lands`, the request takes effect all the same.
-    """
+    `status` 0: no answer comes (KubeError); with `lands`, the request takes effect all the same,
+    and dry runs, which have none, are spared."""
 
     method: str
     path: str
@@ -34,8 +34,8 @@ class Fault:
     lands: bool = False
 
     def matches(self, request: Request) -> bool:
-        """Whether it happens to `request`."""
-        return self.method == request.method and self.path in request.path
+        spared = self.lands and "dryRun" in request.query
+        return self.method == request.method and self.path in request.path and not spared
 
 
 class MemoryApi:

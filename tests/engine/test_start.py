@@ -151,11 +151,11 @@ def test_complaint_06_a_stop_in_the_middle_of_a_start_creates_no_further_job() -
     assert (dropped.created, bench.jobs()) == (1, 1)
 
 
-@pytest.mark.parametrize(("status", "created"), [(403, 0), (0, 1)])
+@pytest.mark.parametrize(("status", "created"), [(403, 0), (0, 1), (504, 1)])
 def test_i4_a_job_that_may_exist_is_counted(status: int, created: int) -> None:
-    """The API refuses the first Job: it does not exist. It does not answer: it may."""
+    """The API refuses the first Job: it does not exist. It does not answer, or gives up: it may."""
     bench = Bench()
-    bench.kube.api.fail(Fault("POST", "/jobs", status, lands=status == 0))
+    bench.kube.api.fail(Fault("POST", "/jobs", status, lands=status != 403))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert (dropped.created, bench.jobs()) == (created, created)
 

@@ -26,6 +26,7 @@ def network(**params: ParamValue) -> Plan:
 def spec(bench: Bench, job: int) -> Any:
     """What the pod of the Job that was created as number `job` is made of."""
     posted = [r for r in bench.kube.api.requests if r.method == "POST" and "/jobs" in r.path]
+    posted = [r for r in posted if "dryRun" not in r.query]
     assert posted[job].body is not None
     body: Any = posted[job].body
     return body["spec"]["template"]["spec"]

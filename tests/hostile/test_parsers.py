@@ -84,7 +84,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.members(s.encode())),
     "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.hash_of(s.encode())),
     "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.of_file),
-    # A known limit (docs/reliability.md): where the kernel gives a number, it wants one.
+    # Where the kernel gives a number it wants one; `diagnose` tells the error as a problem.
     "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse)),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse({"io": s, "cpu": s}, boot_s=1.0)),
     "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse),
@@ -187,3 +187,8 @@ def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
         assert json.loads(as_json.render(report))["verdict"] == report.verdict
 
     each_seed(trial)
+
+
+def test_i4_a_damaged_number_of_etcd_is_no_zero() -> None:
+    assert etcd_api.hash_of(b'{"hash": "x", "hash_revision": "7"}') is None
+    assert etcd_api.status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None

@@ -1,0 +1,51 @@
+"""What admission has changed of a Job, among the things by which its load ends and is known.
+
+Clusters add side-cars, variables and tolerations, and take images from a mirror: all that is their
+affair. Deadlines, marks, command and node are not (I2, I5).
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from stressor.workloads.job import RUN_LABEL
+
+_OF_JOB = ("activeDeadlineSeconds", "backoffLimit", "completions", "parallelism")
+_OF_POD = ("activeDeadlineSeconds", "restartPolicy", "nodeSelector")
+_OF_CONTAINER = ("command", "args", "env", "volumeMounts")
+
+
+def rewritten(asked: Mapping[str, Any], stored: Mapping[str, Any]) -> str:
+    """Which of those fields of `asked` `stored` has lost or has otherwise, as a sentence with its
+    remedy; empty: none, or it is no Job."""
+    parts = _parts(asked) if asked["kind"] == "Job" else ()
+    names = ", ".join(dict.fromkeys(name for name, part in parts if not _has(stored, part)))
+    remedy = f"exempt what has the label {RUN_LABEL} from that webhook or policy"
+    return names and f"admission rewrites the Job's {names}: {remedy}"
+
+
+def _parts(job: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
+    """Each field as a Job that has nothing else."""
+    pod = job["spec"]["template"]["spec"]
+    (load,) = pod["containers"]
+    yield "labels", {"metadata": {"labels": job["metadata"]["labels"]}}
+    yield "labels", {"spec": {"template": {"metadata": {"labels": job["metadata"]["labels"]}}}}
+    yield from ((name, {"spec": {name: job["spec"][name]}}) for name in _OF_JOB)
+    of_pod = {name: {name: pod[name]} for name in _OF_POD} | {
+        name: {"containers": [{"name": load["name"], name: load.get(name)}]}
+        for name in _OF_CONTAINER
+    }
+    yield from ((name, {"spec": {"template": {"spec": part}}}) for name, part in of_pod.items())
+
+
+def _has(whole: object, part: object) -> bool:
+    """Objects may have more fields, and lists of named objects more names: of two variables with
+    one name the last would count."""
+    if isinstance(part, dict):
+        return isinstance(whole, dict) and all(_has(whole.get(key), part[key]) for key in part)
+    if isinstance(part, list) and isinstance(part[0], dict):
+        return isinstance(whole, list) and _has(_by_name(whole), _by_name(part))
+    return whole == part
+
+
+def _by_name(things: list[Any]) -> dict[str, object]:
+    return {str(one.get("name")): one for one in things if isinstance(one, dict)}

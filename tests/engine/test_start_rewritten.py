@@ -1,0 +1,63 @@
+"""Admission changes a Job on its way in."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from stressor.core import events as ev
+from stressor.kube.transport import Request, Response
+from stressor.testing.kube import FakeKube, MemoryApi
+from tests.engine.test_start import Bench
+
+
+def started(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, int]:
+    """What comes of it where `old` becomes `new` in each Job's JSON, and how many there are."""
+
+    class Rewriting(MemoryApi):
+        def send(self, request: Request, *, deadline_s: float) -> Response:
+            is_job = request.body is not None and request.body["kind"] == "Job"
+            if is_job and (in_dry_runs or "dryRun" not in request.query):
+                text = json.dumps(request.body)
+                assert old in text
+                request = replace(request, body=json.loads(text.replace(old, new)))
+            return super().send(request, deadline_s=deadline_s)
+
+    bench = Bench(kube=FakeKube(Rewriting()))
+    return bench.start(), bench.jobs()
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "named"),
+    [
+        ("activeDeadlineSeconds", "gone", "activeDeadlineSeconds"),
+        ('"backoffLimit": 0', '"backoffLimit": 6', "backoffLimit"),
+        ('"Never"', '"OnFailure"', "restartPolicy"),
+        ("STRESSOR_END_BY", "OTHER", "env"),
+        ('], "resources"', ', {"name": "STRESSOR_RUN", "value": "x"}], "resources"', "env"),
+        ('"command"', '"args": ["--cpu=64"], "command"', "args"),
+        ('{"metadata": {"labels"', '{"metadata": {"gone"', "labels"),
+        ("volumeMounts", "gone", "volumeMounts"),
+        ('"command": [', '"command": ["wrapper", ', "command"),
+        ('hostname": "n1', 'hostname": "cp', "nodeSelector"),
+    ],
+)
+def test_i2_a_job_that_would_lose_a_backstop_is_not_made(old: str, new: str, named: str) -> None:
+    event, jobs = started(old, new)
+    assert isinstance(event, ev.StartDropped)
+    assert (event.created, jobs) == (0, 0)
+    assert f"rewrites the Job's {named}:" in event.reason
+
+
+def test_one_that_loses_it_only_in_earnest_is_the_last_and_is_counted() -> None:
+    event, jobs = started('"Never"', '"OnFailure"', in_dry_runs=False)
+    assert isinstance(event, ev.StartDropped)
+    assert (event.created, jobs) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("old", "more"),
+    [('"image": "', "mirror/"), ('"env": [', '{"name": "TZ"}, '), ('"containers": [', "{}, ")],
+)
+def test_what_clusters_add_is_their_affair(old: str, more: str) -> None:
+    assert started(old, old + more) == (ev.LoadCreated(0.0, 0), 2)

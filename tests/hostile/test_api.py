@@ -1,0 +1,75 @@
+"""An API that answers nonsense: each verb gives facts, or raises an error that has a name."""
+
+import json
+import random
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+import pytest
+
+from stressor.errors import KubeError, LockHeld
+from stressor.journal import encode
+from stressor.kube.transport import Request, Response
+from stressor.kube.verbs import ApiKube
+from stressor.testing.kube import MemoryApi
+from tests.engine.test_start import Bench
+from tests.evidence.sources import ROOT
+from tests.hostile.damage import damaged
+from tests.hostile.test_parsers import SEEDS, each_seed
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
+RECORDED = {
+    "node": "/api/v1/nodes",
+    "limitrange": "/api/v1/namespaces/default/limitranges",
+    "resourcequota": "/api/v1/namespaces/default/resourcequotas",
+    "namespace-terminating": "/api/v1/namespaces",
+    "storageclass": "/apis/storage.k8s.io/v1/storageclasses",
+    "clusterresourcequota": "/apis/quota.openshift.io/v1/clusterresourcequotas",
+}
+WORDS: Mapping[str, tuple[object, ...]] = {
+    **dict.fromkeys(("cluster_uid", "nodes", "node_images", "node_requests", "api_groups"), ()),
+    **dict.fromkeys(("quotas", "limit_ranges", "storage_classes", "run_namespaces"), ()),
+    **dict.fromkeys(("jobs", "pods", "leftovers"), ("r1",)),
+    "cluster_quotas": ({},),
+}
+
+
+@dataclass(slots=True)
+class Garbling:
+    api: MemoryApi
+    rng: random.Random
+
+    def send(self, request: Request, *, deadline_s: float) -> Response:
+        said = self.api.send(request, deadline_s=deadline_s)
+        return replace(said, body=damaged(said.body.decode(), self.rng).encode())
+
+
+def ask(question: Callable[[ApiKube], object]) -> None:
+    bench = Bench()
+    bench.start()
+    api = bench.kube.api
+    api.finish(bench.kube.jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
+    api.groups.add("quota.openshift.io")
+    for name, path in RECORDED.items():
+        api.add(path, json.loads((ROOT / f"tests/contract/kube/fixtures/{name}.json").read_text()))
+    question(bench.kube)
+
+    def trial(rng: random.Random) -> None:
+        with suppress(KubeError, LockHeld):
+            question(ApiKube(Garbling(api, rng)))
+
+    each_seed(trial)
+
+
+@pytest.mark.parametrize("verb", WORDS)
+def test_what_is_read_can_be_written_down(verb: str) -> None:
+    ask(lambda kube: encode(getattr(kube, verb)(*WORDS[verb], deadline_s=9.0)))
+
+
+def test_the_lock() -> None:
+    def held(kube: ApiKube) -> None:
+        own = kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=9, deadline_s=9)
+        kube.renew_lease(own, expires_s=9, deadline_s=9.0)
+
+    ask(held)
