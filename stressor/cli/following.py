@@ -64,7 +64,7 @@ class Tail:
         head = self._head or lines[: lines.index(b"\n") + 1]
         journal = parse(self._head + lines, str(self.path))
         self.header, self._head = journal.header, head
-        return journal.records
+        return tuple(journal.records)
 
 
 @dataclass(slots=True)

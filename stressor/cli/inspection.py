@@ -22,6 +22,7 @@ from stressor.checks import (
     free_disk,
     guard_trip,
     isolation,
+    journal_room,
     login,
     memory_room,
     node_config,
@@ -44,7 +45,7 @@ from stressor.engine.baseline import Baseline
 from stressor.engine.drill_dates import expected
 from stressor.engine.keys import lives
 from stressor.engine.node_config import NodeCheck, live_kubelets
-from stressor.engine.orchestrator import own
+from stressor.engine.orchestrator import free_bytes, own
 from stressor.engine.preflight import Inspector
 from stressor.engine.snapshot_notes import folder_of, newest_unix_s
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
@@ -69,6 +70,7 @@ OF_HOSTS = (
 OF_CLUSTER = (
     routes.NAME,
     blast_radius.NAME,
+    journal_room.NAME,
     drill.NAME,
     cluster.BYSTANDERS,
     isolation.NAME,
@@ -158,7 +160,7 @@ def _own_word(kubelets: Future[Mapping[str, Kubelet]], host: str) -> Kubelet | N
         return None
 
 
-ACCEPTABLE = (free_disk.NAME, blast_radius.NAME, snapshot.NAME, etcd_room.NAME)
+ACCEPTABLE = (free_disk.NAME, blast_radius.NAME, snapshot.NAME, etcd_room.NAME, journal_room.NAME)
 """Checks whose failure somebody may accept with a written reason: neither the abort nor a guard
 stands on them. Everything else is a way to lose control of load."""
 
@@ -196,10 +198,11 @@ def refuse_unfit(
 
 
 def _asks(inspection: Inspection) -> Mapping[str, Ask]:
-    hosts = inspection.inventory
+    hosts, state = inspection.inventory, state_dir(os.environ)
     return {
         routes.NAME: lambda: _routes(inspection),
         blast_radius.NAME: lambda: _orchestrator(hosts),
+        journal_room.NAME: lambda: journal_room.judge(inspection.plan, free_bytes(state)),
         drill.NAME: lambda: _drill(inspection),
         cluster.BYSTANDERS: lambda: cluster.judge_bystanders(hosts, needed=soaks(inspection.suite)),
         isolation.NAME: lambda: _storage(inspection),

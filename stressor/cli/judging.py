@@ -23,18 +23,20 @@ _ENDED_BY_ITSELF = frozenset({ExitCode.PASS, ExitCode.FAILED, ExitCode.INCONCLUS
 _SILENT = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupError, TypeError)
 """What it is not to get an answer, or not a whole one."""
 LIMIT_S = 60.0
-"""Reading the journal of a day, ten hosts and twenty signals a second, on a busy machine."""
+SHARE = 0.1
+"""The child has LIMIT_S, and this share of `length_s`, the run's own: the journal of 200 hosts is
+read in a third of that (docs/scale.md)."""
 
 
 def judged(
-    run: str, finish: Finish, follow: Callable[..., Said] = follow
+    run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0
 ) -> tuple[Finish, tuple[PhaseResult, ...]]:
     """`finish` with the exit code that its phases give it, and what they came to. Without an answer
     a run is inconclusive, or as bad as it was: its journal is there to be judged again."""
     if finish.exit_code not in _ENDED_BY_ITSELF:
         return finish, ()
     try:
-        report = json.loads(follow(_argv(run), LIMIT_S, _unheard).stdout)
+        report = json.loads(follow(_argv(run), LIMIT_S + SHARE * length_s, _unheard).stdout)
         code, phases = int(report["exit_code"]), tuple(map(read.phase, report["phases"]))
         summary = read.text(report, "summary") or finish.summary
         return replace(finish, exit_code=code, summary=summary), phases
@@ -45,11 +47,13 @@ def judged(
         return replace(finish, exit_code=code, summary=why), ()
 
 
-def reported(run: str, finish: Finish, follow: Callable[..., Said] = follow) -> bytes:
+def reported(
+    run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0
+) -> bytes:
     """The run's report as JSON, which a child makes, too: neither a disk that hangs nor a journal
     that cannot be read or judged may keep the exit code back. Without it there is the verdict."""
     with contextlib.suppress(*_SILENT):
-        said = follow(_argv(run), LIMIT_S, _unheard)
+        said = follow(_argv(run), LIMIT_S + SHARE * length_s, _unheard)
         if json.loads(said.stdout)["exit_code"] == finish.exit_code:
             return said.stdout
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD

@@ -106,12 +106,12 @@ def run(detach: bool, **words: Any) -> None:
     options = Options(**words)
     screen = Unwaited(sys.stderr)
     request = _request(options, screen)
-    name = request.plan.run
+    name, length_s = request.plan.run, request.plan.deadline_s
     finish, recovery = _execute(request, screen, plain=options.plain)
-    finish, found = judged(name, finish)
+    finish, found = judged(name, finish, length_s=length_s)
     if options.output == "json":
         with contextlib.suppress(OSError):
-            click.echo(reported(name, finish), nl=False)
+            click.echo(reported(name, finish, length_s=length_s), nl=False)
     screen.write("\n".join([*ending(name, finish, recovery, found), ""]))
     screen.drain()
     sys.exit(finish.exit_code)

@@ -5,7 +5,7 @@ can be judged again by newer rules. Times are seconds since the run's anchor.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from stressor.model import LoadResult
@@ -32,8 +32,8 @@ class Series:
     signal: str
     source: str
     period_s: float
-    at_s: tuple[float, ...]
-    values: tuple[float | None, ...]
+    at_s: Sequence[float]
+    values: Sequence[float | None]
 
     def within(self, window: Window) -> tuple[tuple[float, float | None], ...]:
         """(time, value) of each reading in the window."""

@@ -1,6 +1,7 @@
 """What preflight wants to know of this machine itself."""
 
 import os
+import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -24,6 +25,14 @@ def own(state: Path, env: Mapping[str, str], sys: Path = _SYS) -> Own:
         in_pod="KUBERNETES_SERVICE_HOST" in env,
         disks=() if found is None else disks(found.device, sys),
     )
+
+
+def free_bytes(state: Path) -> int | None:
+    """Of the disk that has this folder; None where it does not say."""
+    try:
+        return shutil.disk_usage(state).free
+    except OSError:
+        return None
 
 
 def disks(device: str, sys: Path = _SYS) -> tuple[str, ...]:

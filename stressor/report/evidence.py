@@ -2,8 +2,11 @@
 reading, and reports only what became of them."""
 
 import math
-from collections.abc import Callable, Mapping
+from array import array
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from stressor.core.evidence import Fact, PhaseEvidence, Series, StepEvidence, Window
 from stressor.journal import Journal, Record
@@ -15,14 +18,32 @@ from stressor.workloads import network
 def evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     """The evidence of each phase that began, in order."""
     state = _Fold()
-    for record in journal.records:
-        handler = _HANDLERS.get(record.kind)
-        if handler is not None:
-            handler(state, record)
+    for record in journal.of(_HANDLERS):
+        _HANDLERS[record.kind](state, record)
     # Notes may follow on the run's end, when nobody watches any more.
     watched = (one.t for one in reversed(journal.records) if not one.kind.startswith("note."))
     end_s = next(watched, 0.0)
     return _phases(state, end_s)
+
+
+class _Readings(Sequence[float | None]):
+    """The values of a series, and their times. A day has millions: packed, one takes 16 bytes and
+    not 120. NaN, which no journal has, stands for None."""
+
+    def __init__(self) -> None:
+        self.at_s, self._values = array("d"), array("d")
+
+    def add(self, at_s: float, value: float | None) -> None:
+        self.at_s.append(at_s)
+        self._values.append(math.nan if value is None else value)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if isinstance(index, slice):
+            return tuple(None if math.isnan(one) else one for one in self._values[index])
+        return None if math.isnan(one := self._values[index]) else one
 
 
 @dataclass(slots=True)
@@ -42,7 +63,9 @@ class _Fold:
     clean_s: float | None = None
     stopped_s: float | None = None
     led_s: float | None = None
-    readings: dict[tuple[str, str], list[tuple[float, float | None]]] = field(default_factory=dict)
+    readings: dict[tuple[str, str], _Readings] = field(
+        default_factory=lambda: defaultdict(_Readings)
+    )
 
     def on_plan(self, record: Record) -> None:
         periods_s = read.part(record.data, "periods_s")
@@ -142,7 +165,7 @@ class _Fold:
     def on_sample(self, record: Record) -> None:
         sample = read.part(record.data, "sample")
         key = (read.text(sample, "signal"), read.text(sample, "source"))
-        self.readings.setdefault(key, []).append((record.t, read.number(sample, "value")))
+        self.readings[key].add(record.t, read.number(sample, "value"))
 
 
 _HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
@@ -186,9 +209,6 @@ def _ended(step: StepEvidence) -> StepEvidence:
     return replace(step, held=None) if step.held and not step.held.length_s else step
 
 
-def _series(
-    key: tuple[str, str], found: list[tuple[float, float | None]], periods_s: Mapping[str, float]
-) -> Series:
+def _series(key: tuple[str, str], found: _Readings, periods_s: Mapping[str, float]) -> Series:
     signal, source = key
-    times, values = zip(*found, strict=True)
-    return Series(signal, source, periods_s.get(signal, 1.0), times, values)
+    return Series(signal, source, periods_s.get(signal, 1.0), found.at_s, found)

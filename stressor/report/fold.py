@@ -287,7 +287,8 @@ def _counted(old: SignalFact, value: float | None, at_s: float) -> SignalFact:
         return replace(old, count=old.count + 1, unknown=unknown, last=None, last_s=at_s)
     low = value if old.low is None else min(old.low, value)
     high = value if old.high is None else max(old.high, value)
-    return replace(old, count=old.count + 1, low=low, high=high, last=value, last_s=at_s)
+    # Not `replace`, which takes three times as long: this is done for each sample.
+    return SignalFact(old.signal, old.source, old.count + 1, old.unknown, low, high, value, at_s)
 
 
 def _report(journal: Journal, state: _Fold) -> RunReport:

@@ -30,11 +30,11 @@ def left(journal: Journal) -> str:
     """Who leads by the last word of a run that came to no end, and so did not say it itself; empty
     where it had moved nothing, or had given it back."""
     lead = Lead()
-    for record in journal.records:
+    for record in journal.of(("effect.MoveLeader", "event.LeaderMoved")):
         to = read.text(record.data, "to")
         if record.kind == "effect.MoveLeader":
             lead = lead.ordered(to, ())
-        elif record.kind == "event.LeaderMoved":
+        else:
             was, now = (read.text(record.data, key) or None for key in ("was", "now"))
             problem = read.text(record.data, "problem")
             lead = lead.answered(LeaderMoved(record.t, to, was, now, problem))

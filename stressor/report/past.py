@@ -58,7 +58,7 @@ def digest(plan: Data) -> str:
 
 
 def _data(journal: Journal, kind: str) -> Data:
-    return next((record.data for record in journal.records if record.kind == kind), {})
+    return next((record.data for record in journal.of((kind,))), {})
 
 
 def _versions(data: Data) -> Iterator[Version]:

@@ -86,10 +86,8 @@ _HANDLERS = {
 
 def _read(journal: Journal) -> _Plan:
     plan = _Plan()
-    for record in journal.records:
-        handler = _HANDLERS.get(record.kind)
-        if handler is not None:
-            handler(plan, record.data)
+    for record in journal.of(_HANDLERS):
+        _HANDLERS[record.kind](plan, record.data)
     return plan
 
 

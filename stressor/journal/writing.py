@@ -1,13 +1,4 @@
-"""The journal of one run: append-only JSON lines, readable while the run goes on, valid after
-SIGKILL at any byte.
-
-The first line is the header with the one wall-clock anchor; each further line is a record
-`{"t": seconds since the anchor, "kind": "event.SampleTaken", "data": {...}}`. Kinds start with
-`event.`, `effect.` or `note.`; a reader keeps kinds that it does not know. The file is written by a
-thread of its own: nothing that stops load ever waits for a disk (I8). A run has a child write it: a
-process cannot end while one of its threads waits for a disk that hangs, and the exit code of a run
-is what somebody is paged by.
-"""
+"""Values to lines, and lines to a disk that nobody waits for."""
 
 import contextlib
 import json
@@ -18,62 +9,18 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import fields, is_dataclass
 from enum import Enum
 from pathlib import Path
-from typing import Any
 
 from stressor.errors import JournalError
+from stressor.journal.reading import Header
 
-SCHEMA = 1
 QUEUE_LIMIT = 20_000
 """Records waiting for the disk: a minute of 64 hosts with five signals a second each."""
 GATHER_S = 0.1
 """How long records are gathered between two fsyncs when nobody waits for one: at most ten a
 second, so that the journal is no load of its own."""
-
-
-@dataclass(frozen=True, slots=True)
-class Header:
-    """Who started what, when, from where and why. `anchor_unix_s` and `anchor_boot_s` are the same
-    moment on the wall clock and on CLOCK_BOOTTIME of the host `host`; every `t` counts from it.
-    `version` is stressor's own, `revision` and `build_url` are those of the CI job that it was
-    started by; empty: not known, or none."""
-
-    run: str
-    cluster: str
-    suite: str
-    anchor_unix_s: float
-    anchor_boot_s: float
-    who: str
-    host: str
-    argv: tuple[str, ...]
-    reason: str
-    pid: int
-    schema: int = SCHEMA
-    whence: str = ""
-    version: str = ""
-    revision: str = ""
-    build_url: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Record:
-    """One line: `t` in seconds since the anchor."""
-
-    t: float
-    kind: str
-    data: Mapping[str, object]
-
-
-@dataclass(frozen=True, slots=True)
-class Journal:
-    """A journal as far as it was on disk. `cut`: its last line was torn, and dropped. Without a
-    header, the writer died before it did anything."""
-
-    header: Header | None
-    records: tuple[Record, ...]
-    cut: bool
 
 
 def encode(value: object) -> object:
@@ -95,27 +42,6 @@ def encode(value: object) -> object:
 def kind_of(family: str, value: object) -> str:
     """The kind of a record that holds `value`: `event.Tick` for a Tick of the family `event`."""
     return f"{family}.{type(value).__name__}"
-
-
-def read(path: Path) -> Journal:
-    """The journal at `path`. A torn last line is dropped; any other damage raises JournalError
-    that names the line."""
-    try:
-        raw = path.read_bytes()
-    except OSError as error:
-        raise JournalError(f"{path}: cannot be read: {error.strerror}") from error
-    return parse(raw, str(path))
-
-
-def parse(raw: bytes, name: str) -> Journal:
-    """`read` on bytes; `name` is what an error calls them."""
-    *lines, rest = raw.split(b"\n")
-    values = [_line(line, f"{name}:{number}") for number, line in enumerate(lines, 1)]
-    if not values:
-        return Journal(None, (), cut=True)
-    header = _header(values[0], f"{name}:1")
-    records = tuple(_record(value, f"{name}:{n}") for n, value in enumerate(values[1:], 2))
-    return Journal(header, records, cut=rest != b"")
 
 
 class JournalWriter:
@@ -268,7 +194,7 @@ class _Scribe:
             self._child.communicate()
 
 
-def _write_for_others(fd: int) -> None:
+def write_for_others(fd: int) -> None:
     """What the child does: a length and so many bytes, again and again, each on disk when it is
     answered. It ends with whoever speaks to it."""
     said = "ok"
@@ -338,51 +264,3 @@ def _write_all(fd: int, data: bytes) -> None:
     view = memoryview(data)
     while view:
         view = view[os.write(fd, view) :]
-
-
-def _line(line: bytes, where: str) -> dict[str, object]:
-    try:
-        value = json.loads(line)
-    except (ValueError, RecursionError) as error:
-        raise JournalError(f"{where}: damaged: not JSON") from error
-    if not isinstance(value, dict):
-        raise JournalError(f"{where}: damaged: not a record")
-    return value
-
-
-def _header(value: dict[str, object], where: str) -> Header:
-    schema = value.get("schema")
-    if value.pop("kind", None) != "header" or not isinstance(schema, int):
-        raise JournalError(f"{where}: damaged: the first line is no journal header")
-    if schema > SCHEMA:
-        raise JournalError(f"{where}: schema {schema} is newer than this program ({SCHEMA})")
-    kinds = {field.name: field.type for field in fields(Header)}
-    kept: dict[str, Any] = {name: inner for name, inner in value.items() if name in kinds}
-    for name in [name for name, inner in kept.items() if not _fits(inner, kinds[name])]:
-        if kinds[name] is not str:
-            raise JournalError(f"{where}: damaged: the header is not complete: {name}")
-        kept[name] = ""
-    try:
-        return Header(**{**kept, "argv": tuple(kept["argv"])})
-    except (KeyError, TypeError) as error:
-        raise JournalError(f"{where}: damaged: the header is not complete") from error
-
-
-def _fits(value: object, kind: object) -> bool:
-    if kind in (int, float):
-        return isinstance(value, int | float) and abs(value) <= sys.float_info.max
-    words = [value] if kind is str else value
-    return isinstance(words, list) and all(isinstance(word, str) for word in words)
-
-
-def _record(value: dict[str, object], where: str) -> Record:
-    t, kind, data = value.get("t"), value.get("kind"), value.get("data")
-    if isinstance(t, bool) or not isinstance(t, int | float) or not abs(t) <= sys.float_info.max:
-        raise JournalError(f"{where}: damaged: a record without its time")
-    if not isinstance(kind, str) or not isinstance(data, dict):
-        raise JournalError(f"{where}: damaged: a record without kind or data")
-    return Record(float(t), kind, data)
-
-
-if __name__ == "__main__":
-    _write_for_others(int(sys.argv[1]))
