@@ -133,7 +133,8 @@ class Loop:
 
     def _beat_due(self) -> bool:
         now_s = self.clock.now_s()
-        if now_s - self._beat_s < BEAT_S:
+        # The fourth tick comes a moment early as often as late: it must not leave it to the fifth.
+        if now_s - self._beat_s < BEAT_S - TICK_S / 2:
             return False
         self._beat_s = now_s
         return True

@@ -98,6 +98,12 @@ def unarmed(**changes: object) -> Bench:
     return Bench(armed=False, **changes)  # type: ignore[arg-type]
 
 
+def test_a_tick_that_was_a_moment_late_does_not_put_off_the_next_beat() -> None:
+    bench = unarmed(script={0.75: lambda own: own.clock.advance(0.26)})
+    bench.run()
+    assert bench.beats_s()[:4] == pytest.approx([0.0, 1.01, 2.0, 3.0])
+
+
 def test_four_ticks_a_second_and_one_beat() -> None:
     bench = unarmed(end_s=4.9)
     assert bench.run() == ExitCode.INTERRUPTED
