@@ -26,7 +26,7 @@ from stressor.checks.base import Finding, Level, unknown
 from stressor.cli import demand
 from stressor.cli.clusters import login_for
 from stressor.core.api_load import is_api
-from stressor.core.nodes import is_node
+from stressor.core.nodes import nodes_of
 from stressor.engine.startups import free
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import AccessQuestion, DryRun, Kube, KubeRefused, NodeFacts
@@ -245,13 +245,8 @@ class ClusterAsks:
         """The nodes that are to carry load, by inventory name; without a plan, all that may."""
         steps = () if self.plan is None else self.plan.steps
         wanted = {name for step in steps for name in step.nodes}
-        nodes = kube.nodes(deadline_s=API_DEADLINE_S)
-        return tuple(
-            (host.name, node)
-            for host in self.inventory.hosts
-            for node in nodes
-            if is_node(host, node.name, node.addresses) and (not wanted or host.name in wanted)
-        )
+        hosts = (host for host in self.inventory.hosts if not wanted or host.name in wanted)
+        return tuple(nodes_of(hosts, kube.nodes(deadline_s=API_DEADLINE_S)).items())
 
 
 def _no_answer(error: KubeError) -> Finding:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from stressor.checks.base import Finding, Level, unknown
 from stressor.checks.cluster import Member, judge_nodes
 from stressor.core.drift import ClusterFooting, NodeFooting
-from stressor.core.nodes import is_node
+from stressor.core.nodes import nodes_of
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Inventory, Plan, Role, Step
@@ -83,13 +83,8 @@ def _nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Finding]:
 
 def node_of(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:
     """The node that each host of the inventory is; hosts that are none are left out."""
-    return {
-        host.name: node
-        for host in inventory.hosts
-        for node in nodes
-        if host.roles & {Role.CONTROL_PLANE, Role.WORKER}
-        and is_node(host, node.name, node.addresses)
-    }
+    hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
+    return nodes_of(hosts, nodes)
 
 
 def _placed(host: str, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[Finding]:

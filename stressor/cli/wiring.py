@@ -25,7 +25,7 @@ from stressor.cli.signals import on_signals
 from stressor.cli.wiring_ssh import cold_killer, whence
 from stressor.core.effects import Finish
 from stressor.core.needs import Continued
-from stressor.core.nodes import is_node
+from stressor.core.nodes import nodes_of
 from stressor.core.quorum import etcd_hosts
 from stressor.engine.abort_script import by_hand
 from stressor.engine.clock import BootClock
@@ -381,12 +381,6 @@ def _scrape_api(
 
 def hostnames(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
     """The kubernetes.io/hostname label of each host that is a node, matched by address or name."""
-    nodes = kube.nodes(deadline_s=deadline_s)
-    found: dict[str, str] = {}
-    for host in inventory.hosts:
-        if not host.roles & {Role.CONTROL_PLANE, Role.WORKER}:
-            continue
-        for node in nodes:
-            if is_node(host, node.name, node.addresses):
-                found[host.name] = node.hostname
-    return found
+    hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
+    found = nodes_of(hosts, kube.nodes(deadline_s=deadline_s))
+    return {name: node.hostname for name, node in found.items()}
