@@ -79,6 +79,8 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
 )
 FOR_ABORT = frozenset({"stop", "kill", "cancel", "halt"})
 """What people type who mean it."""
+EMERGENCY = frozenset({"abort", "diagnose", "etcd", "recover"})
+"""They load little, and must not wait for a terminal that was stopped."""
 
 DESCRIPTORS = 65536
 """Far above what thousands of hosts take. Not the hard limit, which may be a billion: some programs
@@ -107,7 +109,14 @@ class Verbs(click.Group):
 
             meant = ["abort"] if args[0] in FOR_ABORT else difflib.get_close_matches(args[0], VERBS)
             ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {meant[0]}?' if meant else ''}")
-        return super().resolve_command(ctx, args)
+        if ctx.resilient_parsing or args[0] in EMERGENCY or not _is_watched():
+            return super().resolve_command(ctx, args)
+        # Libraries take up to a second to load: a person sees at once that the command was taken.
+        _show(f"{args[0]} ...")
+        try:
+            return super().resolve_command(ctx, args)
+        finally:
+            _show("\r\x1b[K")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
         """click's own would import every verb, for seconds."""
@@ -152,6 +161,17 @@ def stressor(
     In an emergency: `stressor abort`, from any terminal. It needs no Kubernetes API.
     """
     ctx.obj = {"log_file": log_file, "log_level": _log_level(verbose, quiet)}
+
+
+def _is_watched() -> bool:
+    """Whether all output goes to a terminal that can take a line back."""
+    is_plain = os.environ.get("TERM", "dumb") == "dumb" or os.environ.get("CI")
+    return not is_plain and all(one and one.isatty() for one in (sys.stdout, sys.stderr))
+
+
+def _show(text: str) -> None:
+    with contextlib.suppress(OSError):
+        print(text, end="", file=sys.stderr, flush=True)
 
 
 def _log_level(verbose: int, quiet: bool) -> str | None:

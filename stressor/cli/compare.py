@@ -2,7 +2,7 @@
 
 import click
 
-from stressor.cli.output import output_option
+from stressor.cli.output import table_output
 from stressor.cli.stores import as_dict, past_run, store_option
 from stressor.core.comparison import Change, upgrades
 from stressor.core.comparison import compare as differences
@@ -10,13 +10,14 @@ from stressor.core.verdict import of_exit_code
 from stressor.errors import ExitCode
 from stressor.report.comparison import render
 from stressor.report.document import document
+from stressor.report.table import width_of
 
 
 @click.command()
 @click.argument("a")
 @click.argument("b")
 @store_option
-@output_option
+@table_output
 @click.pass_context
 def compare(ctx: click.Context, a: str, b: str, store: str | None, output: str) -> None:
     """What run B measured otherwise than run A.
@@ -28,8 +29,8 @@ def compare(ctx: click.Context, a: str, b: str, store: str | None, output: str) 
     found, moved = differences(before, after), upgrades(before, after)
     known = any(one.change is not Change.UNKNOWN for one in found)
     code = ExitCode.PASS if known else ExitCode.INCONCLUSIVE
-    if output == "text":
-        for line in render(before, after, found, moved):
+    if output != "json":
+        for line in render(before, after, found, moved, width_of(output)):
             click.echo(line)
     else:
         facts = {

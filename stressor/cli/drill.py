@@ -54,13 +54,21 @@ class Asked:
     output: str
 
 
+def _export_path(_ctx: click.Context, _param: click.Parameter, typed: str | None) -> Path | None:
+    """A stick that is not mounted must not become a file of its name."""
+    if typed is not None and typed.endswith("/") and not Path(typed).is_dir():
+        raise click.BadParameter(f"{typed} is no folder")
+    return None if typed is None else Path(typed)
+
+
 def _options(command: Any) -> Any:
     """The options of `drill` and of `drill abort`, which are the same verb."""
     for option in (
         output_option,
         click.option(
             "--export-sh",
-            type=click.Path(path_type=Path),
+            type=click.Path(),
+            callback=_export_path,
             metavar="PATH",
             help="Write abort-CLUSTER.sh there as well, for another machine.",
         ),

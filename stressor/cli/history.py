@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from stressor.cli.ci import job
-from stressor.cli.output import output_option
+from stressor.cli.output import output_option, table_output
 from stressor.cli.stores import (
     as_dict,
     opened,
@@ -26,6 +26,7 @@ from stressor.lifeline import journal_path, runs_dir, state_dir
 from stressor.report import history as shown
 from stressor.report.document import document
 from stressor.report.lines import ascii_only
+from stressor.report.table import width_of
 
 JOURNAL = "journal.jsonl"
 
@@ -138,13 +139,13 @@ last_option = click.option(
 @history.command(name="list")
 @last_option
 @store_option
-@output_option
+@table_output
 def list_(last: int, store: str | None, output: str) -> None:
     """The runs that are kept, by their start."""
     with opened(store) as kept:
         runs = kept.runs()[-last:]
-    if output == "text":
-        _say(shown.listing(runs))
+    if output != "json":
+        _say(shown.listing(runs, width_of(output)))
         return
     found = [
         {name: value for name, value in as_dict(run).items() if name not in ("phases", "versions")}
@@ -159,7 +160,7 @@ def list_(last: int, store: str | None, output: str) -> None:
 @click.option("--suite", help="Only runs of this suite.")
 @last_option
 @store_option
-@output_option
+@table_output
 def show(
     metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str
 ) -> None:
@@ -174,8 +175,8 @@ def show(
             if cluster in (None, one.cluster) and suite in (None, one.suite)
         ]
         series = [(one, kept.points(one, last=last)) for one in matching(found, metric)]
-    if output == "text":
-        _say(shown.series(series))
+    if output != "json":
+        _say(shown.series(series, width_of(output)))
         return
     told = [
         {**as_dict(one), "unit": one.unit, "points": [_point(point) for point in points]}

@@ -11,16 +11,17 @@ from typing import Any, TypeVar, cast
 import click
 
 Verb = TypeVar("Verb", bound=Callable[..., Any])
-FORMS = ("text", "table", "json", "jsonl", "yaml")
-"""`table` is kubectl's word for text."""
+FORMS = ("text", "table", "wide", "json", "jsonl", "yaml")
+"""`table` is kubectl's word for text. So is `wide`, unless a verb names it as its own."""
+WIDE = "wide: each row of a table on one line."
 
 
 def outputs(*own: str, says: str | None = None) -> Callable[[Verb], Verb]:
     """`-o` with FORMS and the verb's `own`, which `says` explains. The verb is told `text`, `json`
     or one of its own."""
-    choice = click.Choice([*FORMS, *own])
+    choice = click.Choice(list(dict.fromkeys((*FORMS, *own))))
     option = click.option("-o", "--output", type=choice, default="text", help=says)
-    return lambda verb: option(_converting(verb))
+    return lambda verb: option(_converting(verb, {"table", "wide"}.difference(own)))
 
 
 def output_option(verb: Verb) -> Verb:
@@ -28,11 +29,16 @@ def output_option(verb: Verb) -> Verb:
     return outputs()(verb)
 
 
-def _converting(verb: Verb) -> Verb:
+def table_output(verb: Verb) -> Verb:
+    """`-o` of a verb that prints a table."""
+    return outputs("wide", says=WIDE)(verb)
+
+
+def _converting(verb: Verb, as_text: set[str]) -> Verb:
     @wraps(verb)
     def converting(*given: Any, output: str, **words: Any) -> Any:
         if output not in ("jsonl", "yaml"):
-            return verb(*given, output="text" if output == "table" else output, **words)
+            return verb(*given, output="text" if output in as_text else output, **words)
         with _converted(_dumper(output)):
             return verb(*given, output="json", **words)
 

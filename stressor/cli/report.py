@@ -1,19 +1,24 @@
 """`stressor report`: a run's journal, folded. Works for runs that were killed, and with no API."""
 
+from functools import partial
+
 import click
 
-from stressor.cli.output import outputs
+from stressor.cli.output import WIDE, outputs
 from stressor.cli.runs import journal_of
 from stressor.journal import read
 from stressor.report import json as as_json
 from stressor.report import markdown as as_markdown
 from stressor.report import text as as_text
 from stressor.report.fold import fold
+from stressor.report.table import width_of
 
 
 @click.command()
 @click.argument("run", required=False)
-@outputs("markdown", "html", says="markdown: its scorecard. html: one file, with charts.")
+@outputs(
+    "wide", "markdown", "html", says=f"{WIDE} markdown: its scorecard. html: one file, with charts."
+)
 def report(run: str | None, output: str) -> None:
     """What RUN (default: the newest; or a journal's path) did and found, and what to do next."""
     journal = read(journal_of(run))
@@ -23,5 +28,6 @@ def report(run: str | None, output: str) -> None:
 
         click.echo(as_page(journal).encode(), nl=False)
         return
-    render = {"text": as_text.render, "json": as_json.render, "markdown": as_markdown.render}
-    click.echo(render[output](fold(journal)), nl=False)
+    render = {"json": as_json.render, "markdown": as_markdown.render}
+    as_table = partial(as_text.render, width=width_of(output))
+    click.echo(render.get(output, as_table)(fold(journal)), nl=False)

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.core.comparison import Change, Difference, Side, Upgrade
 from stressor.core.past import PastRun
-from stressor.report.lines import item, moment, number, row
+from stressor.report.lines import WIDTH, item, moment, number, row
 from stressor.report.table import table
 
 OTHER = {
@@ -19,7 +19,11 @@ NAMED = 9
 
 
 def render(
-    before: PastRun, after: PastRun, found: Sequence[Difference], moved: Sequence[Upgrade]
+    before: PastRun,
+    after: PastRun,
+    found: Sequence[Difference],
+    moved: Sequence[Upgrade],
+    width: float = WIDTH,
 ) -> Iterator[str]:
     """Who they are, what was another one, and each figure."""
     for name, run in (("A", before), ("B", after)):
@@ -35,7 +39,7 @@ def render(
         yield from row("CHANGED", upgrade(one))
     yield ""
     if found:
-        yield from table(("figure", "A", "B", "difference"), [_row(one) for one in found])
+        yield from table(("figure", "A", "B", "difference"), [_row(one) for one in found], width)
         yield ""
     yield from _legend(found)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
 from stressor.core.past import Metric, PastRun, Point
-from stressor.report.lines import ascii_only, item, moment, number, observed, row
+from stressor.report.lines import WIDTH, ascii_only, item, moment, number, observed, row
 from stressor.report.table import table
 
 LEVELS = "0123456789"
@@ -44,7 +44,7 @@ def import_ending(good: int, total: int, store: str) -> Iterator[str]:
     yield from row("NEXT", "stressor history show")
 
 
-def listing(runs: Sequence[PastRun]) -> Iterator[str]:
+def listing(runs: Sequence[PastRun], width: float = WIDTH) -> Iterator[str]:
     """A table of runs."""
     if not runs:
         yield from item("no run was imported yet: stressor history import", 0)
@@ -64,6 +64,7 @@ def listing(runs: Sequence[PastRun]) -> Iterator[str]:
             )
             for run in runs
         ],
+        width,
     )
 
 
@@ -73,10 +74,10 @@ def _minute(unix_s: float) -> str:
     return f"{told[:16]}Z" if told.endswith("Z") else told
 
 
-def series(found: Sequence[tuple[Metric, Sequence[Point]]]) -> Iterator[str]:
+def series(found: Sequence[tuple[Metric, Sequence[Point]]], width: float = WIDTH) -> Iterator[str]:
     """One metric run by run, or several with a line each."""
     if len(found) == 1:
-        yield from _whole(*found[0])
+        yield from _whole(*found[0], width)
         return
     names = Counter((*_where(metric), metric.phase, metric.name) for metric, _ in found)
     for at, (where, group) in enumerate(groupby(found, lambda one: _where(one[0]))):
@@ -86,7 +87,7 @@ def series(found: Sequence[tuple[Metric, Sequence[Point]]]) -> Iterator[str]:
         rows = [
             _short(*one, alone=names[(*where, one[0].phase, one[0].name)] == 1) for one in group
         ]
-        yield from table(("metric", "last", "range", "newest run last"), rows)
+        yield from table(("metric", "last", "range", "newest run last"), rows, width)
     yield ""
     yield from _legend()
 
@@ -122,7 +123,7 @@ def _short(metric: Metric, points: Sequence[Point], *, alone: bool) -> tuple[str
     return name, number(last), span, spark(points[-STEPS:])
 
 
-def _whole(metric: Metric, points: Sequence[Point]) -> Iterator[str]:
+def _whole(metric: Metric, points: Sequence[Point], width: float) -> Iterator[str]:
     yield from item(str(metric), 0)
     yield from item(f"cluster {metric.cluster}, suite {metric.suite}", 0)
     yield ""
@@ -131,6 +132,7 @@ def _whole(metric: Metric, points: Sequence[Point]) -> Iterator[str]:
     yield from table(
         ("started", "run", value, "interval", "n", "note"),
         [_point(one, moved) for one, moved in zip(points, plans, strict=True)],
+        width,
     )
     yield ""
     yield spark(points[-STEPS:])

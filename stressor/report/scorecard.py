@@ -21,14 +21,14 @@ LINES = 4
 """Of one finding, and of its advice: the whole text stands with the phase's figures."""
 
 
-def scorecard(report: RunReport) -> Iterator[str]:
+def scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
     """The whole section; nothing where no phase was planned."""
     if not report.phases:
         return
     phases = all_phases(report)
     yield ""
     yield "SCORECARD"
-    yield from table(HEAD, [cells(phase) for phase in phases])
+    yield from table(HEAD, [cells(phase) for phase in phases], width)
     yield from _earlier(report)
     yield from _not_run(report)
     yield from _findings(phases)

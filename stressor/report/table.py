@@ -1,5 +1,6 @@
-"""A table for a terminal: as narrow as its cells, and never wider than WIDTH."""
+"""A table for a terminal: as narrow as its cells, and no wider than it is told."""
 
+import math
 import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -12,7 +13,14 @@ BROKEN = 100
 """Lines that a table may grow by before a word is broken."""
 
 
-def table(head: Sequence[str], rows: Sequence[Sequence[str]], width: int = WIDTH) -> Iterator[str]:
+def width_of(output: str) -> float:
+    """The columns that a table may take with this value of `-o`."""
+    return math.inf if output == "wide" else WIDTH
+
+
+def table(
+    head: Sequence[str], rows: Sequence[Sequence[str]], width: float = WIDTH
+) -> Iterator[str]:
     """The head, then each row, its cells wrapped below themselves where they do not fit. A column
     in which no row says anything is left out."""
     kept = [at for at in range(len(head)) if any(row[at].strip() for row in rows)]
@@ -22,7 +30,7 @@ def table(head: Sequence[str], rows: Sequence[Sequence[str]], width: int = WIDTH
         yield from _row(row, widths)
 
 
-def _widths(cells: Sequence[Sequence[str]], room: int) -> list[int]:
+def _widths(cells: Sequence[Sequence[str]], room: float) -> list[int]:
     """Each column as wide as its longest cell. While that is too much, that one gives way which
     makes the table the least longer; of several the widest."""
     columns = [_Column(column) for column in zip(*cells, strict=True)]

@@ -5,19 +5,19 @@ from collections.abc import Iterator
 
 from stressor.core.findings import Figure
 from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
-from stressor.report.lines import RULE, command, item, moment, number, observed, row, seconds
+from stressor.report.lines import RULE, WIDTH, command, item, moment, number, observed, row, seconds
 from stressor.report.quorum import short, whole
 from stressor.report.scorecard import brief, scorecard
 
 CUT_OFF = "the run was cut off: its process was killed or still runs"
 
 
-def render(report: RunReport) -> str:
-    """The whole report, ending in a newline."""
-    return "\n".join(_lines(report)) + "\n"
+def render(report: RunReport, width: float = WIDTH) -> str:
+    """The whole report, ending in a newline. `width` is that of its table."""
+    return "\n".join(_lines(report, width)) + "\n"
 
 
-def _lines(report: RunReport) -> Iterator[str]:
+def _lines(report: RunReport, width: float) -> Iterator[str]:
     yield from _head(report)
     yield from _steps(report)
     yield from _figures(report)
@@ -28,7 +28,7 @@ def _lines(report: RunReport) -> Iterator[str]:
         yield ""
         yield from whole(report.recovery)
     yield from _by_hand(report)
-    yield from scorecard(report)
+    yield from scorecard(report, width)
     yield RULE
     yield from _end(report)
 

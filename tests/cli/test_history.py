@@ -12,6 +12,7 @@ from click.testing import CliRunner, Result
 from stressor.cli.ci import BUILD_URL, REVISION, job
 from stressor.cli.compare import compare
 from stressor.cli.history import history, journals_of, matching
+from stressor.cli.report import report
 from stressor.core.past import Job, Metric
 from stressor.errors import ConfigError
 from stressor.lifeline import journal_path
@@ -194,3 +195,13 @@ def test_journals_are_found_by_name_by_folder_and_by_file(state: Path, tmp_path:
 )
 def test_a_ci_job_is_known_by_its_variables(env: dict[str, str], found: Job) -> None:
     assert job(env) == found
+
+
+def test_wide_puts_each_row_on_one_line(call: Call, state: Path) -> None:
+    _journal(state, "r3", raw(clean()).replace(b'"lab"', b'"%s"' % (b"long" * 20)))
+    call(history, "import")
+    assert len(call(history, "list", "-o", "wide").output.splitlines()) == 4
+    assert len(call(history, "list").output.splitlines()) > 4
+    for verb, words in ((report, ["r1"]), (compare, ["r1", "r2"]), (history, ["show"])):
+        wide, text = (call(verb, *words, "-o", form).output for form in ("wide", "text"))
+        assert sorted(wide.split()) == sorted(text.split()) != []
