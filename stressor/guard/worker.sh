@@ -86,11 +86,17 @@ alone() {
 }
 
 # pulse -> LINE: when main was last awake. A reader that meets the writer half-way sees the beginning
-# of a number, which would look like an old pulse: without its full stop it counts as one of now.
+# of a number, which would look like an old pulse: without its full stop it counts as one of now. A shell
+# that reads byte by byte may also get the head of one number and the tail of the next, ten seconds or
+# more before either: so an old pulse counts only when it is read twice.
 pulse() {
     line "$DIR/pulse"
     case $LINE in *[0-9]\ .) LINE=${LINE% .} ;; *) LINE=$NOW ;; esac
     case $LINE in *[!0-9]*) LINE=$NOW ;; esac
+    [ $((NOW - LINE)) -ge 200 ] || return 0
+    pu_old=$LINE
+    line "$DIR/pulse"
+    if [ "$LINE" = "$pu_old ." ]; then LINE=$pu_old; else LINE=$NOW; fi
 }
 
 # worker_watch: is main there, and awake? A main that hangs (a channel that takes no more bytes, a

@@ -1,0 +1,30 @@
+"""The worker reads main's pulse while main writes it."""
+
+import subprocess
+
+import pytest
+
+from tests.evidence.sources import ROOT
+
+_ASKED = """
+. "$0"
+NOW=4173010 FIRST=$1 THEN=$2
+line() { LINE=$FIRST FIRST=$THEN; }
+pulse
+echo $((NOW - LINE))
+"""
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "age_cs"),
+    [
+        # Four digits of 4172960, and the rest of 4173005: it stopped two of 16 runs on the lab.
+        ("4172005 .", "4173005 .", 0),
+        ("4172", "4173005 .", 0),
+        ("4172005 .", "4172005 .", 1005),
+        ("4172960 .", "4172960 .", 50),
+    ],
+)
+def test_only_a_pulse_that_stands_still_is_old(first: str, then: str, age_cs: int) -> None:
+    argv = ("sh", "-c", _ASKED, str(ROOT / "stressor/guard/worker.sh"), first, then)
+    assert int(subprocess.check_output(argv, timeout=10)) == age_cs
