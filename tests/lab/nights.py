@@ -18,9 +18,9 @@ SUITE = ROOT / "phases" / "smoke.yaml"
 QUIET = 12
 """Nights before anything is changed. What is normal is known from the tenth on."""
 LEAST_SLOW, MOST_SLOW = 3, 8
-CORES = 0.0125
-"""Of each kubelet, at first. With twice as much pods take 5 s instead of 3, which is within what
-the stamps of two clocks leave open; the kernel gives no less than 0.01."""
+CORES = 0.02
+"""Of each kubelet, at first. With 0.025 pods take 5 s instead of 3, which is within what the stamps
+of two clocks leave open; with 0.017, on a busy machine, they do not come up in time."""
 LEG = "kubelet_p50_s"
 """Of the phase density: how long half of its pods waited for their kubelet."""
 TAKES_S = 600.0
@@ -133,6 +133,8 @@ def play(bed: Bed, store: Path, plan: Plan) -> Night:
     assert done.returncode in (*WELL, *VAIN), told
     if done.returncode in VAIN:
         print(told, flush=True)
+        if run := json.loads(done.stdout)["run"]:
+            bed.stressor("cleanup", "--run", run)
     return kept(json.loads(done.stdout), plan, store)
 
 
