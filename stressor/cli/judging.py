@@ -25,7 +25,7 @@ _SILENT = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupErro
 LIMIT_S = 60.0
 SHARE = 0.1
 """The child has LIMIT_S, and this share of `length_s`, the run's own: the journal of 200 hosts is
-read in a third of that (docs/scale.md)."""
+read in about half of that, going by that of ten (docs/scale.md)."""
 
 
 def judged(

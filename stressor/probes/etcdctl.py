@@ -78,8 +78,15 @@ def _endpoints(rows: list[Any]) -> Iterator[Endpoint]:
         size, member = _whole(status.get("dbSize")), status["header"].get("member_id")
         if size and member is not None:
             used = _whole(status.get("dbSizeInUse")) or None
-            address = urlsplit(str(row.get("Endpoint", ""))).hostname or ""
+            address = _address(str(row.get("Endpoint", "")))
             yield Endpoint(address, DbSize(str(member), size, used))
+
+
+def _address(url: str) -> str:
+    try:
+        return urlsplit(url).hostname or ""
+    except ValueError:
+        return ""
 
 
 def _whole(value: object) -> int:

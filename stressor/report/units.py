@@ -1,5 +1,7 @@
 """Values as people read them, by the unit that ends their signal's name."""
 
+import math
+
 from stressor.report.lines import number
 
 
@@ -16,6 +18,8 @@ def shown(name: str, value: float | None) -> str:
 
 def clock(span_s: float) -> str:
     """`3:07`, or `1:03:07` from an hour on."""
+    if not math.isfinite(span_s):
+        return "?"
     minutes, seconds = divmod(round(span_s), 60)
     hours, minutes = divmod(minutes, 60)
     return f"{hours}:{minutes:02}:{seconds:02}" if hours else f"{minutes}:{seconds:02}"

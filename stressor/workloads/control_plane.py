@@ -21,13 +21,13 @@ touches_storage = False
 """What it writes goes through etcd, as the API's own writes do, and no faster than etcd takes it.
 The etcds of bystanders have the same gates as the cluster's own."""
 
-_NUMBER = r"([\d.]+|NaN)"
+_NUMBER = r"(\d+(?:\.\d+)?|NaN)"
 _FIGURES = {
     "etcd_writes_per_s": re.compile(r"Throughput (?:is|too low:) (\d+) writes/s"),
     "etcd_write_slowest_s": re.compile(rf"Slowest request took (?:too long: )?{_NUMBER}s"),
     "etcd_write_stddev_s": re.compile(rf"Stddev (?:is|too high:) {_NUMBER}s"),
 }
-_ERROR = re.compile(r"^FAIL: ERROR\((.*)\) -> (\d+)$", re.MULTILINE)
+_ERROR = re.compile(r"^FAIL: ERROR\((.*)\) -> (\d{1,18})\d*$", re.MULTILINE)
 # Older ones draw their progress into the same lines.
 _WORD = re.compile(r"(PASS|FAIL)$", re.MULTILINE)
 _REASON = re.compile(r"^(?:Error|stressor): *(.+)$", re.MULTILINE)
