@@ -50,11 +50,13 @@ print(" ".join(found))
 
 @dataclass(slots=True)
 class Bed:
-    """One lab that is up. `state` is where the product keeps its runs; None: where it does."""
+    """One lab that is up. `state` is where the product keeps its runs; None: where it does.
+    `under` is a command that starts it."""
 
     inventory_path: Path
     inventory: Inventory
     state: Path | None = None
+    under: tuple[str, ...] = ()
 
     @classmethod
     def of_lab(cls) -> "Bed":
@@ -89,7 +91,7 @@ class Bed:
     ) -> subprocess.CompletedProcess[str]:
         """One stressor command, to its end."""
         return subprocess.run(
-            (sys.executable, "-m", "stressor", *words),
+            (*self.under, sys.executable, "-m", "stressor", *words),
             env=self.env() if env is None else env,
             capture_output=True,
             text=True,
@@ -176,7 +178,7 @@ class Bed:
         """Start `stressor run` and wait until it has named its run."""
         with log.open("wb") as file:
             process = subprocess.Popen(
-                (sys.executable, "-m", "stressor", "run", str(phases), *options),
+                (*self.under, sys.executable, "-m", "stressor", "run", str(phases), *options),
                 env=self.env(),
                 stdin=subprocess.DEVNULL,
                 stdout=file,

@@ -3,8 +3,12 @@ true, the report agrees with it, and a clean-up leaves nothing."""
 
 import base64
 import json
+import select
+import signal
+import socket
 import stat
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -12,15 +16,31 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.lab.places import places
-from tests.lab.bed import Bed, Run
+from bench.abort.processes import Started
+from stressor.lab import build, cgroups
+from stressor.lab import host as hosting
+from stressor.lab.ledger import Ledger
+from stressor.lab.places import hosts, places
+from tests.certificates import certificate, expiring
+from tests.lab.bed import Bed, Run, wait_for
 from tests.lab.broken import Site
 from tests.lab.conftest import cpu_phases
 from tests.lab.test_own_troubles import NODES, moved
 from tests.lab.toxiproxy import proxy
+from tests.lab.webhook import rewriting
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]
 SHORT = cpu_phases(hold="10s", deadline="25s")
+LONG = cpu_phases(hold="200s", deadline="230s")
+SLEEP = """\
+#include <errno.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int clock_nanosleep(int clock, int flags, const void *until, void *left) {
+    return syscall(SYS_clock_nanosleep, clock, flags, until, left) ? errno : 0;
+}
+"""
+"""libfaketime 0.9.10 spoils sleeps until a time of the monotonic clock, as Python's are."""
 
 
 @pytest.fixture
@@ -81,9 +101,18 @@ def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
 @pytest.mark.parametrize("jump_s", [3600, -3600])
 def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
     """For the run alone, before the second step gets the times of its start and its end."""
+    # An hour ago the certificates of a young lab were not valid yet, which rightly stops a run.
+    kubeconfig = site.kubeconfig()
+    cluster = kubeconfig["clusters"][0]
+    cluster["cluster"] = {"server": cluster["cluster"]["server"], "insecure-skip-tls-verify": True}
+    site.use_kubeconfig(kubeconfig)
     (offset := site.folder / "offset").write_text("+0")
     (library,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
-    monkeypatch.setenv("LD_PRELOAD", str(library))
+    sleep = site.folder / "sleep.so"
+    subprocess.run(
+        ("cc", "-shared", "-fPIC", "-xc", "-o", sleep, "-"), input=SLEEP.encode(), check=True
+    )
+    monkeypatch.setenv("LD_PRELOAD", f"{sleep} {library}")
     monkeypatch.setenv("FAKETIME_TIMESTAMP_FILE", str(offset))
     monkeypatch.setenv("FAKETIME_CACHE_DURATION", "1")
     monkeypatch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
@@ -101,6 +130,72 @@ def test_a_quota_refuses_the_second_step(site: Site) -> None:
         site.kubectl(*quota, "-n", f"stressor-{run.name}")
         assert run.end(150.0) == 99, run.said()
         assert "exceeded quota" in run.said()
+
+
+def test_i2_admission_rewrites_the_second_step(site: Site) -> None:
+    with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site):
+        assert run.end() == 99, run.said()
+        assert "rewrites the Job's activeDeadlineSeconds, restartPolicy" in run.said()
+        assert site.kubectl("get", "jobs", "-A", "-l", "stressor.dev/step=1", "-o", "name") == ""
+
+
+@pytest.mark.parametrize("what", ["token", "certificate"])
+def test_the_login_expires(site: Site, what: str) -> None:
+    """After half a minute; a server is lenient with a token for a whole one."""
+    pki, kubeconfig = places().root(hosts(3)[0]) / "etc/kubernetes/pki", site.kubeconfig()
+    if what == "token":
+        role = ("--clusterrole=cluster-admin", "--serviceaccount=default:default")
+        site.kubectl("create", "clusterrolebinding", "expiring", *role)
+        site.undo.callback(site.kubectl, "delete", "clusterrolebinding", "expiring")
+        site.use_token(expiring(site.kubectl("create", "token", "default"), time.time() - 30, pki))
+    else:
+        own = str(certificate(site.folder / "own", "CN=ann,O=system:masters", 30, pki=pki))
+        kubeconfig["users"][0]["user"] = {"client-certificate": own, "client-key": own}
+        site.use_kubeconfig(kubeconfig)
+    with site.undo, loading(site, LONG) as run:
+        try:
+            assert run.end() == 99, run.said()
+        finally:
+            site.use_kubeconfig(site.kubeconfig())
+        assert "401 Unauthorized" in run.said(), run.said()
+
+
+def test_i6_the_name_server_is_silent(site: Site) -> None:
+    (resolver := site.folder / "resolv.conf").write_text("nameserver 127.0.53.53\n")
+    script = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
+    site.bed.under = ("unshare", "--mount", "sh", "-c", script, str(resolver))
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.53.53", 53))
+        with loading(site, LONG) as run:
+            assert (site.bed.stressor("abort").returncode, run.end()) == (0, 99), run.said()
+        assert not select.select([server], [], [], 0)[0], server.recv(512)
+        subprocess.run((*site.bed.under, "timeout", "1", "getent", "hosts", "a.test"), check=False)
+        assert select.select([server], [], [], 0)[0], "a question would not have been noticed"
+
+
+def test_its_disk_turns_read_only(site: Site) -> None:
+    """As ext4 does after an error. The journal ends there, and its report says so."""
+    image, state = site.folder / "disk", site.folder / "state"
+    subprocess.run(("mkfs.ext4", "-q", "-d", state, image, "64M"), check=True)
+    subprocess.run(("mount", "-o", "loop", image, state), check=True)
+    with site.undo:
+        site.undo.callback(subprocess.run, ("umount", "--lazy", state), check=True)
+        (phases := site.folder / "phases.yaml").write_text(LONG)
+        run = site.bed.start(phases, log=site.folder / "run.log", nodes=NODES)
+        site.undo.callback(run.make_sure)
+        run.wait_loading()
+        subprocess.run(("mount", "-o", "remount,abort", state), check=True)
+        assert run.end() == 99, run.said()
+        run.wait_gone(NODES, 0.0)
+        assert "the journal could not be written" in run.said()
+        assert site.bed.stressor("abort").returncode == 0
+        assert json.loads(site.bed.stressor("report", "-o", "json").stdout)["verdict"] == "unknown"
+        for words in (("run", str(phases)), ("history", "import")):
+            done = site.bed.stressor(*words)
+            print(f"\n{words[0]}: exit {done.returncode}: {done.stderr}")
+            assert done.returncode != 0
+            assert str(state) in done.stderr
+            assert "unforeseen" not in done.stderr
 
 
 def test_no_secret_is_written_or_shown(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,3 +229,28 @@ def _command_lines() -> Iterator[str]:
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(FileNotFoundError, ProcessLookupError):
             yield path.read_text(errors="replace")
+
+
+# The node that is booted stays, on the lab's record.
+@pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning")
+def test_a_node_loses_power_and_comes_back(site: Site) -> None:
+    """Without guard, tombstone and timer: its kubelet does not start the load again. The last test
+    here, for the next `lab up` takes the lab for broken."""
+    ledger, node = Ledger.load(places().ledger), hosts(3)[1]
+    assert ledger is not None
+    kit = build.build(places(), print)
+    with loading(site, LONG) as run:
+        Started.of(hosting.init_pid(ledger, node)).signal(signal.SIGKILL)
+        assert run.end() == 98, run.said()
+        assert "NOT PROVEN DEAD on node2:" in run.said()
+        assert all(map(cgroups.remove, hosting.trees(ledger, node)))
+        hosting.boot(ledger, places(), node, kit, 2**32)
+        hosting.wait_booted(places(), node)
+        pods = ("get", "pods", "-n", f"stressor-{run.name}", "-o", "jsonpath={..status.phase}")
+        alive = ("pgrep", "-x", "kube-apiserver")
+        wait_for(lambda: site.bed.ssh(node.name, *alive) or None, 90.0, run.said)
+        wait_for(lambda: "Running" not in site.kubectl(*pods) or None, 90.0, run.said)
+        aborted = site.bed.stressor("abort", "--run", run.name)
+        assert (aborted.returncode, "nothing to stop" in aborted.stdout) == (0, True), (
+            aborted.stdout
+        )

@@ -1,0 +1,82 @@
+"""Each kind of load is aborted in its middle: `make evidence-midway`."""
+
+import json
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from stressor.lab.ledger import Ledger
+from stressor.lab.places import SCRATCH, places
+from stressor.workloads import WORKLOADS
+from tests.lab.bed import Bed, Run, wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]
+LIGHT = {"workers": 1, "load": "20%"}
+OWN: Mapping[str, Mapping[str, object]] = {
+    "cpu": {"params": LIGHT},
+    "memory": {"params": {"bytes": "64MiB"}},
+    "disk": {"params": {"host_path": SCRATCH, "size": "8MiB", "rate_iops": 20}},
+    "isolation": {"params": {"host_path": SCRATCH, "arm": "pulse"}},
+    "network": {"placement": {"nodes": ["node1", "node2"]}},
+    "api": {"params": {"requests_per_s": 5}},
+    # A step of etcdctl is a minute: the first one is aborted.
+    "control_plane": {"hold": "60s", "steps": [{}]},
+    "density": {"params": {"pods": 2}},
+    "soak": {"params": {**LIGHT, "bytes": "64MiB"}},
+    "soak_disk": {"params": {**LIGHT, "bytes": "64MiB", "host_path": SCRATCH}},
+}
+
+
+def phases(kind: str) -> str:
+    patient = {"signal": "etcd_wal_fsync_slow_count", "above": 20}
+    phase = {"name": "p", "kind": kind, "placement": {"nodes": ["node1"]}, "gates": [patient]}
+    times = {"hold": "7s", "deadline": "150s", "steps": [{}, {}]}
+    return json.dumps({"suite": "s", "phases": [{**phase, **times, **OWN[kind]}]})
+
+
+@contextmanager
+def aborted(bed: Bed, path: Path, step: int) -> Iterator[Run]:
+    """A second after the load of that step was seen. Afterwards it is cleaned up."""
+    run = bed.start(path, log=path.with_suffix(".log"))
+    try:
+        wait_for(lambda: run.said().count(" LOAD ") > step or run.process.poll(), 120.0, run.said)
+        time.sleep(1.0)
+        assert bed.stressor("abort", "--run", run.name).returncode == 0
+        assert (run.end(120.0), "aborted_elsewhere" in run.said()) == (99, True), run.said()
+        assert not bed.marked("node1", run.name) + bed.marked("node2", run.name)
+        yield run
+    finally:
+        run.make_sure()
+
+
+@pytest.mark.parametrize("kind", [one.KIND for one in WORKLOADS])
+def test_it_keeps_what_it_has_leaves_nothing_and_runs_again(
+    bed: Bed, tmp_path: Path, kind: str
+) -> None:
+    (path := tmp_path / "phases.yaml").write_text(phases(kind))
+    before, last = _there(bed), 0 if kind == "control_plane" else 1
+    with aborted(bed, path, last) as run:
+        report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
+    assert [step["verdict"] for step in report["steps"]] == [*["pass"] * last, "unknown"]
+    assert all(step["results"] for step in report["steps"][:last])
+    assert report["signals"]
+    assert "load was stopped" in json.dumps(report["phases"])
+    assert _there(bed) == before
+    with aborted(bed, path, 0):
+        pass
+
+
+def _there(bed: Bed) -> tuple[str, ...]:
+    """Objects of runs, files of load, and keys of etcd that are not Kubernetes' own."""
+    ledger = Ledger.load(places().ledger)
+    assert ledger is not None
+    keys = bed.ssh("node1", *ledger.layout.etcdctl, "get", "/", "--prefix", "--keys-only").split()
+    assert keys
+    return (
+        bed.kubectl("get", "namespaces,jobs,pods", "-A", "-l", "stressor.dev/run", "-o", "name"),
+        bed.ssh("node1", "ls", "-A", SCRATCH),
+        *(key for key in keys if not key.startswith("/registry/")),
+    )

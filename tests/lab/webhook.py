@@ -1,0 +1,71 @@
+"""A real admission webhook, served from here, that patches the Jobs of runs."""
+
+import base64
+import json
+import socket
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+from tests.certificates import certificate
+from tests.lab.broken import Site
+
+PATCH = [
+    {"op": "remove", "path": "/spec/activeDeadlineSeconds"},
+    {"op": "replace", "path": "/spec/template/spec/restartPolicy", "value": "OnFailure"},
+]
+
+
+class _Patching(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        patch = {"patchType": "JSONPatch", "patch": _packed(json.dumps(PATCH))}
+        review["response"] = {"uid": review.pop("request")["uid"], "allowed": True, **patch}
+        body = json.dumps(review).encode()
+        self.send_response_only(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@contextmanager
+def rewriting(site: Site) -> Iterator[None]:
+    """Jobs lose their deadline, and restart."""
+    with socket.socket(type=socket.SOCK_DGRAM) as way:
+        way.connect((site.group("control_plane")["node1"]["ansible_host"], 9))
+        here = way.getsockname()[0]
+    own, tls = (
+        certificate(site.folder / "hook", "CN=hook", 900, here),
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+    )
+    tls.load_cert_chain(own)
+    with HTTPServer((here, 0), _Patching) as server:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        hook = _configuration(f"https://{here}:{server.server_port}", own.read_text())
+        site.kubectl("apply", "-f", "-", stdin=hook)
+        try:
+            yield
+        finally:
+            site.kubectl("delete", "-f", "-", stdin=hook)
+            server.shutdown()
+
+
+def _configuration(url: str, trusted: str) -> str:
+    jobs = {"apiGroups": ["batch"], "apiVersions": ["v1"], "resources": ["jobs"]}
+    hook = {
+        "name": "rewriting.stressor.invalid",
+        "clientConfig": {"url": url, "caBundle": _packed(trusted)},
+        "rules": [{**jobs, "operations": ["CREATE"]}],
+        "sideEffects": "None",
+        "failurePolicy": "Ignore",
+        "admissionReviewVersions": ["v1"],
+    }
+    head = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration"}
+    return json.dumps({**head, "metadata": {"name": "rewriting"}, "webhooks": [hook]})
+
+
+def _packed(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
