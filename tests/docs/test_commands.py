@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import click
 
 from stressor.main import stressor
+from tests.docs.names import names
 from tests.evidence.sources import ROOT
 
 _COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
@@ -43,6 +44,10 @@ def test_the_reference_is_what_help_prints() -> None:
     """By another process: a command that a test has called by itself has lost its `-h` for good."""
     said = subprocess.check_output((sys.executable, "-m", "tests.docs.reference"), cwd=ROOT)
     assert (ROOT / "docs" / "cli.md").read_bytes() == said, "make docs"
+
+
+def test_the_names_are_those_of_the_code() -> None:
+    assert (ROOT / "docs" / "names.md").read_text() == names(), "make docs"
 
 
 def test_every_page_is_on_the_site() -> None:

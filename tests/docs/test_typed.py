@@ -1,0 +1,143 @@
+"""Each command that the docs show on a line of its own, and each verb, typed on a bad night: there
+are two old runs, and nothing of the cluster answers. `make evidence-docs`.
+
+What they print is a snapshot, with # for what differs from time to time. On a living cluster,
+tutorial and runbooks are run by tests/lab.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from syrupy.assertion import SnapshotAssertion
+
+from stressor.config.inventory import load_inventory
+from stressor.engine.abort_script import publish
+from stressor.lifeline import RunEntry, journal_path, record_run
+from stressor.main import VERBS
+from tests.evidence.sources import ROOT
+from tests.report import journals
+
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
+SHOWN_LINES = 30
+MORE = (
+    "status",
+    "exit-codes",
+    "completion fish",
+    "history list",
+    "crossover swapped.csv",
+    "exporter textfile --out run.prom",
+)
+"""Verbs that the docs name only within sentences."""
+ELSEWHERE = re.compile(r"lab |demo|watch --serve|exporter serve|profile collect .*--phase ")
+"""They make a cluster, or wait for ever: each has tests of its own."""
+VARYING = re.compile(
+    r"[\d-]{8,}T[\d:.]+Z?(-\d+)?|\b[rm]?[\da-f]{6,}\b(-\d+)?|-?\d+\.\d+(?= ?s\b|,?$)|\d\d:\d\d:\d\d"
+    r"|(?<=node)\d|(?<=192\.0\.2\.)\d",
+    re.MULTILINE,
+)
+MEANT = {
+    "PHASEFILE": "phases.yaml",
+    "CLUSTER": "lab",
+    "RUN": "r4f09c2",
+    "URL": "http://127.0.0.1:9090",
+    "--start TIME --end TIME": "--start 2026-01-01T00:00Z --end 2026-01-01T01:00Z",
+    "--before START/END": "--before 2026-01-01T00:00Z/2026-01-01T06:00Z",
+    "--after START/END": "--after 2026-01-02T00:00Z/2026-01-02T06:00Z",
+    "--since 14d": "--since 99999d",
+    "w1 --host w2": "node1 --host node2",
+    r"\S*\$\(oc .*": "https://192.0.2.1",
+    "abort": "abort --budget 6",
+}
+
+
+def typed() -> list[str]:
+    pages = (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"))
+    text = re.sub(
+        r" \\\n +",
+        " ",
+        "".join(
+            p.read_text()
+            for p in pages
+            if p.name not in ("cli.md", "tutorial.md") and p.parent.name != "runbooks"
+        ),
+    )
+    lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)
+    bare = {re.split(r"  | [#>|&\[]| \.\.\.", line)[0] for line in (*lines, *MORE)}
+    return sorted(
+        one for one in bare if one.split()[0] in (*VERBS, "-v") and not ELSEWHERE.match(one)
+    )
+
+
+@pytest.fixture
+def desk(tmp_path: Path) -> Path:
+    shutil.copytree(Path(__file__).with_name("desk"), tmp_path, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "phases", tmp_path / "phases")
+    shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
+    shutil.copytree(ROOT / "tests/profiles/fixtures", tmp_path, dirs_exist_ok=True)
+    (key := tmp_path / ".ssh" / "id_ed25519").parent.mkdir()
+    subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
+    publish(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
+    for run, story in (("r4f09c2", journals.clean()), ("r81d3aa", journals.aborted())):
+        (path := journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
+        path.write_bytes(journals.raw(story).replace(journals.HEADER.run.encode(), run.encode()))
+        record_run(
+            tmp_path / "state",
+            "lab",
+            RunEntry(run, 1.0, 2.0, str(path), run, None, ("node1",), 2.0),
+        )
+    return tmp_path
+
+
+def said(line: str, desk: Path) -> str:
+    """Without a network, and with nothing to write to but the desk, which is /mnt everywhere."""
+    for word, meant in MEANT.items():
+        line = re.sub(rf"(?<!\S){word}(?!\S)", meant, line)
+    script = """set -e; mount --bind . /mnt; cd /mnt; mount -t tmpfs none /tmp
+        mount -o remount,bind,ro /; exec "$@" 2>&1"""
+    alone = (
+        "unshare",
+        "--net",
+        "--mount",
+        "--pid",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-c",
+        script,
+        "sh",
+    )
+    env = {"HOME": "/mnt", "STRESSOR_STATE": "/mnt/state", "STRESSOR_INVENTORY": "inventory.yaml"}
+    env["ANSIBLE_REMOTE_TMP"] = "/tmp"
+    env["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
+    argv = (*alone, "stressor", *shlex.split(line.replace("~", "/mnt")))
+    done = subprocess.run(
+        argv, cwd=desk, env=env, input="", capture_output=True, text=True, check=False
+    )
+    text = VARYING.sub("#", done.stdout.replace(str(ROOT), "."))
+    return f"exit {done.returncode}\n{re.sub(r'(?m) +(?=#)| +$', ' ', text)}"
+
+
+@pytest.mark.parametrize("line", typed(), ids=lambda line: line[:100])
+def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
+    if line.startswith(("history show", "history list", "changepoints")):
+        said("history import", desk)
+    if line.startswith("init"):
+        (desk / "inventory.yaml").unlink()
+    text = said(line, desk)
+    assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
+    # Hosts answer in any order, and the ways of a drill end in any.
+    lines = dict.fromkeys(one[:160].rstrip() for one in text.splitlines())
+    assert (
+        "\n".join((sorted(lines) if line.startswith("drill") else list(lines))[:SHOWN_LINES])
+        == snapshot
+    )
+
+
+def test_no_verb_is_left_out() -> None:
+    assert set(VERBS) - {line.split()[0] for line in typed()} == {"demo", "lab"}
