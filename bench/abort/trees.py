@@ -45,10 +45,11 @@ def planted(
     hosts: Sequence[BenchHost] | None = None,
     command: str = IDLE,
     also: Sequence[Path] = (),
+    life_s: int = LIFE_S,
 ) -> Iterator[None]:
     """A tree of `count` processes on each host. `also`: further cgroups (v1) that they join."""
     chosen = bed.hosts if hosts is None else tuple(hosts)
-    leaders = [_plant(bed, host, run, count, command, also) for host in chosen]
+    leaders = [_plant(bed, host, run, count, command, also, life_s) for host in chosen]
     try:
         for host in chosen:
             if not eventually(lambda h=host: population(h.tree) >= count, within_s=60):  # type: ignore[misc]
@@ -74,7 +75,7 @@ def clear(tree: Path) -> None:
 
 
 def _plant(
-    bed: Bed, host: BenchHost, run: str, count: int, command: str, also: Sequence[Path]
+    bed: Bed, host: BenchHost, run: str, count: int, command: str, also: Sequence[Path], life_s: int
 ) -> subprocess.Popen[bytes]:
     home = bed.folder / host.name
     volume = home / f"pods/0-1-2/volumes/kubernetes.io~empty-dir/stressor-{run}"
@@ -82,10 +83,10 @@ def _plant(
     shutil.rmtree(home / "pods", ignore_errors=True)
     volume.mkdir(parents=True)
     scratch.mkdir(exist_ok=True)
-    words = (str(count), str(volume), str(scratch), command.format(life=LIFE_S))
+    words = (str(count), str(volume), str(scratch), command.format(life=life_s))
     groups = (str(host.tree), *map(str, also))
     enter = ("nsenter", "--target", str(host.init.pid), "--mount", "--pid", "--ipc")
-    leave = ("unshare", "--mount", "--propagation", "private", "timeout", str(LIFE_S + 5))
+    leave = ("unshare", "--mount", "--propagation", "private", "timeout", str(life_s + 5))
     return subprocess.Popen(
         (*enter, *leave, "sh", "-ec", _SCRIPT, "sh", *words, *groups),
         env={"PATH": os.environ["PATH"], "STRESSOR_RUN": run},

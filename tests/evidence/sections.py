@@ -1,7 +1,7 @@
 """The measured parts of docs/reliability.md and docs/scale.md, from docs/evidence/."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +19,59 @@ def _sim(seen: dict[str, Any]) -> Iterator[str]:
 def _scale(seen: dict[str, Any]) -> Iterator[str]:
     head = ("Hosts", "Length", "CPU, of a core", "Journal, an hour", "State of the decider")
     yield from table(head, [_cost(**one) for one in seen["costs"]])
-    report = seen["report"]
-    yield f"\n`stressor report` of an hour of 10 hosts: {report['cpu_s']:.0f} s of CPU,"
-    yield f"{report['memory_bytes'] / 2**20:.0f} MiB of memory."
+    for name, told in (("hour", "an hour of 10 hosts"), ("day", "a day of 3 hosts")):
+        one = seen["report"][name]
+        yield f"\n`stressor report` of {told}: {one['cpu_s']:.0f} s of CPU,"
+        yield f"{_mib(one['memory_bytes'])}."
+
+
+def _hosts(seen: list[dict[str, Any]]) -> Iterator[str]:
+    head = ("Hosts", "CPU, of a core", "Memory", "Armed after", "Jitter of samples, p99")
+    times = ("arming_s", "jitter_p99_s", "acknowledged_p99_s", "proven_p99_s")
+    rows = [
+        [str(one["hosts"]), f"{one['cores']:.0%}", _mib(one["sixths"][-1]["memory_bytes"])]
+        + [
+            f"not all: exit {one['exit_code']}" if one[name] is None else f"{one[name]:.3g} s"
+            for name in times
+        ]
+        for one in seen
+    ]
+    yield from table((*head, "Kill acknowledged, p99", "Proven, p99"), rows)
+
+
+def _soak(seen: dict[str, Any]) -> Iterator[str]:
+    rows = [
+        [
+            f"{5 * n} to {5 * n + 5}",
+            _mib(one["memory_bytes"]),
+            str(one["descriptors"]),
+            str(one["threads"]),
+        ]
+        for n, one in enumerate(seen["sixths"])
+    ]
+    yield from table(("Minutes", "Memory", "Descriptors", "Threads"), rows)
+    yield f"\nThe journal took {_mib(seen['journal_bytes'])};"
+    yield f"preflight asks for {_mib(seen['foretold_bytes'])}."
+
+
+def _nodes(seen: list[dict[str, Any]]) -> Iterator[str]:
+    head = (
+        "Nodes",
+        "Pods accounted for",
+        "Plan with a dry run",
+        "Room of all nodes",
+        "100 Jobs made",
+    )
+    times = ("plan_s", "ceilings_s", "create_s", "look_s")
+    rows = [
+        [f"{one['nodes']:,}", f"{one['pods']:,}", *(f"{one[name]} s" for name in times)]
+        for one in seen
+    ]
+    yield from table((*head, "One look at the pods"), rows)
+
+
+def _mib(size_bytes: float) -> str:
+    return f"{size_bytes / 2**20:,.1f} MiB"
 
 
 def _cost(
@@ -38,7 +88,14 @@ def _page(seen: dict[str, Any]) -> Iterator[str]:
     yield f"{len(seen['requests'])} requests, {len(seen['violations'])} findings of axe."
 
 
-SECTIONS = {"sim": ("reliability", _sim), "scale": ("scale", _scale), "page": ("watch", _page)}
+SECTIONS: Mapping[str, tuple[str, Callable[[Any], Iterator[str]]]] = {
+    "hosts": ("scale", _hosts),
+    "soak": ("scale", _soak),
+    "nodes": ("scale", _nodes),
+    "sim": ("reliability", _sim),
+    "scale": ("scale", _scale),
+    "page": ("watch", _page),
+}
 
 
 def page(name: str) -> tuple[Path, str]:

@@ -26,7 +26,9 @@ _REBOOTS = (
     "stressor/engine/maintenance/rolling.py",
     "stressor/probes/boot.py",
 )
-_DECIDER = tuple(f"stressor/core/{name}.py" for name in ("run", "stopping", "state", "thresholds"))
+_DECIDER = tuple(
+    f"stressor/core/{name}.py" for name in ("run", "proving", "stopping", "state", "thresholds")
+)
 _COMPARISON = "stressor/core/before_after.py"
 CONCERNED: Mapping[str, Concern] = {
     # An hour for each change of the whole core would be too dear: two of its cases are in
@@ -78,6 +80,23 @@ CONCERNED: Mapping[str, Concern] = {
             "stressor/core/tonight.py",
         ),
     ),
+    "hosts": Concern(
+        ("stressor.cli.wiring",), (*_DECIDER, "stressor/engine/fleet.py", "stressor/engine/loop.py")
+    ),
+    "nodes": Concern(
+        ("stressor.cli.run",),
+        ("stressor/engine/results.py", "stressor/engine/startups.py", "stressor/kube/shape.py"),
+    ),
+    # What opens something again and again, or keeps it.
+    "soak": Concern(
+        ("stressor.cli.wiring",),
+        (
+            "stressor/engine/fleet.py",
+            "stressor/engine/sampler.py",
+            "stressor/remote/scrape.py",
+            "stressor/journal/writing.py",
+        ),
+    ),
     "page": Concern(("stressor.report.page.render",), ("stressor/report/page/",)),
     "profiles": Concern(
         ("stressor.profiles.decode",),
@@ -96,11 +115,11 @@ CONCERNED: Mapping[str, Concern] = {
             "stressor/core/steps",
         ),
     ),
-    "scale": Concern(("stressor.core.run", "stressor.journal"), (*_DECIDER, "stressor/journal.py")),
+    "scale": Concern(("stressor.core.run", "stressor.journal"), (*_DECIDER, "stressor/journal/")),
     "sim": Concern(("stressor.testing.sim",), (*_DECIDER, "stressor/testing/")),
     "sigkill": Concern(
         tuple(f"stressor.cli.{verb}" for verb in ("run", "abort", "cleanup", "report")),
-        ("stressor/guard/", "stressor/engine/", "stressor/journal.py", "stressor/cli/"),
+        ("stressor/guard/", "stressor/engine/", "stressor/journal/", "stressor/cli/"),
     ),
 }
 """Evidence name to the code whose change makes it old."""

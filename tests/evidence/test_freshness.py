@@ -26,5 +26,9 @@ def test_evidence_reaches_what_its_trial_runs() -> None:
         "stressor/engine/abort.py",
     } <= latency
     kill = {str(path.relative_to(ROOT)) for path in files("sigkill")}
-    assert {"stressor/journal.py", "stressor/cli/abort.py", "stressor/engine/sweep.py"} <= kill
+    assert {
+        "stressor/journal/writing.py",
+        "stressor/cli/abort.py",
+        "stressor/engine/sweep.py",
+    } <= kill
     assert "stressor/cli/status.py" not in kill

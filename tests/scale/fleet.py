@@ -9,10 +9,11 @@ from pathlib import Path
 
 from stressor.cli.planning import make_plan
 from stressor.core import events as ev
+from stressor.core.effects import Beat
 from stressor.core.run import begin, step
 from stressor.core.state import Stage
 from stressor.journal import JournalWriter, kind_of
-from stressor.model import Host, Inventory, Phase, Plan, Role, Sample, Suite
+from stressor.model import Host, Inventory, LoadResult, Phase, Plan, Role, Sample, Suite, Verdict
 from tests.report.journals import HEADER
 
 
@@ -33,7 +34,7 @@ def plan_of(count: int, length_s: int) -> Plan:
     plane, worker = frozenset({Role.CONTROL_PLANE}), frozenset({Role.WORKER})
     hosts = [Host(f"cp{n}", (), plane, etcd_metrics_url="u", apiserver_url="u") for n in range(3)]
     hosts += [Host(f"node{n}", (), worker) for n in range(count - 3)]
-    phase = Phase("p", "cpu", tuple(host.name for host in hosts), length_s, length_s + 60)
+    phase = Phase("p", "soak", tuple(host.name for host in hosts), length_s, length_s + 60)
     site = Inventory("c", tuple(hosts))
     return make_plan(Suite("s", 0.0, (phase,)), site, run="r1", image="i", election_timeout_s=1.0)
 
@@ -59,9 +60,14 @@ def cost(count: int, length_s: int, path: Path) -> Cost:
     journal.append("note.Plan", 0.0, plan)
     state, _ = begin(plan)
     for event in (event for at_s in range(length_s) for event in second(plan, at_s)):
-        state, _ = step(state, event)
+        state, effects = step(state, event)
+        for effect in (one for one in effects if not isinstance(one, Beat)):
+            journal.append(kind_of("effect", effect), event.at_s, effect)
         if not isinstance(event, ev.Tick):
             journal.append(kind_of("event", event), event.at_s, event)
+    for host in plan.guarded:
+        ended = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))
+        journal.append(kind_of("event", ended), length_s, ended)
     assert (state.stage, journal.close(60.0), journal.dropped) == (Stage.LOADING, True, 0)
     cores = round((time.process_time() - began_s) / length_s, 4)
     return Cost(count, length_s, cores, path.stat().st_size, len(pickle.dumps(state)))

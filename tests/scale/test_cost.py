@@ -17,9 +17,9 @@ from tests.scale.fleet import cost
 @pytest.mark.timeout(3000)
 def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> None:
     costs = [cost(10, 3600, tmp_path / "hour")]
-    report = _reported(tmp_path / "hour")
     costs += [cost(count, 20, tmp_path / str(count)) for count in (50, 200, 500, 1000)]
     hour, day = cost(3, 3600, tmp_path / "short"), cost(3, 24 * 3600, tmp_path / "day")
+    report = {name: _reported(tmp_path / name) for name in ("hour", "day")}
     (tmp_path / "day").unlink()
     assert day.state_bytes < 1.5 * hour.state_bytes
     record({"costs": [asdict(one) for one in (hour, day, *costs)], "report": report})
