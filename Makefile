@@ -3,11 +3,13 @@
 .PHONY: help setup check lint-playbooks test demo lab-up lab-down lock evidence-abort evidence-abort-latency evidence-sigkill \
 	evidence-cgroup2 evidence-diagnosis evidence-nightly evidence-postgres evidence-profiles evidence-prometheus \
 	evidence-crossover evidence-psi evidence-recovery evidence-replay evidence-suite evidence-faults evidence-fuzz \
-	evidence-package evidence-page evidence-scale evidence-sim docs dist bench-abort bench-changepoint clean
+	evidence-package evidence-page evidence-scale evidence-sim evidence-hosts evidence-soak evidence-nodes \
+	evidence-docs evidence-midway test-all audit docs dist bench-abort bench-changepoint clean
 
 VENV := .venv/bin
 TOOLS := .venv-tools/bin
 SHELL_SCRIPTS := $(shell git ls-files '*.sh' .ci/run scripts)
+GO := PATH=$$PATH:$(CURDIR)/$(VENV) go
 PYTEST := $(VENV)/python -m pytest
 
 help: ## This list
@@ -30,13 +32,17 @@ lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own
 		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==26.11.0; }
 	PATH=$(CURDIR)/.venv-lint/bin:$$PATH .venv-lint/bin/ansible-lint --offline playbooks
 
-test: setup ## Everything once, the lab's tests included: most of an hour
+test: SEED ?= $(shell git rev-parse --short HEAD)
+test: sample = --sample-seed=$(SEED) --for-minutes=$(1)
+test: ## All fast tests, and of those with sshd and on the lab a sample by SEED: under 15 minutes
+test-all: lint-playbooks ## Every test once, as CI does: 75 minutes
+test test-all: setup
 	$(MAKE) --no-print-directory check
 	@# The lab's parts are built beside the tests that need no lab, with what those leave of the CPU.
 	@nice -n 19 $(VENV)/stressor lab build & build=$$!; trap 'kill $$build' EXIT; \
-		$(PYTEST) -q -m "(ssh or slow) and not lab and not evidence" && \
+		$(PYTEST) -q -m "(ssh or slow) and not lab and not evidence" $(call sample,3) && \
 		wait $$build && trap - EXIT
-	$(PYTEST) -q -m "lab and not evidence"
+	$(PYTEST) -q -m "lab and not evidence" $(call sample,4)
 	$(VENV)/stressor lab down
 
 demo: setup ## The main job on the lab: load, breach, abort, proof, report
@@ -67,6 +73,9 @@ evidence-suite: setup ## All phases of a load test on the lab, to docs/example-s
 
 evidence-profiles: setup ## 100,000 damaged CPU profiles are read or refused, within 100 MiB: minutes
 	$(PYTEST) -q -s -m evidence tests/profiles
+
+evidence-midway: setup ## Each kind of load on the lab is aborted in its middle, and run again: ten minutes
+	$(PYTEST) -q tests/lab/test_midway.py
 
 evidence-replay: setup ## Field report 003 on a lab like its cluster: each phase finds what it found there
 	$(PYTEST) -q -s -m evidence tests/lab/test_report_003.py
@@ -109,13 +118,30 @@ evidence-fuzz: setup ## 2,000 damaged inputs for each parser: minutes
 	STRESSOR_FUZZ_SEEDS=0:2000 $(PYTEST) -q tests/hostile
 
 evidence-scale: setup ## What deciding and journal cost, by hosts and by hours, to docs/scale.md: minutes
-	$(PYTEST) -q -s -m evidence tests/scale
+	$(PYTEST) -q -s -m evidence tests/scale/test_cost.py
+
+evidence-hosts: setup ## Whole runs over 10 to 200 sshds, to docs/scale.md: minutes
+	$(VENV)/stressor lab build
+	$(PYTEST) -q -s tests/scale/test_hosts.py::test_evidence_hosts
+
+evidence-soak: setup ## Memory, descriptors and threads of a run of half an hour, to docs/scale.md
+	$(VENV)/stressor lab build
+	$(PYTEST) -q -s tests/scale/test_hosts.py::test_evidence_soak
+
+evidence-nodes: setup ## Plan and density on 500 and 2,000 kwok nodes, to docs/scale.md: minutes
+	$(VENV)/stressor lab build
+	@test -x build/kwok/kwok || GOBIN=$(CURDIR)/build/kwok $(GO) install sigs.k8s.io/kwok/cmd/kwok@v0.8.0
+	@test -d build/kwok/stage || cp -r "$$($(GO) env GOMODCACHE)/sigs.k8s.io/kwok@v0.8.0/kustomize/stage" build/kwok
+	$(PYTEST) -q -s tests/scale/test_nodes.py
 
 evidence-faults: ## Runs on the lab behind a fault proxy, with clocks that jump; the runbooks: a quarter of an hour
 	@sh scripts/setup.sh libfaketime
-	@test -x build/toxiproxy/server || GOBIN=$(CURDIR)/build/toxiproxy PATH=$$PATH:$(CURDIR)/$(VENV) \
-		go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0
-	$(PYTEST) -q -s -m evidence tests/lab/test_faults.py tests/lab/test_runbooks.py
+	@test -x build/toxiproxy/server || GOBIN=$(CURDIR)/build/toxiproxy \
+		$(GO) install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0
+	$(PYTEST) -q -s -m evidence tests/lab/test_runbooks.py tests/lab/test_faults.py
+
+evidence-docs: setup ## The docs' commands and every verb, against a cluster that is dead: minutes
+	$(PYTEST) -q tests/docs/test_typed.py
 
 evidence-page: ## The report page in Chromium: axe, clicks, pictures for docs/: two minutes
 	@sh scripts/setup.sh chromium $(if $(shell command -v npm),,npm)
@@ -132,9 +158,14 @@ $(TOOLS)/mkdocs:
 	python3 -m venv .venv-tools
 	$(TOOLS)/pip install -q --disable-pip-version-check mkdocs==1.6.1 build==1.6.1 cyclonedx-bom==9.0.0 pipx==1.21.8
 
-docs: setup $(TOOLS)/mkdocs ## Write docs/cli.md anew, and build the site into site/
+docs: setup $(TOOLS)/mkdocs ## Write docs/cli.md and docs/names.md anew, and build the site into site/
 	$(VENV)/python -m tests.docs.reference >docs/cli.md
+	$(VENV)/python -m tests.docs.names >docs/names.md
 	$(TOOLS)/mkdocs build --strict
+
+audit: $(TOOLS)/mkdocs ## Known vulnerabilities of what requirements.lock pins; asks PyPI
+	@test -x $(TOOLS)/pip-audit || $(TOOLS)/pip install -q pip-audit
+	$(TOOLS)/pip-audit --strict --disable-pip --requirement requirements.lock
 
 dist: setup $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
 	sh scripts/dist.sh

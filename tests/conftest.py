@@ -4,6 +4,7 @@ import datetime
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from hypothesis import settings
 
 from tests.evidence.sources import digest
 from tests.lab.bed import Bed
+from tests.sampling import Sampling
 
 DEFAULT_SPINDLE_MS = "1"
 # An example's time says how busy the machine is, and nothing of the code. The same examples come
@@ -20,6 +22,17 @@ DEFAULT_SPINDLE_MS = "1"
 settings.register_profile("new", deadline=None, derandomize=False)
 settings.register_profile("same", deadline=None, derandomize=True)
 settings.load_profile("same")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--for-minutes", type=float, help="Run a sample: begin no test after so long.")
+    parser.addoption("--sample-seed", default="", help="What draws that sample.")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if (minutes := config.option.for_minutes) is not None:
+        end_s = time.monotonic() + 60 * minutes
+        config.pluginmanager.register(Sampling(config.option.sample_seed, end_s))
 
 
 @pytest.fixture(scope="session")

@@ -80,3 +80,15 @@ def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None
     ends = (f"STRESSOR_{name}={int(time.time()) + 300}" for name in ("RUN", "START_BY", "END_BY"))
     assert "fio-3.33" in buildah("run", "load", "--", "env", *ends, "stressor-entry", "fio", "-v")
     assert "--detach" in buildah("run", "cronjob", "--", "stressor", "run", "--help")
+
+
+@pytest.mark.parametrize("version", ["3.12", "3.13"])
+def test_a_later_python_loads_every_verb_and_runs_the_demo(tmp_path: Path, version: str) -> None:
+    """It has to be on PATH, or be one of pyenv's."""
+    name = f"python{version}"
+    python = next(Path.home().glob(f".pyenv/versions/*/bin/{name}"), name)
+    said(python, "-m", "venv", tmp_path)
+    said(tmp_path / "bin/pip", "install", "-q", "--no-compile", f"{WHEEL}[lab]")
+    said(tmp_path / "bin/stressor", "man", "man1", cwd=tmp_path)
+    demo = (tmp_path / "bin/stressor", "demo", "--simulated")
+    assert "report.html" in said(*demo, cwd=tmp_path, STRESSOR_STATE=str(tmp_path))
