@@ -48,9 +48,15 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
 """By name: the module of `core`, what stands there, and what stands there instead."""
 _HUNT = """
 from stressor.testing.sim import SimCluster, Violation
-for seed in range(500):
+from stressor.testing.simhost import Fault
+for seed in range(550):
+    sim = SimCluster.seeded(seed)
+    if seed >= 500:
+        # An old proof comes again while the new one stays away: none of 3,000 seeds shows that.
+        sim.faults = {Fault.PROOF_REPEATED: 0.0, Fault.PROOF_CUT: 22.0}
+        seed = f"{seed}, with proofs repeated and cut"
     try:
-        SimCluster.seeded(seed).run()
+        sim.run()
     except Violation as error:
         print(f"seed {seed}: {error}".splitlines()[0])
         break
@@ -58,7 +64,7 @@ for seed in range(500):
 
 
 def caught(name: str, folder: Path) -> str:
-    """By which of the seeds of `make test`, and as what; empty: by none."""
+    """By which seed, and as what; empty: by none."""
     module, sound, wrong = MUTANTS[name]
     for room in ("", "core", "testing"):
         (folder / "stressor" / room).mkdir(parents=True)

@@ -35,6 +35,8 @@ from tests.lab.bed import wait_for
 from tests.scale.plane import Plane, plane
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3000)]
+COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100").split(",")))
+"""200 are too many for two cores: docs/scale.md."""
 LOADED = 3
 PROVABLE = 50
 """A host has 2 s for its scan. More of them on two cores may not make it, and the run says so."""
@@ -42,7 +44,7 @@ PROVABLE = 50
 
 def test_evidence_hosts(record: Callable[[object], None], tmp_path: Path) -> None:
     with plane(tmp_path / "plane") as api:
-        record([trial(api, tmp_path / f"hosts{count}", count, 20) for count in (10, 50, 200)])
+        record([trial(api, tmp_path / f"hosts{count}", count, 20) for count in COUNTS])
     sections.write("hosts")
 
 

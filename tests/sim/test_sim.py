@@ -61,6 +61,15 @@ def test_each_fault_alone_under_load(fault: Fault) -> None:
         sim.run()
 
 
+@pytest.mark.slow
+def test_i5_an_old_proof_stands_for_none_that_is_missing() -> None:
+    """The runs that `tests.mutants` adds, without a bug."""
+    for seed in range(500, 550):
+        sim = SimCluster.seeded(seed)
+        sim.faults = {Fault.PROOF_REPEATED: 0.0, Fault.PROOF_CUT: 22.0}
+        sim.run()
+
+
 def test_complaint_13_a_slow_disk_is_stopped_within_two_seconds() -> None:
     sim = SimCluster.seeded(1)
     sim.faults = {Fault.SLOW_FSYNC: 7.0}
