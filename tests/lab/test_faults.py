@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+from cryptography import x509
 
 from bench.abort.processes import Started
 from stressor.lab import build, cgroups
@@ -101,11 +102,8 @@ def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
 @pytest.mark.parametrize("jump_s", [3600, -3600])
 def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
     """For the run alone, before the second step gets the times of its start and its end."""
-    # An hour ago the certificates of a young lab were not valid yet, which rightly stops a run.
-    kubeconfig = site.kubeconfig()
-    cluster = kubeconfig["clusters"][0]
-    cluster["cluster"] = {"server": cluster["cluster"]["server"], "insecure-skip-tls-verify": True}
-    site.use_kubeconfig(kubeconfig)
+    authority = site.kubeconfig()["clusters"][0]["cluster"]["certificate-authority-data"]
+    valid_from = x509.load_pem_x509_certificate(base64.b64decode(authority)).not_valid_before_utc
     (offset := site.folder / "offset").write_text("+0")
     (library,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
     sleep = site.folder / "sleep.so"
@@ -121,7 +119,10 @@ def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: in
         told_s = float(subprocess.check_output(("date", "+%s")))
         assert told_s - offset.stat().st_mtime == pytest.approx(jump_s, abs=30)
         monkeypatch.undo()
-        assert run.end() == 0, run.said()
+        # An hour ago the certificates of a young lab were not valid yet, which stops a run.
+        too_early = told_s < valid_from.timestamp()
+        assert run.end() == (99 if too_early else 0), run.said()
+        assert ("certificate is not yet valid" in run.said()) == too_early
 
 
 def test_a_quota_refuses_the_second_step(site: Site) -> None:
