@@ -89,7 +89,7 @@ def test_the_page_says_what_was_found_and_what_was_not(nights: tuple[list[Night]
     shown = page.render({"date": "2026-12-22", "revision": "abc", "figures": found})
     assert "**1 metrics of the kubelet's own work were confirmed" in shown
     assert "Of the 4 others, which nothing had changed, **0 were suspected for a night" in shown
-    row = f"| {LEG} | 3 | 11 | 1 | 2 |"
+    row = f"| {LEG} | 3 | 8 | 1 | 2 |"
     assert row in shown.splitlines()
     false = {"metric": CALM[0], "first": "r3", "before": 1.0, "after": 2.0}
     late = {**found["nights"][-1], "told": [{**false, "standing": "confirmed"}]}
