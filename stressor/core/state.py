@@ -52,7 +52,9 @@ class RunState:
     of it was seen, or none was created) load that was ordered may still appear on its hosts. `pods`
     is how many pods each node of the current step gets. API load has none that a guard could see:
     `seen` are all of its nodes from its start on, and `granted` is how many requests each of their
-    servers was to get by now. `lead` is what became of etcd's leadership.
+    servers was to get by now. `lead` is what became of etcd's leadership. `cold_s` is when each
+    host was last ordered a cold kill, `cold_open` those whose answer is still to come; `cleaned`:
+    the last clean-up of the API side has ended.
     """
 
     plan: Plan
@@ -76,6 +78,8 @@ class RunState:
     granted: int = 0
     kill_acked: frozenset[str] = frozenset()
     cold_s: Mapping[str, float] = field(default_factory=dict)
+    cold_open: frozenset[str] = frozenset()
+    cleaned: bool = False
     stop: Stop | None = None
     lead: Lead = field(default_factory=Lead)
 

@@ -24,6 +24,9 @@ PROOF_AFTER_S = 3.0
 """An acknowledged kill without proof by then: the guard's two scans take under a second."""
 COLD_AGAIN_S = 8.0
 """Between two cold tries: a try has 7 s of its own."""
+COLD_AT_ONCE = 32
+"""As many as shake hands at once (`engine.dialling`). Beyond that a try waits for its turn, and a
+second one for the same host only lengthens the queue: 200 hosts were sent 733."""
 BUDGET_S = 30.0
 """After this the verdict is given with what is known; `stressor abort` may be repeated."""
 START_BY_S = 62.0
@@ -89,10 +92,12 @@ def step(state: RunState, event: ev.Event) -> Decision:
             state = replace(state, kill_acked=state.kill_acked | {event.host})
         case ev.HostProven():
             state = _note(state, event.proof, event.at_s)
+            if event.cold:
+                state = replace(state, cold_open=state.cold_open - {event.proof.host})
         case ev.StartDropped():
             state = _none_created(state, event)
         case ev.CleanupDone() if state.stage is Stage.CLEANING:
-            return finish(state, event.at_s)
+            state = replace(state, cleaned=True)
         case _:
             pass
     return _onward(state, event)
@@ -118,8 +123,20 @@ def _onward(state: RunState, event: ev.Event) -> Decision:
         return _press(state, event.at_s)
     if event.at_s - state.stage_since_s > CLEANING_LIMIT_S:
         return finish(state, event.at_s)
-    beat = isinstance(event, ev.Tick) and state.stop is None
-    return state, (fx.Beat(),) if beat else ()
+    if state.stop is not None:
+        return _close(state, event.at_s)
+    if state.cleaned:
+        return finish(state, event.at_s)
+    return state, (fx.Beat(),) if isinstance(event, ev.Tick) else ()
+
+
+def _close(state: RunState, at_s: float) -> Decision:
+    """Survivors that are told only while the API side is cleaned get their cold kill, too, and the
+    end waits for its answer."""
+    unproven = state.unproven(state.plan.guarded)
+    state, kills = _go_cold(state, tuple(h for h in unproven if h not in state.cold_s), at_s)
+    awaited = (h in state.cold_open and state.cold_s[h] >= state.stage_since_s for h in unproven)
+    return finish(state, at_s) if state.cleaned and not any(awaited) else (state, kills)
 
 
 def _refuse(state: RunState, at_s: float, code: int, detail: str) -> Decision:
@@ -134,7 +151,7 @@ def _none_created(state: RunState, event: ev.StartDropped) -> RunState:
 
 def _note(state: RunState, proof: HostProof, at_s: float) -> RunState:
     """Newer evidence replaces older; silence never replaces proof, nor does "nothing here" replace
-    what the first kill counted."""
+    what the first kill counted. Survivors after a proof are a new case for a cold kill."""
     if not state.counts(proof, at_s):
         return state
     old = state.proofs.get(proof.host)
@@ -143,6 +160,7 @@ def _note(state: RunState, proof: HostProof, at_s: float) -> RunState:
         again = proof.state in PROVEN and proof.stopped == 0
         if silent or again:
             return state
+        state = replace(state, cold_s={h: s for h, s in state.cold_s.items() if h != proof.host})
     return replace(state, proofs={**state.proofs, proof.host: proof})
 
 
@@ -158,8 +176,13 @@ def _press(state: RunState, at_s: float) -> Decision:
     elif not state.unproven(state.plan.guarded) or at_s - state.stage_since_s > BUDGET_S:
         return _clean(state, at_s)
     hosts = tuple(h for h in state.unproven(state.plan.guarded) if _needs_cold(state, h, at_s))
+    return _go_cold(state, hosts, at_s)
+
+
+def _go_cold(state: RunState, hosts: tuple[str, ...], at_s: float) -> Decision:
     cold_s = {**state.cold_s, **dict.fromkeys(hosts, at_s)}
-    return replace(state, cold_s=cold_s), tuple(fx.ColdKill(h) for h in hosts)
+    state = replace(state, cold_s=cold_s, cold_open=state.cold_open.union(hosts))
+    return state, tuple(fx.ColdKill(h) for h in hosts)
 
 
 def _prove_again(state: RunState, at_s: float) -> Decision:
@@ -174,7 +197,8 @@ def _prove_again(state: RunState, at_s: float) -> Decision:
 def _needs_cold(state: RunState, host: str, at_s: float) -> bool:
     asked_s = state.cold_s.get(host)
     if asked_s is not None:
-        return at_s - asked_s > COLD_AGAIN_S
+        queued = host in state.cold_open and len(state.cold_open) > COLD_AT_ONCE
+        return at_s - asked_s > COLD_AGAIN_S and not queued
     patience_s = PROOF_AFTER_S if host in state.kill_acked else COLD_AFTER_S
     return at_s - state.stage_since_s > patience_s
 

@@ -12,12 +12,12 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.abort import ColdKiller
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import in_thread
+from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.fleet import Fleet
 from stressor.engine.loop import EventQueue
 from stressor.engine.reports import since
 from stressor.engine.start import Starter
-from stressor.model import Breach, Host, Plan
+from stressor.model import Breach, Host, HostProof, HostState, Plan
 
 DISARM_DEADLINE_S = 3.0
 """A guard that has killed leaves its late loop first, which takes PID 1 a moment."""
@@ -62,9 +62,9 @@ class Performer:
             case fx.StopLoad():
                 self._stop(effect)
             case fx.ColdKill():
-                # Without a thread for it the decider asks again, and gives a clean-up up.
-                in_thread(partial(self._cold_kill, effect.host), "cold-kill")
+                self._go_cold(effect.host)
             case fx.CleanUp():
+                # Without a thread for it the decider gives it up in time.
                 in_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
             case fx.Disarm():
                 self._disarm()
@@ -100,6 +100,12 @@ class Performer:
     def _stop(self, effect: fx.StopLoad) -> None:
         self.starter.halted.set()
         self.fleet.order(f"kill {effect.reason}")
+
+    def _go_cold(self, name: str) -> None:
+        """Each order gets an answer: the decider counts those that are open."""
+        if not in_thread(partial(self._cold_kill, name), "cold-kill"):
+            proof = HostProof(name, HostState.UNREACHABLE, detail=NO_THREAD)
+            self.events.put(ev.HostProven(self.clock.now_s(), proof, cold=True))
 
     def _cold_kill(self, name: str) -> None:
         left_s = max(0.0, self.plan.deadline_s - self.clock.now_s())

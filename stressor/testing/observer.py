@@ -19,13 +19,16 @@ STALE_PERIODS = 3.0
 ABORT_S = 30.0
 ARRIVAL_S = 62.0
 """For so long after its order load may begin; an abort has its time from then on."""
+COLD_TICKS = 28
+"""Seven seconds of a decider that runs: 3 s for a proof, and as many where it is asked for again."""
 SLACK_S = 0.01
 
 
 @dataclass(slots=True)
 class Observer:
     """Of one run. `cause`: why it has to stop; empty: it need not. `doubt_s`: proofs that were
-    ordered before then say nothing. `unseen`: load that was ordered and that no guard saw."""
+    ordered before then say nothing. `unseen`: load that was ordered and that no guard saw. `waiting`:
+    for how many ticks since the stop a host has had neither a proof nor a cold kill."""
 
     plan: Plan
     step: Step | None = None
@@ -34,6 +37,7 @@ class Observer:
     known_s: dict[tuple[str, str], float] = field(default_factory=dict)
     proven: set[str] = field(default_factory=set)
     gone_cold: set[str] = field(default_factory=set)
+    waiting: dict[str, int] = field(default_factory=dict)
     unseen: set[tuple[int, str]] = field(default_factory=set)
     starts: int = 0
     doubt_s: float = 0.0
@@ -61,6 +65,8 @@ class Observer:
             case ev.Tick() if event.lateness_s > LATENESS_S and self._armed():
                 self._must_stop("a late tick")
                 self.verdict_by_s += event.lateness_s
+            case ev.Tick():
+                self.waiting = {host: ticks + 1 for host, ticks in self.waiting.items()}
             case _:
                 pass
 
@@ -72,13 +78,11 @@ class Observer:
             case fx.Beat() if not self.through:
                 yield from self._going_on(at_s)
             case fx.StopLoad():
-                self.proven = set()
+                self.proven, self.waiting = set(), dict.fromkeys(self.plan.guarded, 0)
                 self.verdict_by_s = max(at_s, self.doubt_s + ARRIVAL_S) + ABORT_S
                 self._must_stop("the order to stop")
             case fx.ColdKill():
-                self.gone_cold.add(effect.host)
-                late = at_s > self.verdict_by_s + LATENESS_S
-                yield from ("an abort went on beyond its time",) if late else ()
+                yield from self._going_cold(effect.host, at_s)
             case fx.CleanUp(suspend_only=False):
                 self.through = True
             case fx.Disarm() if self._unproven():
@@ -115,8 +119,11 @@ class Observer:
         fresh = proof.took_s is not None and at_s - proof.took_s >= self.doubt_s - SLACK_S
         if proof.state in (HostState.CLEAN, HostState.STOPPED) and fresh:
             self.proven.add(proof.host)
-        elif proof.state is HostState.SURVIVORS:
+            self.waiting.pop(proof.host, None)
+        elif proof.state is HostState.SURVIVORS and proof.host in self.proven:
             self.proven.discard(proof.host)
+            self.gone_cold.discard(proof.host)
+            self.verdict_by_s = max(self.verdict_by_s, at_s)
 
     def _unproven(self) -> list[str]:
         return sorted(set(self.plan.guarded) - self.proven) if self.starts else []
@@ -143,6 +150,13 @@ class Observer:
             age_s = at_s - self.known_s.get((signal, source), max(self.armed_s.values()))
             if age_s > STALE_PERIODS * self.plan.periods_s[signal] + SLACK_S:
                 yield f"the run went on without {signal} of {source} (I4)"
+
+    def _going_cold(self, host: str, at_s: float) -> Iterator[str]:
+        self.gone_cold.add(host)
+        if at_s > self.verdict_by_s + LATENESS_S:
+            yield "an abort went on beyond its time"
+        if self.waiting.pop(host, 0) > COLD_TICKS:
+            yield f"no new connection to {host} was tried in time (I5)"
 
     def _ending(self, code: int) -> Iterator[str]:
         if self._unproven() and code != ExitCode.NOT_PROVEN_DEAD:

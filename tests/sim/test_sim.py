@@ -33,6 +33,11 @@ def test_no_seed_breaks_an_invariant(first: int) -> None:
         trial(seed)
 
 
+def test_i5_survivors_are_told_while_an_aborted_run_cleans_up() -> None:
+    """The first seed that ever showed it."""
+    assert fx.ColdKill("n1") in (item for _, item in trial(11782).history)
+
+
 def test_same_seed_same_run() -> None:
     one, other = SimCluster.seeded(11), SimCluster.seeded(11)
     assert (one.run(), one.history) == (other.run(), other.history)
