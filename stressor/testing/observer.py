@@ -20,15 +20,15 @@ ABORT_S = 30.0
 ARRIVAL_S = 62.0
 """For so long after its order load may begin; an abort has its time from then on."""
 COLD_TICKS = 28
-"""Seven seconds of a decider that runs: 3 s for a proof, and as many where it is asked for again."""
+"""7 s of a decider that runs: 3 s for a proof, and as many where it is asked for again."""
 SLACK_S = 0.01
 
 
 @dataclass(slots=True)
 class Observer:
     """Of one run. `cause`: why it has to stop; empty: it need not. `doubt_s`: proofs that were
-    ordered before then say nothing. `unseen`: load that was ordered and that no guard saw. `waiting`:
-    for how many ticks since the stop a host has had neither a proof nor a cold kill."""
+    ordered before then say nothing. `unseen`: load that was ordered and that no guard saw.
+    `waiting`: for how many ticks since the stop a host has had neither a proof nor a cold kill."""
 
     plan: Plan
     step: Step | None = None

@@ -8,7 +8,7 @@ from stressor.core import events as ev
 from stressor.engine.abort import ColdKiller
 from stressor.engine.loop import EventQueue
 from stressor.engine.perform import Performer
-from stressor.model import Host, Route
+from stressor.model import Host, HostState, Route
 from stressor.remote.base import Completed, Outcome
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
@@ -48,4 +48,7 @@ def test_without_a_thread_left_the_decider_goes_on_and_asks_again() -> None:
     with no_threads():
         carrier.perform(fx.ColdKill("n1"))
         carrier.perform(fx.CleanUp(suspend_only=True))
+    event = carrier.events.get_nowait()
+    assert isinstance(event, ev.HostProven)
+    assert (event.cold, event.proof.state) == (True, HostState.UNREACHABLE)
     assert carrier.events.empty()
