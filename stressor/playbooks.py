@@ -42,6 +42,12 @@ SETTINGS: Mapping[str, str] = {
 }
 """What overrides the operator's configuration (names: Ansible's documentation of its settings).
 Everything else stays theirs, vault password files above all."""
+_HOST_KEYS = {"ansible_host_key_checking": True, "ansible_ssh_host_key_checking": True}
+"""Extra variables, which outrank the inventory, ansible.cfg and the environment: there
+ansible-runner switches the check off wherever nobody has said otherwise."""
+_NO_QUESTION = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "force"}
+"""ansible-runner gives ssh a terminal, on which it would ask about an unknown key until the
+deadline. This is "no" at once (ssh(1), from OpenSSH 8.4 on)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +105,7 @@ class Playbooks:
         with TemporaryDirectory(prefix="stressor-runner-") as private:
             env = Path(private, "env")
             env.mkdir()
-            (env / "extravars").write_text(json.dumps(dict(variables)))
+            (env / "extravars").write_text(json.dumps({**variables, **_HOST_KEYS}))
             (env / "settings").write_text(json.dumps({"job_timeout": max(1, round(deadline_s))}))
             where = (
                 "--project-dir",
@@ -123,7 +129,7 @@ class Playbooks:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,
-            env={**os.environ, "PATH": path, "ANSIBLE_NOCOLOR": "True"},
+            env={**os.environ, **_NO_QUESTION, "PATH": path, "ANSIBLE_NOCOLOR": "True"},
         )
         with child:
             try:

@@ -167,3 +167,21 @@ def test_a_recovery_via_ansible_does_its_steps_by_ansible_runner(tmp_path: Path)
         ("n1", StepState.DONE, "flushed"),
         ("n2", StepState.DONE, "flushed"),
     ]
+
+
+def test_a_host_whose_key_is_not_known_is_not_logged_in_to_via_ansible(tmp_path: Path) -> None:
+    """Whatever ansible-runner thinks, or the inventory; and nobody is asked, or it would wait."""
+    with made(tmp_path) as sites, behind_sshd(tmp_path, sites) as path:
+        plan = restart_all(sites, {name: site.etcd() for name, site in sites.items()})
+        written = json.loads(path.read_text())
+        written["all"]["vars"]["ansible_ssh_host_key_checking"] = False
+        path.write_text(json.dumps(written))
+        port = written["control_plane"]["hosts"]["n2"]["ansible_port"]
+        (tmp_path / f"known-{port}").write_text("")
+        ansible = find_ansible(sys.executable, None)
+        assert ansible is not None
+        crew = Stagehand(Playbooks(ansible, path).play).crew("prod", Crew((), nobody, ""))
+        known, unknown = crew.work(plan.stages[0].steps, 60.0)
+    assert known.state is StepState.DONE
+    assert unknown.state is not StepState.DONE
+    assert "Host key verification failed" in unknown.detail
