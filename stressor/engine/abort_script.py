@@ -61,7 +61,7 @@ def write_script(state: Path, lifeline: Lifeline) -> Path:
 def _write(path: Path, text: str) -> Path:
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o700)
+        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o700)
         with open(fd, "w", encoding="utf-8") as file:
             file.write(text)
             file.flush()

@@ -26,7 +26,9 @@ def note(folder: Path, snapshot: "Snapshot") -> None:
     name = f"{snapshot.at_unix_s:.3f}-{os.getpid()}.json"
     text = json.dumps({"schema_version": SCHEMA_VERSION, **asdict(snapshot)}, indent=2)
     part = folder / f".{name}.part"
-    with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+    with open(
+        os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "w"
+    ) as file:
         file.write(f"{text}\n")
     part.replace(folder / name)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
+from stressor.engine.abort_script import publish
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalWriter
 from tests.report.journals import HEADER
@@ -21,10 +21,10 @@ def test_no_journal_is_written_through_a_link(tmp_path: Path, link: str, to: str
     assert list((tmp_path / "theirs").iterdir()) == []
 
 
-@pytest.mark.parametrize("link", ["c.lock", ".c.json.PID"])
+@pytest.mark.parametrize("link", ["c.lock", ".c.json.PID", ".abort-c.sh.PID"])
 def test_no_lifeline_file_is_written_through_a_link(tmp_path: Path, link: str) -> None:
     (tmp_path / "lifeline").mkdir()
     (tmp_path / "lifeline" / link.replace("PID", str(os.getpid()))).symlink_to(tmp_path / "theirs")
     with pytest.raises(ConfigError, match="cannot be written"):
-        lifeline.refresh(tmp_path, "c", (), 0.0)
+        publish(tmp_path, "c", (), 0.0)
     assert not (tmp_path / "theirs").exists()
