@@ -9,16 +9,24 @@ from stressor.remote.base import Completed, Remote
 
 TIDY_DEADLINE_S = 15.0
 
+# The loop for late-comers is halted and its scan left to end before its unit is stopped. On cgroup
+# v1 in a container systemd is not told that a cgroup became empty: where a scan outlived the loop
+# by a moment, the unit stayed "deactivating" for 90 s (one such stop in eight, measured).
 _SCRIPT = """\
-run=$1 scratch=$2 left=0
+run=$1 scratch=$2 left=0 pid='' start=''
+[ ! -r "/run/stressor/$run/late.pid" ] || read -r pid start <"/run/stressor/$run/late.pid"
+looping() { [ -n "$start" ] && [ "$(cut -d' ' -f22 "/proc/$pid/stat" 2>/dev/null)" = "$start" ]; }
+if looping && kill -STOP "$pid"; then
+    for _ in 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15; do
+        sleep 0.05
+        timeout 1 grep -qs ") [^Z] $pid " /proc/[0-9]*/stat || break
+    done
+fi
 for unit in "stressor-$run.timer" "stressor-$run.service" "stressor-late-$run.service"; do
     timeout 5 systemctl stop "$unit" >/dev/null 2>&1
+    [ $? != 124 ] || { left=1 && echo "$unit has not stopped" >&2; }
 done
-if [ -r "/run/stressor/$run/late.pid" ]; then
-    read -r pid start <"/run/stressor/$run/late.pid"
-    now=$(cut -d' ' -f22 "/proc/$pid/stat" 2>/dev/null)
-    [ -n "$now" ] && [ "$now" = "$start" ] && kill -9 "$pid"
-fi
+if looping; then kill -9 "$pid"; fi
 if [ -n "$scratch" ] && [ -d "$scratch" ]; then
     timeout 5 find "$scratch" -maxdepth 1 -type f -name "stressor-$run.*" -delete
 fi

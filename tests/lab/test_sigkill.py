@@ -6,10 +6,14 @@ import random
 import signal
 import time
 from collections.abc import Callable
+from contextlib import closing
 
 import pytest
 
+from stressor.engine.tidy import tidy
+from stressor.guard.script import kill_argv
 from stressor.lifeline import journal_path, state_dir
+from stressor.remote.connect import connect
 from tests.lab.bed import Bed, Run
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
@@ -19,6 +23,7 @@ Launch = Callable[..., Run]
 SEED = 20261201
 MOMENTS = 20
 SAMPLED = 3
+TRIES = 10
 LATEST_S = 16.0
 """A run with this file is armed after about 2 s, loads from about 8 s on, and is over by 16 s."""
 
@@ -27,6 +32,15 @@ def moments_s() -> list[float]:
     """Twenty moments after the run has named itself, the same in every process."""
     seeded = random.Random(SEED)
     return [round(seeded.uniform(0.0, LATEST_S), 2) for _ in range(MOMENTS)]
+
+
+def remains(bed: Bed, host: str, run: str) -> str:
+    """The run's folder and its units on the host."""
+    script = (
+        'ls -d "/run/stressor/$1" 2>/dev/null; '
+        'systemctl list-units --all --plain --no-legend "stressor-*$1*"'
+    )
+    return bed.ssh(host, "sh", "-c", script, "sh", run).strip()
 
 
 def kill_at(bed: Bed, launch: Launch, moment_s: float) -> dict[str, object]:
@@ -48,16 +62,7 @@ def kill_at(bed: Bed, launch: Launch, moment_s: float) -> dict[str, object]:
     cleaned = bed.stressor("cleanup", "--run", run.name)
     assert cleaned.returncode == 0, cleaned.stdout + cleaned.stderr
     for host in bed.inventory.hosts:
-        left = bed.ssh(
-            host.name,
-            "sh",
-            "-c",
-            'ls -d "/run/stressor/$1" 2>/dev/null; '
-            'systemctl list-units --all --plain --no-legend "stressor-*$1*"',
-            "sh",
-            run.name,
-        )
-        assert left.strip() == "", f"{host.name}: {left}"
+        assert remains(bed, host.name, run.name) == "", host.name
     return seen
 
 
@@ -69,3 +74,20 @@ def test_sigkill_at_a_sampled_moment(bed: Bed, launch: Launch, moment_s: float) 
 @pytest.mark.evidence
 def test_evidence_sigkill(bed: Bed, launch: Launch, record: Callable[[object], None]) -> None:
     record({"seed": SEED, "moments": [kill_at(bed, launch, m) for m in moments_s()]})
+
+
+def test_a_late_loop_that_is_tidied_in_the_middle_of_a_scan_leaves_no_unit(bed: Bed) -> None:
+    """This one scans without a rest, so that most of the tries meet a scan."""
+    host, run = bed.inventory.host("node3"), "rlate01"
+    restless = """\
+"$@" >/dev/null && systemctl stop stressor-late-rlate01.service && cd /run/stressor/rlate01 &&
+    grep -q 'pause "$ll_wait"' kill.sh && sed -i 's/pause "$ll_wait"/:/' kill.sh &&
+    systemd-run -q --collect --unit=stressor-late-rlate01 sh "$PWD/kill.sh" --late rlate01 60 &&
+    sleep 0.3 && systemctl is-active stressor-late-rlate01
+"""
+    with closing(connect(host)) as remote:
+        for _ in range(TRIES):
+            argv = ("sh", "-c", restless, "sh", *kill_argv(run, "cold", 60.0))
+            assert bed.ssh(host.name, *argv).strip() == "active"
+            assert tidy(remote, host, run) is None
+            assert remains(bed, host.name, run) == ""
