@@ -30,6 +30,13 @@ class Facts:
         return self.values.get(key, ())
 
 
+def whole(word: str) -> int | None:
+    """The integer that a host has printed, of 64 bits at most; None for anything else. `isdigit`
+    would let through what `int` refuses: a superscript, or thousands of digits."""
+    digits = word.removeprefix("-")
+    return int(word) if digits.isascii() and digits.isdigit() and len(digits) <= 20 else None
+
+
 def script_argv(name: str, body: str, *words: str) -> tuple[str, ...]:
     """An argv that runs the constant `body` in the frame of check `name`. `words` are its "$@":
     data never becomes script."""

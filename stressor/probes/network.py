@@ -53,7 +53,7 @@ def parse(
         return None
     try:
         return _look(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except (AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError):
         return None
 
 

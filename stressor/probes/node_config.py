@@ -14,7 +14,7 @@ import yaml
 from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM, Kubelet, NodeConfig
 from stressor.core.node_fixes import Origin
-from stressor.framing import Facts, script_argv
+from stressor.framing import Facts, script_argv, whole
 from stressor.probes.etcd_flags import of_words
 from stressor.probes.host_scripts import shipped
 
@@ -166,7 +166,7 @@ def _settings(
 def _document(path: str, text: str | None) -> Settings:
     try:
         found = None if text is None else yaml.safe_load(text)
-    except yaml.YAMLError as error:
+    except (yaml.YAMLError, RecursionError) as error:
         raise ValueError(f"{path} is no YAML") from error
     if not isinstance(found, dict):
         raise ValueError(f"{path} could not be read")
@@ -221,13 +221,13 @@ def _swap(lines: Sequence[str]) -> int | None:
     if not lines:
         return None
     sizes = [line.split()[-3] for line in lines[1:] if len(line.split()) >= 5]
-    return sum(int(size) for size in sizes if size.isdigit())
+    return sum(filter(None, map(whole, sizes)))
 
 
 def _sysctls(lines: Sequence[str]) -> dict[str, int]:
     found = (line.partition(" ") for line in lines)
     return {
-        name.replace("/", "."): int(value)
+        name.replace("/", "."): number
         for name, _, value in found
-        if value.removeprefix("-").isdigit()
+        if (number := whole(value)) is not None
     }

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from stressor.core.member import Certificate, Seat, Storage
-from stressor.framing import parse_facts
+from stressor.framing import parse_facts, whole
 
 LOG_SPAN_S = 900.0
 """How old a line of the log may be. A kubelet waits for up to 5 min before it starts a crashing
@@ -73,10 +73,10 @@ def parse_place(text: str) -> Place | None:
         return None
     device, free_kib = _row(facts.all("k"))
     _, free_inodes = _row(facts.all("i"))
-    db = (facts.one("db") or "").split(":")
+    on, inode = map(whole, (facts.one("db") or "").partition(":")[::2])
     return Place(
         Storage(None if free_kib is None else free_kib * 1024, free_inodes, device),
-        (int(db[0]), int(db[1])) if len(db) == 2 and "".join(db).isdigit() else None,
+        None if on is None or inode is None else (on, inode),
         _seat(facts.one("replacing")),
     )
 
@@ -91,8 +91,8 @@ def _row(lines: Sequence[str]) -> tuple[str, int | None]:
     column, so the number is found before the percent sign. btrfs has no number of inodes."""
     words = lines[-1].split() if len(lines) > 1 else []
     for at, word in enumerate(words):
-        if at and word.endswith("%") and words[at - 1].isdigit():
-            return words[0], int(words[at - 1])
+        if at and word.endswith("%") and (free := whole(words[at - 1])) is not None:
+            return words[0], free if free >= 0 else None
     return (words[0] if words else ""), None
 
 
@@ -115,14 +115,14 @@ def parse_log(text: str, *, since_unix_s: float | None, now_unix_s: float | None
     oldest = max(0.0 if now_unix_s is None else now_unix_s - LOG_SPAN_S, since_unix_s or 0.0)
     lines = (_plain(_CRI.sub("", line)) for line in _recent(facts.all("log"), oldest))
     count = re.fullmatch(r".*/etcd/(\d+)\.log", source)
-    return Log(tuple(lines), int(count[1]) if count else None)
+    return Log(tuple(lines), whole(count[1]) if count else None)
 
 
 def _plain(line: str) -> str:
     """etcd logs JSON: its time, message and details, for people. What was cut stays as it is."""
     try:
         data = json.loads(line)
-    except ValueError:
+    except (ValueError, RecursionError):
         return line
     if not isinstance(data, dict) or "msg" not in data:
         return line
@@ -133,11 +133,15 @@ def _plain(line: str) -> str:
 def _recent(lines: Iterable[str], oldest_unix_s: float) -> Iterable[str]:
     for line in lines:
         stamp = _STAMP.search(line[:120])
-        if stamp is None or _unix_s(stamp[0]) >= oldest_unix_s:
+        at_s = None if stamp is None else _unix_s(stamp[0])
+        if at_s is None or at_s >= oldest_unix_s:
             yield line
 
 
-def _unix_s(stamp: str) -> float:
-    """Of a time without a zone UTC is meant."""
-    at = datetime.fromisoformat(stamp)
+def _unix_s(stamp: str) -> float | None:
+    """Of a time without a zone UTC is meant. None: there is no such time."""
+    try:
+        at = datetime.fromisoformat(stamp)
+    except ValueError:
+        return None
     return (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp()

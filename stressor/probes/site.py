@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor.core.member import Distro, RuntimeSocket
-from stressor.framing import parse_facts
+from stressor.framing import parse_facts, whole
 from stressor.probes.etcd_flags import EtcdFlags, of_words
 from stressor.probes.processes import Seen
 
@@ -98,12 +98,11 @@ def _units(lines: Iterable[str]) -> dict[str, Unit]:
             block[name] = value
             continue
         if "Id" in block and block.get("LoadState") not in ("not-found", None):
-            restarts = block.get("NRestarts", "")
             found[block["Id"]] = Unit(
                 block["Id"],
                 block.get("ActiveState", "unknown"),
                 block.get("KillMode") or None,
-                int(restarts) if restarts.isdigit() else None,
+                whole(block.get("NRestarts", "")),
             )
         block = {}
     return found

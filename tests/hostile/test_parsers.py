@@ -14,6 +14,7 @@ import pytest
 from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError, JournalError
+from stressor.framing import parse_facts
 from stressor.journal import encode, parse
 from stressor.probes import (
     api_requests,
@@ -25,11 +26,15 @@ from stressor.probes import (
     etcd_api,
     etcd_flags,
     etcdctl,
+    network,
+    node_config,
     openstack,
+    papers,
     processes,
     prometheus_api,
     psi,
     psi_support,
+    site,
 )
 from stressor.report import json as as_json
 from stressor.report import markdown, text
@@ -64,6 +69,11 @@ def refusing(parser: Callable[[str], object]) -> Callable[[str], None]:
     return parse_or_refuse
 
 
+def configured(said: str) -> object:
+    facts = parse_facts(node_config.NAME, said)
+    return None if facts is None else node_config.of(facts)
+
+
 def load_phases(path: Path) -> object:
     return load_suite(path, inventory=None)
 
@@ -86,6 +96,14 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.of_file),
     # Where the kernel gives a number it wants one; `diagnose` tells the error as a problem.
     "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse)),
+    "site": (f"{PROBES}/member/site*.txt", site.parse),
+    "place": (f"{PROBES}/member/place.txt", papers.parse_place),
+    "etcd-log": (
+        f"{PROBES}/member/log.txt",
+        lambda s: papers.parse_log(s, since_unix_s=1.0, now_unix_s=2e9),
+    ),
+    "network": (f"{PROBES}/network/*.txt", lambda s: network.parse("n1", s)),
+    "node-config": (f"{PROBES}/node_config/*.txt", configured),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse({"io": s, "cpu": s}, boot_s=1.0)),
     "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse),
     "api-metrics": (f"{PROBES}/apiserver/metrics*", lambda s: apiserver_metrics.parse(lines(s))),
