@@ -58,15 +58,23 @@ class Outcome:
 @click.command()
 @click.option("--run", "run_name", required=True, help="The run whose remains are to go.")
 @click.option("--suspend", is_flag=True, help="Only suspend its Jobs in the API; touch no host.")
+@click.option("--dry-run", is_flag=True, help="Only list what would go; asks the API and no host.")
 @click.option("--keep-lock", is_flag=True, hidden=True, help="The run still needs it.")
 @click.option("--timeout", default=60.0, show_default=True, help="Seconds for the API's part.")
 @output_option
-def cleanup(run_name: str, suspend: bool, keep_lock: bool, timeout: float, output: str) -> None:
+def cleanup(
+    run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str
+) -> None:
     """Remove what a run left in the cluster and on its hosts.
 
     Hosts are killed and proven first, and only proven ones are tidied. Exit 0: nothing is left.
     """
+    if dry_run and suspend:
+        raise click.UsageError("--dry-run is of a whole clean-up, not of --suspend")
     cluster, entry = entry_of(run_name)
+    if dry_run:
+        _preview(cluster, entry, timeout, output)
+        return
     if suspend:
         _suspend(cluster, entry, timeout, output)
         return
@@ -76,6 +84,25 @@ def cleanup(run_name: str, suspend: bool, keep_lock: bool, timeout: float, outpu
         close_run(state_dir(os.environ), cluster, run_name, time.time())
     click.echo(as_json(outcome) if output == "json" else as_text(outcome), nl=False)
     raise SystemExit(int(outcome.exit_code))
+
+
+def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
+    """An API that does not answer is an error: an empty list would read as "nothing is left"."""
+    found = open_cluster_of(entry).leftovers(entry.run, deadline_s=timeout)
+    objects = [f"{one.kind} {one.namespace}/{one.name}".replace(" /", " ") for one in found]
+    next_command = f"stressor cleanup --run {entry.run}"
+    if output == "json":
+        data = {"cluster": cluster, "run": entry.run, "hosts": entry.hosts, "objects": objects}
+        click.echo(_document("unknown", ExitCode.PASS, next_command, data), nl=False)
+        return
+    lines = (
+        *(f"host   {name}: its load, units, folder and scratch files" for name in entry.hosts),
+        *(f"api    {one}" for one in objects or ("nothing found",)),
+        "also   its lock, and its keys in etcd, where it has left any",
+        "DRY    nothing was changed",
+        f"NEXT   {next_command}",
+    )
+    click.echo("\n".join(map(ascii_only, lines)))
 
 
 def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:

@@ -71,6 +71,21 @@ def test_nothing_left_is_exit_0_and_closes_the_run(desk: Desk) -> None:
     assert lifeline.read(lifeline.path_of(desk.state, "c")).open_runs == ()
 
 
+def test_a_dry_run_names_what_would_go_and_leaves_it(desk: Desk) -> None:
+    desk.knows("node1")
+    kube = FakeKube(desk.api)
+    manifests = namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
+    kube.apply_namespace(manifests, deadline_s=1.0)
+    done = desk.stressor("cleanup", "--run", "r1", "--dry-run")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.splitlines()[:2] == [
+        "host   node1: its load, units, folder and scratch files",
+        "api    Namespace stressor-r1",
+    ]
+    assert kube.leftovers("r1", deadline_s=1.0)
+    assert lifeline.read(lifeline.path_of(desk.state, "c")).open_runs
+
+
 def test_complaint_24_what_a_run_left_that_died_is_found_and_removed(desk: Desk) -> None:
     """Of its process there is nothing but the entry that it made before its first Job."""
     desk.knows()
