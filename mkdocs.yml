@@ -67,6 +67,7 @@ nav:
       - incidents.md
       - complaints.md
   - Decisions:
+      - why-jobs.md
       - decisions/0001-decide-in-pure-functions.md
       - decisions/0002-ssh-guards-and-two-marks.md
       - decisions/0003-paramiko-first-openssh-beside.md

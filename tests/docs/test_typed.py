@@ -49,6 +49,8 @@ MEANT = {
     "--start TIME --end TIME": "--start 2026-01-01T00:00Z --end 2026-01-01T01:00Z",
     "--before START/END": "--before 2026-01-01T00:00Z/2026-01-01T06:00Z",
     "--after START/END": "--after 2026-01-02T00:00Z/2026-01-02T06:00Z",
+    r"\.\./kubespray/\S+": "inventory.yaml",
+    "fsync_p99": "sync_iops",
     "--since 14d": "--since 99999d",
     "w1 --host w2": "node1 --host node2",
     r"\S*\$\(oc .*": "https://192.0.2.1",
@@ -82,6 +84,7 @@ def desk(tmp_path: Path) -> Path:
     shutil.copytree(ROOT / "tests/profiles/fixtures", tmp_path, dirs_exist_ok=True)
     (key := tmp_path / ".ssh" / "id_ed25519").parent.mkdir()
     subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
+    shutil.copy(key, key.with_name("staging"))
     publish(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
     for run, story in (("r4f09c2", journals.clean()), ("r81d3aa", journals.aborted())):
         (path := journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
@@ -127,7 +130,9 @@ def said(line: str, desk: Path) -> str:
 def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
     if line.startswith(("history show", "history list", "changepoints")):
         said("history import", desk)
-    if line.startswith("init"):
+    if line == "run night.plan":
+        said("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", desk)
+    if line.startswith("init") and "--from-ansible" not in line:
         (desk / "inventory.yaml").unlink()
     text = said(line, desk)
     assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text

@@ -31,8 +31,8 @@ _DECIDER = tuple(
 )
 _COMPARISON = "stressor/core/before_after.py"
 CONCERNED: Mapping[str, Concern] = {
-    # An hour for each change of the whole core would be too dear: two of its cases are in
-    # `make test`. What ends the load has to be tried in all of them.
+    # An hour for each change of the whole core would be too dear: three of its cases are in
+    # `make test-all`. What ends the load has to be tried in all of them.
     "abort": Concern(
         ("stressor.cli.run", "stressor.cli.abort"),
         (

@@ -40,7 +40,7 @@ NAMED = {
 }
 """What a fault of one member may be called; docs/diagnosis.md has the table."""
 SAMPLED = random.Random(20261217).sample(sorted(NAMED), 1)
-"""What `make test` plays; `make evidence-diagnosis` plays all."""
+"""What `make test-all` plays; `make evidence-diagnosis` plays all."""
 
 
 @pytest.mark.parametrize(

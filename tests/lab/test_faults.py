@@ -9,7 +9,7 @@ import socket
 import stat
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -255,3 +255,20 @@ def test_a_node_loses_power_and_comes_back(site: Site) -> None:
         assert (aborted.returncode, "nothing to stop" in aborted.stdout) == (0, True), (
             aborted.stdout
         )
+
+
+def test_the_holder_of_the_lock_is_dead(
+    bed: Bed, launch: Callable[..., Run], tmp_path: Path
+) -> None:
+    """Its guards stay on the watch for late pods, and its Lease has most of a minute left. Who
+    types what each command says comes out of that."""
+    first = launch("cpu")
+    first.wait_loading()
+    first.signal(signal.SIGKILL)
+    assert bed.stressor("unlock", first.name).returncode == 5
+    refused = bed.stressor("run", str(tmp_path / "cpu-0.yaml"))
+    assert refused.returncode == 5
+    assert f"stressor abort --run {first.name}" in refused.stderr
+    assert f"cleanup --run {first.name}" in bed.stressor("abort", "--run", first.name).stdout
+    assert bed.stressor("cleanup", "--run", first.name).returncode == 0
+    assert launch("cpu", hold="4s").end() == 0

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -40,10 +39,10 @@ def operator(lab: Bed) -> Iterator[Operator]:
         _install(folder / "venv")
         home = folder / "home"
         home.mkdir()
-        _hand_over(home)
+        image = _hand_over(home)
+        assert image == lab.inventory.load_image
         # What an installation wrote is on its way to the disk that the lab's etcds stand on.
         os.sync()
-        image = str(lab.inventory.load_image)
         env = {"PATH": f"{folder / 'venv' / 'bin'}:/usr/bin:/bin", "HOME": str(home), "USER": "me"}
         env |= {"LC_ALL": "C.UTF-8", "COLUMNS": "80", "LOAD_IMAGE": image}
         yield Operator(NOBODY, home, env)
@@ -66,16 +65,15 @@ def _install(venv: Path) -> None:
     subprocess.run((*pip, "-c", pins, wheel), check=True, timeout=400, env=bare)
 
 
-def _hand_over(home: Path) -> None:
-    """What an administrator gives to somebody: kubeconfig, key, host keys, a phase file."""
-    lab = places()
-    shutil.copy(lab.kubeconfig, home / "kubeconfig")
-    shutil.copy(lab.client_key, home / "id_ed25519")
-    (home / ".ssh").mkdir(mode=0o700)
-    shutil.copy(lab.known_hosts, home / ".ssh" / "known_hosts")
+def _hand_over(home: Path) -> str:
+    """What an administrator gives to somebody, by the page's own commands; the load image."""
+    (block,) = re.findall(r"(?ms)^```sh\n(.*?)^```$", PAGE.read_text())
+    env = {"PATH": os.defpath, "HOME": str(home), "LAB": str(places().state)}
+    argv = ("sh", "-ec", f'{block}echo "$LOAD_IMAGE"')
+    image = subprocess.check_output(argv, cwd=home, env=env, text=True, timeout=30)
     for path in (home, *home.rglob("*")):
         os.chown(path, NOBODY, NOBODY)
-    (home / "id_ed25519").chmod(0o600)
+    return image.strip()
 
 
 def test_the_tutorial_is_what_happens(operator: Operator) -> None:

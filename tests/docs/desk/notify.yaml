@@ -1,0 +1,2 @@
+webhooks:
+  - {name: tickets, format: json, url: {file: tickets-url}}
