@@ -28,6 +28,7 @@ from stressor.core.needs import Continued
 from stressor.core.nodes import nodes_of
 from stressor.core.quorum import etcd_hosts
 from stressor.engine.abort_script import by_hand
+from stressor.engine.accounts import Accounts
 from stressor.engine.clock import BootClock
 from stressor.engine.control import socket_path
 from stressor.engine.control_server import Control
@@ -250,11 +251,13 @@ def _drive(
     watch = Looks(hosts, hostname, request.api.kube, connect_any, fact).watched(watch)
     known = (plan, hosts, hostname, request.api.kube, connect_any)
     watch = NetworkLooks(*known, fact, starter.halted, request.seats).watched(watch)
+    accounts = Accounts(clock.now_s, fact)
+    watch = accounts.watched(watch)
     loop = Loop(plan, clock, events, performer, journal, watch, request.hang_after_s)
     sampler = Sampler(clock, events)
     on_signals(clock, events, narrator.leave)
     fleet.start()
-    _start_readers(request, sampler, requesting.see)
+    _start_readers(request, sampler, accounts, requesting.see)
     results.start()
     try:
         code = loop.run()
@@ -322,7 +325,10 @@ def _cleanup_argv(run: str, suspend_only: bool) -> tuple[str, ...]:
 
 
 def _start_readers(
-    request: Request, sampler: Sampler, see: Callable[[str, Mapping[str, int]], None]
+    request: Request,
+    sampler: Sampler,
+    kept: Accounts,
+    see: Callable[[str, Mapping[str, int]], None],
 ) -> None:
     """`see` is shown how many requests wait at each API server, by priority level."""
     login = credentials(request.api.login)
@@ -330,14 +336,15 @@ def _start_readers(
         if host.name not in request.plan.guarded:
             continue
         if host.etcd_metrics_url is not None:
-            reader = EtcdReader(host.name, scrape_of(host), request.slow_fsync_s)
+            page = kept.of_etcd(host.name, scrape_of(host))
+            reader = EtcdReader(host.name, page, request.slow_fsync_s)
             sampler.start(f"etcd-{host.name}", reader.read)
         if host.apiserver_url is not None:
             turns = Turns()
             api = ApiReader(host.name, _ask(host.apiserver_url, login), turns)
             sampler.start(f"api-{host.name}", api.read)
             scrape_api = _scrape_api(host.apiserver_url, login, partial(see, host.name))
-            own = ApiMetricsReader(host.name, scrape_api, turns)
+            own = ApiMetricsReader(host.name, kept.of_api(host.name, scrape_api), turns)
             sampler.start(f"api-metrics-{host.name}", own.read)
 
 

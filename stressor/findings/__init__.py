@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from stressor.core.evidence import PhaseEvidence
 from stressor.core.findings import PhaseResult
 from stressor.findings import (
+    afterwards,
     api,
     control_plane,
     cpu,
@@ -36,5 +37,9 @@ JUDGES: Mapping[str, Callable[[PhaseEvidence], PhaseResult]] = {
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """What a phase came to."""
-    return JUDGES.get(phase.kind, plain.judge)(phase)
+    """What a phase came to, and whether the API was itself again after it."""
+    own = JUDGES.get(phase.kind, plain.judge)
+    # These are judged by the API's latency, so their verdict hangs on its return as well.
+    if own in (memory.judge, soak.judge) or (own is cpu.judge and cpu.is_ramp(phase)):
+        return own(phase)
+    return afterwards.told(phase, own(phase))

@@ -1,11 +1,40 @@
 """Whether the API was itself again after a phase's load, as a client of each server saw it."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from stressor.core.evidence import PhaseEvidence, Series, Window
-from stressor.core.findings import Figure, Finding
+from stressor.core.findings import Figure, Finding, PhaseResult
 from stressor.core.hysteresis import Hysteresis, Return, judge
+from stressor.findings.order import worst_first
 from stressor.model import Verdict
+
+CLIENT = "apiserver_readyz_s"
+LEAST_WATCHED_S = 10.0
+"""Twice the answers behind one median: what is slow for less may be the end of the load's pods."""
+
+
+def told(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """The result of a phase whose verdict does not hang on it, with what became of the API. Nothing
+    is said where its load was stopped, or nobody asked an API server."""
+    if phase.after is None or any(step.stopped for step in phase.steps):
+        return result
+    found = {one.source: after(phase, one) for one in phase.of(CLIENT)}
+    more = tuple(_told(found, phase.after.length_s))
+    findings = worst_first((*result.findings, *more)) if more else result.findings
+    return replace(result, figures=(*result.figures, *figures(found)), findings=findings)
+
+
+def _told(found: Mapping[str, Hysteresis], watched_s: float) -> Iterator[Finding]:
+    slow = list(stayed_slow(found))
+    if slow and watched_s >= LEAST_WATCHED_S:
+        advice = "before more load: stressor diagnose, and look for other work on that host"
+        yield from (Finding(Verdict.UNKNOWN, text, advice) for text in slow)
+    elif slow:
+        why = f"it was still slow after {watched_s:.0f} s, which is too soon to tell"
+        found = {"": Hysteresis(Return.UNKNOWN, why=why)}
+    advice = "a `baseline` of 10s and a `cool_down` of 15s, or more"
+    yield from (Finding(Verdict.PASS, one.text, advice) for one in unwatched(found))
 
 
 def after(phase: PhaseEvidence, server: Series, since_s: float | None = None) -> Hysteresis:

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from stressor.core.api_answers import Served
 from stressor.core.api_load import RATE_PER_S
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Finding, PhaseResult
+from stressor.core.findings import Figure, Finding, PhaseResult
 from stressor.core.validity import flaws, moved
 from stressor.core.verdict import merge
+from stressor.findings import by_verb
 from stressor.findings.api_facts import Account, accounts
 from stressor.findings.api_figures import exempt, figures, queued
 from stressor.findings.order import step_reasons, worst_first
@@ -62,10 +63,17 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         limit=f"all answered, 99% of writes within {WRITE_LIMIT_S:g} s, API ready",
         binds=_binds(tries),
         confidence=f"{len(tries)} of {len(phase.steps)} steps valid",
-        figures=(*(f for one in tries for f in figures(one.step, one.accounts)), *ready.figures),
+        figures=(*(f for one in tries for f in _figures(phase, one)), *ready.figures),
         reasons=(*step_reasons(void), *silent, *ready.reasons),
         findings=worst_first((*_findings(short), *_exempt(tries), *_waits(tries), *ready.findings)),
     )
+
+
+def _figures(phase: PhaseEvidence, one: Try) -> Iterator[Figure]:
+    """Of the run's own requests, then of everybody's."""
+    yield from figures(one.step, one.accounts)
+    if one.step.held is not None:
+        yield from by_verb.figures(phase, (one.step.held,), of=f", step {one.step.index}")
 
 
 def _measured(carried: Sequence[Try]) -> str:

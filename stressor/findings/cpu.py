@@ -21,7 +21,7 @@ from stressor.core.knee import (
     find,
 )
 from stressor.core.validity import flaws, leaders, moved, silence
-from stressor.findings import afterwards, led_turns, plain, turns
+from stressor.findings import afterwards, by_verb, led_turns, plain, turns
 from stressor.literals import share
 from stressor.model import Verdict
 
@@ -70,13 +70,20 @@ class Cores:
 def judge(phase: PhaseEvidence) -> PhaseResult:
     """What a placement in turns came to, whose nodes change, or who leads etcd, or a ramp, whose
     load does. One load alone is asked whether it was there."""
+    if is_ramp(phase):
+        return _ramp(phase)
     if any(step.leader for step in phase.steps):
         return led_turns.judge(phase, CLIENT, lambda step: (*flaws(phase, step), *_other(step)))
     if len({step.nodes for step in phase.steps}) > 1:
         return turns.judge(phase, CLIENT, lambda step: (*flaws(phase, step), *_other(step)))
-    if len({cores(step).asked for step in phase.steps}) > 1:
-        return _ramp(phase)
     return replace(plain.judge(phase), findings=tuple(_starved(phase)))
+
+
+def is_ramp(phase: PhaseEvidence) -> bool:
+    """Whether its load changes from step to step, and nothing else does."""
+    steps = phase.steps
+    same = len({step.nodes for step in steps}) == 1 and not any(step.leader for step in steps)
+    return same and len({cores(step).asked for step in steps}) > 1
 
 
 def cores(step: StepEvidence) -> Cores:
@@ -236,7 +243,7 @@ def _knee_figures(answer: Answer, server: str) -> Iterator[Figure]:
 
 
 def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator[Figure]:
-    """Each signal at each load, at the host where it was worst."""
+    """Each signal at each load, at the host where it was worst; then the requests by verb."""
     spans: dict[float, list[Window]] = {} if phase.before is None else {0.0: [phase.before]}
     for step in phase.steps:
         if step.held is not None:
@@ -247,6 +254,7 @@ def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator
             found = [one for one in phase.of(signal) if one.source in own]
             if found:
                 yield _worst(had.get(load, load), windows, found)
+        yield from by_verb.figures(phase, windows, under=f"at {had.get(load, load):.2g} cores: ")
 
 
 def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> Figure:

@@ -15,7 +15,7 @@ _ENDS = (
     # What pods get of what their hosts get.
     (r"pod_of_host_\w+_ratio", Worse.LOWER),
     (r"available_\w+_bytes", Worse.LOWER),
-    (r"etcd_db_\w+_bytes", Worse.HIGHER),
+    (r"etcd_db_\w+_bytes|resident_bytes", Worse.HIGHER),
     (r"_(?:per_s|iops|bps|cores)", Worse.LOWER),
     (r"_(?:s|ratio|count)", Worse.HIGHER),
 )

@@ -16,7 +16,7 @@ from stressor.core.flaps import begun_in, flaps
 from stressor.core.knee import SLO_RATIO
 from stressor.core.validity import flaws, moved
 from stressor.core.verdict import merge
-from stressor.findings import afterwards, memory
+from stressor.findings import afterwards, leaks, memory, pressure
 from stressor.findings.drift import Drift, drift, thirds
 from stressor.findings.order import step_reasons, worst_first
 from stressor.findings.part import span
@@ -26,8 +26,8 @@ from stressor.model import Verdict
 CLIENT, FSYNC = "apiserver_readyz_s", "etcd_wal_fsync_mean_s"
 WATCHED: Mapping[str, str] = {CLIENT: "answers of the API on {}", FSYNC: "fsyncs of the etcd on {}"}
 """The latencies that must not creep up, and what they are of."""
-PRESSURES = ("psi_cpu_some_ratio", "psi_io_some_ratio", "psi_memory_some_ratio")
 LIMIT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one leader"
+LONG_LIMIT = f"{LIMIT}, no leak, no rising pressure"
 EVENTS_KEPT_S = 3600.0
 """How long an API server keeps events, unless it was told otherwise (--event-ttl)."""
 _WORDS = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
@@ -45,13 +45,27 @@ class _Crept:
         return WATCHED[self.signal].format(self.drift.source)
 
 
+@dataclass(frozen=True, slots=True)
+class _Filled:
+    """What memory and pressure did in one step. `judged`: it was long enough for them to count."""
+
+    judged: bool
+    binds: tuple[str, ...]
+    figures: tuple[Figure, ...]
+    findings: tuple[Finding, ...]
+
+
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """PASS: stable, all of it known. FAIL: something drifted, flapped, restarted, moved or ran out
-    of memory; in a step that was stopped, too. UNKNOWN: anything else."""
+    """PASS: stable, all of it known. FAIL: something drifted, leaked, flapped, restarted, moved or
+    ran out of memory; in a step that was stopped, too. UNKNOWN: anything else. Where leaks and
+    pressure could not be judged, a finding says so, and the verdict is of the rest."""
     crept = tuple(_crept(phase))
     ready = readiness(phase)
     after = {one.source: afterwards.after(phase, one) for one in phase.of(CLIENT)}
-    findings = (*_unstable(phase, crept), *ready.findings, *_notes(phase, crept))
+    filled = [_filled(phase, step, step.held) for step in phase.steps if step.held is not None]
+    of_filled = dict.fromkeys(found for one in filled for found in one.findings)
+    findings = (*_unstable(phase, crept), *ready.findings, *_notes(phase, crept), *of_filled)
+    drifted = (one.what for one in crept if one.drift.verdict is Verdict.FAIL)
     reasons = (*_reasons(phase, crept), *ready.reasons, *afterwards.stayed_slow(after))
     bad = any(one.severity is Verdict.FAIL for one in findings)
     verdict = merge(
@@ -62,10 +76,14 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=verdict,
         measured=_measured(phase, verdict),
-        limit=LIMIT,
-        binds="; ".join(one.what for one in crept if one.drift.verdict is Verdict.FAIL),
+        limit=LONG_LIMIT if any(one.judged for one in filled) else LIMIT,
+        binds="; ".join((*drifted, *(what for one in filled for what in one.binds))),
         confidence=_confidence(crept),
-        figures=tuple(_figures(phase, crept, ready)) + tuple(afterwards.figures(after)),
+        figures=(
+            *_figures(phase, crept, ready),
+            *(figure for one in filled for figure in one.figures),
+            *afterwards.figures(after),
+        ),
         reasons=reasons,
         findings=worst_first((*findings, *afterwards.unwatched(after))),
     )
@@ -80,6 +98,23 @@ def _crept(phase: PhaseEvidence) -> Iterator[_Crept]:
             silent = math.inf if signal == CLIENT else None
             for one in phase.of(signal):
                 yield _Crept(signal, drift(one, step.held, silent=silent))
+
+
+def _filled(phase: PhaseEvidence, step: StepEvidence, held: Window) -> _Filled:
+    grown, risen = leaks.growths(step, held), pressure.rises(phase, held)
+    figures = tuple(leaks.figures(grown))
+    # What counts of a `hold` ends when its first node does, which began some seconds sooner.
+    if held.length_s < 0.95 * leaks.LEAST_HOLD_S:
+        text = f"{_long(held.length_s)} are too short to tell a leak, or pressure that keeps rising"
+        short = Finding(Verdict.PASS, text, f"a `hold` of {leaks.LEAST_HOLD_S / 60:g}m or more")
+        return _Filled(False, (), figures, (*pressure.findings(risen, long_enough=False), short))
+    leaking = (f"memory of {one.what}" for one in grown if one.leaks)
+    findings = (
+        *leaks.findings(grown),
+        *pressure.findings(risen, long_enough=True),
+        *pressure.unknown(phase, step.nodes, held),
+    )
+    return _Filled(True, (*leaking, *(one.what for one in risen if one.sure)), figures, findings)
 
 
 def _void(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
@@ -190,7 +225,7 @@ def _figures(phase: PhaseEvidence, crept: Sequence[_Crept], ready: Readiness) ->
         yield Figure(f"first third: {one.signal}", found.first, one.what, found.n)
         yield Figure(f"last third: {one.signal}", found.last, one.what, found.n)
     for held in (step.held for step in phase.steps if step.held is not None):
-        for signal in PRESSURES:
+        for signal in pressure.RESOURCES:
             if found_there := phase.of(signal):
                 first, last = thirds(held)
                 yield _pressure("first", found_there, first)

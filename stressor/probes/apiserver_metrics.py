@@ -10,6 +10,9 @@ what they ask of the server:
 
 What lasts as long as its client likes (WATCH, CONNECT, logs, exec…) is left out, and so are health
 pages, /metrics itself and all else that is no resource: it has no scope.
+
+Beside these signals requests are kept by verb and scope, with LISTs of the whole cluster and
+DELETECOLLECTION, which disturb nothing there.
 """
 
 import math
@@ -33,11 +36,14 @@ _DURATION = b"apiserver_request_duration_seconds"
 _WAIT = b"apiserver_flowcontrol_request_wait_duration_seconds"
 _TOTAL = b"apiserver_request_total"
 _START = b"process_start_time_seconds"
-_WANTED = (_DURATION, _WAIT, _TOTAL, _START)
+_RESIDENT = b"process_resident_memory_bytes"
+_WANTED = (_DURATION, _WAIT, _TOTAL, _START, _RESIDENT)
 _LABEL = re.compile(rb'(\w+)="((?:[^"\\]|\\.)*)"')
 
 _READS = frozenset({b"GET", b"LIST"})
 _WRITES = frozenset({b"POST", b"PUT", b"PATCH", b"APPLY", b"DELETE"})
+_VERBS = _READS | _WRITES | {b"DELETECOLLECTION"}
+_SCOPES = frozenset({b"resource", b"namespace", b"cluster"})
 _LASTING = frozenset({b"log", b"exec", b"attach", b"portforward", b"proxy"})
 """Subresources that older servers count as GET or POST, newer ones as CONNECT."""
 _STORING_NOTHING = frozenset({b"authentication.k8s.io", b"authorization.k8s.io"})
@@ -68,12 +74,15 @@ SIGNALS = tuple(
 
 @dataclass(frozen=True, slots=True)
 class ApiScrape:
-    """One exposition, reduced to what is needed. `throttled` None: the server did not say."""
+    """One exposition, reduced to what is needed. None: the server did not say. `verbs` are by verb
+    and scope: `list_cluster`."""
 
     latencies: Mapping[Figure, Histogram]
     throttled: int | None = None
     process_start_s: float | None = None
     size_bytes: int = 0
+    verbs: Mapping[str, Histogram] = field(default_factory=dict)
+    resident_bytes: float | None = None
 
 
 def parse(lines: Iterable[bytes]) -> ApiScrape | str:
@@ -115,6 +124,19 @@ def difference(
     )
 
 
+def by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, Window]:
+    """The requests between two scrapes by verb and scope; none across a restart. A series appears
+    with its first request: one that is on the later page alone has counted from zero."""
+    found: dict[str, Window] = {}
+    for name, now in after.verbs.items():
+        empty = tuple((edge, 0) for edge, _ in now.buckets)
+        zero = Histogram(now.metric, empty, 0.0, 0, before.process_start_s)
+        window = histogram.window(before.verbs.get(name, zero), now)
+        if not isinstance(window, str):
+            found[name] = window
+    return found
+
+
 def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
     """All signals as unknown: the server was asked and gave no answer that counts."""
     return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in SIGNALS)
@@ -122,16 +144,18 @@ def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
 
 @dataclass(slots=True)
 class _Tally:
-    """Sums over all series of a figure: by figure, part of the histogram and bucket edge. `figures`
-    remembers what each set of labels counts towards, because it stands in some 25 lines."""
+    """Sums over all series of a figure, or of a verb and scope: by that, part of the histogram and
+    bucket edge. `figures` remembers what each set of labels counts towards, because it stands in
+    some 25 lines."""
 
-    sums: defaultdict[tuple[Figure, bytes, bytes], float] = field(
+    sums: defaultdict[tuple[str, bytes, bytes], float] = field(
         default_factory=lambda: defaultdict(float)
     )
-    figures: dict[bytes, Figure | None] = field(default_factory=dict)
+    figures: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
     throttled: float | None = None
     process_start_s: float | None = None
     size_bytes: int = 0
+    resident_bytes: float | None = None
 
     def add(self, line: bytes) -> None:
         """Count one line in. Raises ValueError when it cannot be read."""
@@ -140,6 +164,8 @@ class _Tally:
             name, _, number = line.partition(b" ")
             if name == _START:
                 self.process_start_s = _finite(number)
+            elif name == _RESIDENT:
+                self.resident_bytes = _finite(number)
             return
         labels, _, number = rest.rpartition(b"} ")
         value = _finite(number)
@@ -155,25 +181,28 @@ class _Tally:
             labels, _, edge = labels.rpartition(b'le="')
         labels = labels.rstrip(b",")
         if labels not in self.figures:
-            self.figures[labels] = Figure.WAIT if metric == _WAIT else _figure(labels)
-        figure = self.figures[labels]
-        if figure is not None:
+            self.figures[labels] = (Figure.WAIT,) if metric == _WAIT else _counted_as(labels)
+        for figure in self.figures[labels]:
             self.sums[figure, part, edge] += value
 
     def scrape(self) -> ApiScrape | str:
         """What the whole page came to."""
         try:
             latencies = {figure: self._histogram(figure) for figure in Figure}
+            names = {name for name, _, _ in self.sums}.difference(Figure)
+            verbs = {name: self._histogram(name) for name in sorted(names)}
         except ValueError as error:
             return f"not a bucket: {error}"
         throttled = None if self.throttled is None else int(self.throttled)
-        return ApiScrape(latencies, throttled, self.process_start_s, self.size_bytes)
+        return ApiScrape(
+            latencies, throttled, self.process_start_s, self.size_bytes, verbs, self.resident_bytes
+        )
 
-    def _histogram(self, figure: Figure) -> Histogram:
+    def _histogram(self, figure: str) -> Histogram:
         buckets = sorted(
             (float(edge.rstrip(b'"')), int(value))
             for (of, part, edge), value in self.sums.items()
-            if of is figure and part == b"bucket"
+            if of == figure and part == b"bucket"
         )
         count = self.sums.get((figure, b"count", b""))
         return Histogram(
@@ -192,16 +221,19 @@ def _finite(text: bytes) -> float:
     return value
 
 
-def _figure(labels: bytes) -> Figure | None:
-    """What requests with these labels count towards; None: they are left out."""
+def _counted_as(labels: bytes) -> tuple[str, ...]:
+    """What requests with these labels count towards; nothing: they are left out."""
     told = dict(_LABEL.findall(labels))
-    verb, scope = told.get(b"verb"), told.get(b"scope")
+    verb, scope = told.get(b"verb", b""), told.get(b"scope", b"")
     if told.get(b"subresource") in _LASTING or told.get(b"dry_run"):
-        return None
-    if verb in _READS and scope in (b"resource", b"namespace"):
-        return Figure.READ
+        return ()
     stores = told.get(b"group") not in _STORING_NOTHING and told.get(b"subresource") != b"token"
-    return Figure.WRITE if verb in _WRITES and scope and stores else None
+    if verb not in _VERBS or scope not in _SCOPES or not (stores or verb in _READS):
+        return ()
+    own = (verb + b"_" + scope).decode().lower()
+    if verb in _READS and scope != b"cluster":
+        return Figure.READ, own
+    return (Figure.WRITE, own) if verb in _WRITES else (own,)
 
 
 def _is_throttled(labels: bytes) -> bool:

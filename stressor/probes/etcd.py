@@ -24,6 +24,7 @@ _WANTED = (
 )
 _LINE = re.compile(r"^([a-zA-Z_:][\w:]*)(?:\{([^}]*)\})?\s+(\S+)(?:\s+-?\d+)?$")
 _LE = re.compile(r'(?:^|,)le="([^"]+)"')
+_RESIDENT = re.compile(rb"\nprocess_resident_memory_bytes (\S+)\r?\n")
 
 # Below this many observations a 99th percentile is just the largest one (docs/signals.md).
 QUANTILE_MIN_COUNT = 100
@@ -83,6 +84,13 @@ def parse(text: bytes | str) -> EtcdScrape:
         leader_changes=_whole(single.get("etcd_server_leader_changes_seen_total")),
         process_start_s=single.get("process_start_time_seconds"),
     )
+
+
+def resident_bytes(text: bytes) -> float | None:
+    """How much memory the member holds, the mapped pages of its db included; None: not said."""
+    found = _RESIDENT.search(text)
+    value = None if found is None else _number(found[1].decode("ascii", "replace"))
+    return value if value is not None and math.isfinite(value) else None
 
 
 def difference(

@@ -35,7 +35,7 @@ def led(blocks: int, loaded: float = 1.59, calm: float = 1.0) -> PhaseEvidence:
     """How many times slower answers are while the loaded node's etcd leads, with load and without.
     The leader of a turn leads from CALM_S before it on."""
     steps = turns(blocks)
-    seconds = [float(at) for at in range(int(QUIET_S + len(steps) * PERIOD_S))]
+    seconds = [float(at) for at in range(int(2 * QUIET_S + len(steps) * PERIOD_S))]
 
     def at(second: float) -> tuple[StepEvidence, bool]:
         index, after_s = divmod(second - QUIET_S + CALM_S, PERIOD_S)
@@ -43,6 +43,8 @@ def led(blocks: int, loaded: float = 1.59, calm: float = 1.0) -> PhaseEvidence:
 
     def latency_s(second: float) -> float:
         one, busy = at(second)
+        if second >= QUIET_S + len(steps) * PERIOD_S:
+            return 0.1
         if one.leader != OWN:
             return 0.2 if busy else 0.1
         return 0.2 * loaded if busy else 0.1 * calm

@@ -95,7 +95,8 @@ def failures(result: PhaseResult) -> list[str]:
 
 def test_a_cluster_that_stays_as_it_was_is_stable() -> None:
     result = judge(soaked())
-    assert (result.verdict, result.reasons, result.findings) == (Verdict.PASS, (), ())
+    assert (result.verdict, result.reasons) == (Verdict.PASS, ())
+    assert [one.advice for one in result.findings] == ["a `hold` of 30m or more"]
     assert result.measured == "stable over 180 s"
     assert result.confidence == "4 of 4 latencies compared"
     figures = {(one.name, one.source): one for one in result.figures}
@@ -123,7 +124,7 @@ def test_a_latency_that_doubles_twice_is_a_drift(signal: str, base_s: float, tol
 def test_a_small_drift_is_told_and_passes() -> None:
     result = judge(soaked(readings("apiserver_readyz_s", "n1", creeping(1.3))))
     assert result.verdict is Verdict.PASS
-    (found,) = result.findings
+    found, _ = result.findings
     assert "1.2 times as long" in found.text
     assert found.advice == "hold for longer: does it go on?"
 

@@ -42,10 +42,11 @@ def placed(
     """Spread load takes 0.1 s, that on n3 may differ. `led`: who leads at a time; the etcd of a
     bystander always does."""
     steps = turns(blocks)
-    seconds = [float(at) for at in range(int(QUIET_S + len(steps) * PERIOD_S))]
+    seconds = [float(at) for at in range(int(2 * QUIET_S + len(steps) * PERIOD_S))]
 
     def latency_s(at: float) -> float:
-        nodes = steps[max(0, int((at - QUIET_S) // PERIOD_S))].nodes
+        index = int((at - QUIET_S) // PERIOD_S)
+        nodes = steps[index].nodes if 0 <= index < len(steps) else NODES
         if len(nodes) > 1:
             return 0.1
         if nodes == ("n3",) and n3_s is not None:
@@ -112,7 +113,7 @@ def test_a_turn_in_which_the_leader_moves_is_void(turn: int, spread: int, follow
     assert result.reasons == (f"step {turn}: etcd's leader moved between n1 and n3",)
     assert result.verdict is Verdict.PASS
     assert ratio(result, "spread") == pytest.approx(1.59)
-    assert [(one.n, one.expected) for one in result.figures] == [(spread, 7), (follower, 7)]
+    assert [(one.n, one.expected) for one in result.figures[:2]] == [(spread, 7), (follower, 7)]
 
 
 def test_a_leader_that_nobody_knows_voids_every_turn() -> None:
@@ -136,7 +137,7 @@ def test_a_turn_whose_load_was_starved_is_void(node: str, spread: int) -> None:
     result = judge(replace(one, steps=tuple(steps)))
     told = f"step {at}: the load had 1.2 of the 3 cores asked for on each node"
     assert result.reasons == (told,)
-    assert [one.n for one in result.figures] == [spread, 6]
+    assert [one.n for one in result.figures[:2]] == [spread, 6]
 
 
 def test_answers_that_did_not_come_void_a_turn() -> None:
@@ -152,7 +153,7 @@ def test_a_run_that_ended_in_a_block_has_the_others() -> None:
     one = placed(7)
     result = judge(replace(one, steps=one.steps[:-3]))
     assert result.verdict is Verdict.PASS
-    assert {found.n for found in result.figures} <= {6, 7}
+    assert {found.n for found in result.figures[:2]} <= {6, 7}
     assert judge(replace(one, steps=one.steps[:3])).verdict is Verdict.UNKNOWN
 
 

@@ -1,0 +1,96 @@
+"""How long the API servers took by their own account, by verb and scope: the differences of their
+buckets, added up over a span of time, over all resources and all servers.
+
+`engine.accounts` writes a fact for each window between two pages of a server. Pages do not keep to
+steps: where no window lies within the time, those count that mostly do, and the figure says so.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from stressor.core import histogram
+from stressor.core.evidence import PhaseEvidence, Window
+from stressor.core.findings import Figure
+
+TOPIC = "api_verbs"
+SOURCE = "the API servers' own histograms"
+LEAST_COUNT = 6
+"""The median of fewer lies outside of all observations in more than 5 of 100 cases: 2 · 0.5^n."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Counted:
+    """What one server finished between two of its pages."""
+
+    time: Window
+    verbs: Mapping[str, histogram.Window]
+
+    def share(self, spans: Sequence[Window]) -> float:
+        """How much of its time lies in them."""
+        own = self.time
+        inside = (min(own.to_s, one.to_s) - max(own.from_s, one.from_s) for one in spans)
+        return sum(max(0.0, time_s) for time_s in inside) / own.length_s
+
+
+def record(
+    server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]
+) -> Mapping[str, object]:
+    """The fact of one window. All verbs are of one metric, so their edges are written once; the
+    last count of each is that of +Inf."""
+    edges_s = [edge_s for edge_s, _ in next(iter(verbs.values())).buckets[:-1]]
+    told = {
+        name: {"counts": [count for _, count in one.buckets], "sum_s": round(one.sum_s, 6)}
+        for name, one in verbs.items()
+    }
+    return {"server": server, "from_s": from_s, "to_s": to_s, "edges_s": edges_s, "verbs": told}
+
+
+def figures(
+    phase: PhaseEvidence, spans: Sequence[Window], *, under: str = "", of: str = ""
+) -> Iterator[Figure]:
+    """p50 and p99 of each verb and scope that had LEAST_COUNT requests, between the edges of their
+    buckets. `under` begins each name, `of` ends each source."""
+    mostly = [one for one in _counted(phase) if one.share(spans) > 0.5]
+    within = [one for one in mostly if one.share(spans) >= 1.0]
+    source = f"{SOURCE}{'' if within else ', with some seconds around it'}{of}"
+    verbs = defaultdict[str, list[histogram.Window]](list)
+    for one in within or mostly:
+        for name, window in one.verbs.items():
+            verbs[name].append(window)
+    for name, windows in sorted(verbs.items()):
+        whole = histogram.together(windows)
+        if whole is not None and whole.count >= LEAST_COUNT:
+            yield from _both(f"{under}apiserver_{name}", histogram.summary(whole), source)
+
+
+def _both(name: str, found: histogram.Summary, source: str) -> Iterator[Figure]:
+    """Of too few requests for a 99th percentile, it is the largest."""
+    for part, one in (("p50_s", found.p50), ("p99_s", found.p99 or found.largest)):
+        most_s = None if math.isinf(one.most_s) else one.most_s
+        yield Figure(f"{name}_{part}", one.value_s, source, found.count, None, one.above_s, most_s)
+
+
+def _counted(phase: PhaseEvidence) -> Iterator[_Counted]:
+    """Without what cannot be read."""
+    for fact in (fact for step in phase.steps for fact in step.facts if fact.topic == TOPIC):
+        try:
+            found = _read(fact.data)
+        except (AttributeError, LookupError, OverflowError, TypeError, ValueError):
+            continue
+        if found.time.length_s > 0:
+            yield found
+
+
+def _read(data: Mapping[str, Any]) -> _Counted:
+    edges_s = (*map(float, data["edges_s"]), math.inf)
+    verbs = {name: _window(edges_s, one) for name, one in data["verbs"].items()}
+    return _Counted(Window(float(data["from_s"]), float(data["to_s"])), verbs)
+
+
+def _window(edges_s: Sequence[float], data: Mapping[str, Any]) -> histogram.Window:
+    counts = [int(count) for count in data["counts"]]
+    buckets = tuple(zip(edges_s, counts, strict=True))
+    return histogram.Window(buckets, counts[-1], float(data["sum_s"]))
