@@ -115,7 +115,7 @@ def _flags(run: _Process, facts: Facts) -> dict[str, str]:
 def _args(lines: Sequence[str]) -> Iterator[str]:
     """kubelet-arg of all files: a later one replaces, unless its name ends in a plus. An empty line
     comes before each file, and a bar before each line of it."""
-    files, found = list[list[str]](), list[str]()
+    files, found = [list[str]()], list[str]()
     for line in lines:
         if line.startswith("|"):
             files[-1].append(line[1:])
