@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from stressor.checks.quotas import PodDemand, StepDemand
 from stressor.model import Plan, Step
-from stressor.workloads import on_host, pods_of, workload
+from stressor.workloads import disk, on_host, pods_of, workload
 from stressor.workloads.job import ephemeral_limit_bytes, job_manifest, namespace_manifests
 from stressor.workloads.needs import Needs
 
@@ -50,6 +50,15 @@ def held_bytes(plan: Plan | None) -> Mapping[str, int]:
     for step in () if plan is None else plan.steps:
         for node in step.nodes:
             found[node] = max(found.get(node, 0), needs_of(step).held_bytes)
+    return found
+
+
+def probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
+    """The fastest pace of the fsync probe in each phase that has one."""
+    found: dict[str, int] = {}
+    for step in () if plan is None else plan.steps:
+        if step.kind == disk.KIND and step.params.get("profile") == disk.Profile.FSYNC:
+            found[step.phase] = max(found.get(step.phase, 0), needs_of(step).ios_per_s or 0)
     return found
 
 

@@ -26,6 +26,7 @@ from stressor.checks import (
     login,
     memory_room,
     node_config,
+    probe_pace,
     routes,
     snapshot,
     sshd,
@@ -75,6 +76,7 @@ OF_CLUSTER = (
     cluster.BYSTANDERS,
     isolation.NAME,
     baseline.NAME,
+    probe_pace.NAME,
     etcd_room.NAME,
     hosted.NAME,
     cluster.API,
@@ -160,7 +162,14 @@ def _own_word(kubelets: Future[Mapping[str, Kubelet]], host: str) -> Kubelet | N
         return None
 
 
-ACCEPTABLE = (free_disk.NAME, blast_radius.NAME, snapshot.NAME, etcd_room.NAME, journal_room.NAME)
+ACCEPTABLE = (
+    free_disk.NAME,
+    blast_radius.NAME,
+    snapshot.NAME,
+    etcd_room.NAME,
+    journal_room.NAME,
+    probe_pace.NAME,
+)
 """Checks whose failure somebody may accept with a written reason: neither the abort nor a guard
 stands on them. Everything else is a way to lose control of load."""
 
@@ -207,6 +216,7 @@ def _asks(inspection: Inspection) -> Mapping[str, Ask]:
         cluster.BYSTANDERS: lambda: cluster.judge_bystanders(hosts, needed=soaks(inspection.suite)),
         isolation.NAME: lambda: _storage(inspection),
         baseline.NAME: lambda: _baseline(inspection),
+        probe_pace.NAME: lambda: _pace(inspection),
         etcd_room.NAME: lambda: _room(hosts),
         hosted.NAME: lambda: hosted.findings(inspection.plan, hosts),
         cluster.API: lambda: cluster.judge_endpoints(_endpoints(hosts)),
@@ -264,10 +274,21 @@ def _storage(inspection: Inspection) -> tuple[Finding, ...]:
     return isolation.judge(found.pairs, hosts, needed=needed, unknown_reason=None)
 
 
-def _baseline(inspection: Inspection) -> tuple[Finding, ...]:
+def _at_rest(inspection: Inspection) -> Mapping[str, probe_pace.Windows]:
+    """Every etcd that names its metrics, a bystander's too."""
     members = [host for host in inspection.inventory.hosts if host.etcd_metrics_url]
     look = Baseline(inspection.slow_fsync_s)
-    read = look.read({host.name: scrape_of(host) for host in members})
+    return look.read({host.name: scrape_of(host) for host in members})
+
+
+def _pace(inspection: Inspection) -> tuple[Finding, ...]:
+    rates = demand.probe_rates_per_s(inspection.plan)
+    members = _at_rest(inspection) if rates else {}
+    return probe_pace.judge(rates, members, disposable=inspection.inventory.disposable)
+
+
+def _baseline(inspection: Inspection) -> tuple[Finding, ...]:
+    read = _at_rest(inspection)
     found = (f for name, windows in read.items() for f in baseline.judge(name, windows))
     why = "no host of the inventory names its etcd's metrics"
     remedy = "etcd_metrics_url: http://127.0.0.1:2381/metrics"

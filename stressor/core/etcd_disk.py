@@ -26,6 +26,11 @@ def commits_per_s(fsync_mean_s: float) -> float:
     return 1.0 / fsync_mean_s
 
 
+def gentle_per_s(fsync_mean_s: float) -> int:
+    """The fastest pace of a probe on a disk with such fsyncs; 0: one a second is too much."""
+    return int(min(PROBE_MOST_PER_S, MOST_SHARE * commits_per_s(fsync_mean_s)))
+
+
 def fit(count: float, mean_s: float, p95_s: float, p99_s: float | None, max_s: float) -> Verdict:
     """Whether etcd could live with such fsyncs. Without a 99th percentile the 95th can condemn, and
     the slowest acquit."""

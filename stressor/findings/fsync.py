@@ -11,6 +11,7 @@ from stressor.core.etcd_disk import (
     PROBE_MOST_PER_S,
     commits_per_s,
     fit,
+    gentle_per_s,
     share,
 )
 from stressor.core.evidence import StepEvidence
@@ -94,7 +95,7 @@ def _intrusion(per_s: float | None, own_mean_s: Mapping[str, float]) -> Iterator
         yield Finding(Verdict.UNKNOWN, text, "baseline: 10s")
     elif taken[1] >= MOST_SHARE:
         host, part = taken
-        gentle = max(1, int(MOST_SHARE * commits_per_s(own_mean_s[host])))
+        gentle = max(1, gentle_per_s(own_mean_s[host]))
         text = f"the probe took {part:.0%} of the fsyncs that the disk of the etcd on {host} can do"
         yield Finding(Verdict.PASS, f"{text}, if it is the same", f"rate_iops: {gentle}")
 

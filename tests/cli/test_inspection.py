@@ -11,6 +11,7 @@ import pytest
 
 from stressor.checks import cluster, etcd_room, snapshot
 from stressor.checks.base import Level
+from stressor.cli.demand import probe_rates_per_s
 from stressor.cli.inspection import (
     ACCEPTABLE,
     ASKED_BY_RUN,
@@ -152,3 +153,19 @@ def test_a_run_is_refused_that_is_to_hold_more_than_a_node_has(held: str, *, fit
         return
     with pytest.raises(Refused, match="16777216 MiB are to be held"):
         refuse(here)
+
+
+def test_a_probe_is_refused_where_no_etcd_says_what_its_disk_can_do() -> None:
+    steps = (
+        one_step(0, kind="disk", params={"profile": "fsync", "rate_iops": 2}),
+        one_step(1, kind="disk", params={"profile": "fsync"}),
+        one_step(2, kind="disk", params={"profile": "sync", "rate_iops": 500}),
+    )
+    assert probe_rates_per_s(a_plan(*steps)) == {steps[0].phase: 20}
+    asked = replace(inspection("disk", "probe-pace"), plan=a_plan(*steps))
+    assert "probe-pace" not in ASKED_BY_RUN
+    with pytest.raises(Refused, match="probe-pace: unknown"):
+        refuse(asked)
+    (kept,) = refuse(asked, "probe-pace=a disk of its own")
+    assert kept.endswith("accepted: a disk of its own")
+    assert refuse(replace(asked, plan=a_plan(steps[2]))) == ()
