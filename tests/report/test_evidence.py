@@ -2,9 +2,12 @@
 
 from dataclasses import replace
 
+import pytest
+
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.evidence import Fact, Window
+from stressor.findings import judge
 from stressor.model import LoadResult, Verdict
 from stressor.report.evidence import evidence
 from tests.report.journals import (
@@ -127,3 +130,21 @@ def test_a_run_that_was_killed_has_held_no_known_time() -> None:
     assert phase.after is None
     assert (phase.steps[0].held, phase.steps[0].results) == (None, ())
     assert evidence(journal([])) == ()
+
+
+@pytest.mark.parametrize("landed", ["node1", "node3"])
+def test_load_that_landed_on_the_wrong_node_is_invalid_although_its_tool_passed(
+    landed: str,
+) -> None:
+    """That of node2: beside the other one, or on a host that was to have none."""
+    moved = [
+        (at_s, kind, replace(data, host=landed))
+        if isinstance(data, ev.LoadSeen) and data.host == "node2"
+        else (at_s, kind, data)
+        for at_s, kind, data in clean()
+    ]
+    (phase,) = evidence(journal(moved))
+    assert [result.verdict for result in phase.steps[0].results] == [Verdict.PASS] * 2
+    found = judge(phase)
+    assert found.verdict is Verdict.UNKNOWN
+    assert "step 0: node2: no guard saw the load" in found.reasons

@@ -7,12 +7,15 @@
 import shutil
 import subprocess
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from stressor.findings import judge
 from stressor.model import ParamValue, Verdict
 from stressor.workloads import memory
+from tests.findings.phases import phase, step
 
 FIXTURES = Path(__file__).parent / "fixtures" / "stress_ng"
 MIB = 2**20
@@ -119,3 +122,14 @@ def test_the_bytes_are_resident_while_it_sleeps(tmp_path: Path) -> None:
     result = memory.parse(said, load.returncode, 4.0, "here")
     assert (result.verdict, result.problems) == (Verdict.PASS, ())
     assert result.metrics["written_bytes"] == 64 * MIB
+
+
+def test_a_worker_killed_20_times_with_exit_0_makes_its_phase_invalid() -> None:
+    """The recorded output, with 17 more of its kills."""
+    lines = recorded("vm-killed").replace("OOM restarts: 3", "OOM restarts: 20").splitlines(True)
+    at = next(at for at, line in enumerate(lines) if "child died" in line)
+    result = memory.parse("".join(lines[:at] + 17 * lines[at : at + 2] + lines[at:]), 0, 6.0, "n1")
+    assert (result.verdict, result.metrics["oom_kills_count"]) == (Verdict.UNKNOWN, 20.0)
+    found = judge(phase("memory", [replace(step(0, ["n1"]), results=(result,))]))
+    assert found.verdict is Verdict.UNKNOWN
+    assert "step 0: n1: the kernel killed its worker for memory (20x)" in found.reasons
