@@ -69,6 +69,7 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
             "Pressure of containers: is it measured, what does it cost",
         ),
         "profile": ("stressor.cli.profile:profile", "Which Go function became slower, from pprof"),
+        "pull": ("stressor.cli.pull:pull", "Bring the load image to the nodes, and time that"),
         "recover": ("stressor.cli.recover:recover", "Bring etcd's quorum back, over SSH alone"),
         "report": ("stressor.cli.report:report", "What a run did and found, from its journal"),
         "run": ("stressor.cli.run:run", "Run a phase file: watched, guarded, stopped at a limit"),

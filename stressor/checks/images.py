@@ -67,9 +67,14 @@ def judge(image: str, pull_policy: str, nodes: Sequence[NodeImages]) -> tuple[Fi
     return tuple(_judged(image, pull_policy, node) for node in nodes)
 
 
-def _judged(image: str, policy: str, node: NodeImages) -> Finding:
+def has(image: str, names: Sequence[str]) -> bool:
+    """Whether `image` is among the `names` that a node lists."""
     wanted = _read(image)
-    there = any(wanted.names(_read(name)) for name in node.names)
+    return any(wanted.names(_read(name)) for name in names)
+
+
+def _judged(image: str, policy: str, node: NodeImages) -> Finding:
+    wanted, there = _read(image), has(image, node.names)
     if there and policy != "Always":
         return Finding(NAME, node.host, Level.PASS, f"{image} is there")
     if there:
@@ -87,7 +92,7 @@ def _absent(image: str, policy: str, host: str, obstacle: str) -> Finding:
         remedy = "push it, then stressor_load_image: REGISTRY/NAME:TAG; or import it on the node"
         return Finding(NAME, host, Level.FAIL, text, remedy)
     text = f"{image} is not there: it would be pulled ({policy}) at the start of the load"
-    return Finding(NAME, host, Level.WARN, text, f"crictl pull {image} on the node")
+    return Finding(NAME, host, Level.WARN, text, f"stressor pull, or there: crictl pull {image}")
 
 
 def _unpullable(wanted: _Reference, policy: str) -> Iterator[str]:

@@ -46,12 +46,13 @@ def needed(
     cluster_quotas: bool,
     ceph: bool = False,
     api_load: bool = False,
+    calico: bool = False,
 ) -> tuple[Need, ...]:
     """Every access that a run in `namespace` needs (empty: not chosen yet, so in any).
 
     `storage_class`: a phase asks for a volume. `cluster_quotas`: the API has the group
     quota.openshift.io. `ceph`: a Ceph is to say where volumes are. `api_load`: a phase asks
-    the API servers for ConfigMaps.
+    the API servers for ConfigMaps. `calico`: a phase measures a network that may be Calico's.
     """
     return (
         *_of_cluster(),
@@ -61,6 +62,7 @@ def needed(
         *_of_lock(),
         *_looks_under_load(),
         *_looks(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
+        *(_of_calico() if calico else ()),
     )
 
 
@@ -126,6 +128,10 @@ def _looks_under_load() -> Iterator[Need]:
     """Without it a judgement stays unknown."""
     yield Need("list", "events", looks=True)
     yield Need("get", "/metrics", looks=True)
+
+
+def _of_calico() -> Iterator[Need]:
+    yield Need("list", "felixconfigurations", "crd.projectcalico.org", looks=True)
 
 
 def _looks(*, storage_class: bool, cluster_quotas: bool, ceph: bool) -> Iterator[Need]:

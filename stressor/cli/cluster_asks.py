@@ -29,9 +29,11 @@ from stressor.core.api_load import is_api
 from stressor.core.nodes import nodes_of
 from stressor.engine.startups import free
 from stressor.errors import ConfigError, KubeError
+from stressor.kube import calico
 from stressor.kube.base import AccessQuestion, DryRun, Kube, KubeRefused, NodeFacts
 from stressor.kube.client import connect
 from stressor.model import Inventory, Plan, Role
+from stressor.workloads import network
 from stressor.workloads.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
 
 API_DEADLINE_S = 5.0
@@ -116,12 +118,14 @@ class ClusterAsks:
         return cluster.judge_nodes(self.inventory, tuple(members))
 
     def _access(self, kube: Kube) -> tuple[Finding, ...]:
-        plan = self.plan
+        plan, groups = self.plan, kube.api_groups(deadline_s=API_DEADLINE_S)
+        kinds = () if plan is None else [step.kind for step in plan.steps]
         wanted = rbac.needed(
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(demand.storage_classes(plan)),
             api_load=plan is not None and any(map(is_api, plan.steps)),
-            cluster_quotas=OPENSHIFT_QUOTAS in kube.api_groups(deadline_s=API_DEADLINE_S),
+            cluster_quotas=OPENSHIFT_QUOTAS in groups,
+            calico=calico.GROUP in groups and network.KIND in kinds,
             ceph=self.inventory.ceph_conf_path is not None,
         )
         answers = kube.may(tuple(map(_question, wanted)), deadline_s=API_DEADLINE_S)

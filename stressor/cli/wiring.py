@@ -34,6 +34,7 @@ from stressor.engine.control_server import Control
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.fleet import Fleet
 from stressor.engine.host_load import HostLoads
+from stressor.engine.image_looks import ImageLooks
 from stressor.engine.leadership import Leadership
 from stressor.engine.lock import ClusterLock
 from stressor.engine.looks import Looks
@@ -248,6 +249,7 @@ def _drive(
     performer = Performer(plan, hosts, clock, events, *ends, lead)
     watch = witness.watched(control.watched(logged(request.log, plan.run, narrator.watch)))
     watch = Looks(hosts, hostname, request.api.kube, connect_any, fact).watched(watch)
+    watch = ImageLooks(plan, hostname, request.api.kube, fact).watched(watch)
     known = (plan, hosts, hostname, request.api.kube, connect_any)
     watch = NetworkLooks(*known, fact, starter.halted, request.seats).watched(watch)
     loop = Loop(plan, clock, events, performer, journal, watch, request.hang_after_s)

@@ -40,7 +40,9 @@ TUNNELS: Mapping[str, Tunnel] = MappingProxyType(
         "wireguard": Tunnel(60, ()),
     }
 )
-OVERLAY_FEATURES = ("tcp-segmentation-offload", "tx-checksumming")
+_CALICO_VXLAN = "vxlan.calico"
+_CHECKSUMS = "tx-checksumming"
+OVERLAY_FEATURES = ("tcp-segmentation-offload", _CHECKSUMS)
 """What the tunnel's own device hands on instead of doing it for each packet."""
 
 
@@ -99,13 +101,23 @@ class Traffic:
 
 
 @dataclass(frozen=True, slots=True)
+class Felix:
+    """What Calico is told for a node, by its FelixConfigurations. None: it decides by itself."""
+
+    offload_broken: bool | None = None
+    vxlan_mtu: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class End:
-    """One of the two nodes: the devices by which it reaches the other one, and its pods."""
+    """One of the two nodes: the devices by which it reaches the other one, and its pods. `felix`
+    None: there is no Calico, or its settings could not be read."""
 
     host: str
     underlay: Device | None
     overlay: Device | None
     traffic: Traffic | None = None
+    felix: Felix | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +147,8 @@ def attribute(
     if limits:
         return Attribution(Cause.RATE_LIMIT, (said, *limits))
     cause, why = _by_offloads(least, most, ends)
-    return Attribution(cause, (said, *why, *(line for end in ends for line in _busy(end))))
+    felix = (line for end in ends for line in _told_to_felix(end))
+    return Attribution(cause, (said, *felix, *why, *(line for end in ends for line in _busy(end))))
 
 
 def _limits(end: End, overlay: Throughput) -> Iterator[str]:
@@ -178,6 +191,33 @@ def _lacking(end: End) -> Iterator[str]:
     for name in OVERLAY_FEATURES:
         if tunnel.features.get(name) is False:
             yield f"{end.host}: {tunnel.name} has {name}: off"
+    if _CHECKSUMS not in tunnel.features and _switched_off(end):
+        yield f"{end.host}: {tunnel.name} has its checksums made by a processor, by Felix's word"
+
+
+def _switched_off(end: End) -> bool:
+    """Felix does that to its own VXLAN device alone."""
+    own = end.overlay is not None and end.overlay.name == _CALICO_VXLAN
+    return own and end.felix is not None and end.felix.offload_broken is True
+
+
+def _told_to_felix(end: End) -> Iterator[str]:
+    """Who has set the tunnel up like this. What the device itself says counts first."""
+    tunnel, felix = end.overlay, end.felix
+    if tunnel is None or tunnel.name != _CALICO_VXLAN:
+        return
+    if felix is None:
+        yield f"{end.host}: Felix's settings are unknown"
+        return
+    active = tunnel.features.get(_CHECKSUMS)
+    if felix.offload_broken is not None:
+        said = f"ChecksumOffloadBroken={str(felix.offload_broken).lower()}"
+        but = f", yet {tunnel.name} has it otherwise" if active is felix.offload_broken else ""
+        yield f"{end.host}: Felix's featureDetectOverride has {said}{but}"
+    elif active is False:
+        yield f"{end.host}: no FelixConfiguration sets ChecksumOffloadBroken"
+    if felix.vxlan_mtu:
+        yield f"{end.host}: Felix's vxlanMTU is {felix.vxlan_mtu}"
 
 
 def _unread(end: End) -> Iterator[str]:

@@ -21,7 +21,8 @@ from stressor.engine.dialling import in_thread
 from stressor.errors import KubeError
 from stressor.framing import joined, parse_facts
 from stressor.journal import encode
-from stressor.kube.base import EventFacts, Kube
+from stressor.kube.base import Kube
+from stressor.kube.events import EventFacts
 from stressor.model import Host, Step
 from stressor.probes import memory as probe
 from stressor.probes import node_config as config_probe

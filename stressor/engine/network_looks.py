@@ -8,13 +8,16 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
+from http import HTTPStatus
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
+from stressor.core.overlay import Felix
 from stressor.core.state import RunState, Stage
 from stressor.engine.dialling import in_thread
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, NodeFacts
+from stressor.kube import calico
+from stressor.kube.base import Kube, KubeRefused, NodeFacts
 from stressor.model import Host, Plan, Step
 from stressor.probes import network as probe
 from stressor.probes.network import Look
@@ -26,6 +29,7 @@ TOPIC = "network"
 LOOK_LIMIT_S = 5.0
 """For one look at one host, logging in included."""
 API_LIMIT_S = 2.0
+_NOT_TO_BE_HAD = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
 SPAN_SHARE = 0.5
 """Of the load's time, between the two looks. The first one comes when the guards have seen the load
 and the host has been logged in to, so that the second still finds it there."""
@@ -35,12 +39,14 @@ Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A node and what leads to the other one: its address, and that of its pod. Empty: unknown."""
+    """A node and what leads to the other one: its address, and that of its pod. Empty: unknown.
+    `name` is its own in the API."""
 
     host: Host
     node: str = ""
     pod: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
+    name: str = ""
 
 
 @dataclass(slots=True)
@@ -58,6 +64,7 @@ class NetworkLooks:
     halted: threading.Event
     seats: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     _looked: set[int] = field(default_factory=set, init=False)
+    _felix: tuple[calico.FelixFacts, ...] | None = field(default=None, init=False)
 
     def watched(self, watch: Watch) -> Watch:
         """`watch`, and after it a look where load has just appeared on all nodes of a step."""
@@ -81,6 +88,7 @@ class NetworkLooks:
         remotes = [self.connect(one.host) for one in asked]
         try:
             first = [_ask(*pair) for pair in zip(remotes, asked, strict=True)]
+            in_thread(self.ask_felix, "network-felix")
             self.halted.wait(SPAN_SHARE * (step.warm_up_s + step.hold_s))
             second = first
             if not self.halted.is_set():
@@ -89,8 +97,19 @@ class NetworkLooks:
             for remote in remotes:
                 remote.close()
         seats = [self.seats.get(one.host.name, {}) for one in asked]
-        told = [_told(*looks) for looks in zip(first, second, seats, strict=True)]
+        felix = [_felix_of(one.name, self._felix or ()) for one in asked]
+        told = [_told(*looks) for looks in zip(first, second, seats, felix, strict=True)]
         self.fact(step.index, TOPIC, {"nodes": [one for one in told if one is not None]})
+
+    def ask_felix(self) -> None:
+        """Until the API has answered once. Refused, or without Calico, nothing is known."""
+        if self._felix is not None:
+            return
+        try:
+            self._felix = self.kube.felix(deadline_s=API_LIMIT_S)
+        except KubeError as error:
+            if isinstance(error, KubeRefused) and error.status in _NOT_TO_BE_HAD:
+                self._felix = ()
 
     def _asked(self, step: Step) -> list[Asked]:
         """Each node with the ways to the other. What the API does not say stays unknown."""
@@ -103,7 +122,7 @@ class NetworkLooks:
         names = [self.hostname(name) for name in step.nodes]
         jobs = [job_name(self.plan.run, step.index, name) for name in names]
         return [
-            Asked(host, _address(nodes.get(other)), pods.get(job, ""), _labels(nodes.get(name)))
+            Asked(host, _address(nodes.get(other)), pods.get(job, ""), *_own(nodes.get(name)))
             for host, name, other, job in zip(
                 hosts, names, reversed(names), reversed(jobs), strict=True
             )
@@ -114,8 +133,14 @@ def _address(node: NodeFacts | None) -> str:
     return node.internal_ips[0] if node is not None and node.internal_ips else ""
 
 
-def _labels(node: NodeFacts | None) -> Mapping[str, str]:
-    return {} if node is None else node.labels
+def _own(node: NodeFacts | None) -> tuple[Mapping[str, str], str]:
+    return ({}, "") if node is None else (node.labels, node.name)
+
+
+def _felix_of(node: str, found: tuple[calico.FelixFacts, ...]) -> Felix | None:
+    """Of a node without a name nobody knows whether it has settings of its own."""
+    own = calico.of_node(node, found) if node else None
+    return None if own is None else Felix(own.offload_broken, own.vxlan_mtu)
 
 
 def _ask(remote: Remote, asked: Asked) -> Look | None:
@@ -128,10 +153,11 @@ def _ask(remote: Remote, asked: Asked) -> Look | None:
 
 
 def _told(
-    first: Look | None, second: Look | None, seats: Mapping[str, str]
+    first: Look | None, second: Look | None, seats: Mapping[str, str], felix: Felix | None
 ) -> Mapping[str, object] | None:
     """One look tells how a node is set up; what happened needs two."""
     last = second or first
     if last is None:
         return None
-    return {"end": probe.end_of(last, first), "machine": replace(last.machine, seats=seats)}
+    end = replace(probe.end_of(last, first), felix=felix)
+    return {"end": end, "machine": replace(last.machine, seats=seats)}

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from stressor.core.evidence import PhaseEvidence, StepEvidence, Window
 from stressor.core.findings import Figure, Finding, PhaseResult
+from stressor.core.pulls import TOPIC, Image
 from stressor.core.startups import (
     OFFSET_S,
     Leg,
@@ -80,7 +81,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     legs = tuple(_judged(burst, leg, limit_s) for leg in _legs(burst))
     ready = readiness(phase)
     verdict = merge((ready.verdict, *(one.verdict for one in legs)))
-    rates = rates_per_s(burst.pods)
+    rates = rates_per_s(_warm(burst))
     ceilings = _ceilings(burst.step)
     return PhaseResult(
         phase=phase.phase,
@@ -127,21 +128,33 @@ def _number(value: object) -> float | None:
 
 
 def _flaws(phase: PhaseEvidence, step: StepEvidence, pods: tuple[Startup, ...]) -> Iterator[str]:
-    """What a pod's tool said does not matter here: coming up is what is measured."""
+    """Coming up is what is measured, whatever became of a pod then. But pods that slept to their
+    end unseen by their node's guard have done so elsewhere."""
     if step.stopped:
         yield "the run was stopped in it"
     if not pods:
         yield "the API showed none of its pods"
+    for result in step.results:
+        if result.verdict is Verdict.PASS and not step.seen.get(result.node):
+            yield f"{result.node}: no guard saw the load"
     end_s = step.held.to_s if step.held else step.ordered_s + ARRIVAL_S
     if why := moved(phase, Window(step.ordered_s, end_s)):
         yield why
 
 
 def _legs(burst: _Burst) -> tuple[Leg, Leg]:
-    return scheduler(burst.pods, burst.expected), kubelet(burst.pods, burst.expected)
+    return scheduler(burst.pods, burst.expected), kubelet(_warm(burst), burst.expected)
+
+
+def _warm(burst: _Burst) -> tuple[Startup, ...]:
+    """The pods whose time on their nodes counts: none where a pull may be in it, so that no figure
+    has one, and no history either."""
+    return () if _pulls(burst.step) else burst.pods
 
 
 def _judged(burst: _Burst, leg: Leg, limit_s: float) -> _Judged:
+    if leg.name == "kubelet" and (why := _pulls(burst.step)):
+        return _Judged(leg, Verdict.UNKNOWN, why)
     if not leg.told:
         why = f"{len(leg.spans_s)} of {leg.expected} pods got through {_WHO[leg.name]}"
         return _Judged(leg, Verdict.UNKNOWN, why)
@@ -154,6 +167,20 @@ def _judged(burst: _Burst, leg: Leg, limit_s: float) -> _Judged:
         why = f"{took}, give or take {error_s:.0f} s: too near to {limit_s:g} s to tell"
         return _Judged(leg, Verdict.UNKNOWN, why)
     return _Judged(leg, Verdict.FAIL if half_s > limit_s else Verdict.PASS)
+
+
+def _pulls(step: StepEvidence) -> str:
+    """The nodes whose pods may have waited for their image, in words. One word of a pull outweighs
+    all others. A journal that has none about images is from before they were looked at."""
+    said: dict[str, set[str]] = {}
+    for nodes in (fact.data.get("nodes") for fact in step.facts if fact.topic == TOPIC):
+        for node, image in nodes.items() if isinstance(nodes, Mapping) else ():
+            said.setdefault(node, set()).add(str(image))
+    if cold := ", ".join(node for node, own in said.items() if Image.PULLED in own):
+        return f"the image was pulled on {cold}, which is no kubelet's time: stressor pull, first"
+    if unsure := ", ".join(node for node, own in said.items() if Image.THERE not in own):
+        return f"whether the image was pulled on {unsure} is unknown: stressor pull, first"
+    return ""
 
 
 def _clocks(burst: _Burst) -> str:
@@ -202,7 +229,7 @@ def _seconds(value: float | None) -> str:
 
 
 def _figures(burst: _Burst) -> Iterator[Figure]:
-    for leg in (*_legs(burst), *parts(burst.pods, burst.expected)):
+    for leg in (*_legs(burst), *parts(_warm(burst), burst.expected)):
         for name, share in _SHARES.items():
             value = leg.quantile(share)
             yield Figure(

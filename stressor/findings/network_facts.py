@@ -5,7 +5,7 @@ from typing import Any
 
 from stressor.core.evidence import StepEvidence
 from stressor.core.fabric import Machine
-from stressor.core.overlay import Device, End, Held, Traffic
+from stressor.core.overlay import Device, End, Felix, Held, Traffic
 
 TOPIC = "network"
 
@@ -22,12 +22,13 @@ def told(step: StepEvidence) -> Iterator[tuple[End, Machine]]:
 
 
 def _end(data: Mapping[str, Any]) -> End:
-    traffic = data["traffic"]
+    traffic, felix = data["traffic"], data.get("felix")
     return End(
         data["host"],
         _device(data["underlay"]),
         _device(data["overlay"]),
         None if traffic is None else _traffic(traffic),
+        None if felix is None else Felix(**felix),
     )
 
 

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stressor.errors import KubeError
+from stressor.kube.calico import FelixFacts
+from stressor.kube.events import EventFacts
 from stressor.kube.limits import LimitRangeFacts, QuotaFacts
 from stressor.kube.pods import NodeRequests, PodTimes
 from stressor.kube.volumes import FreeVolume, StorageClassFacts
@@ -121,19 +123,6 @@ class JobFacts:
     condition: str = ""
     reason: str = ""
     deleting: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class EventFacts:
-    """What the cluster noted of a node or a pod. `count`: how often so far."""
-
-    uid: str
-    reason: str
-    kind: str
-    namespace: str
-    name: str
-    message: str
-    count: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,6 +248,14 @@ class Kube(Protocol):
 
     def events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
         """What the cluster still knows that happened to its nodes, and its evictions of pods."""
+        ...
+
+    def events_in(self, space: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
+        """The events of one reason in the namespace `space`."""
+        ...
+
+    def felix(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
+        """Calico's FelixConfigurations. Refused where the API has no such thing."""
         ...
 
     def configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:

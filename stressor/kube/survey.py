@@ -14,12 +14,13 @@ from stressor.kube.base import (
     Access,
     AccessQuestion,
     DryRun,
-    EventFacts,
     KubeRefused,
     NodeImages,
     RunNamespace,
 )
+from stressor.kube.calico import FELIX, FelixFacts, felix
 from stressor.kube.calls import NOT_FOUND, Budget, Calls
+from stressor.kube.events import EventFacts
 from stressor.kube.limits import LimitRangeFacts, QuotaFacts
 from stressor.kube.paths import EVENTS, JOBS, NAMESPACES, NODES, PODS, collection_of
 from stressor.kube.pods import NodeRequests
@@ -61,6 +62,13 @@ class Survey(Calls):
         budget, wanted = Budget("list events", deadline_s), _NODES_AND_EVICTIONS
         told = (one for fields in wanted for one in self._list(EVENTS, "", budget, fields=fields))
         return tuple({one.uid: one for one in map(found.event, told)}.values())
+
+    def events_in(self, space: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
+        path, budget = f"{NAMESPACES}/{space}/events", Budget("list events", deadline_s)
+        return tuple(map(found.event, self._list(path, "", budget, fields=f"reason={reason}")))
+
+    def felix(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
+        return tuple(self._facts(FELIX, felix, Budget("list Felix's settings", deadline_s)))
 
     def api_groups(self, *, deadline_s: float) -> frozenset[str]:
         return self._groups(Budget("list API groups", deadline_s))

@@ -4,7 +4,8 @@ missing is empty or None, never a guess."""
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from stressor.kube.base import Access, AccessQuestion, EventFacts, NodeImages, RunNamespace
+from stressor.kube.base import Access, AccessQuestion, NodeImages, RunNamespace
+from stressor.kube.events import EventFacts
 from stressor.kube.facts import Object, annotations, job_facts, labels, metadata
 from stressor.kube.limits import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.kube.pods import NodeRequests

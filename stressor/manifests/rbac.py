@@ -37,7 +37,7 @@ def needs(profile: Profile, extras: Extras) -> tuple[Need, ...]:
         return looked_at(storage_class=True, **sites)
     if profile is Profile.PPROF:
         return profiled()
-    return needed("", storage_class=True, api_load=extras.api_load, **sites)
+    return needed("", storage_class=True, api_load=extras.api_load, calico=True, **sites)
 
 
 def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, ...]:

@@ -26,7 +26,9 @@ from stressor.workloads.needs import Needs
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
-EVERYTHING = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True)
+EVERYTHING = needed(
+    NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True
+)
 PAST_THE_ADAPTER = (Request("GET", "/metrics"),)
 """`stressor.kube.metrics` asks each API server itself."""
 NOT_A_RESOURCE = {"/apis"}
@@ -84,6 +86,8 @@ USES: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "cluster_uid": lambda kube, _: kube.cluster_uid(deadline_s=1.0),
     "nodes": lambda kube, _: kube.nodes(deadline_s=1.0),
     "events": lambda kube, _: kube.events(deadline_s=1.0),
+    "events_in": lambda kube, _: kube.events_in(NAMESPACE, "Pulled", deadline_s=1.0),
+    "felix": lambda kube, _: kube.felix(deadline_s=1.0),
     "configz": lambda kube, _: kube.configz("w-1", deadline_s=1.0),
     "cadvisor": lambda kube, _: kube.cadvisor("w-1", deadline_s=1.0),
     "api_groups": lambda kube, _: kube.api_groups(deadline_s=1.0),
@@ -128,7 +132,7 @@ def delete_all(kube: Kube) -> None:
 def requests_of_every_verb() -> list[Request]:
     api = MemoryApi()
     api.add_node("w-1")
-    api.groups.add("quota.openshift.io")
+    api.groups |= {"quota.openshift.io", "crd.projectcalico.org"}
     kube = FakeKube(api)
     for use in USES.values():
         use(kube, api)
@@ -223,7 +227,7 @@ def test_what_no_phase_needs_is_not_asked_for(
 
 
 def test_configmaps_are_asked_for_where_api_load_is_planned() -> None:
-    without = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True)
+    without = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True)
     more = {need.verb for need in EVERYTHING if need not in without}
     assert more == {"list", "watch", "create", "delete"}
     assert {need.resource for need in EVERYTHING if need not in without} == {"configmaps"}

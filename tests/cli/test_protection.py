@@ -14,6 +14,7 @@ PHASES = (
 )
 CHANGING = {
     "run": "phases.yaml --image i",
+    "pull": "",
     "drill": "",
     "drill abort": "",
     "recover": "--confirm c",

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.overlay import Cause, Device, End, Held, Throughput, Traffic, attribute
+from stressor.core.overlay import Cause, Device, End, Felix, Held, Throughput, Traffic, attribute
 
 ON = {"tx-udp_tnl-segmentation": True, "tx-udp_tnl-csum-segmentation": True}
 OFF = dict.fromkeys(ON, False)
@@ -138,3 +138,28 @@ def test_a_spread_on_both_sides_of_the_line_tells_nothing() -> None:
         Cause.UNKNOWN,
         "the spread is too wide to tell",
     )
+
+
+def with_felix(nodes: tuple[End, ...], felix: Felix | None) -> tuple[Cause, tuple[str, ...]]:
+    found = attribute(gbit(13.4), gbit(0.8), [replace(end, felix=felix) for end in nodes])
+    return found.cause, found.evidence
+
+
+def test_felix_is_named_as_who_switched_the_offload_off() -> None:
+    cause, said = with_felix(NOTHING, Felix(True, 1450))
+    assert cause is Cause.OFFLOAD
+    assert "n1: Felix's featureDetectOverride has ChecksumOffloadBroken=true" in said
+    assert "n2: Felix's vxlanMTU is 1450" in said
+    assert "n1: no FelixConfiguration sets ChecksumOffloadBroken" in with_felix(NOTHING, Felix())[1]
+
+
+def test_felix_stands_in_for_ethtool_and_does_not_outvote_it() -> None:
+    assert with_felix(ends({}, {}), Felix(True))[0] is Cause.OFFLOAD
+    cause, said = with_felix(SOUND, Felix(True))
+    assert cause is Cause.UNKNOWN
+    assert said[1].endswith("yet vxlan.calico has it otherwise")
+
+
+def test_i4_a_felix_that_was_not_read_is_unknown() -> None:
+    cause, said = with_felix(ends({}, {}), None)
+    assert (cause, said[2]) == (Cause.UNKNOWN, "n2: Felix's settings are unknown")

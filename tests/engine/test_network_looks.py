@@ -8,15 +8,22 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from stressor.core import events as ev
+from stressor.core.evidence import Fact
+from stressor.core.overlay import Felix
 from stressor.engine.network_looks import NetworkLooks
+from stressor.findings.network_facts import told as facts_of
 from stressor.journal import encode
+from stressor.kube import calico
 from stressor.model import Host, Route, Step
 from stressor.remote.base import Completed, Outcome
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import NODES, Story, a_plan, one_step
 from stressor.workloads.job import RUN_LABEL, job_name
+from tests.findings import phases
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "network"
 STEP = one_step(kind="network", params={})
@@ -156,3 +163,29 @@ def test_a_step_is_looked_at_when_its_load_is_on_all_nodes() -> None:
     watch(story.seen().state, tick, ())
     assert looks.shown == [STEP]
     assert told == [tick, tick]
+
+
+@pytest.mark.parametrize("lacks", ["", "calico", "right"])
+def test_felix_is_read_for_each_node_and_unknown_where_it_cannot_be(lacks: str) -> None:
+    site = Site()
+    specs = {
+        "default": {
+            "featureDetectOverride": "SNATFullyRandom=true,ChecksumOffloadBroken=true",
+            "vxlanMTU": 1450,
+        },
+        "node.n2": {"featureDetectOverride": "ChecksumOffloadBroken=false", "vxlanMTU": "odd"},
+    }
+    for name, spec in specs.items():
+        thing = {"kind": "FelixConfiguration", "metadata": {"name": name}, "spec": spec}
+        site.kube.api.add(calico.FELIX, thing)
+    if lacks != "calico":
+        site.kube.api.groups.add(calico.GROUP)
+    if lacks == "right":
+        site.kube.api.denied.add(("list", "felixconfigurations"))
+    looks = site.looks()
+    looks.ask_felix()
+    looks.see(looks.plan.steps[0])
+    fact = Fact(1.0, *site.written.get(timeout=10.0)[1:])
+    found = [end.felix for end, _ in facts_of(replace(phases.step(0, NODES), facts=(fact,)))]
+    assert found == ([None, None] if lacks else [Felix(True, 1450), Felix(False, 1450)])
+    assert sum(one.path == calico.FELIX for one in site.kube.api.requests) == 1

@@ -211,3 +211,36 @@ def test_the_largest_burst_that_counts_is_told() -> None:
     )
     result = judged(replace(slow(), stopped=True), replace(small, facts=few))
     assert figure(result, "scheduler_p50_s").expected == 15
+
+
+def told(*images: Mapping[str, str]) -> PhaseResult:
+    """The slow burst, with what was found out about its image."""
+    facts = [Fact(30.1, "image", {"nodes": nodes}) for nodes in images]
+    return judged(replace(slow(), facts=(*slow().facts, *facts)))
+
+
+UNKNOWN, THERE = dict.fromkeys(NODES, "unknown"), dict.fromkeys(NODES, "there")
+
+
+def test_a_pull_is_not_called_a_slow_kubelet() -> None:
+    result = told(UNKNOWN, THERE, {"n2": "pulled"}, THERE)
+    assert result.verdict is Verdict.UNKNOWN
+    assert result.reasons == (
+        "the image was pulled on n2, which is no kubelet's time: stressor pull, first",
+    )
+    assert {one.name for one in result.figures if one.value and "apiserver" not in one.name} == {
+        f"scheduler_{share}_s" for share in ("p50", "p90", "p99")
+    }
+
+
+def test_i4_an_image_that_nobody_saw_may_have_been_pulled() -> None:
+    result = told(UNKNOWN, {"n1": "there", "n2": "there"})
+    assert result.verdict is Verdict.UNKNOWN
+    assert "pulled on n3 is unknown" in result.reasons[0]
+    assert told(UNKNOWN, THERE) == judged(slow())
+
+
+def test_pods_that_landed_on_the_wrong_node_do_not_count() -> None:
+    result = judged(replace(slow(), seen={"n1": 40, "n3": 20}))
+    assert result.verdict is Verdict.UNKNOWN
+    assert result.reasons == ("step 0: n2: no guard saw the load",)

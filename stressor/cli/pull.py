@@ -1,0 +1,126 @@
+"""`stressor pull`: the load image on the nodes before a run, with the time that each pull took."""
+
+import json
+import os
+import secrets
+import signal
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict
+
+import click
+
+from stressor.cli.clusters import open_cluster
+from stressor.cli.holder import holder
+from stressor.cli.inventories import open_inventory
+from stressor.cli.output import output_option
+from stressor.cli.protection import refuse_protected
+from stressor.config.settings import settings
+from stressor.core.nodes import nodes_of
+from stressor.core.pulls import Image
+from stressor.engine.clock import BootClock
+from stressor.engine.lock import ClusterLock
+from stressor.engine.pull import API_DEADLINE_S, Pull, Puller
+from stressor.errors import ConfigError, ExitCode, Refused
+from stressor.kube.base import Kube
+from stressor.model import Inventory, Role
+from stressor.report.lines import RULE, row
+
+SCHEMA_VERSION = 1
+
+
+@click.command()
+@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
+@click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
+@click.option("--host", multiple=True, metavar="NAME", help="May be repeated. Default: workers.")
+@click.option(
+    "--timeout", type=click.IntRange(1, 3600), default=300, help="For each node, s. Default: 300."
+)
+@output_option
+def pull(
+    inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str
+) -> None:
+    """Start the load image once on each node, one after the other, and say how long its pull took.
+
+    Exit 0: every node has it, and nothing is left in the cluster. 4: not so, or not known.
+    """
+    site = open_inventory(settings(os.environ, inventory_flag=inventory, flags={}).inventory_path)
+    refuse_protected(site.cluster, site.hosts)
+    image = image or site.load_image
+    if image is None:
+        raise ConfigError(("no load image: --image, or stressor_load_image in the inventory",))
+    kube = open_cluster(site)
+    nodes = nodes_for(site, host, kube)
+    puller = Puller(f"p{secrets.token_hex(3)}", kube, image, timeout, BootClock.start())
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    found, left = pulled(puller, nodes, lambda line: click.echo(line, err=output != "text"))
+    code = ExitCode.UNVERIFIED_HOSTS if left or any(p.problem for p in found) else ExitCode.PASS
+    if output == "json":
+        click.echo(_json(image, found, left, code))
+    else:
+        have = sum(not one.problem for one in found)
+        click.echo("\n".join((RULE, *row("IMAGE", f"{image} started on {have} of {len(found)}"))))
+    sys.exit(int(code))
+
+
+def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
+    """The label of each wanted host's node. Raises Refused for another cluster than the pinned one,
+    and for what is no node."""
+    uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
+    if site.cluster_uid not in (None, uid):
+        raise Refused(f"REFUSED: cluster {uid} answers, and the inventory means {site.cluster_uid}")
+    wanted = names or [host.name for host in site.with_role(Role.WORKER)]
+    nodes = nodes_of(site.hosts, kube.nodes(deadline_s=API_DEADLINE_S))
+    if not wanted:
+        raise Refused("REFUSED: the inventory has no worker; name nodes with --host")
+    if missing := [name for name in wanted if name not in nodes]:
+        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}")
+    return {name: nodes[name].hostname for name in wanted}
+
+
+def pulled(
+    puller: Puller, nodes: Mapping[str, str], say: Callable[[str], None]
+) -> tuple[tuple[Pull, ...], tuple[str, ...]]:
+    """What became of each node, and what is left in the cluster. With the cluster's lock: a pull
+    would spoil what a run measures. Raises LockHeld and KubeError."""
+    lock = ClusterLock.take(puller.kube, holder(), puller.run, lambda _topic, _text: None)
+    found = list[Pull]()
+    try:
+        for one in puller.pull(nodes):
+            found.append(one)
+            say("\n".join(row("FAIL" if one.problem else "PASS", f"{one.host}: {_words(one)}")))
+    finally:
+        left = puller.remove()
+        lock.release()
+        for line in _left(puller.namespace, left):
+            say(line)
+    return tuple(found), left
+
+
+def _words(one: Pull) -> str:
+    if one.problem:
+        return one.problem
+    if one.image is Image.THERE:
+        return "was there already"
+    if one.image is Image.UNKNOWN:
+        return "is there; whether it was pulled is unknown: no event of its kubelet was read"
+    return "pulled, in an unknown time" if one.pull_s is None else f"pulled in {one.pull_s:.1f} s"
+
+
+def _left(namespace: str, left: Sequence[str]) -> Iterator[str]:
+    if left:
+        yield from row("LEFT", ", ".join(left))
+        yield from row("NEXT", f"kubectl delete namespace {namespace}")
+
+
+def _json(image: str, found: Sequence[Pull], left: Sequence[str], code: ExitCode) -> str:
+    document = {
+        "schema_version": SCHEMA_VERSION,
+        "verdict": "pass" if code is ExitCode.PASS else "unknown",
+        "exit_code": int(code),
+        "image": image,
+        "nodes": [asdict(one) for one in found],
+        "left": left,
+    }
+    return json.dumps(document, indent=2)

@@ -1,0 +1,126 @@
+"""Bringing the load image to nodes before a run, and timing that by itself.
+
+A Job a node starts the image and ends at once. One node after the other: a pull writes to a disk
+that an etcd may share, and no guard can stop it.
+"""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from stressor.core.pulls import PULLED, Image, image_by, pull_s
+from stressor.engine.clock import Clock
+from stressor.errors import KubeError
+from stressor.kube.base import Kube, PodFacts
+from stressor.model import Step
+from stressor.workloads.job import job_manifest, job_name, namespace_manifests
+from stressor.workloads.needs import Needs
+
+API_DEADLINE_S = 10.0
+DELETE_S = 60.0
+LOOK_S = 0.5
+EVENT_LOOKS = 6
+"""A kubelet's event may come after the end of its pod, or never."""
+_ENDING_S = 10
+_HOPELESS = frozenset({"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"})
+
+
+@dataclass(frozen=True, slots=True)
+class Pull:
+    """One node. `problem` empty: the image was started there, and `image` says whether it had to be
+    pulled for that. `pull_s` is the kubelet's own figure; None: there is none."""
+
+    host: str
+    problem: str = ""
+    image: Image = Image.UNKNOWN
+    pull_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Puller:
+    """`run` names what is made in the cluster; `limit_s` is for each node."""
+
+    run: str
+    kube: Kube
+    image: str
+    limit_s: float
+    clock: Clock
+    pause: Callable[[float], None] = time.sleep
+
+    @property
+    def namespace(self) -> str:
+        return f"stressor-{self.run}"
+
+    def pull(self, nodes: Mapping[str, str]) -> Iterator[Pull]:
+        """`nodes`: each host's kubernetes.io/hostname label. After one whose pull may still be on,
+        no other is begun. Raises KubeError. Whatever happens, `remove` has to follow."""
+        manifests = namespace_manifests(
+            run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False
+        )
+        self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
+        failed = ""
+        for host, node in nodes.items():
+            found = Pull(host, f"not tried after {failed}") if failed else self._one(host, node)
+            failed = failed or (host if found.problem else "")
+            yield found
+
+    def remove(self) -> tuple[str, ...]:
+        """Delete all of it, and see it gone; what is left, or may be."""
+        try:
+            left = self.kube.delete_run(self.run, deadline_s=DELETE_S).left
+        except KubeError as error:
+            return (f"unknown: {error}",)
+        return tuple(f"{one.kind} {one.name}" for one in left)
+
+    def _one(self, host: str, node: str) -> Pull:
+        start_by_unix_s = int(self.clock.unix_s() + self.limit_s)
+        manifest = job_manifest(
+            run=self.run,
+            namespace=self.namespace,
+            image=self.image,
+            step=Step(0, "pull", "pull", (host,), {}, 0.0, 0.0, 0.0, self.limit_s, ()),
+            node=node,
+            argv=("sleep", "0"),
+            start_by_unix_s=start_by_unix_s,
+            end_by_unix_s=start_by_unix_s + _ENDING_S,
+            deadline_s=self.limit_s + _ENDING_S,
+            needs=Needs(),
+        )
+        self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
+        pod = self._awaited(job_name(self.run, 0, node))
+        if pod is None:
+            return Pull(host, f"no pod came within {self.limit_s:g} s")
+        if pod.exit_code != 0:
+            return Pull(host, self._problem(pod))
+        message = self._message(pod)
+        return Pull(host, "", image_by(message), pull_s(message))
+
+    def _awaited(self, job: str) -> PodFacts | None:
+        """The Job's pod when it has ended, cannot have its image, or time is up."""
+        end_s, pod = self.clock.now_s() + self.limit_s, None
+        while self.clock.now_s() < end_s:
+            self.pause(LOOK_S)
+            pods = self.kube.pods(self.run, deadline_s=API_DEADLINE_S)
+            pod = next((one for one in pods if one.job == job), pod)
+            if pod is not None and (pod.finished or pod.reason in _HOPELESS):
+                break
+        return pod
+
+    def _problem(self, pod: PodFacts) -> str:
+        said = ": ".join(filter(None, (pod.reason, pod.message))) or pod.phase
+        if pod.exit_code is not None:
+            return f"the image is there, and ended with {pod.exit_code}: {said}"
+        if pod.finished or pod.reason in _HOPELESS:
+            return said
+        return f"not started within {self.limit_s:g} s: {said}"
+
+    def _message(self, pod: PodFacts) -> str:
+        """Of the pod's event Pulled; empty: there is none, or it may not be read."""
+        with suppress(KubeError):
+            for _ in range(EVENT_LOOKS):
+                for event in self.kube.events_in(self.namespace, PULLED, deadline_s=API_DEADLINE_S):
+                    if event.name == pod.name:
+                        return event.message
+                self.pause(LOOK_S)
+        return ""

@@ -1,0 +1,165 @@
+"""Pulls of the load image: timed apart before a run, and noticed within a burst of pods."""
+
+import queue
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+
+from stressor.cli.pull import nodes_for, pulled
+from stressor.core import events as ev
+from stressor.core.pulls import Image, pull_s
+from stressor.engine.image_looks import ImageLooks
+from stressor.engine.pull import Pull, Puller
+from stressor.errors import KubeError, LockHeld, Refused
+from stressor.model import Host, Inventory, Role, Route
+from stressor.testing.kube import FakeKube, Fault
+from stressor.testing.story import Story, a_plan, one_step
+from stressor.workloads.job import job_name
+
+COLD = 'Successfully pulled image "i" in 1m2.5s (1m10s including waiting). Image size: 9 bytes.'
+WARM = 'Container image "i" already present on machine'
+NODES = {"n1": "n1", "n2": "n2"}
+
+
+def tell(kube: FakeKube, namespace: str, pod: str, reason: str, message: str = "") -> None:
+    about = {"involvedObject": {"kind": "Pod", "name": pod}, "reason": reason, "message": message}
+    event = {"kind": "Event", "metadata": {"name": f"{pod}.{reason}"}, **about}
+    kube.api.add(f"/api/v1/namespaces/{namespace}/events", event)
+
+
+@dataclass(slots=True)
+class Site:
+    """Kubelets that act while the puller pauses, and its clock. `said`: each one's event Pulled;
+    `waiting`: why its pod does not start."""
+
+    said: Mapping[str, str]
+    waiting: Mapping[str, str] = field(default_factory=dict)
+    kube: FakeKube = field(default_factory=FakeKube)
+    lines: list[str] = field(default_factory=list)
+    at_s: float = 0.0
+
+    def now_s(self) -> float:
+        return self.at_s
+
+    def unix_s(self) -> float:
+        return 1_800_000_000.0 + self.at_s
+
+    def pause(self, span_s: float) -> None:
+        self.at_s += span_s
+        pods = [pod for pod in self.kube.pods("p1", deadline_s=1.0) if not pod.finished]
+        assert len(pods) <= 1
+        for pod in pods:
+            if pod.node in self.waiting:
+                state = {"waiting": {"reason": self.waiting[pod.node]}}
+                thing = self.kube.api.objects[f"/api/v1/namespaces/stressor-p1/pods/{pod.name}"]
+                thing["status"]["containerStatuses"][0]["state"] = state
+                continue
+            self.kube.api.finish(pod.job, exit_code=0)
+            if pod.node in self.said:
+                tell(self.kube, pod.namespace, pod.name, "Pulled", self.said[pod.node])
+
+    def pull(self) -> tuple[tuple[Pull, ...], tuple[str, ...]]:
+        return pulled(Puller("p1", self.kube, "i", 5.0, self, self.pause), NODES, self.lines.append)
+
+    def is_clean(self) -> bool:
+        left = self.kube.leftovers("p1", deadline_s=1.0)
+        return not left and self.kube.read_lease(deadline_s=1.0) is None
+
+
+def test_a_cold_pull_is_timed_by_its_kubelet_and_nothing_stays() -> None:
+    site = Site({"n1": COLD, "n2": WARM})
+    assert site.pull() == ((Pull("n1", "", Image.PULLED, 62.5), Pull("n2", "", Image.THERE)), ())
+    assert "n1: pulled in 62.5 s" in site.lines[0]
+    assert site.is_clean()
+
+
+def test_i4_without_an_event_a_pull_has_no_time() -> None:
+    assert Site({}).pull()[0][0] == Pull("n1", "", Image.UNKNOWN, None)
+    assert pull_s('Successfully pulled image "i"') is None
+    assert pull_s('Successfully pulled image "i" in 850ms (850ms including waiting)') == 0.85
+
+
+@pytest.mark.parametrize(
+    ("reason", "problem"),
+    [
+        ("ErrImagePull", "ErrImagePull"),
+        ("ContainerCreating", "not started within 5 s: ContainerCreating"),
+    ],
+)
+def test_after_a_node_that_fails_no_other_is_tried(reason: str, problem: str) -> None:
+    site = Site({}, {"n1": reason})
+    assert site.pull()[0] == (Pull("n1", problem), Pull("n2", "not tried after n1"))
+    assert site.is_clean()
+
+
+def test_an_api_that_fails_midway_is_cleaned_up_after() -> None:
+    site = Site({})
+    site.kube.api.fail(Fault("POST", "/jobs", lands=True))
+    with pytest.raises(KubeError):
+        site.pull()
+    assert site.is_clean()
+
+
+def test_what_could_not_be_removed_is_said() -> None:
+    site = Site({})
+    site.kube.api.denied.add(("list", "namespaces"))
+    assert site.pull()[1][0].startswith("unknown")
+    assert site.lines[-1].endswith("kubectl delete namespace stressor-p1")
+
+
+def test_nothing_is_pulled_beside_a_run_nor_in_another_cluster() -> None:
+    site = Site({})
+    site.kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=60, deadline_s=1.0)
+    with pytest.raises(LockHeld):
+        site.pull()
+    hosts = (Host("n1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),)
+    with pytest.raises(Refused, match="the inventory means other"):
+        nodes_for(Inventory("c", hosts, cluster_uid="other"), (), site.kube)
+    with pytest.raises(Refused, match="not nodes of the cluster: n1"):
+        nodes_for(Inventory("c", hosts), (), site.kube)
+
+
+PLAN = a_plan(one_step(kind="density", params={}))
+
+
+def burst(kube: FakeKube) -> tuple[ImageLooks, "queue.SimpleQueue[Any]"]:
+    """n1 lists the image, n2 does not."""
+    kube.api.add_node("n1", images=((PLAN.image,),))
+    kube.api.add_node("n2")
+    facts: queue.SimpleQueue[Any] = queue.SimpleQueue()
+    return ImageLooks(PLAN, str, kube, lambda _step, _topic, data: facts.put(data["nodes"])), facts
+
+
+@pytest.mark.parametrize(
+    ("events", "after"),
+    [
+        ([], []),
+        ([(0, "n2", "Pulled", WARM)], [{"n2": "there"}]),
+        ([(0, "n2", "Pulling", "")], [{"n2": "pulled"}]),
+        ([(0, "n2", "Pulled", WARM), (0, "n2", "Pulled", COLD)], [{"n2": "pulled"}]),
+        ([(0, "n1", "Pulling", "")], [{"n1": "pulled"}]),
+        ([(1, "n2", "Pulling", "")], []),
+    ],
+)
+def test_a_pull_within_a_burst_is_noted(events: list[Any], after: list[Any]) -> None:
+    kube = FakeKube()
+    looks, facts = burst(kube)
+    looks.before(PLAN.steps[0])
+    for at, (step, node, *words) in enumerate(events):
+        tell(kube, PLAN.namespace, f"{job_name(PLAN.run, step, node)}-{at}-x", *words)
+    looks.after(PLAN.steps[0])
+    found = [facts.get() for _ in range(facts.qsize())]
+    assert found == [{"n1": "unknown", "n2": "unknown"}, {"n1": "there"}, *after]
+
+
+def test_a_burst_is_looked_at_as_it_is_ordered_and_when_its_pods_run() -> None:
+    kube = FakeKube()
+    looks, facts = burst(kube)
+    tell(kube, PLAN.namespace, f"{job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
+    watch, story = looks.watched(lambda *_: None), Story(PLAN).to_starting()
+    watch(story.state, ev.Tick(story.at_s, 0.0), ())
+    assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}
+    watch(story.created().seen().state, ev.Tick(story.at_s, 0.0), ())
+    assert facts.get(timeout=10.0) == {"n2": "pulled"}
