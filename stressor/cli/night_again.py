@@ -75,10 +75,12 @@ def once_more(
     where: str,
     env: Mapping[str, str],
     silenced: Callable[[], AbstractContextManager[None]],
+    measure: Callable[[Ran], object] = lambda _ran: None,
 ) -> Iterator[Night]:
     """The night with what a second run of the suspected phases says of them. Without a suspect, or
     after a run that did not come through, nothing is run. `silenced` keeps alerts quiet meanwhile.
-    Whatever ends the block, the exit code of a second run that was stopped reaches the caller."""
+    `measure` puts what a Prometheus says beside the journal. Whatever ends the block, the exit code
+    of a second run that was stopped reaches the caller."""
     found = suspects(night.found, len(night.history.runs) - 1)
     if how is None or night.run_code not in ENDED or not found:
         yield night
@@ -97,6 +99,7 @@ def once_more(
     with followed(argv_of((str(path), *how.options, *own)), env) as ran:
         stopped = replace(night, again=Night(ran.exit_code, ran.took_s)).stopped_code
         with keeping(stopped), silence:
+            measure(ran)
             yield heard(night, ran, where, env)
 
 

@@ -5,11 +5,13 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
-from stressor.cli import logs, night_again, nights_kept, nights_store, prom_file
+from stressor.cli import logs, night_again, night_metrics, nights_kept, nights_store, prom_file
 from stressor.cli.changepoints import Ruling, accepted, ack_option, rule_options
 from stressor.cli.ci import job
 from stressor.cli.night_run import Ran, argv_of, followed, keeping, warn
@@ -34,6 +36,7 @@ from stressor.report.night import ENDED, Night
     type=click.UNPROCESSED,
     metavar="PHASEFILE|PLAN [OPTION OF RUN]...",
 )
+@night_metrics.metrics_options
 @notify_option
 @rule_options
 @ack_option
@@ -65,6 +68,7 @@ def nightly(
     textfile: Path | None,
     store: str | None,
     output: str,
+    **more: Any,
 ) -> None:
     """Run PHASEFILE as `stressor run` does, keep what it measured, and say what became worse.
 
@@ -76,6 +80,7 @@ def nightly(
     rules = Ruling.of(directions, precisions, max_p)
     acks = accepted(ack)
     again = None if confirm_within is None else night_again.asked(words, confirm_within)
+    queries = night_metrics.asked(more)
     where = place(store)
     if textfile is not None:
         prom_file.checked(textfile)
@@ -85,12 +90,14 @@ def nightly(
     silence = ExitStack()
     silence.enter_context(others.silenced())
     env = {**os.environ, **_logged()}
+    measure = partial(night_metrics.measure, queries, env)
     # The end of a silence may be waited for: whoever is impatient then still gets the run's code.
     with followed(argv_of(words), env) as ran, keeping(ran.exit_code), silence:
         ended_unix_s = time.time()
-        first = night_of(ran, where, rules, acks, os.environ)
+        unmeasured = measure(ran)
+        first = replace(night_of(ran, where, rules, acks, os.environ), unmeasured=unmeasured)
         once = None if ran.told_to_end else again
-        with night_again.once_more(first, once, where, env, others.silenced) as night:
+        with night_again.once_more(first, once, where, env, others.silenced, measure) as night:
             if junit:
                 write(junit, "w", night_junit.render(night))
             if markdown:

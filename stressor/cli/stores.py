@@ -7,8 +7,10 @@ from pathlib import Path
 
 import click
 
+from stressor.cli import queried_file
 from stressor.config.settings import resolve
 from stressor.core.past import PastRun
+from stressor.core.queried import joined
 from stressor.errors import ConfigError, JournalError
 from stressor.history.store import Store, open_store
 from stressor.journal import encode, read
@@ -53,10 +55,12 @@ def past_run(name: str, option: str | None) -> PastRun:
 
 
 def past_of(path: Path) -> PastRun:
-    """The run of a journal. Raises JournalError, which names the file."""
+    """The run of a journal, with what a Prometheus said of it. Raises JournalError, which names the
+    file."""
     journal = read(path)
     try:
-        return past(journal)
+        run = past(journal)
+        return joined(run, queried_file.load(path, run.run))
     except JournalError as error:
         raise JournalError(f"{path}: {error}") from error
 

@@ -16,6 +16,7 @@ from stressor.config.schema import Name, Strict, complaint
 from stressor.config.units import duration_s
 from stressor.config.yamlfile import Document, Mistake, did_you_mean, read_yaml, refuse
 from stressor.core import promql
+from stressor.core.changepoint import Worse
 from stressor.core.promql import ELAPSED, Kind, Profile, Query
 from stressor.errors import ConfigError
 
@@ -65,6 +66,12 @@ def _query(value: object) -> str:
     return value.strip()
 
 
+def _worse(value: object) -> Worse:
+    if isinstance(value, str) and value in tuple(Worse):
+        return Worse(value)
+    raise ValueError("must be higher, lower or either")
+
+
 def _step_s(value: object) -> float:
     step_s = duration_s(value)
     if step_s < LEAST_STEP_S:
@@ -78,6 +85,7 @@ class QueryEntry(Strict):
     name: Annotated[str, BeforeValidator(_name)]
     query: Annotated[str, BeforeValidator(_query)]
     instant: bool = False
+    worse: Annotated[Worse, BeforeValidator(_worse)] = Worse.EITHER
 
 
 class ProfileEntry(Strict):
@@ -126,7 +134,9 @@ def _given_step_s(text: str) -> float:
 def _profile(entry: ProfileEntry, tokens: Mapping[str, str]) -> Profile:
     """`$elapsed` stays: it is another one for each span."""
     filling = {**tokens, ELAPSED: f"${ELAPSED}"}
-    queries = (Query(q.name, promql.filled(q.query, filling), q.instant) for q in entry.queries)
+    queries = (
+        Query(q.name, promql.filled(q.query, filling), q.instant, q.worse) for q in entry.queries
+    )
     return Profile(entry.profile, entry.step, tuple(queries))
 
 

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.core.changepoint import Worse
+
 ELAPSED = "elapsed"
 """The variable that every query has: how long the time is that it is asked about."""
 
@@ -42,11 +44,12 @@ class Kind(StrEnum):
 @dataclass(frozen=True, slots=True)
 class Query:
     """One query of a profile: `text` with all variables filled in but `$elapsed`. `instant`: asked
-    once, at the end of a span, and not every step of it."""
+    once, at the end of a span, and not every step of it. `worse` is for whoever compares nights."""
 
     name: str
     text: str
     instant: bool
+    worse: Worse = Worse.EITHER
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ here unless its unit misleads."""
 import re
 
 from stressor.core.changepoint import Worse
+from stressor.core.queried import BEGINNINGS
 
 SPREADS = frozenset({"node_pods_per_s"})
 """Figures whose interval says how far hosts lie apart, and not how far the figure may be off."""
@@ -24,4 +25,7 @@ _ENDS = (
 
 def worse(figure: str) -> Worse | None:
     """By a figure's name; None: it does not say."""
+    for way, beginning in BEGINNINGS.items():
+        if figure.startswith(beginning):
+            return way
     return next((way for end, way in _ENDS if re.search(rf"(?:{end})\Z", figure)), None)

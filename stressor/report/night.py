@@ -55,7 +55,8 @@ class Night:
     had none, or did not say it. `run`: what is kept of it; None: nothing, and `problem` may say
     why. `found` and `context` are the judgement of `history`, which ends with this run; without
     metrics where nothing was judged. `again` is a second run, of what that suspects, and has no
-    history; None: there was none. `seen`: by metric what it says.
+    history; None: there was none. `seen`: by metric what it says. `unmeasured`: by metric why a
+    Prometheus that was asked has no value of it.
     """
 
     run_code: int
@@ -68,6 +69,7 @@ class Night:
     context: Context = NOTHING
     again: "Night | None" = None
     seen: Mapping[str, Seen] = field(default_factory=dict)
+    unmeasured: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def figures(self) -> tuple[int, int]:
@@ -84,11 +86,13 @@ class Night:
 
     @property
     def exit_code(self) -> int:
-        """That of the run, unless it came through: then the worse of it and of the judgement."""
+        """That of the run, unless it came through: then the worse of it and of the judgement. What
+        was asked for and not measured is no pass, though it is too new to be judged."""
         if self.stopped_code not in ENDED:
             return self.stopped_code
-        both = (self.run_code, changepoints.exit_code(self.found, 0))
-        return next(code for code in _WORST_FIRST if code in both)
+        asked = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
+        codes = (self.run_code, changepoints.exit_code(self.found, 0), asked)
+        return next(code for code in _WORST_FIRST if code in codes)
 
 
 def why(night: Night) -> str:
@@ -99,7 +103,19 @@ def why(night: Night) -> str:
         return _WHY.get(night.run_code, "it ended with an error")
     if night.problem:
         return night.problem
-    return "" if night.figures[0] else "none of its figures counts"
+    if not night.figures[0]:
+        return "none of its figures counts"
+    return f"Prometheus has no value of {len(night.unmeasured)}" if night.unmeasured else ""
+
+
+def no_values(night: Night) -> Iterator[str]:
+    """Each reason why a Prometheus has no value, once, with the metrics that it is said of."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in night.unmeasured.items():
+        by_reason.setdefault(reason, []).append(name)
+    for reason, names in by_reason.items():
+        who = ", ".join(names) if len(names) <= changepoints.NAMED else f"{len(names)} metrics"
+        yield f"{who}: {reason}"
 
 
 def _was_killed(night: Night) -> bool:
@@ -146,6 +162,8 @@ def _lines(night: Night) -> Iterator[str]:
     yield from row("NIGHT", headline(night))
     if night.problem and night.problem != why(night):
         yield from row("PROBLEM", night.problem)
+    for told in no_values(night):
+        yield from row("NO VALUE", told)
     if second(night):
         yield from row("AGAIN", second(night))
     if night.history.runs:
@@ -182,6 +200,7 @@ def as_json(night: Night) -> str:
         "not_measured": why(night) or None,
         "problem": night.problem or None,
         "again": _again(night),
+        **({"no_value": dict(night.unmeasured)} if night.unmeasured else {}),
         **changepoints.facts(night.history, night.found, 0, night.context),
     }
     return document(of_exit_code(code), code, next_command(night) or None, facts)

@@ -63,7 +63,7 @@ def _metrics(night: Night) -> Iterator[ElementTree.Element]:
         if one.verdict() is Verdict.FAIL:
             _say(case, "failure", _worse(night, one), _levels(night, name, one), "regression")
         elif one.unknown:
-            _say(case, "error", one.unknown, one.unknown)
+            _say(case, "error", one.unknown, night.unmeasured.get(name, one.unknown))
         elif name in known:
             ack = known[name].ack
             _say(case, "skipped", f"known until {day(known[name])}: {ack.reason}")
@@ -71,7 +71,17 @@ def _metrics(night: Night) -> Iterator[ElementTree.Element]:
             told = " ".join(map(str.strip, reasons(night.history, {name: one}, 0, repeats(night))))
             ElementTree.SubElement(case, "system-out").text = told or _levels(night, name, one)
         yield case
-    for name, runs in night.context.young.items():
+    yield from _unjudged(night)
+
+
+def _unjudged(night: Night) -> Iterator[ElementTree.Element]:
+    for name, reason in night.unmeasured.items():
+        if name not in night.found:
+            case = ElementTree.Element("testcase", name=ascii_only(name))
+            _say(case, "error", reason, reason)
+            yield case
+    young = {name: n for name, n in night.context.young.items() if name not in night.unmeasured}
+    for name, runs in young.items():
         case = ElementTree.Element("testcase", name=ascii_only(name))
         _say(case, "skipped", f"too new to be judged: {runs} runs have measured it")
         yield case

@@ -9,7 +9,7 @@ from stressor.core.verdict import of_exit_code
 from stressor.report.changepoints import causes, day, delta, marked, odds, word
 from stressor.report.lines import moment, number
 from stressor.report.markdown import plain, table
-from stressor.report.night import Night, headline, next_command, repeats, second
+from stressor.report.night import Night, headline, next_command, no_values, repeats, second
 
 MOST_BYTES = 900_000
 """GitHub refuses the summary of a step above 1 MiB, whole
@@ -99,6 +99,7 @@ def _known(night: Night, one: Known, state: str) -> tuple[str, ...]:
 
 def _unknown(night: Night) -> Iterator[str]:
     lines = [f"- {plain(name)}: {one.unknown}" for name, one in night.found.items() if one.unknown]
+    lines += [f"- {plain(told)}" for told in no_values(night)]
     lines += [
         f"- {plain(name)}: too new, measured by {runs} runs"
         for name, runs in night.context.young.items()

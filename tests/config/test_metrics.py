@@ -140,7 +140,9 @@ def test_the_profile_that_is_explained_loads(tmp_path: Path) -> None:
     assert len(load(tmp_path, textwrap.dedent(block)).queries) == 2
 
 
-@pytest.mark.parametrize(("name", "queries"), [("control-plane", 17), ("psi-cost", 14)])
+@pytest.mark.parametrize(
+    ("name", "queries"), [("control-plane", 17), ("psi-cost", 14), ("nightly", 4)]
+)
 def test_the_profiles_that_come_with_stressor_load(name: str, queries: int) -> None:
     profile = load_profile(ROOT / "phases" / "metrics" / f"{name}.yaml", {})
     assert (profile.name, len(profile.queries)) == (name, queries)

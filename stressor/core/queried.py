@@ -1,0 +1,60 @@
+"""What a Prometheus said of the phases of a run, as figures beside the run's own."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+
+from stressor.core.changepoint import Worse
+from stressor.core.findings import Figure
+from stressor.core.over_time import Measured
+from stressor.core.past import PastFigure, PastPhase, PastRun
+
+SOURCE = "Prometheus"
+BEGINNINGS: Mapping[Worse, str] = MappingProxyType(
+    {Worse.HIGHER: "prom_highest_", Worse.LOWER: "prom_lowest_", Worse.EITHER: "prom_mean_"}
+)
+"""Of a figure's name, before that of its query: which of its series counts, and so which way it
+gets worse. Its unit does not say: a kubelet is to take few cores, and load is to get many."""
+
+
+@dataclass(frozen=True, slots=True)
+class Queried:
+    """One query over one phase, as it was `asked`. `problem`: why its figure has no value."""
+
+    phase: str
+    figure: Figure
+    asked: str = ""
+    problem: str = ""
+
+
+def queried(one: Measured, worse: Worse) -> Queried:
+    """The mean over time of the worst series; of all, where no way is the worse one. One figure
+    whatever their labels are: nodes and pods have other names from night to night."""
+    means = [series.mean for series in one.figures]
+    value = None if one.problems or not means else _of_all(means, worse)
+    figure = Figure(BEGINNINGS[worse] + one.name, value, SOURCE, one.n, one.expected)
+    return Queried(one.span, figure, one.asked, "; ".join(one.problems))
+
+
+def _of_all(means: Sequence[float], worse: Worse) -> float:
+    if worse is Worse.EITHER:
+        return math.fsum(one / len(means) for one in means)
+    return max(means) if worse is Worse.HIGHER else min(means)
+
+
+def joined(run: PastRun, found: Sequence[Queried]) -> PastRun:
+    """The run with these figures, too. They count where those of their phase do."""
+    return replace(run, phases=tuple(_joined(phase, found) for phase in run.phases))
+
+
+def _joined(phase: PastPhase, found: Sequence[Queried]) -> PastPhase:
+    its = {one.figure.name: one.figure for one in found if one.phase == phase.phase}
+    more = (PastFigure(figure, SOURCE) for figure in its.values())
+    return replace(phase, figures=(*phase.figures, *more))
+
+
+def unmeasured(found: Sequence[Queried]) -> dict[str, str]:
+    """By metric why it has no value."""
+    lacking = (one for one in found if one.figure.value is None)
+    return {f"{one.phase}/{one.figure.name}": one.problem for one in lacking}
