@@ -9,10 +9,12 @@ import click
 import yaml
 
 from stressor.cli.planning import limit_s
+from stressor.config.units import duration_s
 from stressor.errors import ConfigError
 from stressor.manifests import alerts, cronjob, rbac, systemd
 from stressor.manifests.dashboard import dashboard
 from stressor.manifests.rbac import Extras, Manifest, Profile
+from stressor.manifests.schedule import More
 from stressor.manifests.systemd import usable
 from stressor.report.lines import WIDTH, command
 
@@ -21,6 +23,7 @@ _LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _CALENDAR = re.compile(r"[A-Za-z0-9*:,./~_ +-]+")
 _PATHS = "systemd would read this path otherwise: letters, digits and `_@+:,./-` only"
+_more_argument = click.argument("more", nargs=-1, metavar="[-- OPTION OF NIGHTLY...]")
 _ABOUT = {
     Profile.READONLY: """\
 # What `stressor preflight` reads. This login cannot run load, and preflight
@@ -80,10 +83,17 @@ def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: b
     "--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot end it."
 )
 @click.option("--namespace", default="stressor", show_default=True, help="Must be there already.")
+@_more_argument
 def nightly(
-    image: str, schedule: str, time_zone: str, max_duration: str, why_in_pod: str, namespace: str
+    image: str,
+    schedule: str,
+    time_zone: str,
+    max_duration: str,
+    why_in_pod: str,
+    namespace: str,
+    more: tuple[str, ...],
 ) -> None:
-    """A CronJob that runs a phase file, for another cluster than the tested one.
+    """A CronJob that starts `stressor nightly`, for another cluster than the tested one.
 
     In the tested cluster the load may end the pod that watches it. A run in a pod is refused
     unless somebody writes down why that cannot be; REASON stands in the report.
@@ -97,6 +107,7 @@ def nightly(
         _reason(why_in_pod),
         max_duration,
         _seconds(max_duration),
+        _more(more),
     )
     files = " ".join(f"--from-file={name}" for name in cronjob.FILES)
     secret = command(f"kubectl create secret generic stressor --namespace {namespace} {files}")
@@ -106,7 +117,7 @@ def nightly(
 
 @manifests.group(name="systemd")
 def units() -> None:
-    """A service that runs a phase file on this machine, and its timer."""
+    """A service that starts `stressor nightly` on this machine, and its timer."""
 
 
 @units.command()
@@ -114,7 +125,10 @@ def units() -> None:
 @click.option("--inventory", required=True, help="An Ansible inventory (YAML).")
 @click.option("--max-duration", required=True, metavar="2h", help="As of `stressor run`.")
 @click.option("--user", default="stressor", show_default=True, help="Who can read its files.")
-def service(phasefile: str, inventory: str, max_duration: str, user: str) -> None:
+@_more_argument
+def service(
+    phasefile: str, inventory: str, max_duration: str, user: str, more: tuple[str, ...]
+) -> None:
     """The service, for /etc/systemd/system/NAME.service. Its state is in /var/lib/stressor."""
     python, phases, hosts = map(os.path.abspath, (sys.executable, phasefile, inventory))
     mistakes = [f"{path!a}: {_PATHS}" for path in (python, phases, hosts) if not usable(path)]
@@ -122,7 +136,9 @@ def service(phasefile: str, inventory: str, max_duration: str, user: str) -> Non
         mistakes.append(f"--user {user!a}: is no name of a user")
     if mistakes:
         raise ConfigError(tuple(mistakes))
-    told = systemd.Service(python, phases, hosts, max_duration, _seconds(max_duration), user)
+    told = systemd.Service(
+        python, phases, hosts, max_duration, _seconds(max_duration), user, _more(more)
+    )
     click.echo(systemd.service(told), nl=False)
 
 
@@ -169,6 +185,29 @@ def _reason(text: str) -> str:
     if not text.strip():
         raise ConfigError(("--why-in-pod is empty: a run in a pod needs a reason",))
     return text
+
+
+def _more(words: tuple[str, ...]) -> More:
+    """What no night would take is told now, and not at two. Raises ConfigError."""
+    if not words:
+        return More()
+    # Here and not above: they bring all that a run needs.
+    from stressor.cli.nightly import nightly as night
+    from stressor.cli.run import run
+
+    try:
+        own = night.make_context("nightly", [os.devnull, *words]).params
+        passed = run.make_context("run", list(own["words"])).params
+        if passed["max_duration"] or passed["inventory"] or passed["detach"]:
+            raise ValueError("--max-duration, --inventory and --detach are not for here")
+        if not all(word.isprintable() for word in words):
+            raise ValueError("printable letters only")
+        within = own["confirm_within"]
+        return More(words, None if within is None else duration_s(within))
+    except click.UsageError as error:
+        raise ConfigError((f"options of nightly: {error.format_message()}",)) from error
+    except ValueError as error:
+        raise ConfigError((f"options of nightly: {error}",)) from error
 
 
 def _seconds(max_duration: str) -> float:

@@ -1,11 +1,11 @@
-"""A CronJob that runs a phase file from a pod of another cluster than the tested one."""
+"""A CronJob that starts `stressor nightly` in a pod of another cluster than the tested one."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.errors import ExitCode
 from stressor.manifests.rbac import Manifest
-from stressor.manifests.schedule import DRILL_S, STOP_S, whole_s
+from stressor.manifests.schedule import DRILL_S, STOP_S, More, whole_s
 
 FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
 """What the Secret holds. The inventory names the last three without a folder."""
@@ -31,6 +31,7 @@ class Nightly:
     why_in_pod: str
     max_duration: str
     max_duration_s: float
+    more: More
 
 
 def cronjob(told: Nightly) -> tuple[Manifest, ...]:
@@ -56,7 +57,7 @@ def _job(told: Nightly) -> Manifest:
     """Never tried twice, whatever ended it."""
     return {
         "backoffLimit": 0,
-        "activeDeadlineSeconds": DRILL_S + whole_s(told.max_duration_s),
+        "activeDeadlineSeconds": DRILL_S + whole_s(told.max_duration_s, told.more),
         "podFailurePolicy": {"rules": [_fails(code) for code in _FINAL]},
         "template": {"spec": _pod(told)},
     }
@@ -68,15 +69,15 @@ def _fails(code: ExitCode) -> Manifest:
 
 
 def _pod(told: Nightly) -> Manifest:
-    # Kubernetes puts variables into a command where it reads $(NAME); $$( stands for itself.
-    accepted = f"orchestrator={told.why_in_pod}".replace("$(", "$$(")
-    limit = ["--max-duration", told.max_duration]
-    run = ["stressor", "run", f"{_CONFIG}/phases.yaml", *limit, "--accept", accepted]
+    own = ("--max-duration", told.max_duration, "--accept", f"orchestrator={told.why_in_pod}")
+    words = ("stressor", "nightly", f"{_CONFIG}/phases.yaml", *own, *told.more.words)
+    # Kubernetes puts variables into a command where it reads $(NAME); $$ stands for $.
+    run = [word.replace("$", "$$") for word in words]
     return {
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": STOP_S,
-        # Else the run is process 1, which SIGTERM does not end during preflight (signal(7) has no
-        # default there): it would go on, start its load, and be killed with that alive.
+        # Else the night is process 1, which SIGTERM does not end before its run begins (signal(7)
+        # has no default there): it would go on, start its load, and be killed with that alive.
         "shareProcessNamespace": True,
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
@@ -106,7 +107,10 @@ def _container(name: str, image: str, command: list[str]) -> Manifest:
         "name": name,
         "image": image,
         "command": command,
-        "env": [{"name": key, "value": value} for key, value in _ENV.items()],
+        "env": [
+            *({"name": key, "value": value} for key, value in _ENV.items()),
+            *(_of_secret(variable, key) for variable, key in _STORE.items()),
+        ],
         "resources": {
             "requests": {"cpu": "500m", "memory": "256Mi"},
             "limits": {"cpu": "2", "memory": "1Gi"},
@@ -124,6 +128,13 @@ def _container(name: str, image: str, command: list[str]) -> Manifest:
     }
 
 
+def _of_secret(variable: str, key: str) -> Manifest:
+    found = {"name": _NAME, "key": key, "optional": True}
+    return {"name": variable, "valueFrom": {"secretKeyRef": found}}
+
+
+_STORE: Mapping[str, str] = {"STRESSOR_HISTORY": "history", "PGPASSWORD": "history-password"}
+"""Keys that the Secret may have, by variable. Without them the history is on the state's volume."""
 _ENV: Mapping[str, str] = {
     "HOME": _TMP,
     "STRESSOR_INVENTORY": f"{_CONFIG}/inventory.yaml",

@@ -1,6 +1,7 @@
 """How long what starts runs by itself gives them. Load ends by its own deadlines, long before."""
 
 import math
+from dataclasses import dataclass
 
 from stressor.core.stopping import BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 
@@ -14,6 +15,17 @@ BESIDES_S = 5400
 breach, for which a phase file may allow an hour, or the defragmentation of its members."""
 
 
-def whole_s(max_duration_s: float) -> int:
-    """How long a run may take whose load takes `max_duration_s` at most."""
-    return math.ceil(max_duration_s) + BESIDES_S
+@dataclass(frozen=True, slots=True)
+class More:
+    """Further options of `stressor nightly`. `again_s`: how long they let the load of a second run
+    take; None: there is none."""
+
+    words: tuple[str, ...] = ()
+    again_s: float | None = None
+
+
+def whole_s(max_duration_s: float, more: More) -> int:
+    """How long a night may take whose first run has load for `max_duration_s` at most. A run that
+    came through needs no recovery, which leaves time to ask a Prometheus and to judge."""
+    loads_s = (max_duration_s,) if more.again_s is None else (max_duration_s, more.again_s)
+    return sum(math.ceil(one) + BESIDES_S for one in loads_s)

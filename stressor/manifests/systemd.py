@@ -1,11 +1,12 @@
-"""A service that runs a phase file on this machine, and a timer that starts it."""
+"""A service that starts `stressor nightly` on this machine, and a timer that starts it."""
 
 import re
 from dataclasses import dataclass
 
-from stressor.manifests.schedule import DRILL_S, STOP_S, whole_s
+from stressor.manifests.schedule import DRILL_S, STOP_S, More, whole_s
 
 _PATH = re.compile(r"/[A-Za-z0-9_@+:,./-]*")
+_BARE = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +21,7 @@ class Service:
     max_duration: str
     max_duration_s: float
     user: str
+    more: More
 
 
 def usable(path: str) -> bool:
@@ -27,12 +29,22 @@ def usable(path: str) -> bool:
     return _PATH.fullmatch(path) is not None
 
 
+def _word(text: str) -> str:
+    """Printable text as one word of a command line, in which systemd puts nothing in
+    (systemd.service(5), "Command lines")."""
+    if _BARE.fullmatch(text):
+        return text
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'.replace("%", "%%").replace("$", "$$")
+
+
 def service(told: Service) -> str:
     """The text of a .service file. Never two at a time, and none again by itself: a timer starts
     it, or somebody by hand."""
+    words = (told.phases_path, "--max-duration", told.max_duration, *told.more.words)
     return f"""\
 [Unit]
-Description=stressor run {told.phases_path}
+Description=stressor nightly {told.phases_path}
 Wants=network-online.target
 After=network-online.target
 
@@ -43,15 +55,15 @@ Environment=STRESSOR_STATE=%S/stressor
 Environment=STRESSOR_INVENTORY={told.inventory_path}
 # Whether a drill that failed forbids the run is for the run to say.
 ExecStartPre=-{told.python} -m stressor drill
-ExecStart={told.python} -m stressor run {told.phases_path} --max-duration {told.max_duration}
+ExecStart={told.python} -m stressor nightly {" ".join(map(_word, words))}
 
 # Exit codes 98 and 99 are for people: nothing may start load again.
 Restart=no
 TimeoutStartSec={DRILL_S}
 # The run refuses what would take longer. This ends one that hangs.
-RuntimeMaxSec={whole_s(told.max_duration_s)}
-# Only the run itself is told to stop: it needs its SSH connections to prove
-# that the load is dead.
+RuntimeMaxSec={whole_s(told.max_duration_s, told.more)}
+# Only the night itself is told to stop, and tells its run: that needs its SSH
+# connections to prove that the load is dead.
 KillMode=mixed
 TimeoutStopSec={STOP_S}
 

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from stressor.cli.aftercare import OVERRUN_S
 from stressor.cli.inspection import accepted
 from stressor.cli.manifests import manifests
+from stressor.cli.nightly import nightly
 from stressor.cli.run import run
 from stressor.config.recover_rules import MOST_S
 from stressor.core.stopping import BUDGET_S, CLEANING_LIMIT_S, START_BY_S
@@ -59,11 +60,13 @@ def test_an_api_server_knows_every_field() -> None:
 
 
 def options_of_run(words: list[str], folder: Path) -> dict[str, Any]:
-    """What `stressor run` makes of a command line whose phase file is there."""
+    """What the run of a night makes of a command line whose phase file is there."""
     file = folder / "phases.yaml"
     file.touch()
     there = [str(file) if word.endswith("phases.yaml") else word for word in words]
-    context: click.Context = run.make_context("run", there)
+    context: click.Context = run.make_context(
+        "run", list(nightly.make_context("nightly", there).params["words"])
+    )
     return context.params
 
 
@@ -99,11 +102,11 @@ def test_a_cronjob_says_whose_two_o_clock_is_meant() -> None:
         assert job["spec"]["timeZone"] == zone
 
 
-def test_a_cronjob_calls_run_as_it_is(cronjob: dict[str, Any], tmp_path: Path) -> None:
+def test_a_cronjob_calls_nightly_as_it_is(cronjob: dict[str, Any], tmp_path: Path) -> None:
     (container,) = cronjob["jobTemplate"]["spec"]["template"]["spec"]["containers"]
     program, verb, *words = container["command"]
     found = options_of_run(words, tmp_path)
-    assert (program, verb, found["max_duration"]) == ("stressor", "run", "2h")
+    assert (program, verb, found["max_duration"]) == ("stressor", "nightly", "2h")
     # Kubernetes makes $( of it again, and looks for no variable.
     assert all("$$(other)" in one for one in found["accept"])
     told = accepted(tuple(one.replace("$$(", "$(") for one in found["accept"]))
@@ -132,9 +135,46 @@ def test_a_service_runs_once_and_is_stopped_so_that_it_can_prove_it(tmp_path: Pa
     assert int(found["TimeoutStopSec"][0]) > STOPPING_S
     python, *module, verb, phases, limit, value = found["ExecStart"][0].split()
     words = [phases, limit, value]
-    assert (python, module, verb) == (sys.executable, ["-m", "stressor"], "run")
+    assert (python, module, verb) == (sys.executable, ["-m", "stressor"], "nightly")
     assert options_of_run(words, tmp_path)["max_duration"] == "2h"
     assert f"STRESSOR_INVENTORY={Path('site.yaml').absolute()}" in found["Environment"]
+
+
+def test_a_history_outlasts_the_pod(cronjob: dict[str, Any]) -> None:
+    pod = cronjob["jobTemplate"]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    env = {one["name"]: one for one in container["env"]}
+    mounted = {one["mountPath"]: one["name"] for one in container["volumeMounts"]}
+    volumes = {one["name"]: one for one in pod["volumes"]}
+    assert "persistentVolumeClaim" in volumes[mounted[env["STRESSOR_STATE"]["value"]]]
+    elsewhere = env["STRESSOR_HISTORY"]["valueFrom"]["secretKeyRef"]
+    assert elsewhere == {"name": "stressor", "key": "history", "optional": True}
+
+
+def test_further_options_reach_the_night_and_a_second_run_has_its_time() -> None:
+    more = ("--", "--confirm-within", "30m", "--set", 'job=^(a|"b")\\d 5%$')
+    found = unit(printed("systemd", "service", "phases.yaml", *flat(SERVICE), *more))
+    assert found["ExecStart"][0].endswith(
+        r'2h --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"'
+    )
+    assert int(found["RuntimeMaxSec"][0]) > LONGEST_S + 1800
+    _, job = yaml.safe_load_all(printed("cronjob", *flat(CRONJOB), *more))
+    spec = job["spec"]["jobTemplate"]["spec"]
+    assert spec["template"]["spec"]["containers"][0]["command"][-4:] == [*more[1:4], f"{more[4]}$"]
+    assert spec["activeDeadlineSeconds"] > int(found["RuntimeMaxSec"][0])
+
+
+@pytest.mark.parametrize(
+    ("more", "why"),
+    [
+        (("--metrcis", "a.yaml"), "No such option"),
+        (("--max-duration", "9h"), "are not for here"),
+        (("--confirm-within", "9"), "is not a duration"),
+        (("--reason", "a\nExecStart=/b"), "printable letters only"),
+    ],
+)
+def test_what_no_night_would_take_is_refused_by_day(more: tuple[str, ...], why: str) -> None:
+    assert why in refused("systemd", "service", "phases.yaml", *flat(SERVICE), "--", *more)
 
 
 def test_a_timer_makes_up_for_no_night() -> None:
