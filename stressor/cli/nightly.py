@@ -11,7 +11,15 @@ from typing import Any
 
 import click
 
-from stressor.cli import logs, night_again, night_metrics, nights_kept, nights_store, prom_file
+from stressor.cli import (
+    logs,
+    night_again,
+    night_metrics,
+    night_profiles,
+    nights_kept,
+    nights_store,
+    prom_file,
+)
 from stressor.cli.changepoints import Ruling, accepted, ack_option, rule_options
 from stressor.cli.ci import job
 from stressor.cli.night_run import Ran, argv_of, followed, keeping, warn
@@ -37,6 +45,7 @@ from stressor.report.night import ENDED, Night
     metavar="PHASEFILE|PLAN [OPTION OF RUN]...",
 )
 @night_metrics.metrics_options
+@night_profiles.profile_options
 @notify_option
 @rule_options
 @ack_option
@@ -81,6 +90,7 @@ def nightly(
     acks = accepted(ack)
     again = None if confirm_within is None else night_again.asked(words, confirm_within)
     queries = night_metrics.asked(more)
+    profiles = night_profiles.asked(more, words)
     where = place(store)
     if textfile is not None:
         prom_file.checked(textfile)
@@ -92,16 +102,20 @@ def nightly(
     env = {**os.environ, **_logged()}
     measure = partial(night_metrics.measure, queries, env)
     # The end of a silence may be waited for: whoever is impatient then still gets the run's code.
-    with followed(argv_of(words), env) as ran, keeping(ran.exit_code), silence:
+    with (
+        night_profiles.recording(profiles, env) as recorded,
+        followed(argv_of(words), env) as ran,
+        keeping(ran.exit_code),
+        silence,
+    ):
         ended_unix_s = time.time()
+        recorded(ran)
         unmeasured = measure(ran)
         first = replace(night_of(ran, where, rules, acks, os.environ), unmeasured=unmeasured)
+        first = night_profiles.attributed(first, profiles, ran, env)
         once = None if ran.told_to_end else again
         with night_again.once_more(first, once, where, env, others.silenced, measure) as night:
-            if junit:
-                write(junit, "w", night_junit.render(night))
-            if markdown:
-                write(markdown, "a", night_markdown.render(night))
+            _reports(night, junit, markdown)
             if textfile is not None:
                 tell(textfile, ran, night, ended_unix_s)
             shown = report.as_json(night) if output == "json" else report.text(night)
@@ -110,6 +124,13 @@ def nightly(
                 click.echo(shown, nl=False)
             others.tell(night, words)
             raise SystemExit(night.exit_code)
+
+
+def _reports(night: Night, junit: str | None, markdown: str | None) -> None:
+    if junit:
+        write(junit, "w", night_junit.render(night))
+    if markdown:
+        write(markdown, "a", night_markdown.render(night))
 
 
 def write(path: str, mode: str, text: str) -> None:

@@ -28,7 +28,7 @@ _SPEEDSCOPE = click.option(
 )
 _FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope replace a file.")
 _COMPONENT = click.Choice([str(one) for one in Component])
-_MOST_S = 300
+MOST_S = 300
 """A server with many busy cores has more stacks by then than are read."""
 
 
@@ -58,7 +58,7 @@ def profile() -> None:
 )
 @click.option(
     "--seconds",
-    type=click.IntRange(1, _MOST_S),
+    type=click.IntRange(1, MOST_S),
     default=30,
     show_default=True,
     help="How long to record. All are recorded at the same time.",

@@ -118,6 +118,17 @@ def around(root: Path, name: str, phase: str | None) -> tuple[Path, Path] | None
     return None
 
 
+def of_run(root: Path, run: str, phase: str) -> Path:
+    """The newest collection below `root` that was recorded while `run` had its load of `phase`.
+    Raises ProfileError where there is none."""
+    for path in sorted(_collections(root), reverse=True) if root.is_dir() else ():
+        with contextlib.suppress(ProfileError):
+            found = load(path)
+            if (found.run, found.phase) == (run, phase):
+                return path
+    raise ProfileError(f"none are kept of run {run}")
+
+
 def _phase(folder: Path) -> str | None:
     """None: its listing cannot be read."""
     with contextlib.suppress(ProfileError):

@@ -16,6 +16,7 @@ from stressor.core.tonight import Known
 from stressor.core.verdict import merge
 from stressor.errors import ExitCode
 from stressor.model import Verdict
+from stressor.report import slower
 from stressor.report.comparison import OTHER, upgrade
 from stressor.report.document import document
 from stressor.report.lines import RULE, ascii_only, item, moment, number, row
@@ -48,7 +49,8 @@ class Context:
     """What is known of a history beside its values. `cluster` and `suite` are those of its runs;
     empty: a file does not say. `young`: metrics that are not judged yet, and how many runs have
     measured each. `known` and `expired` as in `core.tonight`. `causes`: by metric and first run of
-    a change what was another one then; a file does not say."""
+    a change what was another one then; a file does not say. `profiles`: by the same what CPU
+    profiles say of it, where they were asked."""
 
     cluster: str = ""
     suite: str = ""
@@ -56,6 +58,7 @@ class Context:
     known: Sequence[Known] = ()
     expired: Sequence[Known] = ()
     causes: Mapping[tuple[str, int], Between] = field(default_factory=dict)
+    profiles: Mapping[tuple[str, int], Sequence[slower.Slower]] = field(default_factory=dict)
 
     def only(self, names: Sequence[str]) -> "Context":
         """What is known of these metrics."""
@@ -152,7 +155,8 @@ def _metric(
     for one in changes:
         yield from _between(history, one)
         for cause in causes(context, name, one):
-            yield from item(cause, 4)
+            # A path that was folded does not open.
+            yield from [f"      {ascii_only(cause)}"] if cause[:1] == "/" else item(cause, 4)
     for at in found.outliers:
         if any(at == one[0] for one in shown):
             when = moment(history.runs[at].at_s)
@@ -196,6 +200,11 @@ def _between(history: History, change: Change) -> Iterator[str]:
 
 def causes(context: Context, name: str, change: Change) -> Iterator[str]:
     """What may have brought a change, a line each; none where nothing records it."""
+    yield from _changed(context, name, change)
+    yield from slower.lines(context.profiles.get((name, change.first_after), ()))
+
+
+def _changed(context: Context, name: str, change: Change) -> Iterator[str]:
     found = context.causes.get((name, change.first_after))
     if found is None:
         return
@@ -274,6 +283,7 @@ def facts(history: History, found: Found, since: int, context: Context) -> dict[
                 "outliers": [_run(history, name, at) for at in one.outliers if at >= since],
                 "changes": [
                     {**_change(history, name, each), "causes": _causes(context, name, each)}
+                    | _profiles(context, name, each)
                     for each in _recent(one, since)
                 ],
             }
@@ -285,6 +295,11 @@ def facts(history: History, found: Found, since: int, context: Context) -> dict[
 def _causes(context: Context, name: str, change: Change) -> dict[str, Any] | None:
     found = context.causes.get((name, change.first_after))
     return None if found is None else asdict(found)
+
+
+def _profiles(context: Context, name: str, change: Change) -> dict[str, Any]:
+    found = context.profiles.get((name, change.first_after))
+    return {} if found is None else {"profiles": [asdict(one) for one in found]}
 
 
 def _known(history: History, one: Known) -> dict[str, Any]:

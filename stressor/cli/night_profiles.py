@@ -1,0 +1,212 @@
+"""CPU profiles of a night: recorded beside its run, and compared where a metric became worse.
+
+`stressor profile collect` records them, as a child of which the run knows nothing. It is waited for
+only after a run that came through.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from pathlib import Path
+from typing import IO, Any
+from urllib.parse import quote
+
+import click
+
+from stressor.cli import profile_nights
+from stressor.cli.night_run import Ran, warn
+from stressor.cli.profile import MOST_S
+from stressor.config.planfile import is_plan_file, read_plan
+from stressor.engine.profile_folder import of_run, root_of
+from stressor.errors import ExitCode, StressorError
+from stressor.lifeline import journal_path, state_dir
+from stressor.profiles.components import Component
+from stressor.profiles.flame import differential
+from stressor.report import read
+from stressor.report.collected import Compared
+from stressor.report.lines import ascii_only
+from stressor.report.night import ENDED, Night
+from stressor.report.profiles import headings
+from stressor.report.slower import Slower, slower
+
+SECONDS = 15
+"""The shipped density phase holds its load for 20 s. A kubelet at a quarter of a core gives 375
+samples in so long: enough for a new function with 5 % of its time (profiles.change)."""
+LAST_S = 15.0
+"""For profiles to be read and written when the run is over."""
+_NICE = 19
+_OPTIONS = (
+    click.option(
+        "--profile-phase",
+        metavar="NAME",
+        help="Record CPU profiles under its load, and say which function became slower.",
+    ),
+    click.option(
+        "--profile-seconds",
+        type=click.IntRange(1, MOST_S),
+        help=f"For so long; less than a step holds its load.  [default: {SECONDS}]",
+    ),
+    click.option(
+        "--profile-component",
+        multiple=True,
+        type=click.Choice([str(one) for one in Component]),
+        help="Only of this one. May be repeated.  [default: of all]",
+    ),
+    click.option(
+        "--profile-node",
+        multiple=True,
+        metavar="HOST",
+        help="Only on this host. May be repeated.  [default: on all]",
+    ),
+)
+
+
+def profile_options(command: Callable[..., None]) -> Callable[..., None]:
+    """The options that `asked` takes."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """Profiles under the load of `phase`, by the command line `argv`."""
+
+    phase: str
+    argv: tuple[str, ...]
+
+
+def asked(given: Mapping[str, Any], words: Sequence[str]) -> Asked | None:
+    """By the options of a command line, and the `words` for its run; None: no profiles. Raises
+    UsageError and ConfigError."""
+    phase = given["profile_phase"]
+    if not phase:
+        for name in ("seconds", "component", "node"):
+            if given[f"profile_{name}"]:
+                raise click.UsageError(f"--profile-{name} belongs to --profile-phase")
+        return None
+    options = (
+        f"--phase={phase}",
+        f"--seconds={given['profile_seconds'] or SECONDS}",
+        *(f"--component={one}" for one in given["profile_component"]),
+        *(f"--node={one}" for one in given["profile_node"]),
+        *_inventory(words),
+    )
+    verb = (sys.executable, "-m", "stressor", "profile", "collect", "--output=json")
+    return Asked(phase, (*verb, *options))
+
+
+def _inventory(words: Sequence[str]) -> tuple[str, ...]:
+    """The option that names the run's; none where both find it by themselves."""
+    # Here and not above: it brings all that a run needs, and most nights go without.
+    from stressor.cli.run import run
+
+    given = run.make_context("run", list(words), resilient_parsing=True).params
+    path, named = given.get("phasefile"), given.get("inventory")
+    if not named and isinstance(path, Path) and is_plan_file(path):
+        named = read_plan(path).inventory_path
+    return (f"--inventory={named}",) if named else ()
+
+
+@contextmanager
+def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[Ran], None]]:
+    """Profiles are recorded when the phase has its load. What is given is called when the run is
+    over: it ends that, and tells what came of it. The end of the block ends it, too."""
+    if how is None:
+        yield lambda _ran: None
+        return
+    # Memory, and a session of its own, as for the run.
+    with open(os.memfd_create("stressor-profiles"), "r+b") as out:
+        child = subprocess.Popen(
+            how.argv,
+            env=env,
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
+            start_new_session=True,
+        )
+        try:
+            # The run's decider comes first on this machine.
+            with suppress(OSError):
+                os.setpriority(os.PRIO_PROCESS, child.pid, _NICE)
+            yield partial(_end, child, out)
+        finally:
+            child.kill()
+            # A disk that hangs may keep it from dying.
+            threading.Thread(target=child.wait, daemon=True).start()
+
+
+def _end(child: subprocess.Popen[bytes], out: IO[bytes], ran: Ran) -> None:
+    if _has_time(ran):
+        with suppress(subprocess.TimeoutExpired):
+            child.wait(LAST_S)
+        out.seek(0)
+        warn(f"PROFILES  {ascii_only(_outcome(child.poll(), out.read()))}")
+    # It holds nothing, and a collection is written whole or not at all.
+    child.kill()
+
+
+def _has_time(ran: Ran) -> bool:
+    return ran.exit_code in ENDED and not ran.told_to_end
+
+
+def _outcome(code: int | None, said: bytes) -> str:
+    """By the exit code of `profile collect`, None: it has none yet, and all that it has printed."""
+    text = said.decode("utf-8", "replace")
+    if code in (ExitCode.PASS, ExitCode.INCONCLUSIVE):
+        with suppress(ValueError):
+            found, _ = json.JSONDecoder().raw_decode(text, text.index("{"))
+            folder = read.text(found, "folder")
+            every = read.parts(found, "recordings")
+            lacks = (one for one in every if read.text(one, "state") == "missing")
+            whys = dict.fromkeys(f"no {one['component']}: {one['why']}" for one in lacks)
+            return "; ".join((f"kept in {folder}" if folder else "none", *whys))
+    return f"none: {' '.join(text.split()) or 'they were not there when the run was over'}"
+
+
+def attributed(night: Night, how: Asked | None, ran: Ran, env: Mapping[str, str]) -> Night:
+    """The night with what profiles say of each change for the worse. That changes no verdict."""
+    if how is None or not _has_time(ran):
+        return night
+    between = cache(partial(_between, state_dir(env), night.context.cluster, how.phase))
+    runs = night.history.runs
+    found = {
+        (name, one.first_after): between(runs[one.last_before].name, runs[one.first_after].name)
+        for name, judgement in night.found.items()
+        for one in judgement.changes
+        if one.regression and one.resolved_by is None
+    }
+    return replace(night, context=replace(night.context, profiles=found))
+
+
+def _between(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[Slower, ...]:
+    """By the profiles of these very runs: other nights have other changes, too."""
+    root = root_of(state, cluster)
+    try:
+        both = (profile_nights.open_night(of_run(root, run, phase)) for run in (good, bad))
+        found = sorted(profile_nights.compared(*both), key=lambda one: not one.slower)
+    except (StressorError, OSError) as error:
+        return (Slower(phase, why=str(error)),)
+    folder = journal_path(state, bad).absolute().parent
+    return tuple(slower(phase, one, _drawn(one, folder, good)) for one in found)
+
+
+def _drawn(one: Compared, folder: Path, good: str) -> str:
+    """Where its flame graph is; empty: nothing grew, or it cannot be written."""
+    found = one.difference
+    if found is None or not one.slower:
+        return ""
+    path = folder / f"flame-{one.component}-since-{quote(good, safe='')}.svg"
+    drawn = differential(found.before.profile, found.after.profile, found.scale, headings(found))
+    try:
+        path.write_text(drawn, encoding="utf-8")
+    except OSError as error:
+        warn(f"WARNING  {path}: not written: {error.strerror}")
+        return ""
+    return str(path)
