@@ -25,7 +25,7 @@ from stressor.checks import (
 from stressor.checks.base import Finding, Level, unknown
 from stressor.cli import demand
 from stressor.cli.clusters import login_for
-from stressor.core.api_load import is_api
+from stressor.core.api_load import asks_api_servers
 from stressor.core.nodes import nodes_of
 from stressor.engine.startups import free
 from stressor.errors import ConfigError, KubeError
@@ -120,7 +120,7 @@ class ClusterAsks:
         wanted = rbac.needed(
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(demand.storage_classes(plan)),
-            api_load=plan is not None and any(map(is_api, plan.steps)),
+            api_load=plan is not None and any(map(asks_api_servers, plan.steps)),
             cluster_quotas=OPENSHIFT_QUOTAS in kube.api_groups(deadline_s=API_DEADLINE_S),
             ceph=self.inventory.ceph_conf_path is not None,
         )

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from stressor.cli.errand import Said, follow
 from stressor.core.effects import Finish
-from stressor.engine.host_load import on_hosts
+from stressor.engine.host_load import writing
 from stressor.errors import ExitCode, StressorError
 from stressor.findings.etcd_room import DB_GIVEN_BACK
 from stressor.model import Plan
@@ -38,7 +38,7 @@ class GivingBack:
     def attend(self, finish: Finish) -> None:
         """Compact, defragment, and note how large the files are then. Not after a run that was
         stopped: whatever stopped it is looked at first."""
-        steps = [step.index for step in on_hosts(self.plan) if step.params.get("defrag") is True]
+        steps = [step.index for step in writing(self.plan) if step.params.get("defrag") is True]
         if not steps or finish.exit_code != ExitCode.PASS:
             return
         try:

@@ -12,7 +12,7 @@ import click
 
 from stressor.cli import isolation, logs, wiring
 from stressor.cli.clusters import kubeconfig_for
-from stressor.cli.hosted import etcdctls_for
+from stressor.cli.hosted import etcdctls_for, gateways_for
 from stressor.cli.inspection import (
     ASKED_BY_RUN,
     NAMES,
@@ -166,7 +166,7 @@ def _request(options: Options, screen: Unwaited) -> wiring.Request:
         storage_notes=storage.judgement.notes,
     )
     plan = replace(plan, accepted=kept, storage_apart=placement.apart(storage.pairs))
-    etcdctls = etcdctls_for(plan, hosts)
+    etcdctls, gateways = etcdctls_for(plan, hosts), gateways_for(plan, hosts)
     _announce(plan, continued)
     api = wiring.Api(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     return wiring.Request(
@@ -179,6 +179,7 @@ def _request(options: Options, screen: Unwaited) -> wiring.Request:
         screen,
         options.debug_hang_after,
         etcdctls=etcdctls,
+        gateways=gateways,
         continued=continued,
         seats=openstack.seats(plan, hosts.hosts, _say),
         versions=versions,

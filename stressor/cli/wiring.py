@@ -33,6 +33,8 @@ from stressor.engine.control import socket_path
 from stressor.engine.control_server import Control
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.fleet import Fleet
+from stressor.engine.gateway import Gateway
+from stressor.engine.gateway_load import GatewayLoads
 from stressor.engine.host_load import HostLoads
 from stressor.engine.leadership import Leadership
 from stressor.engine.lock import ClusterLock
@@ -91,6 +93,7 @@ class Request:
     hang_after_s: float | None = None
     log: Log = field(default_factory=Silent)
     etcdctls: Mapping[str, Etcdctl] = field(default_factory=dict)
+    gateways: Mapping[str, Gateway] = field(default_factory=dict)
     continued: Continued | None = None
     seats: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -240,6 +243,7 @@ def _drive(
     fact = _fact_noter(clock, journal)
     requesting = api_loads(plan, request.inventory, request.api.login, clock, events, fact)
     starter.requesting = requesting
+    starter.writing = GatewayLoads(plan, clock, events, request.gateways, connect_any, fact)
     aloud = _aloud(note, lambda text: narrator.say(clock.now_s(), text))
     results = Results(plan, clock, events, request.api.kube, hostname, aloud, fact)
     hosts = {host.name: host for host in request.inventory.hosts}

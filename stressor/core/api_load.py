@@ -1,4 +1,5 @@
-"""API load: requests that the run itself makes, no faster than its decider grants them (I2).
+"""API load: requests that the run itself makes, no faster than its decider grants them (I2). They
+go to API servers, or as writes to the JSON API of etcd.
 
 Pure: how many are due by when, and in which order they ask for what.
 """
@@ -9,6 +10,7 @@ from dataclasses import replace
 
 from stressor.core.effects import GrantRequests
 from stressor.core.state import RunState
+from stressor.core.write_capacity import LOADS, by_gateway, load_of
 from stressor.model import ApiVerb, ParamValue, Step
 
 KIND = "api"
@@ -20,12 +22,19 @@ CREDIT_S = 1.0
 
 
 def is_api(step: Step) -> bool:
-    """Whether the load of a step is made of API requests."""
+    """Whether the load of a step is made of requests that the decider grants, to whichever API."""
+    return asks_api_servers(step) or by_gateway(step.params)
+
+
+def asks_api_servers(step: Step) -> bool:
+    """Whether they go to those of Kubernetes."""
     return step.kind == KIND
 
 
 def rate_per_s(params: Mapping[str, ParamValue]) -> int:
     """Requests a second to each server."""
+    if by_gateway(params):
+        return LOADS[load_of(params)].writes_per_s
     return int(params.get("requests_per_s", RATE_PER_S))
 
 

@@ -5,8 +5,10 @@ their answer. Rates, clients and limits are those of its source (etcd v3.6, etcd
 check.go), and have been the same since v3.3.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from statistics import fmean, pstdev
 from types import MappingProxyType
 
 PERF_S = 60.0
@@ -19,6 +21,10 @@ MOST_STDDEV_S = 0.1
 """For the standard deviation of all writes."""
 KEY_BYTES, VALUE_BYTES = 256, 1024
 """Of each write, behind the prefix."""
+ETCDCTL, GATEWAY = "etcdctl", "gateway"
+"""Who writes: that program on a member's host, or the run itself through the JSON gateway."""
+ECHO_S = 0.1
+"""Between two timings of the way to the gateway: so much of a stall may go unseen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +40,16 @@ LOADS: Mapping[str, Load] = MappingProxyType(
 )
 """`s` is the least that etcd's makers ask of any cluster. By their own page on hardware it fits a
 cluster of up to 50 nodes, `m` one of 250, `l` one of 1000, `xl` one of 3000."""
+
+
+def load_of(params: Mapping[str, object]) -> str:
+    """The name of a step's load."""
+    return str(params.get("load", "s"))
+
+
+def by_gateway(params: Mapping[str, object]) -> bool:
+    """Whether the run itself makes the writes of a step."""
+    return params.get("client") == GATEWAY
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +94,56 @@ def shortfalls(found: Measured) -> tuple[str, ...]:
         text = f"standard deviation {1000 * found.stddev_s:.0f} ms"
         lines.append(f"{text}, {1000 * MOST_STDDEV_S:.0f} ms is the most")
     return tuple(lines)
+
+
+@dataclass(frozen=True, slots=True)
+class Timed:
+    """What the run's own clients saw within `span_s`: how long each good write took, to how many
+    etcd said no, and how long questions took on the same way that cost etcd nothing."""
+
+    writes_s: tuple[float, ...]
+    refused: int
+    span_s: float
+    echoes_s: tuple[float, ...]
+
+    @property
+    def metrics(self) -> Mapping[str, float]:
+        """Those of `check perf`, reckoned as it does, and the way's own; as far as known."""
+        found = {
+            "etcd_writes_per_s": float(math.floor(len(self.writes_s) / self.span_s)),
+            "etcd_write_count": float(len(self.writes_s)),
+            "etcd_write_error_count": float(self.refused),
+        }
+        if self.writes_s:
+            found["etcd_write_slowest_s"] = max(self.writes_s)
+            found["etcd_write_stddev_s"] = pstdev(self.writes_s)
+        if self.echoes_s:
+            found["hop_mean_s"], found["hop_slowest_s"] = fmean(self.echoes_s), max(self.echoes_s)
+        return found
+
+
+def client_limit(load: str, timed: Timed) -> str:
+    """Why what fell short cannot be laid at etcd's door; empty: nothing did, or etcd misses a limit
+    even where the way and this machine get all the blame that they may have."""
+    lines = shortfalls(Measured.of(load, timed.metrics))
+    if not lines or timed.refused:
+        return ""
+    if timed.writes_s and any(timed.echoes_s) and shortfalls(_at_best(load, timed)):
+        return ""
+    way = f"took up to {1000 * max(timed.echoes_s):.0f} ms" if timed.echoes_s else "was not timed"
+    return f"this machine or the SSH hop may have been the limit: {'; '.join(lines)}; the hop {way}"
+
+
+def _at_best(load: str, timed: Timed) -> Measured:
+    """etcd without the way. Clients that each wait for their answer make their number of writes in
+    the mean time of one (Little's law). A stall meets one echo and many writes, so each echo weighs
+    as much as it took. What lies between 0 and a most deviates by half of that at most."""
+    most_s = max(timed.echoes_s)
+    way_s = sum(one * one for one in timed.echoes_s) / sum(timed.echoes_s)
+    own_s = fmean(timed.writes_s) - way_s
+    rate = LOADS[load].clients / own_s if own_s > 0 else None
+    slowest_s = max(timed.writes_s) - most_s - ECHO_S
+    return Measured(load, rate, slowest_s, pstdev(timed.writes_s) - most_s / 2, 0.0)
 
 
 @dataclass(frozen=True, slots=True)

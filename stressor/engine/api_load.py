@@ -14,7 +14,7 @@ from functools import partial
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.api_answers import Served
-from stressor.core.api_load import total
+from stressor.core.api_load import asks_api_servers, total
 from stressor.core.placement import bystander_flaws
 from stressor.engine.api_clients import LOOK_S, Client, Grants, Line, Outcome, Tally
 from stressor.engine.clock import Clock
@@ -25,7 +25,7 @@ from stressor.findings.api_facts import TOPIC
 from stressor.model import Inventory, LoadResult, Plan, Step, Verdict
 from stressor.probes import api_requests
 from stressor.probes.api_requests import ApiPage
-from stressor.workloads import api, workload
+from stressor.workloads import api
 
 PAGE_S = 5.0
 """For a server's metrics, as in engine.sampler. A start may wait so long for each of them."""
@@ -35,7 +35,7 @@ BUSY_RATIO = 0.8
 
 def steps_of(plan: Plan) -> tuple[Step, ...]:
     """The steps whose load is made of API requests."""
-    return tuple(step for step in plan.steps if workload(step.kind).needs(step.params).from_here)
+    return tuple(filter(asks_api_servers, plan.steps))
 
 
 def flaws(plan: Plan, inventory: Inventory) -> Iterator[str]:

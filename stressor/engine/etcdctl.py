@@ -25,6 +25,7 @@ DELETE_S = 30
 """What etcdctl itself allows for removing the keys of `check perf`."""
 ENVIRONMENT = ("env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "ETCDCTL_API=3")
 """Nothing of the login: an ETCDCTL_ENDPOINTS beside the flag makes etcdctl give up."""
+_OWN_CLIENT = ", or give the phase `params: {client: gateway}`"
 
 _SAME = """\
 same() { [ "$(sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d ' ' -f 20)" = "$2" ]; }
@@ -104,9 +105,11 @@ def locate(remote: Remote, own: MemberFacts, *, loads: bool = True) -> Etcdctl |
     if path is None:
         version = own.status[-1].version if own.status else "its version"
         remedy = f"put that of etcd {version} into /usr/local/bin"
+        remedy += _OWN_CLIENT if loads else ""
         return Lack(own.host, "no etcdctl, nor one in its etcd's container", remedy)
     if loads and scope != "yes":
-        return Lack(own.host, f"no scope with a time limit: {scope}", "systemd 244 or newer")
+        remedy = f"systemd 244 or newer{_OWN_CLIENT}"
+        return Lack(own.host, f"no scope with a time limit: {scope}", remedy)
     url = f"https://{host_port(gateway.address, port)}"
     papers = (f"--cacert={files.ca}", f"--cert={files.cert}", f"--key={files.key}")
     lent = ("sh", "-c", _AS_IT_LIES, "etcdctl", *etcd) if path.startswith("/proc/") else ()

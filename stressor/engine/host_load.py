@@ -33,7 +33,7 @@ from stressor.remote.base import (
     Unreachable,
     UnreachableReason,
 )
-from stressor.workloads import workload
+from stressor.workloads import control_plane, workload
 from stressor.workloads.job import checked_run
 
 SLACK_S = 5.0
@@ -80,13 +80,18 @@ def on_hosts(plan: Plan) -> tuple[Step, ...]:
     return tuple(step for step, need in needs if need.on_host and not need.from_here)
 
 
+def writing(plan: Plan) -> tuple[Step, ...]:
+    """The steps that write to etcd, by whichever client."""
+    return tuple(step for step in plan.steps if step.kind == control_plane.KIND)
+
+
 def flaws(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Why load on hosts could not be carried out as it is planned, by the files alone."""
+    """Why writes to etcd could not be carried out as they are planned, by the files alone."""
     members = {host.name for host in etcd_hosts(inventory.hosts)}
-    if on_hosts(plan):
+    if writing(plan):
         # Each write is synced on a disk that the etcd of another cluster may use, too.
         yield from bystander_flaws(inventory)
-    for step in on_hosts(plan):
+    for step in writing(plan):
         start = f"step {step.index} ({step.phase}):"
         if len(step.nodes) != 1:
             yield f"{start} etcd is written to from one member: placement needs `count: 1`"

@@ -18,6 +18,7 @@ from typing import Protocol
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S, load_bounds_unix_s
+from stressor.core.write_capacity import by_gateway
 from stressor.engine.clock import Clock
 from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.loop import EventQueue
@@ -80,8 +81,8 @@ class Dropped(Exception):
 @dataclass(slots=True)
 class Starter:
     """Starts steps of one plan, for `owner`. `halted` is set for good by the first stop (I3).
-    `on_hosts` starts what is no pod, `requesting` what is API requests; None: the plan has no such
-    load."""
+    `on_hosts` starts what is no pod, `requesting` what is API requests, `writing` the run's own
+    writes to etcd; None: the plan has no such load."""
 
     plan: Plan
     clock: Clock
@@ -94,6 +95,7 @@ class Starter:
     halted: threading.Event = field(default_factory=threading.Event)
     on_hosts: OnHosts | None = None
     requesting: Requesting | None = None
+    writing: Requesting | None = None
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
 
@@ -109,8 +111,9 @@ class Starter:
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Hand on what API load may ask now. Returns at once."""
-        if self.requesting is not None and not self.halted.is_set():
-            self.requesting.grant(effect)
+        for carrier in (self.requesting, self.writing):
+            if carrier is not None and not self.halted.is_set():
+                carrier.grant(effect)
 
     def _run(self, effect: fx.StartLoad) -> None:
         try:
@@ -252,7 +255,8 @@ class Starter:
     def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:
         why = "nobody here starts load on hosts"
         from_here = workload(step.kind).needs(step.params).from_here
-        carrier = self.requesting if from_here else self.on_hosts
+        own = self.writing if by_gateway(step.params) else self.requesting
+        carrier = own if from_here else self.on_hosts
         if carrier is not None:
             why = carrier.start(step, node, self.halted, ordered_unix_s) or ""
         if why:

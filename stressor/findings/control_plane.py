@@ -12,6 +12,8 @@ from stressor.core.write_capacity import (
     LOADS,
     MOST_SLOWEST_S,
     Measured,
+    by_gateway,
+    load_of,
     shortfalls,
 )
 from stressor.findings import etcd_room
@@ -23,13 +25,16 @@ SLOW_FLUSH_S = 0.010
 """For a healthy disk etcd's makers want the 99th percentile below this (etcd, FAQ); a mean above it
 is a disk that holds back all writes."""
 _NOT_DISK = "not the disk"
+_OWN = "own client over the JSON gateway, SSH hop included, load "
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
     """PASS: etcd carries the smallest load that was tried, each time, and no API server was out of
     service. A larger load that it does not carry is good to know. Where a load had to be stopped
     because of etcd's disk, no figure is needed for a FAIL."""
-    void = {step.index: flaws(phase, step) for step in phase.steps}
+    void = {
+        step.index: flaws(phase, step, seen=not by_gateway(step.params)) for step in phase.steps
+    }
     tries = [(step, _measured(step)) for step in phase.steps if not void[step.index]]
     ready = readiness(phase)
     stalled = tuple(_stalled(phase))
@@ -50,7 +55,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
 
 def _measured(step: StepEvidence) -> Measured:
     metrics = step.results[0].metrics if step.results else {}
-    return Measured.of(str(step.params.get("load", "s")), metrics)
+    return Measured.of(load_of(step.params), metrics)
 
 
 def _smallest(found: Sequence[Measured]) -> list[Measured]:
@@ -131,7 +136,8 @@ def _stalled(phase: PhaseEvidence) -> Iterator[Finding]:
 
 def _figures(tries: Sequence[tuple[StepEvidence, Measured]]) -> Iterator[Figure]:
     for step, found in tries:
-        source = f"etcdctl check perf --load={found.load}, step {step.index}"
+        by = _OWN if by_gateway(step.params) else "etcdctl check perf --load="
+        source = f"{by}{found.load}, step {step.index}"
         rate = found.writes_per_s
         high = None if rate is None else rate + 1
         yield Figure("etcd_writes_per_s", rate, source, low=rate, high=high)
@@ -152,7 +158,21 @@ def _findings(
             text = f"etcd does not carry {found.asked_per_s} writes/s: {'; '.join(lines)}"
             yield Finding(severity, text, _advice(found, _binds(phase, [step])))
     yield from ready
+    yield from _own_client([step for step, _ in tries if by_gateway(step.params)])
     yield from etcd_room.findings(phase)
+
+
+def _own_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
+    """That the figures are not those of etcdctl, and by how much they may differ."""
+    if not steps:
+        return
+    text = "written by stressor's own client over etcd's JSON gateway, not by etcdctl: "
+    text += "each latency includes the SSH hop"
+    timed = [one.metrics for step in steps for one in step.results if "hop_mean_s" in one.metrics]
+    if timed:
+        mean_s, most_s = (max(one[n] for one in timed) for n in ("hop_mean_s", "hop_slowest_s"))
+        text += f", which took {1000 * mean_s:.0f} ms on average and {1000 * most_s:.0f} ms at most"
+    yield Finding(Verdict.PASS, text)
 
 
 def _advice(found: Measured, binds: str) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Figure, Finding
-from stressor.core.write_capacity import DbSize, Growth, growths
+from stressor.core.write_capacity import DbSize, Growth, by_gateway, growths
 from stressor.model import Verdict
 
 DB_BEFORE, DB_AFTER = "etcd_db_before", "etcd_db_after"
@@ -40,13 +40,18 @@ def figures(phase: PhaseEvidence) -> Iterator[Figure]:
 
 def findings(phase: PhaseEvidence) -> Iterator[Finding]:
     """What is to be done about it."""
-    if any(step.seen and left_keys(step) != 0 for step in phase.steps):
+    if any(_began(step) and left_keys(step) != 0 for step in phase.steps):
         run = _name(phase, "run")
         text = f"keys of the load may be left in etcd, below /stressor/{run}/"
         yield Finding(Verdict.UNKNOWN, text, f"stressor cleanup --run {run}")
     grown = _grown(phase)
     if grown is not None and grown.back_bytes >= WORTH_BYTES:
         yield _growth(phase, grown)
+
+
+def _began(step: StepEvidence) -> bool:
+    """No guard sees the writes of the run itself."""
+    return step.held is not None if by_gateway(step.params) else bool(step.seen)
 
 
 def _growth(phase: PhaseEvidence, grown: Growth) -> Finding:

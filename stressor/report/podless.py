@@ -2,7 +2,8 @@
 
 from collections.abc import Iterable, Iterator
 
-from stressor.core.api_load import CREDIT_S, is_api, rate_per_s, total
+from stressor.core.api_load import CREDIT_S, asks_api_servers, rate_per_s, total
+from stressor.core.write_capacity import LOADS, by_gateway, load_of
 from stressor.model import Step
 from stressor.report.lines import item
 from stressor.workloads import api
@@ -10,13 +11,13 @@ from stressor.workloads import api
 
 def without_pod(step: Step) -> Iterator[str]:
     """The lines of one step."""
-    for text in _requests(step) if is_api(step) else _on_host(step):
+    for text in _requests(step) if asks_api_servers(step) else _on_host(step):
         yield from item(text)
 
 
 def own_objects(steps: Iterable[Step]) -> Iterator[str]:
     """What such load creates in the run's namespace."""
-    for step in filter(is_api, steps):
+    for step in filter(asks_api_servers, steps):
         yield f"up to {_objects(step)} ConfigMaps in it, each created and deleted over and over"
 
 
@@ -25,7 +26,14 @@ def _objects(step: Step) -> int:
 
 
 def _on_host(step: Step) -> Iterator[str]:
-    yield f"no pod: on the host itself, as root, in stressor-RUN_{step.index}.scope"
+    if by_gateway(step.params):
+        yield (
+            f"no pod: this run writes to etcd's JSON gateway over SSH, {rate_per_s(step.params)} "
+            f"times a second, {total(step)} times at most, {LOADS[load_of(step.params)].clients} "
+            "at once, as far as its decider lets it"
+        )
+    else:
+        yield f"no pod: on the host itself, as root, in stressor-RUN_{step.index}.scope"
     yield "I/O: writes keys below /stressor/RUN/ of the cluster's etcd, and removes them"
     if step.params.get("defrag"):
         yield "after the run: etcd is compacted, and each member defragmented; it pauses meanwhile"

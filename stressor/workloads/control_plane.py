@@ -3,19 +3,21 @@
 It runs on the host itself, in a transient scope of the run (engine.host_load): etcd's certificates
 stay where they are. Whether etcd is too slow is what the load is to find out: if so, it ends with 1
 and with all of its figures, and has done what it was asked for.
+
+With `client: gateway` no tool is run: the run makes the same writes itself (engine.gateway_load).
 """
 
 import math
 import re
 from collections.abc import Iterator, Mapping
 
-from stressor.core.write_capacity import LOADS
+from stressor.core.write_capacity import ETCDCTL, GATEWAY, LOADS, by_gateway, load_of
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads.needs import Needs
 from stressor.workloads.params import Check, complaints, one_of, yes_or_no
 
 KIND = "control_plane"
-DEFAULTS: Mapping[str, ParamValue] = {"load": "s", "defrag": False}
+DEFAULTS: Mapping[str, ParamValue] = {"load": "s", "defrag": False, "client": ETCDCTL}
 """`defrag`: at the end of the run etcd is compacted and defragmented (cli.giving_back)."""
 touches_storage = False
 """What it writes goes through etcd, as the API's own writes do, and no faster than etcd takes it.
@@ -42,12 +44,23 @@ _EXIT_WORDS = {
     137: "killed (SIGKILL)",
     143: "terminated (SIGTERM)",
 }
-_CHECKS: Mapping[str, Check] = {"load": one_of(*LOADS), "defrag": yes_or_no}
+_CHECKS: Mapping[str, Check] = {
+    "load": one_of(*LOADS),
+    "defrag": yes_or_no,
+    "client": one_of(ETCDCTL, GATEWAY),
+}
+_OWN_LOADS = ("s", "m")
+"""Each client is a thread of the process that has to stop the run in time."""
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """What is wrong with a step's merged parameters; each names its parameter in backticks."""
-    return tuple(text for _, text in complaints(params, _CHECKS))
+    found = tuple(text for _, text in complaints(params, _CHECKS))
+    if not found and by_gateway(params) and load_of(params) not in _OWN_LOADS:
+        return (
+            f"`load` must be s or m with client gateway, more needs etcdctl: {params['load']!r}",
+        )
+    return found
 
 
 def default_gates() -> tuple[Gate, ...]:
@@ -57,14 +70,13 @@ def default_gates() -> tuple[Gate, ...]:
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
     """No pod at all."""
-    return Needs(on_host=True)
+    return Needs(on_host=True, from_here=by_gateway(params))
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """What is asked of etcdctl. Where it lies, how it reaches its etcd and the prefix of the run
     come in on the host. It writes for 60 s, whatever `hold_s` says."""
-    load = {**DEFAULTS, **params}["load"]
-    return ("etcdctl", "check", "perf", f"--load={load}")
+    return () if by_gateway(params) else ("etcdctl", "check", "perf", f"--load={load_of(params)}")
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:

@@ -31,7 +31,8 @@ class Needs:
 
     `on_host`: no pod at all. The load is a program on the node itself, in a transient scope of the
     run (engine.host_load), and nothing else here holds for it. With `from_here` nothing runs there
-    either: the run itself sends requests to the node's API server (engine.api_load).
+    either: the run itself sends requests to the node's API server (engine.api_load), or to its
+    etcd (engine.gateway_load).
 
     `pods` of them run on each node at once. `may_wait`: there may be more of them than the node has
     room for; the others wait for it, and never run.

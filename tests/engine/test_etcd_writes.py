@@ -9,9 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from stressor.core import effects as fx
 from stressor.core import events as ev
+from stressor.engine import gateway
 from stressor.engine.diagnose import Diagnoser
 from stressor.engine.etcdctl import Etcdctl, emptied, locate
+from stressor.engine.gateway_load import GatewayLoads
 from stressor.engine.host_load import HostLoads
 from stressor.lab.places import places
 from stressor.model import Verdict
@@ -95,6 +98,31 @@ def test_keys_that_a_kill_has_left_are_removed_and_others_are_not(
     assert emptied(FakeRemote(machine), ctl, "/stressor/r1/") == 0
     everything = {"key": "AQ==", "range_end": "AA=="}
     left = etcds.ask(first, "/v3/kv/range", everything)["kvs"]
+    assert isinstance(left, list)
+    assert [one["key"] for one in left] == ["L3N0cmVzc29yL3IxMi9h"]
+
+
+def test_the_own_client_writes_through_the_gateway_and_takes_only_its_keys_away(
+    etcds: Etcds,
+) -> None:
+    first, host = etcds.members[0], Ward.host(etcds.members[0])
+    etcds.ask(first, "/v3/kv/put", {"key": "L3N0cmVzc29yL3IxMi9h", "value": "AAAA"})
+    (own,) = Diagnoser(lambda host, route: connect(host, route=route)).ask([host])
+    found = gateway.locate(connect(host), own)
+    assert isinstance(found, gateway.Gateway), found
+    step, events = replace(STEP, params={"client": "gateway"}), queue.SimpleQueue[ev.Event]()
+    notes, clock = dict[str, Mapping[str, object]](), ManualClock()
+    known = (a_plan(step), clock, events, {"n1": found}, connect)
+    loads = GatewayLoads(*known, lambda _, topic, data: notes.update({topic: data}))
+    assert loads.start(step, "n1", threading.Event(), clock.unix_s()) is None
+    loads.grant(fx.GrantRequests(step.index, 12, 1.0, last=True))
+    event = events.get(timeout=60.0)
+    assert isinstance(event, ev.LoadFinished)
+    assert event.result.metrics["etcd_write_count"] == 12
+    assert not [one for one in event.result.problems if "keys" in one or "ended" in one]
+    assert notes["etcd_keys"]["left"] == 0
+    assert notes["etcd_db_after"]["members"]
+    left = etcds.ask(first, "/v3/kv/range", {"key": "AQ==", "range_end": "AA=="})["kvs"]
     assert isinstance(left, list)
     assert [one["key"] for one in left] == ["L3N0cmVzc29yL3IxMi9h"]
 

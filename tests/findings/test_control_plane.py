@@ -159,3 +159,13 @@ def test_i4_keys_that_nobody_has_seen_gone_are_told() -> None:
 def test_i4_writes_alone_are_no_pass() -> None:
     alone = phase("control_plane", [tried(0, GOOD)], [LEADS])
     assert judge(alone).verdict is Verdict.UNKNOWN
+
+
+def test_the_own_client_is_named_and_needs_no_guard_to_see_it() -> None:
+    metrics = GOOD | {"hop_mean_s": 0.004, "hop_slowest_s": 0.03}
+    own = replace(tried(0, metrics), params={"client": "gateway"}, seen={})
+    result = judged([own])
+    assert result.verdict is Verdict.PASS
+    assert result.figures[0].source.startswith("own client over the JSON gateway, SSH hop included")
+    assert "SSH hop, which took 4 ms on average and 30 ms at most" in result.findings[0].text
+    assert "may be left" in judged([replace(own, facts=())]).findings[0].text

@@ -36,6 +36,10 @@ def parsed(text: str, exit_code: int | None) -> LoadResult:
         ({"load": "xs"}, "`load` must be one of s, m, l, xl: 'xs'"),
         ({"load": 1}, "`load` must be one of s, m, l, xl: 1"),
         ({"defrag": "yes"}, "`defrag` must be true or false: 'yes'"),
+        (
+            {"client": "gateway", "load": "l"},
+            "`load` must be s or m with client gateway, more needs etcdctl: 'l'",
+        ),
         ({"laod": "s"}, "unknown parameter `laod` (did you mean `load`?)"),
     ],
 )

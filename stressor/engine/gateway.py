@@ -1,0 +1,112 @@
+"""A member's JSON gateway, for hosts without etcdctl: how it is reached, and what is asked of it
+beside load. The certificate is read from the host once, and stays in this process's memory.
+"""
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+
+from stressor.core.member import MemberFacts
+from stressor.core.write_capacity import DbSize
+from stressor.engine.etcdctl import Lack
+from stressor.engine.snapshot import client_tls
+from stressor.errors import RemoteError
+from stressor.model import Host
+from stressor.probes import etcd_kv
+from stressor.probes.etcd_api import RANGE, STATUS
+from stressor.remote.base import Remote, Stream, TimedOut, Unreachable
+from stressor.remote.endpoint import Endpoint, ask
+from stressor.remote.scrape import Page
+from stressor.remote.tls import TlsStream
+
+ASK_S = 6.0
+"""For one question, with the login before it."""
+DELETE_S = 20.0
+"""For removing the keys: etcd gives up by itself after 7 s, with its default election time-out."""
+_NO_KEYS = "/stressor/-/"
+
+
+@dataclass(frozen=True, slots=True)
+class Gateway:
+    """Where the member on `host` takes JSON, seen from there, with what shows us to it."""
+
+    host: Host
+    at: Endpoint
+
+
+def locate(remote: Remote, own: MemberFacts) -> Gateway | Lack:
+    """The gateway of the member that `own` tells of, once it has answered through a forward."""
+    if own.client_files is None or own.gateway is None:
+        why = own.problem or "not known which certificate its etcd accepts"
+        return Lack(own.host, why, "stressor diagnose")
+    tls = client_tls(remote, own.client_files)
+    if isinstance(tls, str):
+        return Lack(own.host, tls, "stressor diagnose")
+    found = Gateway(remote.host, Endpoint(own.gateway.address, own.gateway.port, tls))
+    line = opened(remote, found, ASK_S)
+    if isinstance(line, str):
+        return Lack(own.host, line, "sshd has to forward to it (AllowTcpForwarding)")
+    line.close()
+    if count(remote, found, _NO_KEYS) is None:
+        return Lack(own.host, f"no keys can be read at {own.gateway}", "stressor diagnose")
+    return found
+
+
+def opened(remote: Remote, to: Gateway, deadline_s: float) -> Stream | str:
+    """A connection that is ready for requests; why there is none, in words."""
+    start = f"no way to its etcd's port {to.at.port}"
+    stream = to.at.opened_by(remote, deadline_s)
+    if isinstance(stream, Unreachable):
+        return f"{start}: {stream.reason}: {stream.detail}"
+    if isinstance(stream, TimedOut):
+        return f"{start} within {stream.after_s:.0f} s"
+    if to.at.tls is None:
+        return stream
+    try:
+        stream.settimeout(deadline_s)
+        inner = TlsStream(stream, to.at.tls)
+        inner.shake_hands()
+    except (RemoteError, TimeoutError) as error:
+        stream.close()
+        return f"{start}: {str(error) or 'no handshake in time'}"
+    return inner
+
+
+def sizes(members: Iterable[Gateway], connect: Callable[[Host], Remote]) -> tuple[DbSize, ...]:
+    """The db of each member that answers. Each is asked on its own host: RKE2 and k3s have their
+    gateways on loopback."""
+    with ThreadPoolExecutor() as pool:
+        return tuple(one for one in pool.map(partial(_size, connect), members) if one is not None)
+
+
+def _size(connect: Callable[[Host], Remote], of: Gateway) -> DbSize | None:
+    with closing(connect(of.host)) as remote:
+        return etcd_kv.size(of.host.name, _asked(remote, of, STATUS, {}, ASK_S))
+
+
+def emptied(
+    remote: Remote, by: Gateway, prefix: str, stopped: Callable[[], bool] = lambda: False
+) -> int | None:
+    """As `etcdctl.emptied`. What the deletion answers is believed by nobody: a read follows."""
+    left = count(remote, by, prefix)
+    if not left or stopped():
+        return left
+    _asked(remote, by, etcd_kv.DELETE, etcd_kv.below(prefix), DELETE_S)
+    return count(remote, by, prefix)
+
+
+def count(remote: Remote, by: Gateway, prefix: str) -> int | None:
+    """How many keys are below `prefix`, by a read that the quorum answers; None: nobody knows."""
+    question = {**etcd_kv.below(prefix), "count_only": True}
+    return etcd_kv.key_count(_asked(remote, by, RANGE, question, ASK_S))
+
+
+def _asked(
+    remote: Remote, to: Gateway, path: str, body: Mapping[str, object], most_s: float
+) -> bytes:
+    """The answer; empty without one, and for a no."""
+    page = ask(remote, to.at, path, json.dumps(body).encode(), deadline_s=most_s)
+    return page.body if isinstance(page, Page) and page.status == 200 else b""

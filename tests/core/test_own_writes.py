@@ -1,0 +1,39 @@
+"""The run's own writes to etcd: granted as API load is, and never blamed on etcd for the way."""
+
+import pytest
+
+from stressor.core import effects as fx
+from stressor.core.api_load import asks_api_servers
+from stressor.core.write_capacity import Timed, client_limit
+from stressor.testing.story import Story, a_plan, one_step
+
+STEP = one_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)
+NEAR, FAR = (0.002,) * 500, (0.45,) * 100
+
+
+def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
+    story = Story(a_plan(STEP)).to_starting().created().quiet(70.0)
+    counts = [one.count for one in story.said if isinstance(one, fx.GrantRequests)]
+    assert sum(counts) == 9000
+    assert max(counts) <= 150
+    assert not asks_api_servers(STEP)
+
+
+@pytest.mark.parametrize(
+    ("writes_s", "echoes_s", "etcds"),
+    [
+        pytest.param((0.3,) * 9000, (0.29,) * 150, True, id="carried over a long way"),
+        pytest.param((0.47,) * 6300, NEAR, True, id="a slow disk"),
+        pytest.param((0.47,) * 6300, FAR, False, id="a slow way"),
+        pytest.param((0.01,) * 6300, NEAR, False, id="idle clients"),
+        pytest.param((0.01,) * 8999 + (0.9,), NEAR, True, id="a stall of etcd"),
+        pytest.param((0.01,) * 8999 + (0.9,), (*NEAR, 0.8), False, id="a stall of the way"),
+        pytest.param((0.01, 0.3) * 4500, NEAR, True, id="an uneven etcd"),
+        pytest.param((0.01, 0.3) * 4500, (0.002, 0.29) * 150, False, id="an uneven way"),
+        pytest.param((0.47,) * 6300, (), False, id="a way that nobody timed"),
+    ],
+)
+def test_a_shortfall_counts_only_where_it_is_one_without_the_way(
+    writes_s: tuple[float, ...], echoes_s: tuple[float, ...], etcds: bool
+) -> None:
+    assert (client_limit("s", Timed(writes_s, 0, 60.0, echoes_s)) == "") is etcds
