@@ -11,8 +11,8 @@ from functools import partial
 
 from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
+from stressor.engine.etcd_tls import client_tls
 from stressor.engine.etcdctl import Lack
-from stressor.engine.snapshot import client_tls
 from stressor.errors import RemoteError
 from stressor.model import Host
 from stressor.probes import etcd_kv

@@ -17,7 +17,7 @@ from urllib.parse import quote
 from stressor.core.quorum import etcd_hosts
 from stressor.engine.api_page import Api, page
 from stressor.engine.diagnose import Diagnoser
-from stressor.engine.snapshot import client_tls
+from stressor.engine.etcd_tls import client_tls
 from stressor.errors import KubeError, RemoteError
 from stressor.framing import host_port
 from stressor.model import Host, Role

@@ -18,24 +18,21 @@ from typing import BinaryIO
 
 from stressor.core.member import ClientFiles, MemberFacts
 from stressor.core.room import SPARE_RATIO
+from stressor.engine.etcd_tls import client_tls
 from stressor.engine.recover_crew import HERE
 from stressor.errors import NoSnapshot, Refused, RemoteError
 from stressor.model import Host
 from stressor.probes import etcd_snapshot
 from stressor.probes.etcd_snapshot import Piece, could_be, piece
-from stressor.probes.host_scripts import papers_argv
-from stressor.probes.papers import parse_papers
-from stressor.remote.base import Completed, Remote, TimedOut, Unreachable
+from stressor.remote.base import Completed, Remote
 from stressor.remote.command import last_line
 from stressor.remote.endpoint import Endpoint, ask_for_lines
 from stressor.remote.local import LocalRemote
-from stressor.remote.tls import TlsError, context
 
 BUDGET_S = 3600.0
 """For all of it: 8 GiB, the largest db that etcd's makers suggest, at 3 MiB/s."""
 SILENCE_S = 60.0
 """Between two pieces: a member's disk may be busy, but not for so long."""
-LOGIN_S = 14.0
 LOOK_S = 900.0
 """For `etcdutl snapshot status`, which reads every key."""
 _CHUNK_BYTES = 2**20
@@ -171,25 +168,6 @@ def proven(path: Path) -> tuple[int, str]:
         if file.read() != digest.digest():
             raise NoSnapshot("not whole: its end is not the sum of what is before it")
     return size_bytes, digest.hexdigest()
-
-
-def client_tls(remote: Remote, files: ClientFiles) -> ssl.SSLContext | str:
-    """The certificate that etcd accepts, read from the host; a text where there is none."""
-    paths = (files.ca, files.cert, files.key)
-    outcome = remote.run(papers_argv("", paths), deadline_s=LOGIN_S)
-    if isinstance(outcome, Unreachable):
-        return f"{outcome.reason}: {outcome.detail}"
-    if isinstance(outcome, TimedOut):
-        return f"no answer within {outcome.after_s:.0f} s"
-    texts = parse_papers(outcome.stdout.decode("utf-8", "replace"), paths)
-    missing = [path for path in paths if path not in texts]
-    if missing:
-        return f"{', '.join(missing)} cannot be read"
-    ca, cert, key = (texts[path] for path in paths)
-    try:
-        return context(f"{ca}\n{cert}", cert, key)
-    except TlsError as error:
-        return str(error)
 
 
 def _pieces(lines: Iterator[bytes]) -> Iterator[Piece]:
