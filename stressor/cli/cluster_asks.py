@@ -25,6 +25,7 @@ from stressor.checks import (
 from stressor.checks.base import Finding, Level, unknown
 from stressor.cli import demand
 from stressor.cli.clusters import login_for
+from stressor.cli.setups import Notebook
 from stressor.core.api_load import is_api
 from stressor.core.nodes import nodes_of
 from stressor.engine.startups import free
@@ -58,11 +59,13 @@ _REMEDY = "check stressor_kubeconfig, the context and the server"
 
 @dataclass(frozen=True, slots=True)
 class ClusterAsks:
-    """The questions about one cluster. `wants` says which checks are to be made."""
+    """The questions about one cluster. `wants` says which checks are to be made; `notebook` is
+    told the images of the system's pods."""
 
     inventory: Inventory
     plan: Plan | None
     wants: Callable[[str], bool]
+    notebook: Notebook | None = None
 
     def findings(self) -> tuple[Finding, ...]:
         """The findings of every wanted check. Never raises for what the API does."""
@@ -218,6 +221,8 @@ class ClusterAsks:
 
     def _rooms(self, kube: Kube) -> tuple[quotas.Room, ...]:
         asked = {one.node: one for one in kube.node_requests(deadline_s=API_DEADLINE_S)}
+        if self.notebook is not None:
+            self.notebook.note_images(asked.values())
         return tuple(
             quotas.Room(
                 host,

@@ -4,6 +4,7 @@ import click
 
 from stressor.cli.output import table_output
 from stressor.cli.stores import as_dict, past_run, store_option
+from stressor.core import setups
 from stressor.core.comparison import Change, upgrades
 from stressor.core.comparison import compare as differences
 from stressor.core.verdict import of_exit_code
@@ -37,6 +38,7 @@ def compare(ctx: click.Context, a: str, b: str, store: str | None, output: str) 
             "a": before.run,
             "b": after.run,
             "upgrades": [as_dict(one) for one in moved],
+            "setup": as_dict(setups.differences(before.setup, after.setup)),
             "figures": [{**as_dict(one), "ratio": one.ratio} for one in found],
         }
         click.echo(document(of_exit_code(code), code, "stressor history show", facts), nl=False)

@@ -148,7 +148,7 @@ def list_(last: int, store: str | None, output: str) -> None:
         _say(shown.listing(runs, width_of(output)))
         return
     found = [
-        {name: value for name, value in as_dict(run).items() if name not in ("phases", "versions")}
+        {k: v for k, v in as_dict(run).items() if k not in ("phases", "versions", "setup")}
         for run in runs
     ]
     click.echo(document("pass", ExitCode.PASS, "stressor history show", {"runs": found}), nl=False)

@@ -36,15 +36,17 @@ from stressor.cli.cluster_asks import ClusterAsks
 from stressor.cli.clusters import login_for, open_cluster
 from stressor.cli.isolation import ask, possible_load, storage_load
 from stressor.cli.planning import soaks, storage_kinds
+from stressor.cli.setups import Notebook
 from stressor.cli.wiring import scrape_of
 from stressor.core.node_config import Kubelet
 from stressor.core.placement import touches_storage
 from stressor.core.room import Room, room_of
 from stressor.core.schedule import trip_limits
+from stressor.core.setups import Topic
 from stressor.engine.baseline import Baseline
 from stressor.engine.drill_dates import expected
 from stressor.engine.keys import lives
-from stressor.engine.node_config import NodeCheck, live_kubelets
+from stressor.engine.node_config import NodeCheck, Note, live_kubelets
 from stressor.engine.orchestrator import free_bytes, own
 from stressor.engine.preflight import Inspector
 from stressor.engine.snapshot_notes import folder_of, newest_unix_s
@@ -52,7 +54,7 @@ from stressor.errors import ConfigError, KubeError, Refused, RemoteError
 from stressor.kube.readyz import Credentials, credentials, readyz
 from stressor.lifeline import Lifeline, access_of, state_dir
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
-from stressor.probes import counters
+from stressor.probes import counters, setups
 from stressor.remote.connect import connect_any as connect
 from stressor.report.lines import row
 from stressor.report.preflight import finding_lines
@@ -91,7 +93,7 @@ Ask = Callable[[], tuple[Finding, ...]]
 class Inspection:
     """What is inspected. Without a plan, only what holds for every load is asked. `only`: the names
     of the checks; empty for all. `slow_fsync_s`: an fsync above it is slow. `lifeline` is the file
-    as it is now."""
+    as it is now. `notebook` is told what is heard of how the cluster is set up."""
 
     inventory: Inventory
     lifeline: Lifeline
@@ -99,6 +101,12 @@ class Inspection:
     only: frozenset[str] = frozenset()
     suite: Suite | None = None
     plan: Plan | None = None
+    notebook: Notebook | None = None
+
+    @property
+    def note(self) -> Note | None:
+        """None: nobody wants to know."""
+        return None if self.notebook is None else self.notebook.note
 
     def wants(self, name: str) -> bool:
         """Whether this check was asked for."""
@@ -114,9 +122,11 @@ class Inspection:
 def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]:
     """Each host's name with its findings as they come; last the cluster's, under an empty name."""
     machine = own(state_dir(os.environ), os.environ)
+    if inspection.notebook is not None:
+        inspection.notebook.ask_api_servers(inspection.inventory)
     with ThreadPoolExecutor(max_workers=AT_ONCE, thread_name_prefix="cluster") as pool:
         wanted = inspection.wants(node_config.NAME)
-        kubelets = pool.submit(_kubelets, inspection.inventory, wanted=wanted)
+        kubelets = pool.submit(_kubelets, inspection.inventory, inspection.note, wanted=wanted)
         room = memory_room.MemoryRoom(demand.held_bytes(inspection.plan))
         inspector = Inspector(
             lambda host, route: connect(host, route=route),
@@ -124,13 +134,15 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
             machine,
             inspection.inventory.disposable,
             inspection.limits(),
-            (NodeCheck(partial(_own_word, kubelets)), room),
+            (NodeCheck(partial(_own_word, kubelets), inspection.note), room),
         )
         asked = [
             pool.submit(ask) for name, ask in _asks(inspection).items() if inspection.wants(name)
         ]
         if any(map(inspection.wants, cluster_asks.NAMES)):
-            asks = ClusterAsks(inspection.inventory, inspection.plan, inspection.wants)
+            asks = ClusterAsks(
+                inspection.inventory, inspection.plan, inspection.wants, inspection.notebook
+            )
             asked.append(pool.submit(asks.findings))
         on_hosts = list[Finding]()
         for host, findings in inspector.inspect(inspection.inventory.hosts):
@@ -144,10 +156,10 @@ def _answers(asked: Iterable[Future[tuple[Finding, ...]]]) -> Iterator[Finding]:
         yield from future.result()
 
 
-def _kubelets(hosts: Inventory, *, wanted: bool) -> Mapping[str, Kubelet]:
+def _kubelets(hosts: Inventory, note: Note | None, *, wanted: bool) -> Mapping[str, Kubelet]:
     """By the API's word; where it has none, the files on the hosts count."""
     try:
-        return live_kubelets(open_cluster(hosts), hosts, API_DEADLINE_S) if wanted else {}
+        return live_kubelets(open_cluster(hosts), hosts, API_DEADLINE_S, note) if wanted else {}
     except (ConfigError, KubeError):
         return {}
 
@@ -207,7 +219,7 @@ def _asks(inspection: Inspection) -> Mapping[str, Ask]:
         cluster.BYSTANDERS: lambda: cluster.judge_bystanders(hosts, needed=soaks(inspection.suite)),
         isolation.NAME: lambda: _storage(inspection),
         baseline.NAME: lambda: _baseline(inspection),
-        etcd_room.NAME: lambda: _room(hosts),
+        etcd_room.NAME: lambda: _room(hosts, inspection.note),
         hosted.NAME: lambda: hosted.findings(inspection.plan, hosts),
         cluster.API: lambda: cluster.judge_endpoints(_endpoints(hosts)),
     }
@@ -274,20 +286,23 @@ def _baseline(inspection: Inspection) -> tuple[Finding, ...]:
     return tuple(found) or (unknown(baseline.NAME, "", Level.FAIL, why, remedy),)
 
 
-def _room(hosts: Inventory) -> tuple[Finding, ...]:
+def _room(hosts: Inventory, note: Note | None) -> tuple[Finding, ...]:
     """The db of each member of this cluster that names its metrics, all at once."""
     members = [host for host in hosts.with_role(Role.CONTROL_PLANE) if host.etcd_metrics_url]
     if not members:
         return (Finding(etcd_room.NAME, "", Level.SKIP, "no host names its etcd's metrics"),)
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
-        return tuple(pool.map(lambda host: etcd_room.judge(host.name, _room_of(host)), members))
+        return tuple(pool.map(lambda one: etcd_room.judge(one.name, _room_of(one, note)), members))
 
 
-def _room_of(host: Host) -> Room | None:
+def _room_of(host: Host, note: Note | None) -> Room | None:
     try:
-        return room_of(counters.parse(scrape_of(host)(API_DEADLINE_S), at_s=0.0))
+        page = scrape_of(host)(API_DEADLINE_S)
     except RemoteError:
         return None
+    if note is not None:
+        note(Topic.ETCD, host.name, setups.of_etcd(page))
+    return room_of(counters.parse(page, at_s=0.0))
 
 
 def _snapshot(inspection: Inspection, on_hosts: Iterable[Finding]) -> tuple[Finding, ...]:

@@ -30,6 +30,7 @@ from stressor.cli.plan_source import Asked, open_source, refuse_late, refuse_mov
 from stressor.cli.planning import make_plan, storage_kinds
 from stressor.cli.protection import refuse_protected
 from stressor.cli.resuming import resumed
+from stressor.cli.setups import Notebook
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.login import login_of
 from stressor.config.settings import resolve
@@ -40,7 +41,7 @@ from stressor.engine import openstack
 from stressor.engine.abort_script import publish
 from stressor.engine.lock import refuse_held_hosts
 from stressor.errors import Refused
-from stressor.kube.base import Kube
+from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.client import connect as connect_kube
 from stressor.lifeline import journal_path, path_of, permission_warning, read, state_dir
 from stressor.model import Inventory, Plan, Suite
@@ -149,14 +150,15 @@ def _request(options: Options, screen: Unwaited) -> wiring.Request:
     refuse_held_hosts(hosts.hosts, connect)
     slow_s = slow_fsync_s(source.election_timeout_s)
     checks = frozenset(NAMES) - ASKED_BY_RUN
-    inspection = Inspection(hosts, read(path), slow_s, checks, suite, source.plan)
+    notebook = Notebook()
+    inspection = Inspection(hosts, read(path), slow_s, checks, suite, source.plan, notebook)
     kept = refuse_unfit(inspection, reasons, _say)
     storage = _storage(suite, hosts, options.accept_unknown_storage)
     kubeconfig = kubeconfig_for(hosts)
     login = login_of(kubeconfig)
     kube = connect_kube(login)
     refuse_moved_cluster(source, kube, API_DEADLINE_S)
-    names, versions = _nodes(suite, hosts, kube)
+    names, nodes = _nodes(suite, hosts, kube)
     plan = make_plan(
         suite,
         hosts,
@@ -181,7 +183,8 @@ def _request(options: Options, screen: Unwaited) -> wiring.Request:
         etcdctls=etcdctls,
         continued=continued,
         seats=openstack.seats(plan, hosts.hosts, _say),
-        versions=versions,
+        versions={node.name: node.versions for node in nodes},
+        setup=notebook.close(hosts, nodes),
     )
 
 
@@ -209,8 +212,8 @@ def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isol
 
 def _nodes(
     suite: Suite, hosts: Inventory, kube: Kube
-) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
-    """By host the label that load is placed by, and by node what it runs."""
+) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
+    """By host the label that load is placed by, and all nodes."""
     names = wiring.hostnames(hosts, kube, API_DEADLINE_S)
     wanted = {node for phase in suite.phases for node in phase.nodes}
     missing = sorted(wanted - names.keys())
@@ -221,7 +224,7 @@ def _nodes(
     unready = sorted(node for node in wanted if ready.get(names[node]) is not True)
     if unready:
         raise Refused(f"REFUSED: not ready: {', '.join(unready)}")
-    return names, {node.name: node.versions for node in nodes}
+    return names, nodes
 
 
 def _announce(plan: Plan, continued: Continued | None) -> None:

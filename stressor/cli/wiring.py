@@ -27,6 +27,7 @@ from stressor.core.effects import Finish
 from stressor.core.needs import Continued
 from stressor.core.nodes import nodes_of
 from stressor.core.quorum import etcd_hosts
+from stressor.core.setups import Setup, written
 from stressor.engine.abort_script import by_hand
 from stressor.engine.clock import BootClock
 from stressor.engine.control import socket_path
@@ -79,7 +80,7 @@ class Request:
     which must not keep anybody waiting. `etcdctls` are for the hosts whose load is no pod, and for
     all members where the plan says who leads. `continued`: the run that this one goes on from.
     `seats`: each host's hypervisor by Nova's word, as `core.fabric` compares it. `versions`: what
-    each node runs, by component."""
+    each node runs, by component; `setup`: what else was heard of how the cluster is set up."""
 
     plan: Plan
     inventory: Inventory
@@ -94,6 +95,7 @@ class Request:
     continued: Continued | None = None
     seats: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    setup: Setup = ()
 
 
 def new_run() -> str:
@@ -117,6 +119,7 @@ def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
 
     journal.append("note.Plan", clock.now_s(), plan)
     journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
+    journal.append("note.Setup", clock.now_s(), written(request.setup))
     if request.continued is not None:
         journal.append("note.Continued", clock.now_s(), request.continued)
     commands = [line for host in request.inventory.hosts for line in by_hand(host)]

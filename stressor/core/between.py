@@ -5,18 +5,20 @@ from dataclasses import dataclass
 
 from stressor.core.comparison import Upgrade, upgrades
 from stressor.core.past import PastRun
+from stressor.core.setups import SAME, Differences, differences
 
 
 @dataclass(frozen=True, slots=True)
 class Between:
     """`upgrades` are of the nodes and of stressor itself, `revision` is the git revision of both CI
     jobs; empty: the same, or not known. `plan`: the runs had different plans. `unknown`: what the
-    nodes ran is not known of one of them."""
+    nodes ran is not known of one of them. `setup`: all else that runs record of their cluster."""
 
     upgrades: tuple[Upgrade, ...]
     revision: tuple[str, ...]
     plan: bool
     unknown: bool
+    setup: Differences = SAME
 
 
 def between(good: PastRun, bad: PastRun) -> Between:
@@ -27,6 +29,7 @@ def between(good: PastRun, bad: PastRun) -> Between:
         revisions if all(revisions) and len(set(revisions)) == 2 else (),
         bool(good.plan and bad.plan) and good.plan != bad.plan,
         not (good.versions and bad.versions),
+        differences(good.setup, bad.setup),
     )
 
 

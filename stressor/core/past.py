@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor.core.findings import Figure
+from stressor.core.setups import Setup
 from stressor.model import Verdict
 
 NOT_MEASURED = "not measured"
@@ -66,7 +67,7 @@ class PastRun:
     """A run as a history keeps it. `exit_code` None: it did not end. `plan` is the digest of what
     was planned, without what differs from run to run; empty: there was no plan yet. `version` is
     that of the stressor that ran, empty: not known; `judged_by` that of the one that made the
-    figures out of the journal."""
+    figures out of the journal. `setup` is empty where the journal has none."""
 
     run: str
     cluster: str
@@ -80,6 +81,7 @@ class PastRun:
     job: Job = Job()
     versions: tuple[Version, ...] = ()
     phases: tuple[PastPhase, ...] = ()
+    setup: Setup = ()
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -11,37 +11,49 @@ from stressor.checks import node_config as check
 from stressor.checks.base import Finding, Reading
 from stressor.core.node_config import Kubelet
 from stressor.core.nodes import nodes_of
+from stressor.core.setups import Topic
 from stressor.errors import KubeError
 from stressor.kube.base import AccessQuestion, Kube
 from stressor.model import Host, Inventory
 from stressor.probes import node_config as probe
+from stressor.probes import setups
 from stressor.remote.deadline import Deadline
 
 AT_ONCE = 8
 _PROXY = AccessQuestion("get", "nodes", subresource="proxy")
 
+Note = Callable[[Topic, str, Mapping[str, str] | None], None]
+"""Is told the settings that a host has of a topic; None: they are not known."""
+
 
 @dataclass(frozen=True, slots=True)
 class NodeCheck:
     """A check of a host. `live` gives what the kubelet of the host so called runs with; None: not
-    known, and its files count."""
+    known, and its files count. With `note` the host is also asked for what a run records of it."""
 
     live: Callable[[str], Kubelet | None] = lambda _: None
+    note: Note | None = None
     NAME = check.NAME
 
     def argv(self, host: Host) -> tuple[str, ...]:
         """As `checks.base.Check`."""
-        return probe.argv()
+        return probe.argv() if self.note is None else probe.argv(setups.SCRIPT, *setups.FILES)
 
     def judge(self, reading: Reading) -> tuple[Finding, ...]:
         """As `checks.base.Check`."""
+        if self.note is not None:
+            for topic, values in setups.of_host(reading.facts).items():
+                self.note(topic, reading.host, values)
         return check.judge(reading.host, probe.of(reading.facts), self.live(reading.host))
 
 
-def live_kubelets(kube: Kube, hosts: Inventory, deadline_s: float) -> Mapping[str, Kubelet]:
+def live_kubelets(
+    kube: Kube, hosts: Inventory, deadline_s: float, note: Note | None = None
+) -> Mapping[str, Kubelet]:
     """What the kubelet of each host runs with, by the host's name. Whoever the API says nothing of
     is missing. That right (get nodes/proxy) also runs commands in pods: it is used where it is
-    granted, and asked for nowhere. `deadline_s` is for all of them together."""
+    granted, and asked for nowhere. `deadline_s` is for all of them together. `note` is told
+    all that each kubelet says."""
     end = Deadline.after(deadline_s)
     try:
         if hosts.cluster_uid not in (None, kube.cluster_uid(deadline_s=end.remaining_s())):
@@ -52,12 +64,15 @@ def live_kubelets(kube: Kube, hosts: Inventory, deadline_s: float) -> Mapping[st
         return {}
     named = {host: node.name for host, node in nodes_of(hosts.hosts, nodes).items()}
     with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="configz") as pool:
-        told = pool.map(lambda node: _live(kube, node, end), named.values())
+        told = pool.map(lambda host: _live(kube, host, named[host], end, note), named)
         return {host: own for host, own in zip(named, told, strict=True) if own is not None}
 
 
-def _live(kube: Kube, node: str, end: Deadline) -> Kubelet | None:
+def _live(kube: Kube, host: str, node: str, end: Deadline, note: Note | None) -> Kubelet | None:
     try:
-        return probe.live(kube.configz(node, deadline_s=end.remaining_s()))
+        told = kube.configz(node, deadline_s=end.remaining_s())
     except KubeError:
         return None
+    if note is not None:
+        note(Topic.KUBELET, host, setups.of_kubelet(told))
+    return probe.live(told)

@@ -4,6 +4,7 @@ SQLite in WAL mode lets others read while one writes. It does so through memory 
 share, so a file that two machines see is refused (sqlite.org/wal.html).
 """
 
+import errno
 import os
 import sqlite3
 import tempfile
@@ -26,7 +27,14 @@ _MOUNTS = Path("/proc/self/mountinfo")
 _AGAIN = "if it is damaged, move it away with its -wal, and import the runs again"
 _ORPHAN = "is left of a store that is gone, and SQLite would write it into a new one: move it away"
 _BUSY = f"another process has been writing for {BUSY_S:.0f} s"
+_FULL = (
+    "nothing was half written. Make room on its disk, or name another store (--store FILE or"
+    " $STRESSOR_HISTORY); then stressor history import brings in the runs that it lacks"
+)
 _REMEDIES = {
+    "disk is full": _FULL,
+    "No space left": _FULL,
+    "disk I/O error": "its disk may be full or failing: see df and dmesg",
     "locked": _BUSY,
     "lock timeout": _BUSY,
     "malformed": _AGAIN,
@@ -130,7 +138,7 @@ def _revision(connection: Connection) -> str | None:
     return None
 
 
-def _why(error: SQLAlchemyError) -> str:
+def _why(error: SQLAlchemyError | sqlite3.Error) -> str:
     """The database's own first line."""
     said = str(getattr(error, "orig", None) or error).strip().partition("\n")[0]
     return next((f"{said}: {why}" for word, why in _REMEDIES.items() if word in said), said)
@@ -166,11 +174,13 @@ def _file(path: Path) -> Engine:
                 raise ConfigError((f"{path}-wal: {_ORPHAN}",))
             _make(path)
     except OSError as error:
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            raise HistoryError(f"{path}: {error.strerror}: {_FULL}") from error
         raise ConfigError(
             (f"{path}: no store can be there: {error.strerror}; {_LOCAL}",)
         ) from error
     except sqlite3.Error as error:
-        raise HistoryError(f"{path}: {error}") from error
+        raise HistoryError(f"{path}: {_why(error)}") from error
     return _sqlite(path)
 
 

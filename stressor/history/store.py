@@ -1,5 +1,6 @@
 """What a store is told and asked. One transaction a run: an import that dies leaves whole runs."""
 
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields, replace
@@ -32,6 +33,7 @@ from stressor.core.past import (
     Point,
     Version,
 )
+from stressor.core.setups import Setup, setup_of, written
 from stressor.history import columns
 from stressor.history.columns import Columns, Series
 from stressor.history.opening import name_of, open_engine, reading, writing
@@ -41,6 +43,9 @@ from stressor.model import Verdict
 LARGEST = 2**63 - 1
 """The largest whole number that a database takes."""
 NO_JOB = Job()
+_SETUP = ("", "setup")
+"""Node and component of the one row of versions that holds a run's setup, as JSON: a row for each
+node and setting would be half a million a run on a large cluster."""
 
 Values = dict[str, object]
 
@@ -87,7 +92,7 @@ class Store:
             connection.execute(delete(RUNS).where(its))
             key = connection.execute(insert(RUNS), row).inserted_primary_key
             assert key is not None
-            _insert(connection, VERSIONS, key[0], _rows(run.versions, VERSIONS))
+            _insert(connection, VERSIONS, key[0], _rows(_with_setup(run), VERSIONS))
             _insert(connection, PHASES, key[0], _rows(run.phases, PHASES))
             _insert(connection, FIGURES, key[0], _figure_rows(run))
 
@@ -109,11 +114,16 @@ class Store:
             for one in connection.execute(_of_run(FIGURES, row.id)):
                 figures.setdefault(one.phase, []).append(PastFigure(_figure(one), one.place))
             phases = connection.execute(_of_run(PHASES, row.id))
-            versions = connection.execute(_of_run(VERSIONS, row.id))
+            versions = {
+                (one.node, one.component): one.version
+                for one in connection.execute(_of_run(VERSIONS, row.id))
+            }
+            setup = _setup(versions.pop(_SETUP, ""))
             return replace(
                 _run(row),
                 phases=tuple(_phase(one, figures.get(one.phase, ())) for one in phases),
-                versions=tuple(Version(one.node, one.component, one.version) for one in versions),
+                versions=tuple(Version(*whose, version) for whose, version in versions.items()),
+                setup=setup,
             )
 
     def metrics(self) -> tuple[Metric, ...]:
@@ -235,6 +245,12 @@ def _rows(records: Iterable[object], table: Table) -> Iterator[Values]:
         yield {**_row(record, table), "position": position}
 
 
+def _with_setup(run: PastRun) -> Iterator[Version]:
+    yield from run.versions
+    if run.setup:
+        yield Version(*_SETUP, json.dumps(written(run.setup), separators=(",", ":")))
+
+
 def _figure_rows(run: PastRun) -> Iterator[Values]:
     for phase in run.phases:
         for position, one in enumerate(phase.figures):
@@ -264,6 +280,13 @@ def _run(row: Row[tuple[object, ...]]) -> PastRun:
         version=row.version,
         job=Job(row.revision, row.build_url),
     )
+
+
+def _setup(text: str) -> Setup:
+    try:
+        return setup_of(json.loads(text))
+    except ValueError:
+        return ()
 
 
 def _phase(row: Row[tuple[object, ...]], figures: Sequence[PastFigure]) -> PastPhase:

@@ -23,7 +23,8 @@ class PodTimes:
 class NodeRequests:
     """What the unfinished pods of a node ask for, as the scheduler counts it. None: a quantity of
     one of them could not be read. `addresses`: how many are not on the host's own network.
-    `containers`: how many they have together, side-cars among them."""
+    `containers`: how many they have together, side-cars among them. `images`: of the system's
+    pods among them each container, as namespace/name, with its image."""
 
     node: str
     cpu_cores: float | None
@@ -31,3 +32,4 @@ class NodeRequests:
     pods: int
     addresses: int = 0
     containers: int = 0
+    images: tuple[tuple[str, str], ...] = ()

@@ -193,7 +193,29 @@ def node_requests(node: str, pods: Sequence[Object]) -> NodeRequests:
         pods=len(pods),
         addresses=sum(not (pod.get("spec") or {}).get("hostNetwork") for pod in pods),
         containers=sum(_lasting(pod.get("spec") or {}) for pod in pods),
+        images=tuple(sorted({pair for pod in pods if _of_system(pod) for pair in _images(pod)})),
     )
+
+
+def _of_system(pod: Object) -> bool:
+    """What runs on every node, or is the cluster's own and stays: pods of Jobs come and go."""
+    meta = metadata(pod)
+    owners = {str(one.get("kind")) for one in _objects(meta.get("ownerReferences"))}
+    if str(meta.get("namespace")).startswith(("kube-", "openshift-")):
+        return bool(owners & {"DaemonSet", "ReplicaSet", "StatefulSet", "Node"})
+    return "DaemonSet" in owners
+
+
+def _images(pod: Object) -> list[tuple[str, str]]:
+    namespace, containers = (
+        metadata(pod).get("namespace"),
+        (pod.get("spec") or {}).get("containers"),
+    )
+    return [(f"{namespace}/{c.get('name')}", str(c.get("image"))) for c in _objects(containers)]
+
+
+def _objects(things: object) -> list[Object]:
+    return [one for one in things if isinstance(one, Mapping)] if isinstance(things, list) else []
 
 
 def _lasting(spec: Mapping[str, Any]) -> int:

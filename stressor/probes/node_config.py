@@ -36,9 +36,10 @@ _MAPS = {
 Settings = dict[str, Any]
 
 
-def argv() -> tuple[str, ...]:
-    """What to run on the node, as root."""
-    return script_argv(NAME, shipped("node_config"))
+def argv(first: str = "", *words: str) -> tuple[str, ...]:
+    """What to run on the node, as root. `first` is a constant script for the same frame, with its
+    `words`."""
+    return script_argv(NAME, first + shipped("node_config"), *words)
 
 
 def live(document: Mapping[str, Any]) -> Kubelet | None:

@@ -16,6 +16,7 @@ from stressor.core.tonight import Known
 from stressor.core.verdict import merge
 from stressor.errors import ExitCode
 from stressor.model import Verdict
+from stressor.report import setups
 from stressor.report.comparison import OTHER, upgrade
 from stressor.report.document import document
 from stressor.report.lines import RULE, ascii_only, item, moment, number, row
@@ -200,14 +201,16 @@ def causes(context: Context, name: str, change: Change) -> Iterator[str]:
     if found is None:
         return
     yield from (f"changed: {upgrade(one)}" for one in found.upgrades)
+    yield from (f"changed: {line}" for line in setups.changed(found.setup))
     if found.revision:
         yield f"changed: revision {' -> '.join(found.revision)}"
     if found.plan:
         yield f"changed: {OTHER['plan']}"
     if found.unknown:
         yield "what the nodes ran is not known of both runs"
-    elif not (found.upgrades or found.revision or found.plan):
+    elif not (found.upgrades or found.setup.changed or found.revision or found.plan):
         yield "nothing that is recorded has changed between them"
+    yield from setups.not_known(found.setup)
 
 
 def odds(p: float) -> str:

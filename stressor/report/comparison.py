@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from stressor.core.comparison import Change, Difference, Side, Upgrade
 from stressor.core.past import PastRun
+from stressor.core.setups import differences
+from stressor.report import setups
 from stressor.report.lines import WIDTH, item, moment, number, row
 from stressor.report.table import table
 
@@ -35,8 +37,11 @@ def render(
     unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
     if unknown:
         yield from row("NOTE", f"what the nodes ran is not known of {' and '.join(unknown)}")
-    for one in moved:
-        yield from row("CHANGED", upgrade(one))
+    setup = differences(before.setup, after.setup)
+    for line in setups.not_known(setup):
+        yield from row("NOTE", line)
+    for line in (*map(upgrade, moved), *setups.changed(setup)):
+        yield from row("CHANGED", line)
     yield ""
     if found:
         yield from table(("figure", "A", "B", "difference"), [_row(one) for one in found], width)

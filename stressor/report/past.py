@@ -10,6 +10,7 @@ from dataclasses import fields, replace
 from stressor import __version__
 from stressor.core.findings import Figure, PhaseResult
 from stressor.core.past import Job, PastFigure, PastPhase, PastRun, Version
+from stressor.core.setups import setup_of
 from stressor.errors import JournalError
 from stressor.journal import Header, Journal
 from stressor.model import Verdict
@@ -46,6 +47,7 @@ def past(journal: Journal) -> PastRun:
         version=read.text(head, "version"),
         judged_by=__version__,
         job=Job(read.text(head, "revision"), read.text(head, "build_url")),
+        setup=setup_of(_data(journal, "note.Setup")),
         versions=tuple(_versions(_data(journal, "note.Versions"))),
         phases=tuple(kept_phase(phase, plan, report, blank) for phase in report.phases),
     )
@@ -63,7 +65,7 @@ def _data(journal: Journal, kind: str) -> Data:
 
 def _versions(data: Data) -> Iterator[Version]:
     nodes = read.part(data, "nodes")
-    for node in nodes:
+    for node in filter(None, nodes):
         found = read.part(nodes, node)
         told = ((one, read.text(found, one)) for one in found)
         yield from (Version(node, one, version) for one, version in told if version)

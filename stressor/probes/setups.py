@@ -1,0 +1,160 @@
+"""The settings that a run records, out of what hosts and servers say. What differs from day to day
+or from node to node by itself is left out, and so is what may be a secret. None: not known."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping
+
+from stressor.core.setups import UNSET, Topic
+from stressor.framing import Facts
+from stressor.probes import etcd
+
+SYSCTLS = (
+    "fs.aio-max-nr",
+    "fs.inotify.max_user_instances",
+    "kernel.numa_balancing",
+    "kernel.pid_max",
+    "kernel.sched_autogroup_enabled",
+    "kernel.sched_cfs_bandwidth_slice_us",
+    "kernel.sched_rt_runtime_us",
+    "kernel.sched_schedstats",
+    "net.core.default_qdisc",
+    "net.core.netdev_max_backlog",
+    "net.core.rmem_max",
+    "net.core.somaxconn",
+    "net.core.wmem_max",
+    "net.ipv4.tcp_congestion_control",
+    "net.ipv4.tcp_rmem",
+    "net.ipv4.tcp_wmem",
+    "net.netfilter.nf_conntrack_max",
+    "vm.dirty_background_bytes",
+    "vm.dirty_background_ratio",
+    "vm.dirty_bytes",
+    "vm.dirty_expire_centisecs",
+    "vm.dirty_ratio",
+    "vm.max_map_count",
+    "vm.nr_hugepages",
+    "vm.overcommit_memory",
+    "vm.swappiness",
+    "vm.vfs_cache_pressure",
+    "vm.watermark_scale_factor",
+    "vm.zone_reclaim_mode",
+)
+"""Not those that follow the free memory of each boot, such as fs.file-max."""
+BOOT_WORDS = (
+    *("audit", "selinux", "apparmor", "psi", "preempt", "hugepages", "transparent_hugepage"),
+    *("cgroup_disable", "cgroup_enable", "cgroup_no_v1", "systemd.unified_cgroup_hierarchy"),
+    *("isolcpus", "nohz", "nohz_full", "rcu_nocbs", "nosmt", "maxcpus", "mem", "idle"),
+    *("intel_idle.max_cstate", "processor.max_cstate", "intel_pstate", "amd_pstate"),
+    *("mitigations", "nopti", "pti", "spectre_v2", "init_on_alloc", "init_on_free"),
+    *("iommu", "intel_iommu", "amd_iommu"),
+)
+"""Of the kernel's command line. The others name disks and images, and may hold passwords."""
+_MACHINE = {
+    "/sys/devices/system/cpu/online": "cpus",
+    "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor": "governor",
+    "/sys/devices/system/clocksource/clocksource0/current_clocksource": "clocksource",
+    "/sys/kernel/mm/transparent_hugepage/enabled": "transparent_hugepage",
+}
+_SYSCTLS = {f"/proc/sys/{name.replace('.', '/')}": name for name in SYSCTLS}
+_COMMAND_LINE = "/proc/cmdline"
+FILES = (*_SYSCTLS, *_MACHINE, _COMMAND_LINE)
+SCRIPT = """\
+grep -Hs '' "$@" </dev/null | sed 's/^/setting=/'
+grep -Ehsm 1 '^(model name|MemTotal)' /proc/cpuinfo /proc/meminfo </dev/null | sed 's/^/has=/'
+"""
+"""For the frame of another script, with FILES as its words."""
+
+_OF_ONE_NODE = frozenset({"address", "healthzBindAddress", "podCIDR", "providerID"})
+_SECRET = re.compile(r"^staticPodURL|(?i:header|token|secret|password|credentials?|key)$")
+_LOGIN = re.compile(r"://.*[@?]")
+_DEEPEST = 8
+_GATE = re.compile(rb'kubernetes_feature_enabled\{name="(\w+)"[^}]*\} ([01])')
+_ETCD_VERSION = re.compile(r'server_version="([^"]+)"')
+_ETCD_GATE = re.compile(r'\bname="(\w+)"')
+
+Values = dict[str, str]
+
+
+def of_host(facts: Facts) -> dict[Topic, Values]:
+    """What SCRIPT has read; a topic of which it has read nothing is missing."""
+    files, has = _pairs(facts.all("setting")), _pairs(facts.all("has"))
+    machine = {name: files[path] for path, name in _MACHINE.items() if path in files}
+    if "model name" in has:
+        machine["cpu"] = has["model name"]
+    if memory := re.fullmatch(r"([0-9]{1,15}) kB", has.get("MemTotal", "")):
+        machine["memory"] = size(1024 * int(memory[1]))
+    found = {
+        Topic.SYSCTL: {name: files[path] for path, name in _SYSCTLS.items() if path in files},
+        Topic.BOOT: _boot(files[_COMMAND_LINE]) if _COMMAND_LINE in files else {},
+        Topic.MACHINE: machine,
+    }
+    return {topic: values for topic, values in found.items() if values}
+
+
+def size(size_bytes: int) -> str:
+    """To three digits: each boot leaves a few pages more or less."""
+    return f"{float(f'{size_bytes / 2**30:.3g}'):g}GiB"
+
+
+def _pairs(lines: Iterable[str]) -> Values:
+    parts = (line.partition(":") for line in lines)
+    return {name.strip(): " ".join(value.split()) for name, _, value in parts}
+
+
+def _boot(line: str) -> Values:
+    """What stands behind `--` is for init."""
+    found = dict[str, list[str]]()
+    for word in line.partition(" -- ")[0].split():
+        name, _, value = word.partition("=")
+        found.setdefault(name, []).append(value or "(set)")
+    return {name: " ".join(found.get(name, (UNSET,))) for name in BOOT_WORDS}
+
+
+def of_kubelet(document: Mapping[str, object]) -> Values | None:
+    """Its /configz, with names like `featureGates.KubeletPSI`."""
+    config = document.get("kubeletconfig")
+    if not isinstance(config, Mapping) or not config:
+        return None
+    return dict(_flat({k: v for k, v in config.items() if k not in _OF_ONE_NODE}, ()))
+
+
+def _flat(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    if isinstance(value, bool | int | float):
+        yield ".".join(path), json.dumps(value)
+    elif len(path) > _DEEPEST or (path and _SECRET.search(path[-1])):
+        return
+    elif isinstance(value, str):
+        yield ".".join(path), "(an address with a login)" if _LOGIN.search(value[:2000]) else value
+    elif isinstance(value, Mapping | list):
+        for key, inner in value.items() if isinstance(value, Mapping) else enumerate(value):
+            yield from _flat(inner, (*path, str(key)))
+
+
+def of_etcd(page: bytes) -> Values | None:
+    """Version, quota and, from 3.6 on, feature gates, by its /metrics."""
+    quota, gate = "etcd_server_quota_backend_bytes", "etcd_server_feature_enabled"
+    found = Values()
+    for name, labels, value in etcd.metrics(page, ("etcd_server_version", quota, gate)):
+        if name == quota:
+            found["quota"] = size(int(value))
+        elif name == gate and (named := _ETCD_GATE.search(labels)):
+            found[f"gate {named[1]}"] = json.dumps(value != 0)
+        elif version := _ETCD_VERSION.search(labels):
+            found["version"] = version[1]
+    return found or None
+
+
+def of_api_server(body: bytes) -> Values | None:
+    """By its /version."""
+    try:
+        version = json.loads(body)["gitVersion"]
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return None
+    return {"version": version} if isinstance(version, str) and version else None
+
+
+def gates(lines: Iterable[bytes]) -> Values | None:
+    """The feature gates in the whole of an API server's /metrics, which has them from 1.26 on."""
+    found = filter(None, map(_GATE.fullmatch, lines))
+    return {one[1].decode(): json.dumps(one[2] == b"1") for one in found} or None
