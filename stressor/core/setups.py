@@ -145,7 +145,8 @@ def _group(data: object, names: Mapping[int, str]) -> Group | None:
             texts = all(isinstance(value, str) for value in values.values())
             settings = settings_of(values) if texts and topic in tuple(Topic) else None
             return None if settings is None or not nodes else Group(Topic(topic), nodes, settings)
-    return None
+        case _:
+            return None
 
 
 def differences(before: Setup, after: Setup) -> Differences:

@@ -20,6 +20,8 @@ from stressor.cli.inspection import (
     inspect,
     refuse_unfit,
 )
+from stressor.cli.setups import Notebook
+from stressor.core.setups import Topic
 from stressor.engine.snapshot import Snapshot
 from stressor.engine.snapshot_notes import folder_of, note
 from stressor.errors import ConfigError, Refused
@@ -111,6 +113,19 @@ def test_a_snapshot_that_was_taken_from_here_is_enough(
 def rooms(url: str) -> list[tuple[str, Level, str]]:
     found = inspect(inspection("cpu", etcd_room.NAME, url=url))
     return [(one.host, one.level, one.text) for _, findings in found for one in findings]
+
+
+def test_the_same_page_says_which_etcd_it_is() -> None:
+    pages = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
+    serve, notebook = partial(SimpleHTTPRequestHandler, directory=str(pages)), Notebook()
+    with ThreadingHTTPServer(("127.0.0.1", 0), serve) as server:
+        Thread(target=server.serve_forever, args=(0.01,)).start()
+        url = f"http://127.0.0.1:{server.server_port}/metrics.txt"
+        asked = replace(inspection("cpu", etcd_room.NAME, url=url), notebook=notebook)
+        list(inspect(asked))
+        server.shutdown()
+    (etcd,) = (one for one in notebook.close(asked.inventory, ()) if one.topic is Topic.ETCD)
+    assert (etcd.nodes, dict(etcd.settings)["quota"]) == (("cp1",), "2GiB")
 
 
 def test_the_room_in_etcds_db_is_read_from_its_metrics() -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from stressor import __version__
 from stressor.cli.wiring import Api, Request, execute
+from stressor.core.setups import Group, Topic, setup_of
 from stressor.engine.etcdctl import Etcdctl
 from stressor.errors import ExitCode
 from stressor.journal import read
@@ -20,6 +21,7 @@ from stressor.testing.story import HOSTS, a_plan, one_step
 from tests.contract.kube.test_readyz import GOOD, login
 
 pytestmark = pytest.mark.slow
+SETUP = (Group(Topic.ETCD, ("cp",), (("version", "3.6.5"),)),)
 NOWHERE = "https://127.0.0.1:1"
 
 
@@ -59,6 +61,7 @@ def test_a_run_whose_hosts_cannot_be_armed_ends_before_any_load(
         slow_fsync_s=0.5,
         reason="",
         screen=io.StringIO(),
+        setup=SETUP,
         versions={"n1": {"kubelet": "v1.34.2"}},
         etcdctls={host.name: Etcdctl(host, ("etcdctl",)) for host in hosts if host.name in members},
     )
@@ -70,5 +73,6 @@ def test_a_run_whose_hosts_cannot_be_armed_ends_before_any_load(
     assert (journal.header.version, journal.header.revision) == (__version__, "abc")
     told = {one.kind: one.data for one in journal.records}
     assert told["note.Versions"] == {"nodes": {"n1": {"kubelet": "v1.34.2"}}}
+    assert setup_of(told["note.Setup"]) == SETUP
     kinds = {one.kind for one in journal.records}
     assert not kinds & {"effect.StartLoad", "effect.MoveLeader", "effect.GrantRequests"}

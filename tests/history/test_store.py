@@ -1,5 +1,6 @@
 """A store in a file."""
 
+import errno
 import shutil
 import sqlite3
 import stat
@@ -16,7 +17,7 @@ from stressor.history.opening import reading, refuse_network
 from stressor.history.store import open_store
 from stressor.history.tables import METADATA, REVISION_TABLE, REVISIONS
 from tests.history.contract import StoreContract
-from tests.history.runs import run
+from tests.history.runs import figure, phase, run
 
 
 @pytest.fixture(scope="module")
@@ -137,6 +138,31 @@ def test_a_store_that_cannot_be_written_says_what_to_do(where: str) -> None:
             connection.exec_driver_sql("PRAGMA query_only=ON")
         with pytest.raises(HistoryError, match=r"readonly database: .*copy it into a folder"):
             store.put(run(1))
+
+
+def test_a_full_disk_is_said_with_the_remedy_and_costs_no_run(where: str) -> None:
+    large = run(2, phase(*(figure(f"figure{at}_s", 1.0) for at in range(200))))
+    with open_store(where) as store:
+        store.put(run(1))
+        with reading(store.engine) as connection:
+            # SQLite then says what it says of a disk without room.
+            connection.exec_driver_sql("PRAGMA max_page_count=1")
+        with pytest.raises(HistoryError, match=r"history.db: .*disk is full: .*Make room"):
+            store.put(large)
+    with open_store(where) as store:
+        assert store.runs() == (run(1),)
+        store.put(large)
+
+
+def test_no_room_for_a_new_store_is_no_mistake_of_its_name(
+    nowhere: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(*_: object, **__: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Path, "mkdir", full)
+    with pytest.raises(HistoryError, match=r"No space left on device: .*Make room"):
+        open_store(nowhere).__enter__()
 
 
 def test_a_damaged_store_is_said_to_be_one_with_the_remedy(tmp_path: Path) -> None:
