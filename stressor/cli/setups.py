@@ -91,7 +91,7 @@ class Notebook:
         """Anybody may read /version; /metrics is what the run reads under load."""
         end = Deadline.after(API_DEADLINE_S)
         with suppress(KubeError):
-            with answering(url, "/version", login, end.remaining_s()) as answer:
+            with answering(url, "/version", login, end.remaining_s(), "application/json") as answer:
                 body = answer.read(_VERSION_BYTES) if answer.status == HTTPStatus.OK else b""
             self.note(Topic.API_SERVER, host, probe.of_api_server(body))
             if not self._closed.is_set():

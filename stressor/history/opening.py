@@ -34,7 +34,8 @@ _FULL = (
 _REMEDIES = {
     "disk is full": _FULL,
     "No space left": _FULL,
-    "disk I/O error": "its disk may be full or failing: see df and dmesg",
+    # So it says where there is no room for the file that it shares beside the store.
+    "disk I/O error": f"its disk is full (df) or failing (dmesg). If full: {_FULL}",
     "locked": _BUSY,
     "lock timeout": _BUSY,
     "malformed": _AGAIN,

@@ -77,7 +77,11 @@ def readyz(endpoint_url: str, credentials: Credentials, deadline_s: float) -> An
 
 @contextmanager
 def answering(
-    endpoint_url: str, path: str, credentials: Credentials, deadline_s: float
+    endpoint_url: str,
+    path: str,
+    credentials: Credentials,
+    deadline_s: float,
+    accept: str = "text/plain",
 ) -> Iterator[http.client.HTTPResponse]:
     """The answer to a GET of `path`, to be read within the block; the connection ends with it.
 
@@ -91,7 +95,8 @@ def answering(
             raise ValueError("not an https:// address")
         host, port = url.hostname, url.port or 443
         with dial(host, port, credentials, end_s) as stream:
-            yield _ask(http.client.HTTPConnection(host, port), stream, path, credentials, end_s)
+            connection = http.client.HTTPConnection(host, port)
+            yield _ask(connection, stream, path, credentials, end_s, accept)
     except (OSError, ValueError, http.client.HTTPException) as error:
         what = str(error) or type(error).__name__
         where = f"GET {endpoint_url}{path}"
@@ -136,9 +141,10 @@ def _ask(
     path: str,
     credentials: Credentials,
     end_s: float,
+    accept: str,
 ) -> http.client.HTTPResponse:
     connection.sock = Bounded(stream, end_s)
-    headers = {"Connection": "close", "Accept": "text/plain"}
+    headers = {"Connection": "close", "Accept": accept}
     if credentials.token is not None:
         headers["Authorization"] = f"Bearer {credentials.token}"
     connection.request("GET", path, headers=headers)

@@ -83,7 +83,11 @@ def test_an_api_server_says_its_version_and_in_a_whole_page_its_gates(
     def answer(stream: ssl.SSLSocket) -> None:
         body = b'{"gitVersion": "v1.34.4"}'
         size = len(body)
-        if b"/metrics" in read_request(stream):
+        request = read_request(stream)
+        if b"/version" in request and b"Accept: application/json" not in request:
+            stream.sendall(b"HTTP/1.1 406 Not Acceptable\r\nContent-Length: 0\r\n\r\n")
+            return
+        if b"/metrics" in request:
             body = b'up 1\nkubernetes_feature_enabled{name="WatchList",stage="BETA"} 1\n'
             size = len(body) + missing_bytes
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (size, body))
