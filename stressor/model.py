@@ -208,9 +208,28 @@ class Turns:
 
 
 @dataclass(frozen=True, slots=True)
+class Level:
+    """Parameters of a soak that an earlier run gave, and from where; or none, and why not."""
+
+    params: Mapping[str, ParamValue]
+    said: str
+
+
+@dataclass(frozen=True, slots=True)
+class Later:
+    """A phase that a run leaves to the one that goes on from it (core.needs)."""
+
+    name: str
+    kind: str
+    needs: tuple[str, ...] = ()
+    stands_on: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Phase:
     """One phase of a phase file, validated. Durations in seconds. `needs` names earlier phases:
-    when one of them comes to no good result, this one is passed over.
+    when one of them comes to no good result, this one is passed over. Those that it `stands_on`
+    are judged before it starts, and none may have failed. `levels` are in `params` already.
 
     `nodes` are inventory names chosen at planning. `steps` override `params` one after the other,
     each held for `hold_s`; a phase without steps has one empty step. With `turns` it has no other
@@ -230,6 +249,8 @@ class Phase:
     params: Mapping[str, ParamValue] = field(default_factory=dict)
     steps: tuple[Mapping[str, ParamValue], ...] = ({},)
     turns: Turns | None = None
+    stands_on: tuple[str, ...] = ()
+    levels: tuple[Level, ...] = ()
 
 
 class ApiVerb(StrEnum):
@@ -330,7 +351,8 @@ class Plan:
     report as well. `deadline_s` is the worst-case end of all load, from the run's anchor. `limits`
     are what the guards hold their hosts to by themselves. `recover_s` is that of the suite. `needs`
     has the phases that need others, by name. `members` are the hosts of the cluster's etcd where a
-    step says who leads it; else empty.
+    step says who leads it; else empty. `later` are phases of the suite that have no steps here;
+    `levels` say, by phase, where those of a soak came from.
     """
 
     run: str
@@ -352,6 +374,8 @@ class Plan:
     needs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     storage_apart: Mapping[str, str] = field(default_factory=dict)
     members: tuple[str, ...] = ()
+    later: tuple[Later, ...] = ()
+    levels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 class HostState(StrEnum):

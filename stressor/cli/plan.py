@@ -29,6 +29,7 @@ from stressor.report import plan as planned
 @click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
 @click.option("--phases", metavar="NAME,NAME", help="Only these phases, in the file's order.")
 @click.option("--max-duration", metavar="2h", help="Refuse when the worst-case end is later.")
+@click.option("--levels-from", multiple=True, metavar="RUN", help="A soak's levels: what RUN bore.")
 @click.option(
     "--dry-run", type=click.Choice(["server"]), help="server: ask the API, change nothing."
 )
@@ -44,6 +45,7 @@ def plan(
     election_timeout: float | None,
     phases: str | None,
     max_duration: str | None,
+    levels_from: tuple[str, ...],
     dry_run: str | None,
     out: Path | None,
     force: bool,
@@ -56,7 +58,7 @@ def plan(
     of this plan would be refused for what is known; then no plan file is written. Where storage
     lies is asked of the hosts by `run`.
     """
-    asked = Asked(inventory, image, election_timeout, phases, max_duration)
+    asked = Asked(inventory, image, election_timeout, phases, max_duration, levels_from)
     source = open_source(phasefile, asked, os.environ)
     found: tuple[Finding, ...] = ()
     cluster = source.agreed
@@ -116,4 +118,5 @@ def _plan_file(source: Source, cluster: ClusterFooting | None) -> PlanFile:
         phases=source.phases,
         max_duration_s=source.max_duration_s,
         footing=replace(source.footing, cluster=cluster),
+        levels_from=source.levels_from,
     )

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.cli.inventories import open_inventory
+from stressor.cli.levels import levels_from
 from stressor.cli.planning import (
     choose_phases,
     footing,
@@ -31,6 +32,7 @@ from stressor.core.drift import (
     drift,
     suite_drift,
 )
+from stressor.core.levels import with_levels
 from stressor.core.schedule import late_flaws
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.kube.base import Kube
@@ -51,6 +53,7 @@ class Asked:
     election_timeout_s: float | None = None
     phases: str | None = None
     max_duration: str | None = None
+    levels_from: tuple[str, ...] = ()
 
     def words(self) -> tuple[str, ...]:
         """The options that make the plan another one, as a command line has them."""
@@ -60,9 +63,10 @@ class Asked:
             "--phases": self.phases,
             "--max-duration": self.max_duration,
         }
+        runs = (("--levels-from", run) for run in self.levels_from)
         return tuple(
             word
-            for name, value in given.items()
+            for name, value in (*given.items(), *runs)
             if value is not None
             for word in (name, value if isinstance(value, str) else f"{value:g}")
         )
@@ -76,7 +80,8 @@ class Source:
     RUN_NAME; a run plans once more, under its own name. `max_duration_s` is the limit that the plan
     was held against, and `phases` the names that --phases chose. `agreed` is what the plan file
     says that the cluster was; None without one, or where its API was not asked. `notes` are worth a
-    line before anything starts.
+    line before anything starts. `fixed`: it is a plan file. `levels_from`: the runs that gave its
+    soaks their levels.
     """
 
     path: str
@@ -92,6 +97,8 @@ class Source:
     footing: Footing
     agreed: ClusterFooting | None = None
     notes: tuple[str, ...] = ()
+    fixed: bool = False
+    levels_from: tuple[str, ...] = ()
 
     @property
     def late(self) -> tuple[str, ...]:
@@ -118,9 +125,10 @@ def open_source(
     known(hosts)
     wanted = names(asked.phases)
     suite = choose_phases(load_suite(path, inventory=hosts), wanted)
+    suite = levels_from(asked.levels_from, suite, hosts.cluster)
     limit, timeout_s = limit_s(asked.max_duration), chosen.election_timeout_s
     source = _source(path, suite, hosts, chosen.image, timeout_s, limit, wanted)
-    return replace(source, notes=chosen.notes)
+    return replace(source, notes=chosen.notes, levels_from=asked.levels_from)
 
 
 def narrowed(source: Source, wanted: tuple[str, ...]) -> Source:
@@ -134,7 +142,9 @@ def narrowed(source: Source, wanted: tuple[str, ...]) -> Source:
         source.max_duration_s,
         wanted,
     )
-    return replace(chosen, phasefile=source.phasefile, agreed=source.agreed, notes=source.notes)
+    return replace(
+        source, suite=chosen.suite, phases=wanted, plan=chosen.plan, footing=chosen.footing
+    )
 
 
 def refuse_late(source: Source) -> None:
@@ -206,6 +216,7 @@ def _agreed(
         path, then.suite, hosts, then.image, then.election_timeout_s, lowest_s, plan.phases
     )
     source = replace(source, phasefile=plan.phasefile, agreed=then.cluster)
+    source = replace(source, fixed=True, levels_from=plan.levels_from)
     moved = drift(replace(then, cluster=None), source.footing)
     _refuse(str(path), _again(str(path), source), moved)
     return replace(source, notes=tuple(_phase_file(plan, hosts)))
@@ -216,6 +227,7 @@ def _refuse_fixed(path: Path, asked: Asked) -> None:
         "--image": asked.image,
         "--election-timeout": asked.election_timeout_s,
         "--phases": asked.phases,
+        "--levels-from": asked.levels_from or None,
     }
     wrong = tuple(f"{path}: {name} {FIXED}" for name, value in given.items() if value is not None)
     if wrong:
@@ -233,7 +245,9 @@ def _phase_file(plan: PlanFile, hosts: Inventory) -> Iterable[str]:
     except ConfigError as error:
         yield f"{path} can be planned no more ({error.mistakes[0]}); the plan's own steps count"
         return
-    for difference in suite_drift(plan.footing.suite, suite):
+    levels = {phase.name: phase.levels for phase in plan.footing.suite.phases}
+    phases = tuple(with_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
+    for difference in suite_drift(plan.footing.suite, replace(suite, phases=phases)):
         yield f"{path} says otherwise by now, the plan's own steps count: {difference}"
 
 
@@ -249,6 +263,13 @@ def _refuse(path: str, again: str, differences: tuple[Difference, ...]) -> None:
 
 def _again(path: str, source: Source) -> str:
     """The command that plans the same anew, into the same file."""
+    words = ("stressor", "plan", source.phasefile, *options_of(source))
+    dry_run = () if source.agreed is None else ("--dry-run=server",)
+    return shlex.join((*words, *dry_run, "--out", path, "--force"))
+
+
+def options_of(source: Source) -> tuple[str, ...]:
+    """The options that make the same of its phase file."""
     image = None if source.image == source.inventory.load_image else source.image
     default = source.election_timeout_s == ELECTION_TIMEOUT_S
     limit = None if source.max_duration_s is None else f"{source.max_duration_s:.15g}s"
@@ -257,8 +278,6 @@ def _again(path: str, source: Source) -> str:
         election_timeout_s=None if default else source.election_timeout_s,
         phases=",".join(source.phases) or None,
         max_duration=limit,
+        levels_from=source.levels_from,
     )
-    named = ("--inventory", source.inventory_path)
-    words = ("stressor", "plan", source.phasefile, *named, *asked.words())
-    dry_run = () if source.agreed is None else ("--dry-run=server",)
-    return shlex.join((*words, *dry_run, "--out", path, "--force"))
+    return ("--inventory", source.inventory_path, *asked.words())

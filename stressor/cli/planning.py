@@ -9,6 +9,7 @@ from stressor.config.units import duration_s
 from stressor.config.yamlfile import did_you_mean
 from stressor.core import schedule
 from stressor.core.drift import ClusterFooting, Footing
+from stressor.core.needs import parted
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Plan, Route, Suite
 from stressor.probes import SIGNALS
@@ -27,13 +28,14 @@ def make_plan(
     election_timeout_s: float,
     storage_notes: Iterable[str] = (),
 ) -> Plan:
-    """The plan of `suite` under the name `run`. Raises ConfigError when no load image is named, and
-    for load between two nodes that has not two."""
+    """The plan of `suite` under the name `run`, up to a phase that waits for a judgement. Raises
+    ConfigError when no load image is named, and for load between two nodes that has not two."""
     chosen = image or inventory.load_image
     if chosen is None:
         raise ConfigError(("no load image: --image, or stressor_load_image in the inventory",))
+    now, later = parted(suite.phases, SOAKS)
     plan = schedule.plan(
-        suite,
+        replace(suite, phases=now),
         inventory,
         run=run,
         image=chosen,
@@ -45,7 +47,8 @@ def make_plan(
     )
     if lonely := tuple(dict.fromkeys(_lonely(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in lonely))
-    return plan
+    levels = {one.name: tuple(level.said for level in one.levels) for one in now if one.levels}
+    return replace(plan, later=later, levels=levels)
 
 
 def _lonely(plan: Plan) -> Iterator[str]:

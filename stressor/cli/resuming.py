@@ -4,14 +4,20 @@ It is a new run, with a name, guards and tombstones of its own: nothing starts l
 old one (I3). The old journal says which phases were planned, which began, and what came of them.
 """
 
-from stressor.cli.plan_source import Source, narrowed
+import shlex
+from dataclasses import replace
+
+from stressor.cli.plan_source import Source, narrowed, options_of
 from stressor.cli.runs import journal_of
+from stressor.core.levels import Borne, levelled
 from stressor.core.needs import Continued, go_on, left
 from stressor.errors import ConfigError, Refused
 from stressor.journal import read
+from stressor.report.borne import borne
 from stressor.report.facts import RunReport
 from stressor.report.fold import fold
 from stressor.report.scorecard import all_phases
+from stressor.workloads import SOAKS
 
 
 def resumed(run: str | None, source: Source) -> tuple[Source, Continued | None]:
@@ -23,7 +29,7 @@ def resumed(run: str | None, source: Source) -> tuple[Source, Continued | None]:
 
 def gone_on(report: RunReport, source: Source) -> tuple[Source, Continued]:
     """`source` with the phases after the last one that began in the run of `report`, and what is
-    known from there.
+    known from there. A soak that stands on others gets its levels from them.
 
     Raises ConfigError where that was of another suite, cluster or phase file, and Refused where
     nothing is left to be run.
@@ -37,7 +43,43 @@ def gone_on(report: RunReport, source: Source) -> tuple[Source, Continued]:
         why = "; ".join(f"{one.phase} is skipped: {one.why}" for one in skipped)
         told = why or "it began its last phase"
         raise Refused(f"REFUSED: nothing of run {report.run} is left to be run: {told}")
-    return narrowed(source, wanted), Continued(report.run, known, skipped)
+    continued = Continued(report.run, known, skipped, borne(report))
+    if source.fixed:
+        return _as_agreed(report.run, source, wanted), continued
+    return narrowed(_levelled(source, continued.borne), wanted), continued
+
+
+def onward(run: str, source: Source) -> str:
+    """The command for the phases that `run`, of `source`, leaves to another one; empty without."""
+    if not source.plan.later:
+        return ""
+    if not source.fixed:
+        words = options_of(replace(source, phases=()))
+        return shlex.join(("stressor", "run", source.path, *words, "--resume", run))
+    later = tuple(one.name for one in source.plan.later)
+    words = options_of(replace(source, phases=later, levels_from=(run,)))
+    return shlex.join(("stressor", "plan", source.phasefile, *words))
+
+
+def _levelled(source: Source, known: tuple[Borne, ...]) -> Source:
+    """Levels that --levels-from gave stay."""
+    phases = (
+        levelled(one, known) if one.kind in SOAKS and one.stands_on and not one.levels else one
+        for one in source.suite.phases
+    )
+    return replace(source, suite=replace(source.suite, phases=tuple(phases)))
+
+
+def _as_agreed(run: str, source: Source, wanted: tuple[str, ...]) -> Source:
+    """A plan file has no steps of the phases that it leaves to later: nobody has agreed to them."""
+    agreed = tuple(name for name in wanted if any(s.phase == name for s in source.plan.steps))
+    if agreed == wanted:
+        return narrowed(source, wanted)
+    text = f"{source.path} has no steps of {', '.join(one for one in wanted if one not in agreed)}"
+    if not agreed:
+        raise Refused(f"REFUSED: {text}. Nothing was started.\n  -> {onward(run, source)}")
+    note = f"{text}: plan that afterwards, with --phases and --levels-from"
+    return narrowed(replace(source, notes=(*source.notes, note)), agreed)
 
 
 def _refuse_other(report: RunReport, source: Source, names: tuple[str, ...]) -> None:

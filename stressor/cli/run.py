@@ -26,10 +26,10 @@ from stressor.cli.live.relay import relayed
 from stressor.cli.live.terminal import takes_frames
 from stressor.cli.narrate import Unwaited
 from stressor.cli.output import output_option
-from stressor.cli.plan_source import Asked, open_source, refuse_late, refuse_moved_cluster
+from stressor.cli.plan_source import Asked, Source, open_source, refuse_late, refuse_moved_cluster
 from stressor.cli.planning import make_plan, storage_kinds
 from stressor.cli.protection import refuse_protected
-from stressor.cli.resuming import resumed
+from stressor.cli.resuming import onward, resumed
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.login import login_of
 from stressor.config.settings import resolve
@@ -47,6 +47,7 @@ from stressor.model import Inventory, Plan, Suite
 from stressor.remote.connect import connect_any as connect
 from stressor.report.ending import ending
 from stressor.report.facts import RecoveryFact
+from stressor.report.later import later, levels
 from stressor.report.lines import row
 from stressor.report.quorum import rule
 from stressor.workloads.gates import slow_fsync_s
@@ -67,6 +68,7 @@ class Options:
     election_timeout: float | None
     phases: str | None
     max_duration: str | None
+    levels_from: tuple[str, ...]
     resume: str | None
     plain: bool
     output: str
@@ -90,6 +92,7 @@ class Options:
 @click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
 @click.option("--phases", metavar="NAME,NAME", help="Only these phases, in the file's order.")
 @click.option("--max-duration", metavar="2h", help="Refuse when the worst-case end is later.")
+@click.option("--levels-from", multiple=True, metavar="RUN", help="A soak's levels: what RUN bore.")
 @click.option("--resume", metavar="RUN", help="Go on after the last phase that RUN began.")
 @click.option("-d", "--detach", is_flag=True, help="Return once it is armed; it goes on by itself.")
 @click.option("--plain", is_flag=True, help="Lines instead of a screen, as in a pipe.")
@@ -105,14 +108,14 @@ def run(detach: bool, **words: Any) -> None:
         sys.exit(run_detached(click.get_current_context(), as_json=words["output"] == "json"))
     options = Options(**words)
     screen = Unwaited(sys.stderr)
-    request = _request(options, screen)
+    request, source = _request(options, screen)
     name, length_s = request.plan.run, request.plan.deadline_s
     finish, recovery = _execute(request, screen, plain=options.plain)
     finish, found = judged(name, finish, length_s=length_s)
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(reported(name, finish, length_s=length_s), nl=False)
-    screen.write("\n".join([*ending(name, finish, recovery, found), ""]))
+    screen.write("\n".join([*ending(name, finish, recovery, found, onward(name, source)), ""]))
     screen.drain()
     sys.exit(finish.exit_code)
 
@@ -129,11 +132,11 @@ def _execute(
         return wiring.execute(replace(request, screen=screen, log=log))
 
 
-def _request(options: Options, screen: Unwaited) -> wiring.Request:
+def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source]:
     """Read, check and plan. Raises ConfigError, Refused and LockHeld; nothing is started."""
     reasons = accepted(options.accept)
     limits = (options.election_timeout, options.phases, options.max_duration)
-    asked = Asked(options.inventory, options.image, *limits)
+    asked = Asked(options.inventory, options.image, *limits, options.levels_from)
     state = state_dir(os.environ)
     source = open_source(
         options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster))
@@ -169,7 +172,7 @@ def _request(options: Options, screen: Unwaited) -> wiring.Request:
     etcdctls = etcdctls_for(plan, hosts)
     _announce(plan, continued)
     api = wiring.Api(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
-    return wiring.Request(
+    request = wiring.Request(
         plan,
         hosts,
         api,
@@ -183,6 +186,7 @@ def _request(options: Options, screen: Unwaited) -> wiring.Request:
         seats=openstack.seats(plan, hosts.hosts, _say),
         versions=versions,
     )
+    return request, source
 
 
 def _warn_of_lifeline(path: Path) -> None:
@@ -235,6 +239,8 @@ def _announce(plan: Plan, continued: Continued | None) -> None:
             f"  step {step.index}: {step.phase} ({step.kind}) on {', '.join(step.nodes)}, "
             f"{step.hold_s:g} s, deadline {step.deadline_s:g} s, {len(step.gates)} gates"
         )
+    for text in (*levels(plan), *later(plan)):
+        _say(f"  {text}")
     _say(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
     if plan.recover_s is not None:
         _say("\n".join(row("  recover", rule(plan.recover_s))))

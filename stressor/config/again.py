@@ -27,7 +27,7 @@ def only(path: Path, wanted: Collection[str]) -> str:
     data = expanded(read_yaml(path)).data
     items = data.get("phases") if isinstance(data, dict) else None
     phases = [
-        {key: value for key, value in item.items() if key != "needs"}
+        {key: value for key, value in item.items() if key not in ("needs", "stands_on")}
         for item in (items if isinstance(items, list) else ())
         if isinstance(item, dict) and item.get("name") in wanted
     ]

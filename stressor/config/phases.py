@@ -118,6 +118,7 @@ def _phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         warm_up_s=entry.warm_up,
         cool_down_s=entry.cool_down,
         needs=tuple(entry.needs),
+        stands_on=tuple(entry.stands_on),
         gates=tuple(_gate(gate) for gate in entry.gates),
         params=MappingProxyType(entry.params),
         steps=tuple(MappingProxyType(step) for step in entry.steps),
@@ -174,7 +175,8 @@ class _Check:
         yield from self._recover()
         seen: dict[str, str] = {}
         for place, phase in self._items(self.document.data, ("phases",)):
-            yield from self._needs((*place, "needs"), phase.get("needs"), seen)
+            for key in ("needs", "stands_on"):
+                yield from self._needs((*place, key), phase.get(key), seen)
             yield from self._name(place, phase, seen)
             yield from self._kind(place, phase)
             yield from self._placement((*place, "placement"), phase.get("placement"))

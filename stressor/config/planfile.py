@@ -44,7 +44,7 @@ class PlanFile:
 
     Paths are absolute. `phases` are those that --phases chose, none for all. `max_duration_s` is
     the limit of --max-duration, None without one. `written_unix_s` is by the wall clock of the
-    machine that planned.
+    machine that planned. `levels_from` are the runs whose levels are in the suite.
     """
 
     written_unix_s: float
@@ -53,6 +53,7 @@ class PlanFile:
     phases: tuple[str, ...]
     max_duration_s: float | None
     footing: Footing
+    levels_from: tuple[str, ...] = ()
 
 
 def is_plan_file(path: Path) -> bool:

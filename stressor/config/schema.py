@@ -72,6 +72,7 @@ class PhaseEntry(Strict):
     steps: list[Params] = Field(default_factory=_one_empty_step, min_length=1)
     gates: list[GateEntry] = Field(default_factory=list)
     needs: list[str] = Field(default_factory=list)
+    stands_on: list[str] = Field(default_factory=list)
 
 
 class GuardEntry(Strict):

@@ -45,6 +45,7 @@ SEED = 1
 
 KNEE, HINGE = "knee_cores", "hinge_cores"
 _LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {BESIDE[CLIENT][0]}")
+_NO_KNEE = re.compile(r"no knee up to (\S+) busy cores a node")
 
 Answer = Knee | NoKnee | Inconclusive
 
@@ -223,6 +224,19 @@ def latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
     """Of a ramp's figures, what a client waited at each number of busy cores, the fewest first."""
     named = ((_LATENCY_AT.fullmatch(figure.name), figure.value) for figure in result.figures)
     return tuple(sorted((float(at[1]), value) for at, value in named if at and value is not None))
+
+
+def is_ramp(result: PhaseResult) -> bool:
+    """Whether a CPU phase was judged as one, whatever came of it."""
+    return result.measured.startswith(("knee: ", "no knee ")) or any(
+        one.name == KNEE for one in result.figures
+    )
+
+
+def no_knee_up_to(result: PhaseResult) -> float | None:
+    """The busy cores a node at the highest step of a ramp without a knee; None for any other."""
+    found = _NO_KNEE.fullmatch(result.measured)
+    return float(found[1]) if found else None
 
 
 def _knee_figures(answer: Answer, server: str) -> Iterator[Figure]:

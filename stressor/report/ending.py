@@ -9,6 +9,7 @@ from stressor.core.verdict import of_exit_code
 from stressor.errors import ExitCode
 from stressor.report.facts import RecoveryFact
 from stressor.report.lines import RULE, ascii_only, row
+from stressor.report.phases import NOT_RUN
 from stressor.report.quorum import short
 from stressor.report.scorecard import short as scored
 
@@ -18,9 +19,11 @@ def ending(
     finish: Finish,
     recovery: RecoveryFact | None = None,
     phases: Sequence[PhaseResult] = (),
+    onward: str = "",
 ) -> Iterator[str]:
     """What each phase and the run came to, what became of etcd where that was in question, the
-    verdict, and what to type next, in the form of a report's end."""
+    verdict, and what to type next, in the form of a report's end. `onward` is the command for
+    phases that the plan left to another run."""
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     yield RULE
     if phases:
@@ -32,6 +35,8 @@ def ending(
     verdict = of_exit_code(finish.exit_code).upper()
     yield from row("VERDICT", f"{verdict}  exit code {finish.exit_code}")
     following = f"stressor {'abort --run' if unproven else 'report'} {run}"
+    if onward and any(phase.measured == NOT_RUN for phase in phases):
+        following = onward
     if recovery is not None and recovery.next_command and not unproven:
         following = recovery.next_command
     # Never wrapped: it is there to be copied.

@@ -29,7 +29,7 @@ from stressor.report.facts import (
     StopFact,
 )
 from stressor.report.leaders import left
-from stressor.report.phases import outcome, results
+from stressor.report.phases import NOT_RUN, outcome, results
 from stressor.report.proofs import Proofs
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
@@ -313,7 +313,7 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
         verdict=_verdict(state, steps, proofs, phases),
         exit_code=code,
         summary=summary,
-        next_command=_next_command(header.run if header else None, state, started, proofs),
+        next_command=_next_command(header.run if header else None, state, started, proofs, phases),
         cut=journal.cut,
         last_s=journal.records[-1].t if journal.records else None,
         plan=state.plan,
@@ -359,7 +359,11 @@ def _verdict(
 
 
 def _next_command(
-    run: str | None, state: _Fold, started: bool, proofs: tuple[ProofFact, ...]
+    run: str | None,
+    state: _Fold,
+    started: bool,
+    proofs: tuple[ProofFact, ...],
+    phases: tuple[PhaseResult, ...],
 ) -> str:
     proven = bool(proofs) and all(proof.proven for proof in proofs)
     if run is None or (started and not proven) or state.exit_code == ExitCode.NOT_PROVEN_DEAD:
@@ -369,6 +373,9 @@ def _next_command(
     cleaned = state.cleanup is not None and state.cleanup.ok and not state.suspend_only
     if started and not cleaned:
         return f"stressor cleanup --run {run}"
+    through = state.stop is None and state.exit_code is not None and started
+    if through and any(phase.measured == NOT_RUN for phase in phases):
+        return f"stressor run PHASEFILE --resume {run}"
     return f"stressor report {run}"
 
 

@@ -17,8 +17,8 @@ from stressor.report import read
 from stressor.report.facts import Data, RunReport
 from stressor.report.fold import fold
 
-OF_THE_RUN = ("run", "namespace", "storage_notes", "storage_apart", "accepted")
-"""What differs in a plan from run to run though the same is planned."""
+OF_THE_RUN = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
+"""What differs in a plan from run to run though the same is done."""
 OF_ANY_STEP = ("density", "disk")
 """Kinds whose figures do not say which step they are of: where one is void, another one's would
 stand in its place."""

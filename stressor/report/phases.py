@@ -1,28 +1,32 @@
 """What became of each phase of a run: judged where it was on, and said where it was not."""
 
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import Finding, PhaseResult
+from stressor.core.needs import go_on
 from stressor.core.verdict import exit_code, merge
 from stressor.errors import ExitCode
 from stressor.findings import judge
 from stressor.journal import Journal
-from stressor.model import Verdict
+from stressor.model import Later, Verdict
 from stressor.report import read
 from stressor.report.evidence import evidence
 from stressor.report.facts import Data
 
 NOT_RUN = "not run"
+_SKIPPED = "skipped: "
 
 
 def results(journal: Journal) -> tuple[PhaseResult, ...]:
     """Every phase of the plan in its order, then those that were left out for what an earlier run
-    had found. A phase of which only some steps began is no better than unknown, and one in which a
-    limit broke has failed."""
+    had found, then those left to a later one. A phase of which only some steps began is no better
+    than unknown, and one in which a limit broke has failed."""
     plan = _read(journal)
     judged = {one.phase: one for one in (judge(phase) for phase in evidence(journal))}
     names = dict.fromkeys((*plan.steps, *judged, *plan.skipped))
-    return tuple(_result(name, judged.get(name), plan) for name in names)
+    own = tuple(_levelled(_result(name, judged.get(name), plan), plan.levels) for name in names)
+    return (*own, *_later(plan, own))
 
 
 def outcome(
@@ -33,13 +37,20 @@ def outcome(
     found = merge(phase.verdict for phase in phases)
     if code != ExitCode.PASS or not phases or found is Verdict.PASS:
         return code, summary
+    waiting = [phase.phase for phase in phases if phase.measured == NOT_RUN]
+    if waiting:
+        measured = merge(phase.verdict for phase in phases if phase.phase not in waiting)
+        rest = f"what was measured: {measured}; still to be run: {', '.join(waiting)}"
+        return exit_code(found), f"{summary}; {rest}"
     return exit_code(found), f"{summary}; what was measured: {found}"
 
 
 @dataclass(slots=True)
 class _Plan:
     """`steps` are planned, `begun` were ordered, for each phase; `skipped` says why it was passed
-    over, or what was left of it. `last` began last, and `stopped` is what ended its load."""
+    over, or what was left of it. `last` began last, and `stopped` is what ended its load.
+    `later` and `levels` are the plan's; `earlier` is what the phases of runs before had come to.
+    `over`: the run has ended."""
 
     steps: dict[str, int] = field(default_factory=dict)
     kinds: dict[str, str] = field(default_factory=dict)
@@ -47,8 +58,18 @@ class _Plan:
     skipped: dict[str, str] = field(default_factory=dict)
     last: str = ""
     stopped: Finding | None = None
+    later: tuple[Later, ...] = ()
+    levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    earlier: dict[str, Verdict] = field(default_factory=dict)
+    over: bool = False
+
+    def end(self, _: Data) -> None:
+        self.over = True
 
     def plan(self, data: Data) -> None:
+        self.later = tuple(map(read.later, read.parts(data, "later")))
+        levels = read.part(data, "levels")
+        self.levels = {phase: read.texts(levels, phase) for phase in levels}
         for step in read.parts(data, "steps"):
             phase = read.text(step, "phase")
             self.steps[phase] = self.steps.get(phase, 0) + 1
@@ -71,6 +92,7 @@ class _Plan:
         self.skipped[one.phase], self.kinds[one.phase] = one.why, one.kind
 
     def go_on(self, data: Data) -> None:
+        self.earlier = {one.phase: one.verdict for one in read.continued(data).phases}
         for one in read.parts(data, "skipped"):
             self.skip(one)
 
@@ -81,6 +103,7 @@ _HANDLERS = {
     "effect.StartLoad": _Plan.start,
     "effect.SkipPhase": _Plan.skip,
     "effect.StopLoad": _Plan.stop,
+    "effect.Finish": _Plan.end,
 }
 
 
@@ -91,10 +114,24 @@ def _read(journal: Journal) -> _Plan:
     return plan
 
 
+def _levelled(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
+    notes = (Finding(Verdict.PASS, text) for text in levels.get(phase.phase, ()))
+    return replace(phase, findings=(*phase.findings, *notes))
+
+
+def _later(plan: _Plan, own: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
+    """What is known at the end to be passed over is said to be."""
+    came_to = {one.phase: one.verdict for one in own if plan.over and one.measured != NOT_RUN}
+    why = {one.phase: one.why for one in go_on(plan.later, {**plan.earlier, **came_to})[1]}
+    for one in plan.later:
+        said = f"{_SKIPPED}{why[one.name]}" if one.name in why else NOT_RUN
+        yield PhaseResult(one.name, one.kind, Verdict.UNKNOWN, said)
+
+
 def _result(name: str, judged: PhaseResult | None, plan: _Plan) -> PhaseResult:
     if judged is None:
         why = plan.skipped.get(name)
-        said = NOT_RUN if why is None else f"skipped: {why}"
+        said = NOT_RUN if why is None else f"{_SKIPPED}{why}"
         return PhaseResult(name, plan.kinds[name], Verdict.UNKNOWN, said)
     begun, steps = plan.begun.get(name, 0), plan.steps.get(name, 0)
     if begun < steps:

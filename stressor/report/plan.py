@@ -23,6 +23,7 @@ from stressor.model import (
     Transport,
 )
 from stressor.report.document import document
+from stressor.report.later import later, levels
 from stressor.report.leaders import UNDO, moves
 from stressor.report.limits import limit_text
 from stressor.report.lines import RULE, ascii_only, item, number, row
@@ -114,6 +115,10 @@ def _lines(outlook: Outlook) -> Iterator[str]:
             yield from _step(outlook, step, end_s)
         else:
             yield from row("STEP", f"{step.index} as step {first.index}; gone by {_span(end_s)}")
+    for text in levels(plan):
+        yield from row("LEVEL", text)
+    for text in later(plan):
+        yield from row("LATER", text)
     yield ""
     if plan.members:
         yield from row("LEADER", moves(plan))

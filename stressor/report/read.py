@@ -7,8 +7,9 @@ from dataclasses import replace
 
 from stressor.core.effects import SkipPhase
 from stressor.core.findings import Figure, Finding, PhaseResult
+from stressor.core.levels import Borne
 from stressor.core.needs import Continued
-from stressor.model import HostState, Verdict
+from stressor.model import HostState, Later, Verdict
 from stressor.report.facts import (
     BreachFact,
     Data,
@@ -165,7 +166,22 @@ def skipped(data: Data) -> SkipPhase:
 def continued(data: Data) -> Continued:
     """What a run knows of the one that it goes on from."""
     phases = tuple(phase(one) for one in parts(data, "phases"))
-    return Continued(text(data, "run"), phases, tuple(map(skipped, parts(data, "skipped"))))
+    passed_over = tuple(map(skipped, parts(data, "skipped")))
+    return Continued(
+        text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne")))
+    )
+
+
+def later(data: Data) -> Later:
+    """A phase that was left to another run."""
+    return Later(
+        text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on")
+    )
+
+
+def _borne(data: Data) -> Borne:
+    whose = (text(data, "run"), text(data, "phase"), text(data, "kind"))
+    return Borne(*whose, texts(data, "nodes"), number(data, "amount"), text(data, "why"))
 
 
 def _figure(data: Data) -> Figure:

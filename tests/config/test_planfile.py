@@ -64,6 +64,7 @@ def test_every_value_survives_the_file(tmp_path: Path) -> None:
         for place, footing in changes(FOOTING)
         # Not: a value of another type than the record's own, and what no phase file may say.
         if not place.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
+        and not place.endswith("levels+")
         and not list(_mistakes(footing))
     }
     assert len(others) > 80

@@ -3,10 +3,10 @@
 import json
 from itertools import count
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from stressor.report.phases import NOT_RUN
 from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
 
@@ -23,8 +23,8 @@ ENDED = (0, 6, 7, 99)
 
 @pytest.mark.timeout(LIMIT_S)
 def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
-    """A breach ends a run, and `--resume` goes on after it. In the end every phase has a verdict,
-    or reasons for having none."""
+    """A run ends at a breach, and before the soak; `--resume` goes on after it. In the end every
+    phase has a verdict, or reasons for having none."""
     options: tuple[str, ...] = ()
     for number in count():
         run = bed.start(SUITE, *options, log=tmp_path / f"{number}.log")
@@ -38,18 +38,15 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
         # After each run: an hour of measurements should not be lost with the next one.
         PAGE.write_text(f"{page}\n{MADE}\n")
         assert code in ENDED, run.said()
-        if began_its_last(report):
+        if not any(phase["measured"] == NOT_RUN for phase in report["phases"]):
             break
         options = ("--resume", run.name)
     earlier = (report["continued"] or {"phases": []})["phases"]
     mute = [
         phase["phase"]
         for phase in (*earlier, *report["phases"])
-        if phase["verdict"] == "unknown" and not phase["reasons"]
+        if phase["verdict"] == "unknown"
+        and not phase["reasons"]
+        and not phase["measured"].startswith("skipped: ")
     ]
     assert mute == []
-
-
-def began_its_last(report: dict[str, Any]) -> bool:
-    """Whether nothing is left to be gone on with."""
-    return report["phases"][-1]["phase"] in {step["phase"] for step in report["steps"]}

@@ -1,0 +1,51 @@
+"""What the ramps and memory phases of a run were seen to bear: a soak's levels come from it."""
+
+from collections.abc import Iterator, Sequence
+
+from stressor.core.findings import PhaseResult
+from stressor.core.levels import CPU, CPU_SHARE, MEMORY, Borne
+from stressor.findings import cpu
+from stressor.literals import size_bytes
+from stressor.model import Verdict
+from stressor.report.facts import RunReport, StepFact
+from stressor.workloads import memory
+
+_Told = tuple[float | None, str]
+
+
+def borne(report: RunReport) -> tuple[Borne, ...]:
+    """Those of the runs that it goes on from, too. Only a phase that passed gives an amount."""
+    return (*(report.continued.borne if report.continued else ()), *_own(report))
+
+
+def _own(report: RunReport) -> Iterator[Borne]:
+    for phase in report.phases:
+        steps = [step for step in report.steps if step.phase == phase.phase]
+        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.is_ramp(phase))):
+            yield Borne(report.run, phase.phase, phase.kind, steps[0].nodes, *_told(phase, steps))
+
+
+def _told(phase: PhaseResult, steps: Sequence[StepFact]) -> _Told:
+    if phase.verdict is not Verdict.PASS:
+        return None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
+    return _cores(phase) if phase.kind == CPU else _held(steps)
+
+
+def _cores(phase: PhaseResult) -> _Told:
+    knee = next((one for one in phase.figures if one.name == cpu.KNEE), None)
+    if knee is None or knee.value is None:
+        top = cpu.no_knee_up_to(phase)
+        if top is None:
+            return None, "its highest load is not known"
+        return CPU_SHARE * top, f"{CPU_SHARE:.0%} of {top:.2g} busy cores a node, with no knee"
+    at = f"the knee at {knee.value:.2g} busy cores a node"
+    if knee.low and knee.low < CPU_SHARE * knee.value:
+        return knee.low, f"the highest step below {at}"
+    return CPU_SHARE * knee.value, f"{CPU_SHARE:.0%} of {at}"
+
+
+def _held(steps: Sequence[StepFact]) -> _Told:
+    """In a phase that passed every step was valid."""
+    sizes = [size_bytes({**memory.DEFAULTS, **step.params}["bytes"]) for step in steps]
+    most = max((one for one in sizes if one), default=None)
+    return most, "the most that it held" if most else "how much it held is not known"
