@@ -3,9 +3,13 @@
 import json
 from itertools import count
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from stressor.config.phases import load_suite
+from stressor.core.needs import go_on
+from stressor.model import Verdict
 from stressor.report.phases import NOT_RUN
 from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
@@ -38,7 +42,7 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
         # After each run: an hour of measurements should not be lost with the next one.
         PAGE.write_text(f"{page}\n{MADE}\n")
         assert code in ENDED, run.said()
-        if not any(phase["measured"] == NOT_RUN for phase in report["phases"]):
+        if not still_wanted(report):
             break
         options = ("--resume", run.name)
     earlier = (report["continued"] or {"phases": []})["phases"]
@@ -50,3 +54,12 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
         and not phase["measured"].startswith("skipped: ")
     ]
     assert mute == []
+
+
+def still_wanted(report: dict[str, Any]) -> tuple[str, ...]:
+    """The phases that `--resume` would run: without any it is refused."""
+    phases = (*(report["continued"] or {"phases": []})["phases"], *report["phases"])
+    left = {one["phase"] for one in report["phases"] if one["measured"] == NOT_RUN}
+    came_to = {one["phase"]: Verdict(one["verdict"]) for one in phases if one["phase"] not in left}
+    suite = load_suite(SUITE, inventory=None)
+    return go_on((phase for phase in suite.phases if phase.name in left), came_to)[0]
