@@ -7,6 +7,10 @@ from typing import Any
 
 import pytest
 
+from stressor.config.phases import load_suite
+from stressor.core.needs import go_on
+from stressor.model import Verdict
+from stressor.report.phases import NOT_RUN
 from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
 
@@ -23,8 +27,8 @@ ENDED = (0, 6, 7, 99)
 
 @pytest.mark.timeout(LIMIT_S)
 def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
-    """A breach ends a run, and `--resume` goes on after it. In the end every phase has a verdict,
-    or reasons for having none."""
+    """A run ends at a breach, and before the soak; `--resume` goes on after it. In the end every
+    phase has a verdict, or reasons for having none."""
     options: tuple[str, ...] = ()
     for number in count():
         run = bed.start(SUITE, *options, log=tmp_path / f"{number}.log")
@@ -38,18 +42,24 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
         # After each run: an hour of measurements should not be lost with the next one.
         PAGE.write_text(f"{page}\n{MADE}\n")
         assert code in ENDED, run.said()
-        if began_its_last(report):
+        if not still_wanted(report):
             break
         options = ("--resume", run.name)
     earlier = (report["continued"] or {"phases": []})["phases"]
     mute = [
         phase["phase"]
         for phase in (*earlier, *report["phases"])
-        if phase["verdict"] == "unknown" and not phase["reasons"]
+        if phase["verdict"] == "unknown"
+        and not phase["reasons"]
+        and not phase["measured"].startswith("skipped: ")
     ]
     assert mute == []
 
 
-def began_its_last(report: dict[str, Any]) -> bool:
-    """Whether nothing is left to be gone on with."""
-    return report["phases"][-1]["phase"] in {step["phase"] for step in report["steps"]}
+def still_wanted(report: dict[str, Any]) -> tuple[str, ...]:
+    """The phases that `--resume` would run: without any it is refused."""
+    phases = (*(report["continued"] or {"phases": []})["phases"], *report["phases"])
+    left = {one["phase"] for one in report["phases"] if one["measured"] == NOT_RUN}
+    came_to = {one["phase"]: Verdict(one["verdict"]) for one in phases if one["phase"] not in left}
+    suite = load_suite(SUITE, inventory=None)
+    return go_on((phase for phase in suite.phases if phase.name in left), came_to)[0]
