@@ -37,8 +37,8 @@ from stressor.cli.cluster_asks import ClusterAsks
 from stressor.cli.clusters import login_for, open_cluster
 from stressor.cli.isolation import ask, possible_load, storage_load
 from stressor.cli.planning import soaks, storage_kinds
+from stressor.cli.readers import scrape_of
 from stressor.cli.setups import Notebook
-from stressor.cli.wiring import scrape_of
 from stressor.core.node_config import Kubelet
 from stressor.core.placement import touches_storage
 from stressor.core.room import Room, room_of

@@ -1,4 +1,4 @@
-"""The run side's parts, put together: the only place that picks adapters for `stressor run`."""
+"""The run side's parts, put together: with `readers` it picks the adapters for `stressor run`."""
 
 import getpass
 import os
@@ -7,7 +7,6 @@ import secrets
 import socket
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -19,6 +18,7 @@ from stressor.cli.closing import close_aside
 from stressor.cli.giving_back import GivingBack, Note
 from stressor.cli.holder import holder
 from stressor.cli.narrate import Narrator, late_lines
+from stressor.cli.readers import start_readers
 from stressor.cli.requesting import api_loads
 from stressor.cli.run_log import logged
 from stressor.cli.signals import on_signals
@@ -41,25 +41,22 @@ from stressor.engine.host_load import HostLoads
 from stressor.engine.image_looks import ImageLooks
 from stressor.engine.leadership import Leadership
 from stressor.engine.lock import ClusterLock
-from stressor.engine.looks import Looks
+from stressor.engine.looks import Looks, Watch
 from stressor.engine.loop import EventQueue, Loop
 from stressor.engine.network_looks import NetworkLooks
 from stressor.engine.perform import Performer
 from stressor.engine.results import Results
-from stressor.engine.sampler import ApiMetricsReader, ApiReader, EtcdReader, Sampler, Turns
+from stressor.engine.sampler import Sampler
 from stressor.engine.start import Starter
-from stressor.errors import ExitCode, RemoteError
+from stressor.errors import ExitCode
 from stressor.guard.script import guard_argv
 from stressor.journal import Header, JournalWriter
 from stressor.kube.base import Kube
 from stressor.kube.login import Login
-from stressor.kube.metrics import metrics
-from stressor.kube.readyz import Credentials, credentials, readyz
+from stressor.kube.readyz import credentials
 from stressor.lifeline import RunEntry, journal_path, record_run, state_dir
 from stressor.log import Log, Screen, Silent
-from stressor.model import Host, Inventory, Plan, Role
-from stressor.probes import api_requests, apiserver_metrics
-from stressor.remote import scrape
+from stressor.model import Inventory, Plan, Role
 from stressor.remote.connect import connect, connect_any, preload
 from stressor.report.facts import RecoveryFact
 
@@ -256,17 +253,15 @@ def _drive(
     lead = _leadership(request, clock, events, journal, starter)
     performer = Performer(plan, hosts, clock, events, *ends, lead)
     watch = witness.watched(control.watched(logged(request.log, plan.run, narrator.watch)))
-    watch = Looks(hosts, hostname, request.api.kube, connect_any, fact).watched(watch)
-    watch = ImageLooks(plan, hostname, request.api.kube, fact).watched(watch)
-    known = (plan, hosts, hostname, request.api.kube, connect_any)
-    watch = NetworkLooks(*known, fact, starter.halted, request.seats).watched(watch)
     accounts = Accounts(clock.now_s, fact)
-    watch = accounts.watched(watch)
+    watch = accounts.watched(_looking(request, fact, starter, watch))
     loop = Loop(plan, clock, events, performer, journal, watch, request.hang_after_s)
     sampler = Sampler(clock, events)
     on_signals(clock, events, narrator.leave)
     fleet.start()
-    _start_readers(request, sampler, accounts, requesting.see)
+    asked = (host for host in hosts.values() if host.name in plan.guarded)
+    login = credentials(request.api.login)
+    start_readers(asked, login, request.slow_fsync_s, sampler, accounts, requesting.see)
     results.start()
     try:
         code = loop.run()
@@ -278,6 +273,16 @@ def _drive(
         sampler.stop()
         results.stop()
         fleet.close()
+
+
+def _looking(request: Request, fact: Note, by: Starter, watch: Watch) -> Watch:
+    """`watch`, and the looks at nodes that the judgements of some kinds of load need."""
+    plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
+    hosts = {host.name: host for host in request.inventory.hosts}
+    watch = Looks(hosts, hostname, kube, connect_any, fact).watched(watch)
+    watch = ImageLooks(plan, hostname, kube, fact).watched(watch)
+    network = NetworkLooks(plan, hosts, hostname, kube, connect_any, fact, by.halted, request.seats)
+    return network.watched(watch)
 
 
 def _aloud(
@@ -331,68 +336,6 @@ def _cleanup_argv(run: str, suspend_only: bool) -> tuple[str, ...]:
     argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run)
     how = ("--suspend", "--timeout", "20") if suspend_only else ("--keep-lock", "--timeout", "30")
     return (*argv, *how)
-
-
-def _start_readers(
-    request: Request,
-    sampler: Sampler,
-    kept: Accounts,
-    see: Callable[[str, Mapping[str, int]], None],
-) -> None:
-    """`see` is shown how many requests wait at each API server, by priority level."""
-    login = credentials(request.api.login)
-    for host in request.inventory.hosts:
-        if host.name not in request.plan.guarded:
-            continue
-        if host.etcd_metrics_url is not None:
-            page = kept.of_etcd(host.name, scrape_of(host))
-            reader = EtcdReader(host.name, page, request.slow_fsync_s)
-            sampler.start(f"etcd-{host.name}", reader.read)
-        if host.apiserver_url is not None:
-            turns = Turns()
-            api = ApiReader(host.name, _ask(host.apiserver_url, login), turns)
-            sampler.start(f"api-{host.name}", api.read)
-            scrape_api = _scrape_api(host.apiserver_url, login, partial(see, host.name))
-            own = ApiMetricsReader(host.name, kept.of_api(host.name, scrape_api), turns)
-            sampler.start(f"api-metrics-{host.name}", own.read)
-
-
-def scrape_of(host: Host) -> Callable[[float], bytes]:
-    """Reads the metrics of this host's etcd, by whatever way works: a call takes a deadline in
-    seconds, gives the page, and raises RemoteError."""
-    assert host.etcd_metrics_url is not None
-    scraper = scrape.Scraper(connect_any(host), host.etcd_metrics_url)
-
-    def fetch(deadline_s: float) -> bytes:
-        fetched = scraper.fetch(deadline_s=deadline_s)
-        if isinstance(fetched, scrape.Page) and fetched.status == 200:
-            return fetched.body
-        if isinstance(fetched, scrape.Page):
-            raise RemoteError(f"{host.etcd_metrics_url} answered {fetched.status}")
-        raise RemoteError(f"{host.name}: {fetched}")
-
-    return fetch
-
-
-def _ask(url: str, login: Credentials) -> Callable[[float], tuple[int, bytes, float]]:
-    def ask(deadline_s: float) -> tuple[int, bytes, float]:
-        answer = readyz(url, login, deadline_s)
-        return answer.status, answer.body, answer.took_s
-
-    return ask
-
-
-def _scrape_api(
-    url: str, login: Credentials, see: Callable[[Mapping[str, int]], None]
-) -> Callable[[float], apiserver_metrics.ApiScrape | str]:
-    def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
-        queues = list[bytes]()
-        with closing(metrics(url, login, deadline_s)) as lines:
-            found = apiserver_metrics.parse(api_requests.passing(lines, queues))
-        see(api_requests.waiting(queues))
-        return found
-
-    return scrape_api
 
 
 def hostnames(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:

@@ -233,7 +233,7 @@ def latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
     return tuple(sorted((float(at[1]), value) for at, value in named if at and value is not None))
 
 
-def is_ramp(result: PhaseResult) -> bool:
+def judged_as_ramp(result: PhaseResult) -> bool:
     """Whether a CPU phase was judged as one, whatever came of it."""
     return result.measured.startswith(("knee: ", "no knee ")) or any(
         one.name == KNEE for one in result.figures

@@ -21,7 +21,7 @@ def borne(report: RunReport) -> tuple[Borne, ...]:
 def _own(report: RunReport) -> Iterator[Borne]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
-        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.is_ramp(phase))):
+        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.judged_as_ramp(phase))):
             yield Borne(report.run, phase.phase, phase.kind, steps[0].nodes, *_told(phase, steps))
 
 

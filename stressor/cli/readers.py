@@ -1,0 +1,76 @@
+"""Who reads the etcds and API servers of a run, and by which adapter."""
+
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from functools import partial
+
+from stressor.engine.accounts import Accounts
+from stressor.engine.sampler import ApiMetricsReader, ApiReader, EtcdReader, Sampler, Turns
+from stressor.errors import RemoteError
+from stressor.kube.metrics import metrics
+from stressor.kube.readyz import Credentials, readyz
+from stressor.model import Host
+from stressor.probes import api_requests, apiserver_metrics
+from stressor.remote import scrape
+from stressor.remote.connect import connect_any
+
+
+def start_readers(
+    hosts: Iterable[Host],
+    login: Credentials,
+    slow_fsync_s: float,
+    sampler: Sampler,
+    kept: Accounts,
+    see: Callable[[str, Mapping[str, int]], None],
+) -> None:
+    """`see` is shown how many requests wait at each API server, by priority level."""
+    for host in hosts:
+        if host.etcd_metrics_url is not None:
+            page = kept.of_etcd(host.name, scrape_of(host))
+            reader = EtcdReader(host.name, page, slow_fsync_s)
+            sampler.start(f"etcd-{host.name}", reader.read)
+        if host.apiserver_url is not None:
+            turns = Turns()
+            api = ApiReader(host.name, _ask(host.apiserver_url, login), turns)
+            sampler.start(f"api-{host.name}", api.read)
+            scrape_api = _scrape_api(host.apiserver_url, login, partial(see, host.name))
+            own = ApiMetricsReader(host.name, kept.of_api(host.name, scrape_api), turns)
+            sampler.start(f"api-metrics-{host.name}", own.read)
+
+
+def scrape_of(host: Host) -> Callable[[float], bytes]:
+    """Reads the metrics of this host's etcd, by whatever way works: a call takes a deadline in
+    seconds, gives the page, and raises RemoteError."""
+    assert host.etcd_metrics_url is not None
+    scraper = scrape.Scraper(connect_any(host), host.etcd_metrics_url)
+
+    def fetch(deadline_s: float) -> bytes:
+        fetched = scraper.fetch(deadline_s=deadline_s)
+        if isinstance(fetched, scrape.Page) and fetched.status == 200:
+            return fetched.body
+        if isinstance(fetched, scrape.Page):
+            raise RemoteError(f"{host.etcd_metrics_url} answered {fetched.status}")
+        raise RemoteError(f"{host.name}: {fetched}")
+
+    return fetch
+
+
+def _ask(url: str, login: Credentials) -> Callable[[float], tuple[int, bytes, float]]:
+    def ask(deadline_s: float) -> tuple[int, bytes, float]:
+        answer = readyz(url, login, deadline_s)
+        return answer.status, answer.body, answer.took_s
+
+    return ask
+
+
+def _scrape_api(
+    url: str, login: Credentials, see: Callable[[Mapping[str, int]], None]
+) -> Callable[[float], apiserver_metrics.ApiScrape | str]:
+    def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
+        queues = list[bytes]()
+        with closing(metrics(url, login, deadline_s)) as lines:
+            found = apiserver_metrics.parse(api_requests.passing(lines, queues))
+        see(api_requests.waiting(queues))
+        return found
+
+    return scrape_api
