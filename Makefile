@@ -120,7 +120,7 @@ evidence-fuzz: setup ## 2,000 damaged inputs for each parser: minutes
 evidence-scale: setup ## What deciding and journal cost, by hosts and by hours, to docs/scale.md: minutes
 	$(PYTEST) -q -s -m evidence tests/scale/test_cost.py
 
-evidence-hosts: setup ## Whole runs over 10 to 100 sshds, to docs/scale.md: minutes
+evidence-hosts: setup ## Whole runs over 10 to 200 sshds, to docs/scale.md: minutes
 	$(VENV)/stressor lab build
 	$(PYTEST) -q -s tests/scale/test_hosts.py::test_evidence_hosts
 

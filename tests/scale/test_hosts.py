@@ -35,8 +35,7 @@ from tests.lab.bed import wait_for
 from tests.scale.plane import Plane, plane
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3000)]
-COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100").split(",")))
-"""200 are too many for two cores: docs/scale.md."""
+COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100,200").split(",")))
 LOADED = 3
 PROVABLE = 50
 """A host has 2 s for its scan. More of them on two cores may not make it, and the run says so."""
@@ -44,7 +43,9 @@ PROVABLE = 50
 
 def test_evidence_hosts(record: Callable[[object], None], tmp_path: Path) -> None:
     with plane(tmp_path / "plane") as api:
-        record([trial(api, tmp_path / f"hosts{count}", count, 20) for count in COUNTS])
+        # The most first: they are the likeliest to be too many for the machine.
+        seen = [trial(api, tmp_path / f"hosts{count}", count, 20) for count in reversed(COUNTS)]
+    record(seen[::-1])
     sections.write("hosts")
 
 
