@@ -23,8 +23,8 @@ def levels_from(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
 
 
 def taken(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
-    """The suite with each soak at the levels of `reports`. Of phases of one name that of the last
-    report counts.
+    """The suite with each soak at the levels of `reports`. Of phases of one name the last
+    verdict counts, and the lowest level.
 
     Raises ConfigError for a run of another cluster, and Refused where a phase that a soak stands on
     has failed there, or one that it needs has not passed.
@@ -32,10 +32,10 @@ def taken(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
     other = [f"run {r.run} was of cluster {r.cluster}" for r in reports if r.cluster != cluster]
     if other:
         raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in other))
-    known = {one.phase: one for report in reports for one in borne(report)}.values()
+    known = tuple(dict.fromkeys(one for report in reports for one in borne(report)))
     came_to = {one.phase: one.verdict for report in reports for one in all_phases(report)}
     for soak in (phase for phase in suite.phases if phase.kind in SOAKS):
-        names = soak.stands_on or tuple(one.phase for one in sources(soak, known))
+        names = soak.stands_on or tuple(dict.fromkeys(o.phase for o in sources(soak, known)))
         if why := held_back(replace(soak, stands_on=names), came_to):
             raise Refused(
                 f"REFUSED: --levels-from: no {soak.name}, for {why}. Nothing was started."

@@ -62,9 +62,8 @@ def onward(run: str, source: Source) -> str:
 
 
 def _levelled(source: Source, known: tuple[Borne, ...]) -> Source:
-    """Levels that --levels-from gave stay."""
     phases = (
-        levelled(one, known) if one.kind in SOAKS and one.stands_on and not one.levels else one
+        levelled(one, known) if one.kind in SOAKS and one.stands_on else one
         for one in source.suite.phases
     )
     return replace(source, suite=replace(source.suite, phases=tuple(phases)))

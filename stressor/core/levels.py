@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from stressor.literals import share
 from stressor.model import Level, ParamValue, Phase
 
 CPU, MEMORY = "cpu", "memory"
@@ -29,10 +30,14 @@ class Borne:
 
 
 def levelled(phase: Phase, known: Iterable[Borne]) -> Phase:
-    """The soak at the levels that `known` give; where they give none, as it is written."""
+    """The soak at the levels that `known` give; where they give none, at those that it was given
+    before, or as it is written."""
     own = sources(phase, known)
-    levels = (_level(phase, kind, [one for one in own if one.kind == kind]) for kind in _PARAMS)
-    return with_levels(phase, tuple(levels))
+    levels = [_level(phase, kind, [one for one in own if one.kind == kind]) for kind in _PARAMS]
+    pairs = zip(levels, phase.levels or levels, strict=True)
+    return with_levels(
+        phase, tuple(old if old.params and not new.params else new for new, old in pairs)
+    )
 
 
 def sources(phase: Phase, known: Iterable[Borne]) -> tuple[Borne, ...]:
@@ -47,15 +52,23 @@ def with_levels(phase: Phase, levels: tuple[Level, ...]) -> Phase:
 
 
 def _level(phase: Phase, kind: str, found: Sequence[Borne]) -> Level:
-    """Of several phases the lowest counts; and none, where one of them tells nothing."""
+    """Of several phases the lowest counts. Where one of them tells nothing, the level is as
+    written, but for CPU load above what another is known to bear."""
     doubts = "; ".join(_doubts(phase, kind, found))
-    if doubts:
+    least = min((one for one in found if one.amount), key=lambda o: o.amount or 0.0, default=None)
+    if least is None or (doubts and not _above(phase, least)):
         return Level({}, f"{kind} level as written: {doubts}")
-    least = min(found, key=lambda one: one.amount or 0.0)
     params = (_cpu if kind == CPU else _memory)(least.amount or 0.0)
     words = ", ".join(f"{name} {value}" for name, value in params.items())
     others = "" if set(phase.nodes) <= set(least.nodes) else ", which was on other nodes"
     return Level(params, f"{kind} level ({words}) from {_named(least)}{others}: {least.why}")
+
+
+def _above(phase: Phase, borne: Borne) -> bool:
+    """Whether more CPU load is written than that. Unless it is written, one worker is all busy."""
+    workers, load = phase.params.get("workers", 1), share(phase.params.get("load")) or 1.0
+    own = any(name in step for step in phase.steps for name in _PARAMS[CPU])
+    return borne.kind == CPU and not own and int(workers) * load > (borne.amount or 0.0)
 
 
 def _doubts(phase: Phase, kind: str, found: Sequence[Borne]) -> Iterator[str]:

@@ -14,7 +14,8 @@ _Told = tuple[float | None, str]
 
 
 def borne(report: RunReport) -> tuple[Borne, ...]:
-    """Those of the runs that it goes on from, too. Only a phase that passed gives an amount."""
+    """Those of the runs that it goes on from, too. Only a phase that passed gives an amount; an
+    inconclusive ramp that has a knee is there twice, as a doubt and with that knee."""
     return (*(report.continued.borne if report.continued else ()), *_own(report))
 
 
@@ -22,13 +23,17 @@ def _own(report: RunReport) -> Iterator[Borne]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
         if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.judged_as_ramp(phase))):
-            yield Borne(report.run, phase.phase, phase.kind, steps[0].nodes, *_told(phase, steps))
+            of = (report.run, phase.phase, phase.kind, steps[0].nodes)
+            yield from (Borne(*of, *told) for told in _told(phase, steps))
 
 
-def _told(phase: PhaseResult, steps: Sequence[StepFact]) -> _Told:
-    if phase.verdict is not Verdict.PASS:
-        return None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
-    return _cores(phase) if phase.kind == CPU else _held(steps)
+def _told(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_Told]:
+    if phase.verdict is Verdict.PASS:
+        yield _cores(phase) if phase.kind == CPU else _held(steps)
+        return
+    yield None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
+    if any(one.name == cpu.KNEE and one.value for one in phase.figures):
+        yield _cores(phase)
 
 
 def _cores(phase: PhaseResult) -> _Told:

@@ -132,6 +132,29 @@ def test_after_phases_that_tell_nothing_it_runs_as_written(source: Source) -> No
     assert left.plan.steps[0].params == source.suite.phases[2].params
 
 
+@pytest.mark.parametrize(("written", "load"), [("workers: 4, load: 90%", "100%"), ("", "20%")])
+def test_a_knee_of_an_inconclusive_ramp_lowers_the_level_and_never_raises_it(
+    tmp_path: Path, written: str, load: str
+) -> None:
+    """As after a ramp that has left the API slow."""
+    source = opened(tmp_path, SUITE.replace("workers: 1, load: 20%", written) if written else SUITE)
+    run = first()
+    run = replace(run, phases=(replace(run.phases[0], verdict=Verdict.UNKNOWN), *run.phases[1:]))
+    (step,) = gone_on(run, source)[0].plan.steps
+    assert (step.params["workers"], step.params["load"]) == (1, load)
+
+
+def test_the_run_that_is_gone_on_with_outranks_an_older_one_where_it_knows(source: Source) -> None:
+    older = replace(source, suite=taken([first(FLAT)], source.suite, "c"))
+    (step,) = gone_on(first(KNEE, Verdict.UNKNOWN), older)[0].plan.steps
+    assert step.params == {"workers": 1, "load": "100%", "bytes": "3072MiB"}
+
+
+def test_of_two_runs_the_lower_level_counts(source: Source) -> None:
+    soak = taken([first(KNEE), first(FLAT)], source.suite, "c").phases[2]
+    assert (soak.params["workers"], soak.params["load"]) == (1, "100%")
+
+
 def test_levels_outlast_a_run_between(source: Source) -> None:
     _, continued = gone_on(first(), source)
     between = fold(journal([(0.0, "note.Continued", continued), *clean()]))
