@@ -63,9 +63,10 @@ class Notebook:
         for host in inventory.hosts:
             if host.apiserver_url:
                 words = (host.name, host.apiserver_url, login)
-                thread = threading.Thread(target=self._ask, args=words, name="setup")
-                thread.start()
-                self._asking.append(thread)
+                thread = threading.Thread(target=self._ask, args=words, name="setup", daemon=True)
+                with suppress(RuntimeError):
+                    thread.start()
+                    self._asking.append(thread)
 
     def close(self, inventory: Inventory, nodes: Sequence[NodeFacts]) -> Setup:
         """All that is known by now. A host that is a node goes by the node's name."""

@@ -100,7 +100,10 @@ class GatewayLoads:
             return
         # A write without an answer may arrive yet: an empty prefix would prove nothing now, and
         # `stressor cleanup` looks.
-        found = None if writers.broken else self._clear(step, node, halted)
+        found = None
+        # Without a thread for it, the same.
+        with contextlib.suppress(RuntimeError):
+            found = None if writers.broken else self._clear(step, node, halted)
         ended = result(step, node, timed, writers.broken, found)
         self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, ended))
 

@@ -2,7 +2,7 @@
 buckets, added up over a span of time, over all resources and all servers.
 
 `engine.accounts` writes a fact for each window between two pages of a server. Pages do not keep to
-steps: where no window lies within the time, those count that mostly do, and the figure says so.
+steps: where no window lies within the time, those count that mostly do.
 """
 
 import math
@@ -55,7 +55,6 @@ def figures(
     buckets. `under` begins each name, `of` ends each source."""
     mostly = [one for one in _counted(phase) if one.share(spans) > 0.5]
     within = [one for one in mostly if one.share(spans) >= 1.0]
-    source = f"{SOURCE}{'' if within else ', with some seconds around it'}{of}"
     verbs = defaultdict[str, list[histogram.Window]](list)
     for one in within or mostly:
         for name, window in one.verbs.items():
@@ -63,7 +62,7 @@ def figures(
     for name, windows in sorted(verbs.items()):
         whole = histogram.together(windows)
         if whole is not None and whole.count >= LEAST_COUNT:
-            yield from _both(f"{under}apiserver_{name}", histogram.summary(whole), source)
+            yield from _both(f"{under}apiserver_{name}", histogram.summary(whole), SOURCE + of)
 
 
 def _both(name: str, found: histogram.Summary, source: str) -> Iterator[Figure]:

@@ -51,7 +51,9 @@ def findings(phase: PhaseEvidence) -> Iterator[Finding]:
 
 def _began(step: StepEvidence) -> bool:
     """No guard sees the writes of the run itself."""
-    return step.held is not None if by_gateway(step.params) else bool(step.seen)
+    if not by_gateway(step.params):
+        return bool(step.seen)
+    return step.held is not None or any(fact.topic == DB_BEFORE for fact in step.facts)
 
 
 def _growth(phase: PhaseEvidence, grown: Growth) -> Finding:

@@ -47,7 +47,7 @@ class _Crept:
 
 @dataclass(frozen=True, slots=True)
 class _Filled:
-    """What memory and pressure did in one step. `judged`: it was long enough for them to count."""
+    """What memory and pressure did in one step. `judged`: long enough, and all was read."""
 
     judged: bool
     binds: tuple[str, ...]
@@ -114,7 +114,8 @@ def _filled(phase: PhaseEvidence, step: StepEvidence, held: Window) -> _Filled:
         *pressure.findings(risen, long_enough=True),
         *pressure.unknown(phase, step.nodes, held),
     )
-    return _Filled(True, (*leaking, *(one.what for one in risen if one.sure)), figures, findings)
+    read = all(one.severity is not Verdict.UNKNOWN for one in findings)
+    return _Filled(read, (*leaking, *(one.what for one in risen if one.sure)), figures, findings)
 
 
 def _void(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:

@@ -89,10 +89,11 @@ def test_windows_within_a_step_are_added_up() -> None:
     assert slow.source == by_verb.SOURCE
 
 
-def test_a_step_shorter_than_a_window_says_so() -> None:
+def test_a_step_shorter_than_a_window_has_the_same_source_as_any() -> None:
+    """A history knows a figure by it."""
     found = figures(asked(17.0, 27.0, 37.0, 47.0), Window(30.0, 38.0))
     one = found["apiserver_get_resource_p50_s"]
-    assert (one.n, one.source.endswith("with some seconds around it")) == (10, True)
+    assert (one.n, one.source) == (10, by_verb.SOURCE)
 
 
 def test_a_damaged_fact_is_left_out() -> None:

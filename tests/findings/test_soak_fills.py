@@ -101,4 +101,5 @@ def test_i4_what_nobody_read_is_said() -> None:
         (Verdict.UNKNOWN, "whether memory leaks is not known of the API server on n2"),
         (Verdict.UNKNOWN, "whether pressure rose is not known of n2"),
     ]
+    assert "leak" not in result.limit
     assert "the API server on any host" in judge(long(lambda _: None)).findings[0].text
