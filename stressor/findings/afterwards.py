@@ -33,7 +33,7 @@ def _told(found: Mapping[str, Hysteresis], watched_s: float) -> Iterator[Finding
     elif slow:
         why = f"it was still slow after {watched_s:.0f} s, which is too soon to tell"
         found = {"": Hysteresis(Return.UNKNOWN, why=why)}
-    advice = "a `baseline` of 10s and a `cool_down` of 15s, or more"
+    advice = "a longer `cool_down`, 15s at least, and a `baseline` of 10s or more"
     yield from (Finding(Verdict.PASS, one.text, advice) for one in unwatched(found))
 
 

@@ -51,7 +51,7 @@ class _Fold:
     """`steps` with what the plan says of each: its phase and its kind, its warm-up and its hold.
     `until_s`: when the load that was seen first had run for as long as it was asked to. `clean_s`:
     when the hosts were last proven clean, or had just been armed. `led_s`: when the leader that was
-    ordered last was seen to lead; None: it was not."""
+    ordered last was seen to lead; None: it was not. `cleaning_s`: when the last cool-down ended."""
 
     periods_s: dict[str, float] = field(default_factory=dict)
     apart: dict[str, str] = field(default_factory=dict)
@@ -63,6 +63,7 @@ class _Fold:
     clean_s: float | None = None
     stopped_s: float | None = None
     led_s: float | None = None
+    cleaning_s: float = math.inf
     readings: dict[tuple[str, str], _Readings] = field(
         default_factory=lambda: defaultdict(_Readings)
     )
@@ -152,8 +153,13 @@ class _Fold:
             self.steps[self.on] = replace(self.steps[self.on], stopped=True)
 
     def on_proven(self, record: Record) -> None:
-        if self.on is not None and self.steps[self.on].results and self.stopped_s is None:
+        """Those that the clean-up brings about are of no step."""
+        going = self.stopped_s is None and record.t <= self.cleaning_s
+        if self.on is not None and self.steps[self.on].results and going:
             self.clean_s = record.t
+
+    def on_cleaning(self, record: Record) -> None:
+        self.cleaning_s = min(self.cleaning_s, record.t)
 
     def on_fact(self, record: Record) -> None:
         index = read.whole(record.data, "step")
@@ -180,6 +186,7 @@ _HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
     "event.HostProven": _Fold.on_proven,
     "effect.StartLoad": _Fold.on_start,
     "effect.StopLoad": _Fold.on_stop,
+    "effect.CleanUp": _Fold.on_cleaning,
 }
 
 
@@ -200,7 +207,7 @@ def _phase(
     first, last = steps[0].index, steps[-1].index
     after = state.quiet.get(last + 1)
     if last == max(state.steps) and state.clean_s is not None:
-        after = Window(state.clean_s, end_s)
+        after = Window(state.clean_s, min(end_s, state.cleaning_s))
     return PhaseEvidence(name, kind, steps, series, state.quiet.get(first), after, state.apart)
 
 

@@ -25,8 +25,13 @@ from tests.report.journals import (
 )
 
 
+def cooling() -> list[tuple[float, str, object]]:
+    """A run whose load is proven gone."""
+    return [item for item in clean() if item[0] < 68.0 and item[1] != "effect.CleanUp"]
+
+
 def test_a_phase_has_its_load_and_the_quiet_around_it() -> None:
-    found = evidence(journal([*clean(), sample(80.0, 1.0)]))
+    found = evidence(journal([*cooling(), sample(80.0, 1.0)]))
     assert [one.phase for one in found] == ["disk"]
     (step,) = found[0].steps
     assert step.held == Window(7.5, 67.0)
@@ -38,6 +43,15 @@ def test_a_phase_has_its_load_and_the_quiet_around_it() -> None:
     assert series.period_s == 1.0
 
 
+def test_the_quiet_after_the_last_phase_is_its_cool_down() -> None:
+    """The clean-up kills once more, which makes guards send proofs; and it is load on the API."""
+    story = cooling()
+    cleaning = effect(97.6, fx.CleanUp(suspend_only=False))
+    late = [(t + 32.0, kind, data) for t, kind, data in story if kind == "event.HostProven"]
+    (phase,) = evidence(journal([*story, cleaning, *late, sample(105.0, 1.0)]))
+    assert phase.after == Window(67.6, 97.6)
+
+
 def test_what_storage_proved_before_the_run_is_known_to_its_phases() -> None:
     plan = replace(PLAN, storage_apart={"far1": "by Ceph's CRUSH rules"})
     later = [item for item in clean() if item[1] != "note.Plan"]
@@ -47,7 +61,7 @@ def test_what_storage_proved_before_the_run_is_known_to_its_phases() -> None:
 
 def test_what_is_noted_after_the_end_was_not_watched() -> None:
     late = (900.0, "note.Fact", {"step": 0, "topic": "etcd_db", "data": {"n": 1}})
-    (phase,) = evidence(journal([*clean(), sample(80.0, 1.0), late]))
+    (phase,) = evidence(journal([*cooling(), sample(80.0, 1.0), late]))
     assert phase.after == Window(67.6, 80.0)
     assert phase.steps[0].facts == (Fact(900.0, "etcd_db", {"n": 1}),)
 
