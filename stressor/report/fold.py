@@ -29,7 +29,7 @@ from stressor.report.facts import (
     StopFact,
 )
 from stressor.report.leaders import left
-from stressor.report.phases import NOT_RUN, outcome, results
+from stressor.report.phases import NOT_RUN, earlier, outcome, results, with_earlier
 from stressor.report.proofs import Proofs
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
@@ -300,6 +300,9 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
     phases = results(journal)
     summary = left(journal) if state.exit_code is None else state.summary
     code, summary = outcome(state.exit_code, summary, phases)
+    before = earlier(state.continued, phases)
+    if state.continued is not None:
+        code, summary = with_earlier(code, summary, state.continued.run, before)
     return RunReport(
         run=header.run if header else "",
         cluster=header.cluster if header else "",
@@ -310,7 +313,7 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
         reason=header.reason if header else "",
         started_unix_s=header.anchor_unix_s if header else None,
         stage=state.stage,
-        verdict=_verdict(state, steps, proofs, phases),
+        verdict=_verdict(state, steps, proofs, (*before, *phases)),
         exit_code=code,
         summary=summary,
         next_command=_next_command(header.run if header else None, state, started, proofs, phases),

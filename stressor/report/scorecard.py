@@ -9,7 +9,7 @@ from stressor.core.placement import proven_apart
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
 from stressor.report.lines import WIDTH, ascii_only, item, row
-from stressor.report.phases import NOT_RUN
+from stressor.report.phases import NOT_RUN, earlier
 from stressor.report.table import table
 
 HEAD = ("phase", "measured", "limit", "verdict", "what binds", "confidence")
@@ -59,9 +59,7 @@ def brief(phases: Iterable[PhaseResult]) -> Iterator[str]:
 
 def all_phases(report: RunReport) -> tuple[PhaseResult, ...]:
     """Those of the run that this one goes on from, too. What was done again counts as it is now."""
-    own = {phase.phase for phase in report.phases}
-    earlier = report.continued.phases if report.continued else ()
-    return (*(phase for phase in earlier if phase.phase not in own), *report.phases)
+    return (*earlier(report.continued, report.phases), *report.phases)
 
 
 def cells(phase: PhaseResult) -> tuple[str, ...]:

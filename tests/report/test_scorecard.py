@@ -204,3 +204,12 @@ def test_a_run_that_goes_on_tells_what_it_knows_of_the_one_before() -> None:
     shown = text.render(report)
     assert "continues run 6e2e" in shown
     assert "  cpu: measured by run 6e2e" in shown.splitlines()
+
+
+@pytest.mark.parametrize(("verdict", "code"), [(PASS, 0), (UNKNOWN, 6), (FAIL, 7)])
+def test_a_run_that_goes_on_is_no_better_than_the_one_before(verdict: Verdict, code: int) -> None:
+    """What it has done again counts as it is now."""
+    before = Continued("6e2e", (replace(CPU, verdict=verdict), replace(DISK, verdict=FAIL)))
+    report = fold(journal([*armed()[:1], (0.0, "note.Continued", before), *clean()[1:]]))
+    assert (report.verdict, report.exit_code) == (verdict, code)
+    assert report.summary.endswith(f"before, in run 6e2e: {verdict}") == (code != 0)
