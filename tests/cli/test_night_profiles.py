@@ -4,7 +4,7 @@ import json
 import os
 import sys
 import time
-from contextlib import chdir
+from contextlib import chdir, suppress
 from pathlib import Path
 
 import pytest
@@ -87,9 +87,11 @@ def test_the_exit_code_of_a_run_that_was_stopped_waits_for_no_profile(tmp_path: 
     assert (done.exit_code, done.stderr) == (98, "")
     stat = Path("/proc", os.readlink(tmp_path / "pid"), "stat")
     end_s = time.monotonic() + LAST_S
-    while stat.exists() and ") Z " not in stat.read_text():
-        assert time.monotonic() < end_s, "it still records"
-        time.sleep(0.01)
+    # It may be reaped at any moment, in the middle of a look too.
+    with suppress(FileNotFoundError, ProcessLookupError):
+        while ") Z " not in stat.read_text():
+            assert time.monotonic() < end_s, "it still records"
+            time.sleep(0.01)
 
 
 @pytest.mark.parametrize(
