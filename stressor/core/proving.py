@@ -10,7 +10,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.needs import pass_over
 from stressor.core.state import RunState, Stage
-from stressor.core.stopping import Decision, stop
+from stressor.core.stopping import PROOF_AFTER_S, Decision, stop
 from stressor.core.verdict import merge
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
 
@@ -47,9 +47,9 @@ def _ask(state: RunState, at_s: float) -> Decision:
 def seen(state: RunState, event: ev.LoadSeen) -> Decision:
     """A guard sees load while late pods are waited for. What was seen before has its time to go,
     within the step's deadline; and the answer to a look from before the end is no news."""
-    end_s = (state.load_since_s or 0.0) + state.step.deadline_s
     grace_s = PROVING_LIMIT_S if event.host in state.seen else LOOK_PERIOD_S
-    if state.arrivals_until_s is None or event.at_s < min(end_s, state.stage_since_s + grace_s):
+    gone_by_s = min(_deadline_s(state), state.stage_since_s + grace_s)
+    if state.arrivals_until_s is None or event.at_s < gone_by_s:
         return state, ()
     why = f"load runs on {event.host}, though the API has called it ended"
     return stop(state, event.at_s, StopReason.LEFTOVERS, why)
@@ -64,7 +64,7 @@ def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
     asked = state.stage is Stage.PROVING and state.arrivals_until_s is None
     if not asked or not state.counts(proof, at_s):
         return state, ()
-    state = replace(state, proofs={**state.proofs, proof.host: proof})
+    state = state.noting(proof, at_s)
     if state.unproven(state.plan.guarded):
         return state, ()
     return cool(state, at_s)
@@ -72,7 +72,7 @@ def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
 
 def go_on(state: RunState, at_s: float) -> Decision:
     """A tick: look for late pods, or ask again where a host was not clean."""
-    if state.arrivals_until_s is None and at_s - state.stage_since_s > PROVING_LIMIT_S:
+    if state.arrivals_until_s is None and at_s > _proven_by_s(state):
         hosts = ", ".join(state.unproven(state.plan.guarded))
         why = f"load ended, but {hosts} could not be proven clean"
         return stop(state, at_s, StopReason.LEFTOVERS, why)
@@ -85,6 +85,20 @@ def go_on(state: RunState, at_s: float) -> Decision:
     if at_s < state.arrivals_until_s:
         return state, (fx.WatchLoad(state.step.nodes),)
     return _ask(state, at_s)
+
+
+def _proven_by_s(state: RunState) -> float:
+    """Waiting for proofs must not keep load alive beyond the step's deadline (I2): survivors are
+    killed then, and a host that has not said is given the time for one answer. Hosts that were
+    first asked after it have been looked at each second until then."""
+    limit_s, deadline_s = state.stage_since_s + PROVING_LIMIT_S, _deadline_s(state)
+    if any(proof.state is HostState.SURVIVORS for proof in state.proofs.values()):
+        return min(limit_s, deadline_s)
+    return limit_s if state.stage_since_s > deadline_s else min(limit_s, deadline_s + PROOF_AFTER_S)
+
+
+def _deadline_s(state: RunState) -> float:
+    return (state.load_since_s or 0.0) + state.step.deadline_s
 
 
 def cool(state: RunState, at_s: float) -> Decision:

@@ -6,7 +6,17 @@ from enum import StrEnum
 
 from stressor.core.leadership import Lead
 from stressor.core.thresholds import Watch, watches
-from stressor.model import PROVEN, Gate, HostProof, LoadResult, Plan, Step, StopReason, Verdict
+from stressor.model import (
+    PROVEN,
+    Gate,
+    HostProof,
+    HostState,
+    LoadResult,
+    Plan,
+    Step,
+    StopReason,
+    Verdict,
+)
 
 
 class Stage(StrEnum):
@@ -27,6 +37,9 @@ class Stage(StrEnum):
 
 ORDER_SLACK_S = 0.01
 """Rounding of `took_s` in reports; far below any two orders to one host."""
+SAME_ORDER_S = 0.25
+"""Words of a host whose orders seem less apart answer the same one: two orders to one host are at
+least half a second apart (`stopping.COLD_AFTER_S`)."""
 
 STOPPED = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
@@ -54,7 +67,8 @@ class RunState:
     `seen` are all of its nodes from its start on, and `granted` is how many requests each of their
     servers was to get by now. `lead` is what became of etcd's leadership. `cold_s` is when each
     host was last ordered a cold kill, `cold_open` those whose answer is still to come; `cleaned`:
-    the last clean-up of the API side has ended.
+    the last clean-up of the API side has ended. `survived_s`: by host, when the last order was
+    given that found survivors there.
     """
 
     plan: Plan
@@ -73,6 +87,7 @@ class RunState:
     verdicts: tuple[Verdict, ...] = ()
     proofs: Mapping[str, HostProof] = field(default_factory=dict)
     proofs_since_s: float = 0.0
+    survived_s: Mapping[str, float] = field(default_factory=dict)
     arrivals_until_s: float | None = None
     pods: int = 1
     granted: int = 0
@@ -113,12 +128,22 @@ class RunState:
 
     def counts(self, proof: HostProof, at_s: float) -> bool:
         """Whether a proof that arrived at `at_s` is evidence on the load in question: bad news
-        always is, good news only as an answer to an order that was given late enough."""
+        always is, good news only as an answer to an order that was given late enough, and not
+        before one that found survivors: words come by several ways, and may overtake each other."""
         if proof.state not in PROVEN:
             return True
         if proof.took_s is None:
             return False
-        return at_s - proof.took_s >= self.proofs_since_s - ORDER_SLACK_S
+        ordered_s, survived_s = at_s - proof.took_s, self.survived_s.get(proof.host, 0.0)
+        return ordered_s >= max(self.proofs_since_s - ORDER_SLACK_S, survived_s - SAME_ORDER_S)
+
+    def noting(self, proof: HostProof, at_s: float) -> "RunState":
+        """The same run with `proof`, which arrived at `at_s`, as the word of its host."""
+        noted = replace(self, proofs={**self.proofs, proof.host: proof})
+        if proof.state is not HostState.SURVIVORS:
+            return noted
+        ordered_s = max(at_s - (proof.took_s or 0.0), self.survived_s.get(proof.host, 0.0))
+        return replace(noted, survived_s={**self.survived_s, proof.host: ordered_s})
 
     def unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
         """Those of `hosts` without proof that their load is dead (I5)."""

@@ -161,7 +161,7 @@ def _note(state: RunState, proof: HostProof, at_s: float) -> RunState:
         if silent or again:
             return state
         state = replace(state, cold_s={h: s for h, s in state.cold_s.items() if h != proof.host})
-    return replace(state, proofs={**state.proofs, proof.host: proof})
+    return state.noting(proof, at_s)
 
 
 def _clean(state: RunState, at_s: float) -> Decision:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from stressor.core.state import ORDER_SLACK_S
+from stressor.core.state import ORDER_SLACK_S, SAME_ORDER_S
 from stressor.journal import Record
 from stressor.model import HostState
 from stressor.report import read
@@ -15,10 +15,11 @@ _SILENT = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_
 @dataclass(slots=True)
 class Proofs:
     """Those since the last start or stop. `asked_s`: by host, when an order was given to which
-    no proof has come yet."""
+    no proof has come yet; `survived_s`: when the last one was that found survivors."""
 
     words: dict[str, ProofFact] = field(default_factory=dict)
     asked_s: dict[str, float] = field(default_factory=dict)
+    survived_s: dict[str, float] = field(default_factory=dict)
 
     def ask(self, hosts: Iterable[str], at_s: float) -> None:
         """What they answer to earlier orders says nothing of now."""
@@ -26,10 +27,15 @@ class Proofs:
 
     def take(self, record: Record) -> ProofFact:
         """The proof in the record. Silence never replaces proof, nor does "nothing here" replace
-        what the first kill counted."""
+        what the first kill counted, nor the answer to an earlier order a word of survivors."""
         data = read.part(record.data, "proof")
         proof = read.proof(data, record.t, cold=record.data.get("cold") is True)
         ordered_s = record.t - (read.number(data, "took_s") or 0.0)
+        survived_s = self.survived_s.get(proof.host, 0.0)
+        if proof.proven and ordered_s < survived_s - SAME_ORDER_S:
+            return proof
+        if proof.state is HostState.SURVIVORS:
+            self.survived_s[proof.host] = max(survived_s, ordered_s)
         old, again = self.words.get(proof.host), proof.proven and proof.stopped == 0
         if old is None or not old.proven or not (again or proof.state in _SILENT):
             self.words[proof.host] = proof

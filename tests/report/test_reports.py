@@ -11,7 +11,7 @@ from syrupy.assertion import SnapshotAssertion
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.journal import Journal, parse
-from stressor.model import HostState, LoadResult, StopReason, Verdict
+from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.fold import fold
 from stressor.report.lines import command
@@ -168,6 +168,15 @@ def test_i5_silence_never_replaces_proof_and_survivors_do() -> None:
     assert last_state(HostState.UNREACHABLE) is HostState.STOPPED
     assert last_state(HostState.CLEAN) is HostState.STOPPED
     assert last_state(HostState.SURVIVORS) is HostState.SURVIVORS
+
+
+def test_i5_a_proof_that_was_held_up_undoes_no_later_word_of_survivors() -> None:
+    def last_state(took_s: float) -> HostState:
+        late = event(ev.HostProven(22.0, HostProof("node1", HostState.CLEAN, took_s=took_s)))
+        told = [*aborted(), proven(20.0, "node1", HostState.SURVIVORS), late]
+        return fold(journal(told)).proofs[0].state
+
+    assert (last_state(1.0), last_state(5.0)) == (HostState.CLEAN, HostState.SURVIVORS)
 
 
 def test_timings_run_from_the_sample_to_the_last_proof() -> None:

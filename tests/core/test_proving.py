@@ -1,0 +1,62 @@
+"""Between the API's word that load has ended and the proof of it; and whose word stands."""
+
+import pytest
+
+from stressor.core import effects as fx
+from stressor.core.state import Stage
+from stressor.errors import ExitCode
+from stressor.model import HostState, StopReason
+from stressor.testing.story import Story
+
+
+def ended_just_in_time() -> Story:
+    """Half a second before its deadline, by the API's word."""
+    story = Story().to_loading().quiet(59.25).finished().proven("cp", "n2")
+    assert story.is_at(Stage.PROVING)
+    return story
+
+
+def reasons(story: Story) -> list[StopReason]:
+    return [effect.reason for effect in story.said if isinstance(effect, fx.StopLoad)]
+
+
+def test_i2_survivors_have_no_time_to_go_beyond_the_deadline() -> None:
+    story = ended_just_in_time().proven("n1", state=HostState.SURVIVORS)
+    assert reasons(story.quiet(0.25)) == []
+    assert reasons(story.quiet(0.75)) == [StopReason.LEFTOVERS]
+
+
+def test_i2_a_host_without_a_word_is_not_waited_for_long_beyond_the_deadline() -> None:
+    story = ended_just_in_time()
+    assert reasons(story.quiet(3.0)) == []
+    assert reasons(story.quiet(1.0)) == [StopReason.LEFTOVERS]
+
+
+def test_a_proof_may_come_after_the_deadline() -> None:
+    assert ended_just_in_time().quiet(2.0).proven("n1").is_at(Stage.COOLING)
+
+
+def test_who_is_first_asked_after_the_deadline_has_all_the_time_for_a_proof() -> None:
+    story = Story().to_starting().created().finished().quiet(63.0)
+    assert story.count(fx.ProveClean) == 1
+    assert story.quiet(8.0).proven().is_at(Stage.COOLING)
+
+
+@pytest.mark.parametrize("between", [HostState.SURVIVORS, HostState.UNREACHABLE])
+def test_i5_a_proof_that_was_held_up_undoes_no_later_word_of_survivors(between: HostState) -> None:
+    story = Story().to_loading().stop().proven("cp", "n2").tick(5.0)
+    story.proven("n1", state=HostState.SURVIVORS, took_s=1.0).proven("n1", state=between, took_s=1)
+    assert story.proven("n1", took_s=5.0).is_at(Stage.ABORTING)
+    assert story.tick(30.0).cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
+
+
+def test_survivors_that_die_of_the_same_kill_are_proven_dead_by_it() -> None:
+    story = Story().to_loading().tick(0.25).stop().proven("cp", "n2").tick(0.25)
+    story.proven("n1", state=HostState.SURVIVORS, took_s=0.2).tick(0.75)
+    assert story.proven("n1", took_s=1.0).cleaned().exit_code == ExitCode.INTERRUPTED
+
+
+def test_i5_nor_does_such_a_proof_let_the_next_step_begin() -> None:
+    story = Story().to_loading().finished().proven("cp", "n2").quiet(3.0)
+    story.proven("n1", state=HostState.SURVIVORS, took_s=1.0)
+    assert story.proven("n1", took_s=3.0).is_at(Stage.PROVING)
