@@ -2,7 +2,8 @@
 with nothing of it left but its load."""
 
 import random
-from dataclasses import dataclass, field
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
 
 from stressor.cli.abort_ending import Outcome
 from stressor.engine.abort import ColdKiller
@@ -57,20 +58,26 @@ class Machine:
         return {"whole": said, "twice": said * 2, "noise": f"hi\n{said}bye", "cut": cut}[self.way]
 
 
-def aborted(seed: int) -> int:
-    """The exit code of an abort of two hosts. Raises AssertionError."""
+def aborted(seed: int, left: Iterable[SimHost] = ()) -> int:
+    """The exit code of an abort of the hosts that a run has `left`, else of two with load and
+    troubles from the seed. Raises AssertionError."""
     rng = random.Random(seed)
-    proofs = {name: _swept(name, rng) for name in ("n1", "n2")}
+    hosts = [replace(host) for host in left] or [_troubled(name, rng) for name in ("n1", "n2")]
+    proofs = {host.name: _swept(host, rng) for host in hosts}
     return int(Outcome(proofs, {}, {}, 0.0, "", "").code)
 
 
-def _swept(name: str, rng: random.Random) -> HostProof:
-    """Each host by itself, on a clock of its own: threads side by side would make chance."""
+def _troubled(name: str, rng: random.Random) -> SimHost:
     host = SimHost(name, load_until_s=1e6)
     for fault in rng.sample(TROUBLES, rng.randint(0, 1)):
         host.suffer(fault, -rng.uniform(0.0, 30.0), rng)
+    return host
+
+
+def _swept(host: SimHost, rng: random.Random) -> HostProof:
+    """Each host by itself, on a clock of its own: threads side by side would make chance."""
     machine = Machine(host, rng.choice(WAYS), rng)
-    fake = FakeHost(Host(name, (Route("127.0.0.1"),)), commands={("sh",): machine.answer})
+    fake = FakeHost(Host(host.name, (Route("127.0.0.1"),)), commands={("sh",): machine.answer})
     killer, clock = ColdKiller(lambda _host, _route: FakeRemote(fake)), machine.clock
     *_, last = Sweep(killer, clock.now_s, clock.advance, BUDGET_S, rng.random).run(
         (fake.host,), *ORDER

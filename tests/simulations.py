@@ -1,5 +1,7 @@
-"""One seed of the simulation: a run, what can be asked of it when it is over, an abort without it,
-and a recovery."""
+"""One seed of the simulation: a run, what can be asked of it when it is over, a restart and an
+abort on the hosts that it has left, an abort of hosts that lie, and a recovery."""
+
+import random
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
@@ -22,12 +24,26 @@ def trial(seed: int) -> SimCluster:
     try:
         assert _is_decided_alike(sim), "the same events, other effects (I9)"
         assert _is_reported(sim), "the report is better than the run (I8)"
+        if sim.left:
+            restarted(sim)
+            aborted(seed, sim.left)
         aborted(seed)
         recovered(seed)
     except AssertionError as error:
         error.add_note(f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim")
         raise
     return sim
+
+
+def restarted(sim: SimCluster) -> SimCluster:
+    """The same run begun again, as a supervisor would after its death. Raises AssertionError."""
+    again = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, found=sim.left)
+    code = again.run()
+    if any(isinstance(item, fx.StartLoad) for _, item in sim.history):
+        started = any(isinstance(item, fx.StartLoad) for _, item in again.history)
+        assert not started, "a restarted process started load again (I3)"
+        assert code in (ExitCode.REFUSED, ExitCode.LOCK_HELD), f"exit {code} of a refusal"
+    return again
 
 
 def _is_decided_alike(sim: SimCluster) -> bool:

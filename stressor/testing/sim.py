@@ -1,7 +1,7 @@
 """A simulated cluster under the real decider, in virtual time, with faults from a seed.
 
 `SimCluster` plays everything around `core.run`: the loop's pulse, guards with dead-man, deadline
-and tombstone, hosts that freeze, load processes, fsync samples, and an API that is slow or refuses.
+and tombstone, hosts that freeze, load processes, fsync samples, and an API with faults (`simapi`).
 Invariants are checked after every event; `Violation` names the seed. Same seed, same run.
 """
 
@@ -18,6 +18,7 @@ from stressor.core.schedule import START_MARGIN_S
 from stressor.core.state import STOPPED, RunState
 from stressor.errors import ExitCode
 from stressor.model import HostProof, LoadResult, Plan, Sample, StopReason, Verdict
+from stressor.testing import simapi
 from stressor.testing.observer import Observer
 from stressor.testing.simhost import PROCESSES, Fault, SimHost
 from stressor.testing.story import HOSTS, a_plan, one_step
@@ -28,8 +29,6 @@ END_LIMIT_S = 600.0
 """Far above any way through the simulated plan: a run that is not over by then hangs."""
 AFTERMATH_S = 120.0
 """How long hosts are watched after the run's end."""
-VOID_S = 2.0
-"""A start whose API request is slower than this was sent, and cannot be called back."""
 WATCHER_S = 5.0
 """How often a guard looks for late-comers after a kill (design.md, Kill)."""
 
@@ -44,7 +43,9 @@ Action = Callable[[], None]
 
 @dataclass(slots=True)
 class SimCluster:
-    """One seeded run. `rng` is the only source of chance; `history` lists events and effects."""
+    """One seeded run. `rng` is the only source of chance; `history` lists events and effects.
+    `found` are the hosts as an earlier process left them; `left` as this one does, a seeded while
+    after it was killed, or when it has ended without proof."""
 
     seed: int
     rng: random.Random
@@ -54,6 +55,8 @@ class SimCluster:
         )
     )
     faults: dict[Fault, float] = field(default_factory=dict)
+    found: tuple[SimHost, ...] = ()
+    left: tuple[SimHost, ...] = ()
     history: list[Record] = field(default_factory=list)
     at_s: float = 0.0
     exit_code: int | None = None
@@ -83,6 +86,7 @@ class SimCluster:
         """To the end of the run and of all load; the exit code, None if the process was killed.
         Raises Violation."""
         self._hosts = {name: SimHost(name) for name in self.plan.guarded}
+        self._hosts |= {host.name: replace(host) for host in self.found}
         self._lame = self.rng.choice(self.plan.guarded)
         self._observer = Observer(self.plan)
         for fault, at_s in self.faults.items():
@@ -188,17 +192,18 @@ class SimCluster:
     def _finish(self, code: int) -> None:
         self.exit_code, self.ended_s = code, self.at_s
         alive = [h.name for h in self._hosts.values() if h.loaded(self.at_s)]
-        if alive and code != ExitCode.NOT_PROVEN_DEAD:
+        if code == ExitCode.NOT_PROVEN_DEAD:
+            self._leave()
+        elif alive and (self._observer.step is not None or not self.found):
             self._fail(f"exit {code} while load is alive on {', '.join(alive)} (I5)")
+
+    def _leave(self) -> None:
+        self.left = tuple(host.inherited(self.at_s) for host in self._hosts.values())
 
     # --- hosts and guards
 
     def _arm(self, host: SimHost) -> None:
-        if host.frozen(self.at_s) or not host.channel_open or host.tombstone:
-            self._tell(ev.GuardRefused(self.at_s, host.name, "unreachable"))
-            return
-        host.armed, host.beat_s = True, self.at_s
-        self._tell(ev.GuardArmed(self.at_s, host.name, ()))
+        self._tell(host.arm(self.at_s))
 
     def _beat(self, host: SimHost) -> None:
         if host.reachable(self.at_s):
@@ -253,31 +258,20 @@ class SimCluster:
     # --- load and API
 
     def _start(self, effect: fx.StartLoad) -> None:
-        delay_s = self.rng.uniform(0.1, 0.8)
-        index, silent = effect.step.index, self._broken(Fault.API_SILENT)
-        if silent or self._broken(Fault.API_SLOW):
-            delay_s = self.rng.uniform(VOID_S, 20.0)
+        made = simapi.creation(effect.step.nodes, self._suffered(), self.rng)
+        index, last_s = effect.step.index, effect.issued_at_s + START_MARGIN_S
 
         def create() -> None:
-            in_the_air = delay_s > VOID_S
-            if self.killed_s is not None and not in_the_air:
-                return
-            if self.stop_sent and not in_the_air:
+            if made.after_s <= simapi.VOID_S and (self.stop_sent or self.killed_s is not None):
                 self._tell(ev.StartDropped(self.at_s, index, "stopped", 0))
                 return
-            if self._broken(Fault.API_REFUSES):
-                self._tell(ev.StartDropped(self.at_s, index, "refused", 0))
-                return
-            for node in effect.step.nodes:
-                last_s = effect.issued_at_s + START_MARGIN_S
-                self._later(
-                    self.rng.uniform(0.2, 6.0),
-                    partial(self._appear, node, effect, last_s),
-                )
-            if not silent:
-                self._tell(ev.LoadCreated(self.at_s, index))
+            for node in made.nodes:
+                after_s = self.rng.uniform(0.2, 6.0 + made.stored_s)
+                self._later(after_s, partial(self._appear, node, effect, last_s))
+            if (word := made.word(self.at_s, index)) is not None:
+                self._tell(word)
 
-        self._later(delay_s, create)
+        self._later(made.after_s, create)
 
     def _appear(self, name: str, effect: fx.StartLoad, last_s: float) -> None:
         host = self._hosts[name]
@@ -310,11 +304,14 @@ class SimCluster:
         if host.load_until_s is None or host.loaded(self.at_s):
             return
         host.load_until_s = None
-        result = LoadResult(name, Verdict.PASS)
-        self._tell(ev.LoadFinished(self.at_s, effect.step.index, result))
+        if (after_s := simapi.result_after_s(self._suffered(), self.rng)) is not None:
+            self._report(after_s, effect.step.index, LoadResult(name, Verdict.PASS))
+
+    def _report(self, after_s: float, index: int, result: LoadResult) -> None:
+        self._later(after_s, lambda: self._tell(ev.LoadFinished(self.at_s, index, result)))
 
     def _clean(self) -> None:
-        dead = self._broken(Fault.API_REFUSES) or self._broken(Fault.API_SILENT)
+        dead = bool(self._suffered() & simapi.DEAD)
         self._api_suspended = self._api_suspended or (self.stop_sent and not dead)
         self._tell(ev.CleanupDone(self.at_s, not dead, ""))
 
@@ -339,6 +336,9 @@ class SimCluster:
     def _broken(self, fault: Fault) -> bool:
         return fault in self.faults and self.at_s >= self.faults[fault]
 
+    def _suffered(self) -> set[Fault]:
+        return set(filter(self._broken, self.faults))
+
     def _break(self, fault: Fault) -> None:
         host = self._hosts[self._lame]
         match fault:
@@ -349,11 +349,15 @@ class SimCluster:
                 self._tell(ev.StopRequested(self.at_s, StopReason.LATE_JOURNAL, "no space"))
             case Fault.API_SAYS_ENDED if (on := self._observer.step) is not None:
                 for node in on.nodes:
-                    self._tell(ev.LoadFinished(self.at_s, on.index, LoadResult(node, Verdict.PASS)))
+                    self._report(0.0, on.index, LoadResult(node, Verdict.PASS))
+            case Fault.API_NONSENSE if (on := self._observer.step) is not None:
+                for told in simapi.nonsense(on, self.rng):
+                    self._report(*told)
             case Fault.DECIDER_PAUSED:
                 self._resume_s = self.at_s + self.rng.uniform(0.5, 20.0)
-            case Fault.ORCHESTRATOR_KILLED:
-                self.killed_s = self.killed_s or (self.at_s if self._running() else None)
+            case Fault.ORCHESTRATOR_KILLED if self._running():
+                self.killed_s = self.at_s
+                self._later(self.rng.expovariate(0.5), self._leave)
             case Fault.OPERATOR_STOPS:
                 self._tell(ev.StopRequested(self.at_s, StopReason.OPERATOR, "^C"))
             case Fault.ABORTED_ELSEWHERE if host.armed:
@@ -368,7 +372,7 @@ class SimCluster:
     def _check(self) -> None:
         for host in self._hosts.values():
             excused = host.frozen(self.at_s) or self.at_s < host.stuck_until_s + TICK_S
-            if excused or not host.loaded(self.at_s):
+            if excused or host.held or not host.loaded(self.at_s):
                 continue
             gone_s = self.plan.beat_timeout_s + 1.0
             grace_s = gone_s if Fault.LOAD_OVERRUNS in self.faults else 0.0

@@ -4,6 +4,7 @@ import random
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.core import events as ev
 from stressor.model import HostProof, HostState, Survivor
 
 PROCESSES = 4
@@ -39,13 +40,19 @@ class Fault(StrEnum):
     API_SAYS_ENDED = "api_says_ended"
     JOURNAL_DISK_FULL = "journal_disk_full"
     CLOCK_SKEWED = "clock_skewed"
+    API_THROTTLES = "api_throttles"
+    API_GONE = "api_gone"
+    API_HALF_OPEN = "api_half_open"
+    API_NONSENSE = "api_nonsense"
 
 
 @dataclass(slots=True)
 class SimHost:
-    """One machine: what runs there and what its guard knows. Times are absolute."""
+    """One machine: what runs there and what its guard knows. Times are absolute. `held`: the guard
+    of an earlier process lives there."""
 
     name: str
+    held: bool = False
     armed: bool = False
     tombstone: bool = False
     quit: bool = False
@@ -84,6 +91,30 @@ class SimHost:
                 self.load_until_s, self.frozen_until_s = None, at_s + rng.uniform(10.0, 200.0)
             case _:
                 pass
+
+    def inherited(self, at_s: float) -> "SimHost":
+        """The same machine for a process that begins at `at_s`, and counts its time from there."""
+        return SimHost(
+            self.name,
+            held=self.armed and not self.quit,
+            tombstone=self.tombstone,
+            load_until_s=None if self.load_until_s is None else self.load_until_s - at_s,
+            deadline_s=self.deadline_s - at_s,
+            stuck_until_s=self.stuck_until_s - at_s,
+            frozen_until_s=self.frozen_until_s - at_s,
+            clock_ahead_s=self.clock_ahead_s,
+        )
+
+    def arm(self, at_s: float) -> ev.Event:
+        """Its answer to the order to arm."""
+        if self.frozen(at_s) or not self.channel_open:
+            return ev.GuardRefused(at_s, self.name, "unreachable")
+        if self.held:
+            return ev.GuardRefused(at_s, self.name, "held", lock_holder="earlier")
+        if self.tombstone:
+            return ev.GuardRefused(at_s, self.name, "tombstone")
+        self.armed, self.beat_s = True, at_s
+        return ev.GuardArmed(at_s, self.name, ())
 
     def proof(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
         """Its answer to an order; how long that took is not said."""

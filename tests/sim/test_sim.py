@@ -4,6 +4,7 @@ import itertools
 import os
 import random
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
@@ -20,7 +21,7 @@ from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS
 from tests.report.journals import journal
 from tests.sim_aborts import aborted
-from tests.simulations import trial
+from tests.simulations import restarted, trial
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
 BATCH = 20
@@ -33,9 +34,44 @@ def test_no_seed_breaks_an_invariant(first: int) -> None:
         trial(seed)
 
 
+def played(seed: int, faults: dict[Fault, float]) -> SimCluster:
+    sim = SimCluster(seed, random.Random(seed), faults=faults)
+    sim.run()
+    return sim
+
+
 def test_i5_survivors_are_told_while_an_aborted_run_cleans_up() -> None:
-    """The first seed that ever showed it."""
-    assert fx.ColdKill("n1") in (item for _, item in trial(11782).history)
+    """One seed in some ten thousand had these faults at these moments."""
+    faults = {Fault.API_SAYS_ENDED: 13.34, Fault.PROOF_REPEATED: 11.66, Fault.ARMING_SLOW: 3.51}
+    assert any(isinstance(item, fx.ColdKill) for _, item in played(1, faults).history)
+
+
+def test_i2_load_that_is_called_ended_and_obeys_no_deadline_is_killed_at_it() -> None:
+    """Likewise."""
+    sim = played(0, {Fault.API_SAYS_ENDED: 21.54, Fault.LOAD_OVERRUNS: 0.0})
+    assert sim.exit_code == ExitCode.BREACH
+
+
+def test_i3_a_run_that_is_killed_under_load_and_begun_again_is_refused() -> None:
+    sim = played(0, {Fault.ORCHESTRATOR_KILLED: 10.0})
+    assert restarted(sim).exit_code == ExitCode.LOCK_HELD
+    sim.left = tuple(replace(host, held=False, tombstone=True) for host in sim.left)
+    assert restarted(sim).exit_code == ExitCode.REFUSED
+    sim.left = tuple(replace(host, tombstone=False) for host in sim.left)
+    with pytest.raises(AssertionError, match="started load again"):
+        restarted(sim)
+
+
+def test_a_run_that_is_killed_before_it_has_armed_can_be_begun_again() -> None:
+    sim = played(0, {Fault.ORCHESTRATOR_KILLED: 0.0, Fault.ARMING_SLOW: 40.0})
+    assert restarted(sim).exit_code == ExitCode.PASS
+
+
+def test_i5_a_job_whose_request_timed_out_is_waited_for() -> None:
+    sim = played(0, {Fault.API_HALF_OPEN: 0.0})
+    (dropped,) = (item for _, item in sim.history if isinstance(item, ev.StartDropped))
+    assert dropped.created > 0
+    assert (sim.ended_s or 0.0) > 60.0
 
 
 def test_same_seed_same_run() -> None:

@@ -1,0 +1,67 @@
+"""The API of a simulated cluster: what its faults make of a start, and of the word that load ended.
+
+The client is played too, as `engine.start` and `engine.results` behave: no request is made twice,
+each is given up after 5 s, and pods are listed anew each second.
+"""
+
+import random
+from collections.abc import Iterator, Set
+from dataclasses import dataclass
+
+from stressor.core import events as ev
+from stressor.model import LoadResult, Step, Verdict
+from stressor.testing.simhost import Fault
+
+VOID_S = 2.0
+"""A start whose API request is slower than this was sent, and cannot be called back."""
+GIVEN_UP_S = 5.0
+DEAD = frozenset({Fault.API_REFUSES, Fault.API_SILENT, Fault.API_HALF_OPEN})
+"""With these a clean-up achieves nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Creation:
+    """`after_s` from the order on, the Jobs of `nodes` are stored, each `stored_s` later at most.
+    `problem` is what the client hears instead of success; None: it never hears anything."""
+
+    after_s: float
+    nodes: tuple[str, ...]
+    problem: str | None = ""
+    stored_s: float = 0.0
+
+    def word(self, at_s: float, step: int) -> ev.Event | None:
+        """What the decider is told of it."""
+        if self.problem:
+            return ev.StartDropped(at_s, step, self.problem, len(self.nodes))
+        return None if self.problem is None else ev.LoadCreated(at_s, step)
+
+
+def creation(nodes: tuple[str, ...], faults: Set[Fault], rng: random.Random) -> Creation:
+    """What becomes of the order to make a Job for each of `nodes`."""
+    slow = faults & {Fault.API_SILENT, Fault.API_SLOW}
+    after_s = rng.uniform(VOID_S, 20.0) if slow else rng.uniform(0.1, 0.8)
+    if Fault.API_REFUSES in faults:
+        return Creation(after_s, (), "refused")
+    if Fault.API_HALF_OPEN in faults:
+        sent = nodes[: rng.randint(1, len(nodes))]
+        return Creation(GIVEN_UP_S, sent, "timed out", stored_s=60.0)
+    if Fault.API_THROTTLES in faults and (taken := rng.randint(0, len(nodes))) < len(nodes):
+        return Creation(after_s, nodes[:taken], "429 Too Many Requests")
+    return Creation(after_s, nodes, None if Fault.API_SILENT in faults else "")
+
+
+def result_after_s(faults: Set[Fault], rng: random.Random) -> float | None:
+    """From the end of a pod until a list shows it; None: none ever does."""
+    if Fault.API_HALF_OPEN in faults:
+        return None
+    failing = faults & {Fault.API_THROTTLES, Fault.API_GONE}
+    return rng.expovariate(0.2) if failing else 0.0
+
+
+def nonsense(step: Step, rng: random.Random) -> Iterator[tuple[float, int, LoadResult]]:
+    """After how many seconds, of which step, what: results of steps and nodes that there are and
+    that there are not, too early, twice, and at odds with each other."""
+    for _ in range(rng.randint(1, 12)):
+        index = rng.choice((step.index, step.index, step.index - 1, step.index + 1, 99))
+        result = LoadResult(rng.choice((*step.nodes, "", "nobody")), rng.choice(tuple(Verdict)))
+        yield rng.uniform(0.0, 15.0), index, result
