@@ -7,6 +7,7 @@ from typing import Any
 
 from bench.section import placed
 from stressor.report.markdown import table
+from tests.evidence.curves import Curve, drawn
 from tests.evidence.sources import ROOT
 
 
@@ -88,6 +89,37 @@ def _page(seen: dict[str, Any]) -> Iterator[str]:
     yield f"{len(seen['requests'])} requests, {len(seen['violations'])} findings of axe."
 
 
+def _scale_curves(seen: dict[str, Any]) -> str:
+    costs = {one["hosts"]: one for one in seen["costs"]}.items()
+    cpu = Curve("Deciding, % of a core", [(hosts, 100 * one["cores"]) for hosts, one in costs])
+    rates = [(hosts, one["journal_bytes"] / one["length_s"] / 1024) for hosts, one in costs]
+    return drawn("hosts", (cpu, Curve("Journal, KiB a second", rates)))
+
+
+def _hosts_curves(seen: list[dict[str, Any]]) -> str:
+    titles = {
+        "cores": "CPU, cores",
+        "arming_s": "Armed after, s",
+        "proven_p99_s": "Proven dead, p99, s",
+    }
+    return _curves(seen, "hosts", titles)
+
+
+def _nodes_curves(seen: list[dict[str, Any]]) -> str:
+    titles = {"plan_s": "Plan with a dry run, s", "look_s": "One look at the pods, s"}
+    return _curves(seen, "pods", titles)
+
+
+def _curves(seen: list[dict[str, Any]], across: str, titles: Mapping[str, str]) -> str:
+    points = {title: [(one[across], one[name]) for one in seen] for name, title in titles.items()}
+    return drawn(across, [Curve(*one) for one in points.items()])
+
+
+PICTURES: Mapping[str, Callable[[Any], str]] = {
+    "scale": _scale_curves,
+    "hosts": _hosts_curves,
+    "nodes": _nodes_curves,
+}
 SECTIONS: Mapping[str, tuple[str, Callable[[Any], Iterator[str]]]] = {
     "hosts": ("scale", _hosts),
     "soak": ("scale", _soak),
@@ -101,14 +133,26 @@ SECTIONS: Mapping[str, tuple[str, Callable[[Any], Iterator[str]]]] = {
 def page(name: str) -> tuple[Path, str]:
     """The page that shows the evidence `name`, and how it has to read."""
     stem, lines = SECTIONS[name]
-    evidence = json.loads((ROOT / "docs" / "evidence" / f"{name}.json").read_text())
+    evidence = _evidence(name)
     made = f"\nMeasured {evidence['date']} by `make evidence-{name}`.\n"
+    if name in PICTURES:
+        made = f"\n![Curves of the table above](pictures/cost-{name}.svg)\n{made}"
     path = ROOT / "docs" / f"{stem}.md"
     text = placed(path.read_text(), name, "\n".join((*lines(evidence["figures"]), made)))
     assert text is not None, f"{path} has no place for it"
     return path, text
 
 
+def picture(name: str) -> tuple[Path, str]:
+    """The same of its curves."""
+    path = ROOT / "docs" / "pictures" / f"cost-{name}.svg"
+    return path, PICTURES[name](_evidence(name)["figures"])
+
+
 def write(name: str) -> None:
-    path, text = page(name)
-    path.write_text(text)
+    for path, text in (page(name), *([picture(name)] if name in PICTURES else [])):
+        path.write_text(text)
+
+
+def _evidence(name: str) -> dict[str, Any]:
+    return dict(json.loads((ROOT / "docs" / "evidence" / f"{name}.json").read_text()))

@@ -1,0 +1,52 @@
+"""Cost curves as one SVG: panels side by side, both axes linear and from zero, so that a cost that
+grows faster than its cause shows as a bend."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from html import escape
+
+from stressor.report.page.charts import ceiling
+
+PANEL, HEIGHT = 260, 200
+LEFT, TOP, WIDE, HIGH = 48, 30, 190, 130
+"""Of a panel's plot."""
+
+
+@dataclass(frozen=True, slots=True)
+class Curve:
+    """`title` names what is measured, with its unit. A point without a value is left out."""
+
+    title: str
+    points: Sequence[tuple[float, float | None]]
+
+
+def drawn(across: str, curves: Sequence[Curve]) -> str:
+    """`across` is what all of them are drawn against."""
+    size = f'width="{PANEL * len(curves)}" height="{HEIGHT}"'
+    panels = (
+        f'<g transform="translate({PANEL * n + LEFT} {TOP})">{"".join(_panel(across, curve))}</g>'
+        for n, curve in enumerate(curves)
+    )
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
+    )
+    return "\n".join((head, f'<rect {size} fill="#fff"/>', *panels, "</svg>\n"))
+
+
+def _panel(across: str, curve: Curve) -> Iterator[str]:
+    known = [(x, y) for x, y in curve.points if y is not None]
+    right, top = ceiling(max(x for x, _ in curve.points)), ceiling(max(y for _, y in known))
+    yield _text(WIDE / 2, -14, "middle", curve.title)
+    yield _text(WIDE / 2, HIGH + 32, "middle", across)
+    for share in (0.0, 0.5, 1.0):
+        yield f'<path d="M0 {HIGH * share:g}h{WIDE}" stroke="#ccc"/>'
+        yield _text(-6, HIGH * (1 - share) + 4, "end", f"{top * share:,g}")
+        yield _text(WIDE * share, HIGH + 16, "middle", f"{right * share:,g}")
+    spots = [(round(WIDE * x / right, 1), round(HIGH * (1 - y / top), 1)) for x, y in known]
+    line = " ".join(f"{x},{y}" for x, y in spots)
+    yield f'<polyline points="{line}" fill="none" stroke="#0b62a4" stroke-width="2"/>'
+    yield from (f'<circle cx="{x}" cy="{y}" r="3" fill="#0b62a4"/>' for x, y in spots)
+
+
+def _text(x: float, y: float, anchor: str, words: str) -> str:
+    return f'<text x="{x:g}" y="{y:g}" text-anchor="{anchor}">{escape(words)}</text>'
