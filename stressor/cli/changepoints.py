@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from stressor.cli import nights_file, nights_store
+from stressor.cli.options import together
 from stressor.cli.output import output_option
 from stressor.cli.stores import opened, store_option
 from stressor.config.acks import parse_acks
@@ -81,9 +82,7 @@ _RULE_OPTIONS = (
 
 def rule_options(command: Callable[..., None]) -> Callable[..., None]:
     """The options that `Ruling.of` takes."""
-    for option in reversed(_RULE_OPTIONS):
-        command = option(command)
-    return command
+    return together(*_RULE_OPTIONS)(command)
 
 
 ack_option = click.option("--ack", metavar="FILE", help="Changes that are known, and do not count.")

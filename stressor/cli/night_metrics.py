@@ -10,6 +10,7 @@ import click
 from stressor.cli import queried_file
 from stressor.cli.metrics import assigned
 from stressor.cli.night_run import Ran
+from stressor.cli.options import together
 from stressor.config.metrics import load_profile
 from stressor.core.over_time import Measured, Span
 from stressor.core.promql import Profile
@@ -49,9 +50,7 @@ _OF_METRICS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_f
 
 def metrics_options(command: Callable[..., None]) -> Callable[..., None]:
     """The options that `asked` takes."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+    return together(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,6 +21,7 @@ import click
 
 from stressor.cli import profile_nights
 from stressor.cli.night_run import Ran, warn
+from stressor.cli.options import together
 from stressor.cli.profile import MOST_S
 from stressor.config.planfile import is_plan_file, read_plan
 from stressor.engine.profile_folder import of_run, root_of
@@ -69,9 +70,7 @@ _OPTIONS = (
 
 def profile_options(command: Callable[..., None]) -> Callable[..., None]:
     """The options that `asked` takes."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+    return together(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)

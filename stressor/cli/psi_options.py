@@ -7,11 +7,11 @@ from typing import Any, TypeVar
 
 import click
 
+from stressor.cli.options import Verb, together
 from stressor.config.units import duration_s
 
 LOADERS = ("grub", "grubby", "rpm-ostree")
 PATH = click.Path(path_type=Path)
-_Verb = Callable[..., None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ def taken(kind: type[_Options], words: dict[str, Any]) -> _Options:
     return kind(**{one.name: words[one.name] for one in fields(kind)})
 
 
-def duration(flag: str, default: str, meaning: str) -> Callable[[_Verb], _Verb]:
+def duration(flag: str, default: str, meaning: str) -> Callable[[Verb], Verb]:
     """An option like `--hold 5m`, which the verb gets as `hold_s`."""
     name = f"{flag.removeprefix('--')}_s"
     return click.option(
@@ -81,18 +81,9 @@ def _seconds(value: object) -> float:
     return value if isinstance(value, float) else duration_s(value)
 
 
-def _together(*options: Callable[[_Verb], _Verb]) -> Callable[[_Verb], _Verb]:
-    def add(verb: _Verb) -> _Verb:
-        for option in reversed(options):
-            verb = option(verb)
-        return verb
-
-    return add
-
-
-def aim_options(*printed: str) -> Callable[[_Verb], _Verb]:
+def aim_options(*printed: str) -> Callable[[Verb], Verb]:
     """Those of an Aim. `printed` are platforms for which nothing is ever applied."""
-    return _together(
+    return together(
         click.option(
             "--for",
             "platform",
@@ -120,16 +111,16 @@ def aim_options(*printed: str) -> Callable[[_Verb], _Verb]:
     )
 
 
-def prometheus_options(*, required: bool) -> Callable[[_Verb], _Verb]:
+def prometheus_options(*, required: bool) -> Callable[[Verb], Verb]:
     """Where a Prometheus is, and the login there."""
-    return _together(
+    return together(
         click.option("--prometheus", "url", required=required, metavar="URL", help="Its address."),
         click.option("--token-file", type=PATH, help="A bearer token; it is never shown."),
         click.option("--ca-file", type=PATH, help="Who vouches for an https address, in PEM."),
     )
 
 
-source_options = _together(
+source_options = together(
     prometheus_options(required=True),
     click.option("--profile", type=PATH, help="Queries of your own, in place of stressor's."),
     click.option(

@@ -67,12 +67,17 @@ def _level(phase: Phase, kind: str, found: Sequence[Borne]) -> Level:
 def _above(phase: Phase, borne: Borne) -> bool:
     """Whether more CPU load is written than that. Unless it is written, one worker is all busy."""
     workers, load = phase.params.get("workers", 1), share(phase.params.get("load")) or 1.0
-    own = any(name in step for step in phase.steps for name in _PARAMS[CPU])
+    own = _in_steps(phase, CPU)
     return borne.kind == CPU and not own and int(workers) * load > (borne.amount or 0.0)
 
 
+def _in_steps(phase: Phase, kind: str) -> bool:
+    """Whether its steps set their own level of that kind."""
+    return any(name in step for step in phase.steps for name in _PARAMS[kind])
+
+
 def _doubts(phase: Phase, kind: str, found: Sequence[Borne]) -> Iterator[str]:
-    if any(name in step for step in phase.steps for name in _PARAMS[kind]):
+    if _in_steps(phase, kind):
         yield "its steps have their own"
     if not found:
         yield f"no {'ramp' if kind == CPU else 'memory phase'} is known"
