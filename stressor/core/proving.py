@@ -94,7 +94,9 @@ def _proven_by_s(state: RunState) -> float:
     limit_s, deadline_s = state.stage_since_s + PROVING_LIMIT_S, _deadline_s(state)
     if any(proof.state is HostState.SURVIVORS for proof in state.proofs.values()):
         return min(limit_s, deadline_s)
-    return limit_s if state.stage_since_s > deadline_s else min(limit_s, deadline_s + PROOF_AFTER_S)
+    if state.stage_since_s > deadline_s + LOOK_PERIOD_S:
+        return limit_s
+    return min(limit_s, deadline_s + PROOF_AFTER_S)
 
 
 def _deadline_s(state: RunState) -> float:

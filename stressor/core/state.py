@@ -1,5 +1,6 @@
 """The run as one value, and the small questions that the decider asks of it."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -128,14 +129,20 @@ class RunState:
 
     def counts(self, proof: HostProof, at_s: float) -> bool:
         """Whether a proof that arrived at `at_s` is evidence on the load in question: bad news
-        always is, good news only as an answer to an order that was given late enough, and not
-        before one that found survivors: words come by several ways, and may overtake each other."""
+        always is, good news only as an answer to an order that was given late enough."""
         if proof.state not in PROVEN:
             return True
         if proof.took_s is None:
             return False
-        ordered_s, survived_s = at_s - proof.took_s, self.survived_s.get(proof.host, 0.0)
-        return ordered_s >= max(self.proofs_since_s - ORDER_SLACK_S, survived_s - SAME_ORDER_S)
+        fresh = at_s - proof.took_s >= self.proofs_since_s - ORDER_SLACK_S
+        return fresh and not self.overtaken(proof, at_s)
+
+    def overtaken(self, proof: HostProof, at_s: float) -> bool:
+        """Whether it is good news of a host that is not proven since a later order found survivors
+        there: words come by several ways."""
+        survived_s = self.survived_s.get(proof.host, -math.inf)
+        older = at_s - (proof.took_s or 0.0) < survived_s - SAME_ORDER_S
+        return older and proof.state in PROVEN and bool(self.unproven((proof.host,)))
 
     def noting(self, proof: HostProof, at_s: float) -> "RunState":
         """The same run with `proof`, which arrived at `at_s`, as the word of its host."""

@@ -87,10 +87,14 @@ def step(state: RunState, event: ev.Event) -> Decision:
     A run whose steps all ended by themselves comes here too, to be cleaned up: its load is gone and
     proven so, and a guard lost now or an operator who stops now finds nothing left to kill.
     """
+    again: tuple[fx.Effect, ...] = ()
     match event:
         case ev.GuardAcknowledged(verb="kill"):
             state = replace(state, kill_acked=state.kill_acked | {event.host})
         case ev.HostProven():
+            if state.overtaken(event.proof, event.at_s):
+                # It may be true all the same, and the next cold kill is seconds away.
+                again = (fx.ProveClean((event.proof.host,)),)
             state = _note(state, event.proof, event.at_s)
             if event.cold:
                 state = replace(state, cold_open=state.cold_open - {event.proof.host})
@@ -100,7 +104,8 @@ def step(state: RunState, event: ev.Event) -> Decision:
             state = replace(state, cleaned=True)
         case _:
             pass
-    return _onward(state, event)
+    state, effects = _onward(state, event)
+    return state, (*again, *effects)
 
 
 def finish(state: RunState, at_s: float) -> Decision:

@@ -1,5 +1,6 @@
 """Which word of each host stands, as a journal goes on: by the rules of the decider (I5)."""
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
@@ -26,14 +27,15 @@ class Proofs:
         self.asked_s |= dict.fromkeys(hosts, at_s)
 
     def take(self, record: Record) -> ProofFact:
-        """The proof in the record. Silence never replaces proof, nor does "nothing here" replace
-        what the first kill counted, nor the answer to an earlier order a word of survivors."""
+        """The proof in the record; the word that stands where it answers an earlier order than a
+        word of survivors. Silence never replaces proof, nor does "nothing here" replace what the
+        first kill counted."""
         data = read.part(record.data, "proof")
         proof = read.proof(data, record.t, cold=record.data.get("cold") is True)
         ordered_s = record.t - (read.number(data, "took_s") or 0.0)
-        survived_s = self.survived_s.get(proof.host, 0.0)
+        survived_s = self.survived_s.get(proof.host, -math.inf)
         if proof.proven and ordered_s < survived_s - SAME_ORDER_S:
-            return proof
+            return self.words[proof.host]
         if proof.state is HostState.SURVIVORS:
             self.survived_s[proof.host] = max(survived_s, ordered_s)
         old, again = self.words.get(proof.host), proof.proven and proof.stopped == 0

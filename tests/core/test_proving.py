@@ -50,6 +50,15 @@ def test_i5_a_proof_that_was_held_up_undoes_no_later_word_of_survivors(between: 
     assert story.tick(30.0).cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
+def test_a_host_whose_proof_was_overtaken_is_asked_again_at_once() -> None:
+    """A guard's own kill over a channel that stalled: its words seem to answer a late order."""
+    story = Story().to_loading().stop().proven("cp", "n2").tick(6.0)
+    story.proven("n1", state=HostState.SURVIVORS, took_s=0.3).proven("n1", took_s=0.9)
+    assert story.last == (fx.ProveClean(("n1",)),)
+    story.tick(0.5).proven("n1", took_s=0.5)
+    assert story.cleaned().exit_code == ExitCode.INTERRUPTED
+
+
 def test_survivors_that_die_of_the_same_kill_are_proven_dead_by_it() -> None:
     story = Story().to_loading().tick(0.25).stop().proven("cp", "n2").tick(0.25)
     story.proven("n1", state=HostState.SURVIVORS, took_s=0.2).tick(0.75)
