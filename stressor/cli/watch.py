@@ -55,6 +55,8 @@ def watch(
     if once:
         watched.look()
         _print_frame(watched, wide)
+        if watched.board.finish is not None:
+            click.echo("\n".join(row("NEXT", f"stressor report {name_of(watched.path)}")))
         return
     # The run has the same CPU, and at its end both have the journal judged.
     os.nice(10)

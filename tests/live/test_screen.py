@@ -10,12 +10,13 @@ from stressor.cli.live.terminal import painted
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.journal import Record
-from stressor.model import HostProof, HostState
+from stressor.model import HostProof, HostState, StopReason
 from stressor.report.fold import fold
 from stressor.report.screen.board import Board
 from stressor.report.screen.frame import Line, Tone, View, frame, heartbeat
 from stressor.testing.incident import incident
 from stressor.testing.recorded import records
+from tests.evidence.sources import ROOT
 from tests.report import journals as j
 
 
@@ -111,3 +112,35 @@ def test_i5_an_answer_to_an_earlier_order_is_no_proof() -> None:
 
 def test_i5_an_end_without_proof_is_not_just_an_end() -> None:
     assert "NOT PROVEN DEAD" in screen(j.unproven(), 43.0).splitlines()[1]
+
+
+def test_the_screen_in_the_docs_is_the_real_one() -> None:
+    lines = frame(j.HEADER, board_at(12.0), 12.0, View())[1:]
+    assert "\n".join(line.text for line in lines) in (ROOT / "docs" / "watch.md").read_text()
+
+
+def test_what_is_left_counts_what_steps_took_beyond_their_plan() -> None:
+    """Steps of 60 s; the first has taken 70."""
+    steps = [
+        replace(j.STEP, index=n, phase=phase, params={"size": "1MiB", "jobs": n})
+        for n, phase in enumerate(("one", "two", "two", "three"))
+    ]
+    items: list[j.Item] = [(0.0, "note.Plan", replace(j.PLAN, steps=tuple(steps)))]
+    items += [j.effect(70.0 * n, fx.StartLoad(steps[n], 0.0)) for n in range(2)]
+    shown = screen(items, 70.0)
+    assert "left 3:20 (phase 2:10)" in shown
+    assert "done  one 1:10\nnext  three" in shown
+    assert "starting  jobs=1 size=1MiB" in shown
+    assert "START two on node1, node2  jobs=1" in shown
+
+
+@pytest.mark.parametrize("state", [HostState.UNVERIFIED, HostState.SURVIVORS])
+def test_during_the_clean_up_only_what_takes_a_proof_back_is_told(state: HostState) -> None:
+    shown = screen([*j.clean()[:-3], j.proven(67.9, "far1", state)], 68.0)
+    assert ("proof far1" in shown) is (state is HostState.SURVIVORS)
+
+
+def test_a_long_reason_for_an_abort_is_told_to_its_end() -> None:
+    stop = fx.StopLoad(StopReason.THRESHOLD, f"{'a long word ' * 10}the-end", None)
+    proofs = [j.proven(13.0 + n / 100, f"n{n}", HostState.STOPPED, 1) for n in range(30)]
+    assert "the-end" in screen([*j.loading(), j.effect(12.0, stop), *proofs], 14.0)

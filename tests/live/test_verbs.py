@@ -123,6 +123,12 @@ def test_i5_a_run_that_is_gone_has_not_passed(tmp_path: Path) -> None:
     assert (done.returncode, said[-1]["exit_code"]) == (98, 98)
 
 
+def test_one_frame_of_a_run_that_is_over_leads_to_its_verdict(tmp_path: Path) -> None:
+    path = written(tmp_path, j.clean(), 100.0)
+    done = run(*STRESSOR, "watch", str(path), "--once", state=tmp_path)
+    assert "NEXT      stressor report" in done.stdout
+
+
 def test_a_runs_screen_gives_way_to_its_lines_at_a_stop(tmp_path: Path) -> None:
     with terminal(sys.executable, "-c", A_RUN, str(tmp_path / "none-yet")) as shown:
         os.write(shown.fd, b"held back\n")
@@ -179,6 +185,19 @@ def test_a_page_is_for_who_has_the_link_and_holds_nobody(tmp_path: Path) -> None
             idle.connect(("127.0.0.1", urlsplit(link).port))
             assert "<title>FAIL" in status_of(link)[1]
         assert not select.select([idle], [], [], 0)[0], "it was waited for until its time-out"
+
+
+def test_an_open_tab_holds_no_watch(tmp_path: Path) -> None:
+    path = written(tmp_path, j.loading(), 7.0)
+    argv = (*STRESSOR, "watch", str(path), "--serve", "--exit-code", "--plain")
+    with terminal(*argv) as shown, socket.socket() as tab:
+        shown.until("PAGE      ")
+        link = urlsplit(shown.until("\r"))
+        tab.connect((str(link.hostname), link.port))
+        tab.sendall(b"GET /")
+        append(path, j.aborted()[len(j.loading()) :])
+        shown.until("VERDICT")
+        assert (link.hostname, shown.process.wait(30)) == ("127.0.0.1", 99)
 
 
 def test_a_detached_run_is_told_all_that_was_typed() -> None:

@@ -23,6 +23,7 @@ from stressor.report.facts import BreachFact, ProofFact
 from stressor.report.happenings import told
 from stressor.report.planned import plan_of, step_of
 from stressor.report.proofs import Proofs
+from stressor.report.screen.pace import Pace, setting
 from stressor.report.status import SILENCE_S
 
 PAST_S = 60.0
@@ -54,6 +55,7 @@ class Board:
     load: dict[str, str] = field(default_factory=dict)
     proofs: Proofs = field(default_factory=Proofs)
     skipped: set[str] = field(default_factory=set)
+    pace: Pace = field(default_factory=Pace)
     events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=EVENTS_KEPT))
     count: int = 0
     _lead: leadership.Lead = field(default_factory=leadership.Lead)
@@ -64,7 +66,7 @@ class Board:
             self.last_s = record.t
             if handler := _HANDLERS.get(record.kind):
                 handler(self, record)
-            if self.finish is None and (text := told(record)) is not None and self._is_news(text):
+            if self.finish is None and (text := self._told(record)) and self._is_news(text):
                 self.events.append((record.t, text))
                 self.count += 1
 
@@ -91,10 +93,25 @@ class Board:
         return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
 
     def left(self, now_s: float) -> Left | None:
-        """As `core.remaining.left`."""
+        """As `core.remaining.left`, and for each step to come what those so far took on top."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
         state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
-        return left(state, now_s) if steps else None
+        planned = left(state, now_s) if steps else None
+        if planned is None:
+            return None
+        more_s = [(step.phase, self.pace.on_top_s) for step in steps[1:]]
+        same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
+        return Left(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
+
+    def _told(self, record: Record) -> str | None:
+        """A guard that is being cleaned away may fail to answer: that takes no proof back."""
+        text = told(record)
+        if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
+            word = self.proofs.words[read.text(read.part(record.data, "proof"), "host")]
+            return text if word.at_s == record.t else None
+        if record.kind == "effect.StartLoad" and self.step is not None:
+            return f"{text}  {setting(self.plan, self.step, only_own=True)}".rstrip()
+        return text
 
     def _is_news(self, text: str) -> bool:
         return not self.events or self.events[-1][1] != text
@@ -152,6 +169,7 @@ class Board:
     def on_start(self, record: Record) -> None:
         self.step, self.load, self.proofs = step_of(read.part(record.data, "step")), {}, Proofs()
         self._lead = self._lead.settled()
+        self.pace.ordered(self.step, record.t)
         self._enter(Stage.STARTING, record.t)
         self._watch((self.step,), record.t)
 

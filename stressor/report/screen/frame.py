@@ -3,6 +3,7 @@
 What does not fit is counted, and the worst is what stays. A colour repeats what a word says.
 """
 
+import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -14,12 +15,15 @@ from stressor.model import Comparison
 from stressor.report.lines import ascii_only, moment
 from stressor.report.screen.board import PAST_S, Board
 from stressor.report.screen.gates import Row, State, rows, sparkline, worst_of_each
+from stressor.report.screen.pace import setting
 from stressor.report.units import clock, shown
 
 SPARK = 12
-NARROW = 72
-"""Below so many columns a gate has neither its source nor its sparkline."""
+NARROW = 74
+"""Below so many columns a gate has no source, hold or sparkline."""
 WIDEST = 120
+WHY_LINES = 3
+"""Of the reason for an abort; any other event has one."""
 
 
 class Tone(StrEnum):
@@ -57,8 +61,8 @@ def frame(header: Header, board: Board, now_s: float, view: View) -> list[Line]:
     foot = [Line(view.keys)] if view.keys else []
     room = view.lines - len(head) - len(hosts) - len(foot)
     gates = _gates(board, now_s, width, max(1, room - 5), view.wide)
-    events = _events(header, board, room - len(gates))
-    lines = [*head, *gates, *hosts, *events]
+    events = _events(header, board, width, room - len(gates))
+    lines = [*head, *gates, *hosts, *events, *(Line("") for _ in foot)]
     kept = [*lines[: max(1, view.lines - len(foot))], *foot][: view.lines]
     return [Line(_cut(line.text, width), line.tone) for line in kept]
 
@@ -101,9 +105,20 @@ def _head(header: Header, board: Board, now_s: float, width: int) -> Iterator[Li
     yield Line(_apart(_phase(board), safety.text, width), safety.tone)
     yield _progress(header, board, now_s, width)
     on = board.step.phase if board.step else None
+    done = [f"{name} {clock(span_s)}" for name, span_s in board.pace.took_s.items() if name != on]
+    if done:
+        yield Line(f"done  {_latest(done, width - 6)}")
     following = dict.fromkeys(step.phase for step in board.upcoming if step.phase != on)
     if following and board.stage not in STOPPED:
         yield Line(f"next  {', '.join(following)}")
+
+
+def _latest(words: Sequence[str], width: int) -> str:
+    for left_out in range(len(words)):
+        text = ", ".join([*([f"{left_out} more"] if left_out else []), *words[left_out:]])
+        if len(text) <= width:
+            break
+    return text
 
 
 def _phase(board: Board) -> str:
@@ -111,7 +126,7 @@ def _phase(board: Board) -> str:
     if board.step is None or board.step.phase not in phases:
         return str(board.stage).upper()
     place = f"{phases.index(board.step.phase) + 1}/{len(phases)} {board.step.phase}"
-    params = " ".join(f"{name}={value}" for name, value in board.step.params.items())
+    params = setting(board.plan, board.step)
     return f"PHASE {place}  step {_step_of_phase(board)}  {board.stage}  {params}"
 
 
@@ -146,7 +161,9 @@ def _progress(header: Header, board: Board, now_s: float, width: int) -> Line:
     elapsed, left = f"elapsed {clock(max(0.0, now_s))}", board.left(now_s)
     if left is None:
         return Line(elapsed)
-    times = f"{elapsed}  left {clock(left.run_s)}  deadline {stamp(header, board.plan.deadline_s)}"
+    own = f" (phase {clock(left.phase_s)})" if left.phase_s < left.run_s else ""
+    deadline = stamp(header, board.plan.deadline_s)
+    times = f"{elapsed}  left {clock(left.run_s)}{own}  deadline {deadline}"
     length = width - len(times) - 3
     done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + left.run_s))
     return Line(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")
@@ -158,7 +175,8 @@ def _gates(board: Board, now_s: float, width: int, room: int, wide: bool) -> lis
         return []
     kept = set(sorted(every, key=lambda row: row.state.rank)[:room])
     name = "GATE" if len(kept) == len(every) else f"GATE ({len(every) - len(kept)} more)"
-    head = (name, "at" if wide else "worst at", "now", "limit", f"last {PAST_S:.0f} s", "state")
+    where = "at" if wide else "worst at"
+    head = (name, where, "now", "limit", "hold", f"last {PAST_S:.0f} s", "state")
     lines = (_gate(board, row, now_s, width) for row in every if row in kept)
     return [Line(""), Line(_columns(head, width), Tone.HEAD), *lines]
 
@@ -167,19 +185,27 @@ def _gate(board: Board, row: Row, now_s: float, width: int) -> Line:
     gate = row.gate
     limit = f"{'>' if gate.comparison is Comparison.ABOVE else '<'}{shown(gate.signal, gate.limit)}"
     past = sparkline(board, row, now_s, SPARK)
-    cells = (gate.signal, row.source, shown(gate.signal, row.value), limit, past, row.state)
+    hold = f"{gate.hold_s:g}s" if gate.hold_s else "-"
+    cells = (gate.signal, row.source, _now(row), limit, hold, past, row.state)
     tone = Tone.BAD if row.state.rank <= State.STALE.rank else Tone.DOUBT
     return Line(_columns(cells, width), Tone.PLAIN if row.state is State.OK else tone)
 
 
+def _now(row: Row) -> str:
+    """A share of next to nothing would have more digits than its column."""
+    tiny = row.gate.signal.endswith("_ratio") and 0 < (row.value or 0.0) < 0.001
+    return "<0.1 %" if tiny else shown(row.gate.signal, row.value)
+
+
 def _columns(cells: Sequence[str], width: int) -> str:
-    signal, source, value, limit, past, state = cells
+    signal, source, value, limit, hold, past, state = cells
     if width < NARROW:
         return _apart(signal, f"{value:>8} {limit:>8} {state:<5}", width)
-    room = width - 66
+    room = width - 67
     # Names of hosts differ at their ends.
     host = ascii_only(source) if len(source) <= room else f"~{ascii_only(source)[1 - room :]}"
-    return f"{_cut(signal, 26):<26} {host:<{room}} {value:>8} {limit:>8}  {past:<{SPARK}}  {state}"
+    figures = f"{value:>7} {limit:>7} {hold:>4}"
+    return f"{_cut(signal, 26):<26} {host:<{room}} {figures} {past:<{SPARK}} {state}"
 
 
 def _hosts(board: Board, now_s: float, width: int) -> Iterator[Line]:
@@ -224,13 +250,21 @@ def _listed(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> Line:
     return Line(text, Tone.PLAIN if all(well for well, _ in hosts) else Tone.DOUBT)
 
 
-def _events(header: Header, board: Board, room: int) -> list[Line]:
+def _events(header: Header, board: Board, width: int, room: int) -> list[Line]:
     """The latest; why a run was stopped stays, however many proofs follow on it."""
-    events = list(enumerate(board.events))
-    events.sort(key=lambda one: one[1][1].startswith("ABORT"))
-    kept = sorted(events[-(room - 1) :]) if room > 1 else []
-    lines = [
-        Line(f"{stamp(header, at_s)} {text}", Tone.BAD if text.startswith("ABORT") else Tone.PLAIN)
-        for _, (at_s, text) in kept
-    ]
-    return [Line(""), *lines] if lines else []
+    most = max(1, min(WHY_LINES, room - 1))
+    told = (_event(f"{stamp(header, at_s)} ", text, width, most) for at_s, text in board.events)
+    lines = list(enumerate(line for some in told for line in some))
+    lines.sort(key=lambda one: one[1].tone is Tone.BAD)
+    kept = sorted(lines[-(room - 1) :], key=lambda one: one[0]) if room > 1 else []
+    return [Line(""), *(line for _, line in kept)] if kept else []
+
+
+def _event(when: str, text: str, width: int, most: int) -> list[Line]:
+    if not text.startswith("ABORT"):
+        return [Line(when + text, Tone.DOUBT if text.startswith("WARN") else Tone.PLAIN)]
+    first, *rest = textwrap.wrap(ascii_only(text), max(1, width - len(when)))
+    lines = [when + first, *(" " * len(when) + line for line in rest)]
+    if len(lines) > most:
+        lines[most - 1 :] = [f"{lines[most - 1]} ~"]
+    return [Line(line, Tone.BAD) for line in lines]

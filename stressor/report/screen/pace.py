@@ -1,0 +1,41 @@
+"""How long the steps of a run really took, and what tells one from the next."""
+
+from dataclasses import dataclass, field
+
+from stressor.core.leadership import SETTLE_S
+from stressor.model import Plan, Step
+
+
+@dataclass(slots=True)
+class Pace:
+    """`took_s`: by phase, its steps that are over, each from its order to the next one."""
+
+    took_s: dict[str, float] = field(default_factory=dict)
+    _last: tuple[Step, float] | None = None
+    _over: int = 0
+    _beyond_s: float = 0.0
+
+    def ordered(self, step: Step, at_s: float) -> None:
+        """The step before it is over."""
+        if self._last is not None:
+            last, since_s = self._last
+            planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
+            planned_s += SETTLE_S if step.leader else 0.0
+            self.took_s[last.phase] = self.took_s.get(last.phase, 0.0) + at_s - since_s
+            self._beyond_s += max(0.0, at_s - since_s - planned_s)
+            self._over += 1
+        self._last = (step, at_s)
+
+    @property
+    def on_top_s(self) -> float:
+        """What a step took beyond its plan, on average: pods start, and proofs are waited for.
+        On the lab that is 10 s, and more than a short step itself."""
+        return self._beyond_s / self._over if self._over else 0.0
+
+
+def setting(plan: Plan, step: Step, *, only_own: bool = False) -> str:
+    """Its parameters; first, or alone, those in which it differs from a step of its phase."""
+    others = [one.params for one in plan.steps if one.phase == step.phase]
+    own = [name for name, value in step.params.items() if any(o.get(name) != value for o in others)]
+    names = own if only_own else dict.fromkeys((*own, *step.params))
+    return " ".join(f"{name}={step.params[name]}" for name in names)
