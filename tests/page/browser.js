@@ -1,4 +1,4 @@
-// What a page is in Chromium, as JSON: node browser.js file|live URL [PICTURE-PREFIX]
+// What a page is in Chromium, as JSON: node browser.js file|live|picture URL [PICTURE-PREFIX]
 "use strict";
 const { chromium } = require("playwright-core");
 const axe = require("axe-core");
@@ -36,6 +36,10 @@ async function use(page, seen) {
   if (pictures) await page.screenshot({ path: `${pictures}-zoomed.png` });
   await page.getByRole("button", { name: "Whole run" }).click();
   seen.axes.push(await axis());
+  const steps = page.locator("details", { hasText: "Steps:" }).first();
+  seen.rows = [await steps.getByRole("row").count()];
+  await steps.locator("summary").click();
+  seen.rows.push(await steps.getByRole("row").count());
   const [saved] = await Promise.all([page.waitForEvent("download"), page.click("#save")]);
   seen.saved = JSON.parse(require("fs").readFileSync(await saved.path())).verdict;
 }
@@ -48,11 +52,14 @@ async function file(browser, seen) {
     const paint = () => new Promise((done) => new PerformanceObserver((found) => done(found.getEntries().at(-1).startTime)).observe({ type: "paint", buffered: true }));
     seen.first_paint_s = Math.max(seen.first_paint_s ?? 0, (await page.evaluate(paint)) / 1000);
     if (pictures) await page.screenshot({ path: `${pictures}-${colorScheme}.png` });
-    await audit(page, seen);
     await use(page, seen);
+    await page.mouse.move(0, 0);
+    await page.evaluate("document.querySelectorAll('details').forEach((one) => (one.open = true))");
+    await audit(page, seen);
     if (pictures) await page.pdf({ path: `${pictures}.pdf` });
     await page.setViewportSize({ width: 380, height: 800 });
     seen.phone_width = await page.evaluate("document.documentElement.scrollWidth");
+    if (colorScheme === "dark") await audit(page, seen);
   }
 }
 
@@ -65,12 +72,17 @@ async function live(browser, seen) {
   seen.title = await page.title();
 }
 
+async function picture(browser, seen) {
+  const page = await opened(browser, seen);
+  await page.locator("pre").screenshot({ path: `${pictures}.png` });
+}
+
 (async () => {
   const seen = { requests: [], errors: [], violations: [] };
   const args = ["--disable-gpu", "--disable-quic"];
   const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", chromiumSandbox: process.getuid() !== 0, args });
   try {
-    await { file, live }[mode](browser, seen);
+    await { file, live, picture }[mode](browser, seen);
   } finally {
     await browser.close();
   }

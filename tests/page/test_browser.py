@@ -20,7 +20,7 @@ from tests.evidence.sources import ROOT
 from tests.live.test_screen import story
 from tests.live.test_verbs import append, written
 from tests.page.soak import soak
-from tests.page.test_page import hostile
+from tests.page.test_page import hostile, suite
 from tests.report import journals as j
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]
@@ -41,11 +41,16 @@ def test_the_incident_is_read_hovered_zoomed_and_saved(tmp_path: Path) -> None:
     journal = Journal(header(incident("r1").plan, 1_790_000_000.0, 0.0), story(), cut=False)
     seen = looked_at(journal, tmp_path, tmp_path / "report")
     assert (seen["without_script"], seen["saved"]) == ("FAIL exit code 99", "fail")
-    assert seen["tip"] == "0:08\ncp-1: about 0\nmgmt-1: about 0"
+    assert seen["tip"] == "0:08  14:13:27Z\ncp-1: about 0\nmgmt-1: about 0"
     whole, zoomed, again = seen["axes"]
     assert (zoomed[::2], again) == (whole[2:], whole)
     for name in ("report-light.png", "report-dark.png"):
         shutil.copy(tmp_path / name, ROOT / "docs" / "pictures")
+
+
+def test_a_suite_is_opened_by_clicks(tmp_path: Path) -> None:
+    seen = looked_at(suite(), tmp_path)
+    assert (seen["without_script"], seen["rows"]) == ("FAIL exit code 99", [0, 2])
 
 
 def test_hostile_names_are_text(tmp_path: Path) -> None:

@@ -6,10 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.core import effects as fx
+from stressor.core import events as ev
 from stressor.core.findings import Figure, PhaseResult
 from stressor.core.needs import Continued
 from stressor.journal import Journal, parse
-from stressor.model import Verdict
+from stressor.model import Sample, Verdict
 from stressor.report import json as as_json
 from stressor.report.fold import fold
 from stressor.report.page import figures
@@ -20,12 +22,34 @@ from tests.page.soak import soak
 from tests.report import journals as j
 
 HOSTILE = "</script><img src=x onerror=alert(1)>\"'\x1b[2J\ud800{{7*7}}"
+LEG = Figure("kubelet_p50_s", 3.0, "", low=2.0, high=4.0)
 
 
 def hostile() -> Journal:
     said = json.dumps(HOSTILE)[1:-1].encode()
     names = rb"node1|lab|demo|ops|weekly|slow fsyncs|spare|host timer|etcd_wal|disk"
     return parse(re.sub(names, lambda _: said, j.raw(j.unproven())), "j")
+
+
+def suite() -> Journal:
+    """A ramp and legs from an earlier run; then two phases, the second with a limit of its own."""
+    ramp = (Figure(f"at {n} cores: apiserver_readyz_p50_s", 0.01 * 2**n, "") for n in range(14))
+    knee = Figure("knee_cores", 2.0, "", low=1.0, high=2.0)
+    before = (
+        PhaseResult("ramp", "cpu", Verdict.PASS, "knee at 2", figures=(knee, *ramp)),
+        PhaseResult("pods", "density", Verdict.UNKNOWN, "too few", figures=(LEG,)),
+    )
+    first = replace(j.STEP, phase="first", gates=())
+    second = replace(j.STEP, index=1)
+    return j.journal(
+        [
+            (0.0, "note.Continued", Continued("r0", before, ())),
+            (0.0, "note.Plan", replace(j.PLAN, steps=(first, second))),
+            j.effect(1.0, fx.StartLoad(first, 1.0)),
+            j.effect(6.0, fx.StartLoad(second, 6.0)),
+            *j.cared_for()[len(j.loading()) :],
+        ]
+    )
 
 
 def chart_of(items: list[j.Item]) -> Chart:
@@ -48,6 +72,28 @@ def test_i5_load_that_may_live_stands_beside_the_verdict(journal: Journal) -> No
     verdict = render(journal).partition('id="verdict"')[2].partition("</section>")[0]
     assert "Load may still run on far1" in verdict
     assert "<code>stressor abort</code>" in verdict
+    assert j.BY_HAND[0] in verdict
+
+
+def test_the_verdict_names_the_phases_that_did_not_pass_and_what_is_left_behind() -> None:
+    page = render(suite())
+    verdict = page.partition('id="verdict"')[2].partition("</section>")[0]
+    assert re.findall(r'href="#phase-\d">(\w+)', verdict) == ["disk", "pods", "first"]
+    assert "Clean-up NOT DONE" in verdict
+    assert "R2 node1, node2: done" in verdict
+    assert "ramp, pods: measured by run r0" in page
+
+
+def test_a_limit_is_drawn_only_while_it_holds_and_the_reading_that_broke_it_is_marked() -> None:
+    page = render(suite())
+    assert re.findall(r'class="limit stop" x1="(\S+)" x2="(\S+)"', page) == [("40.00%", "100.00%")]
+    assert re.findall(r'class="breach abort" cx="\S+" cy="(\S+)"', page) == ["12.50%"]
+
+
+def test_a_new_leader_is_marked_once_for_all_members() -> None:
+    said = (Sample(5.0, "etcd_leader_changes_count", host, 1.0) for host in j.HOSTS)
+    page = render(j.journal([*j.armed(), *(j.event(ev.SampleTaken(5.0, one)) for one in said)]))
+    assert (page.count('<line class="leader"'), page.count("has a new leader")) == (1, 1)
 
 
 def test_i8_a_journal_that_ends_anywhere_has_a_page_that_does_not_pass() -> None:
@@ -88,7 +134,7 @@ def test_a_ramp_has_its_known_points_and_its_knee() -> None:
     phase = PhaseResult("p", "cpu", Verdict.PASS, "", figures=(knee, *points))
     assert figures.ramp(phase) == figures.Ramp(((0.0, 0.01), (2.0, 0.05)), 2.0, 0.06, knee, None)
     assert figures.legs(phase) is None
-    leg = replace(phase, phase="q", figures=(Figure("kubelet_p50_s", 3.0, "", low=2.0, high=4.0),))
+    leg = replace(phase, phase="q", figures=(LEG,))
     earlier = (0.0, "note.Continued", Continued("r0", (phase, leg), ()))
     page = render(j.journal([earlier, *j.clean()]))
     assert '<rect class="band" x="25.00%" width="75.00%"' in page

@@ -43,6 +43,12 @@ class Chart:
     marks: tuple[Mark, ...]
     rank: int
 
+    @property
+    def flat(self) -> bool:
+        """Whether no reading differs from another: that takes little room to show."""
+        spans = {trace.span for trace in self.traces}
+        return self.rank > 0 and len(spans) == 1 and " to " not in spans.pop()
+
 
 def charts(timeline: Timeline, fired: frozenset[str]) -> list[Chart]:
     """One for each signal that was asked for; those that `fired` first."""

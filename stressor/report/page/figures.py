@@ -6,7 +6,9 @@ from dataclasses import dataclass
 from stressor.core.findings import Figure, PhaseResult
 from stressor.findings.cpu import HINGE, KNEE, latencies_s
 from stressor.findings.density import LEGS
+from stressor.report.lines import number
 from stressor.report.page.charts import ceiling
+from stressor.report.units import shown
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +29,11 @@ class Legs:
 
     figures: tuple[Figure, ...]
     right: float
+
+
+def value(figure: Figure, one: float | None) -> str:
+    """Its value or an end of its interval. A ratio stays a number: most are "so many times"."""
+    return shown(figure.name, one) if figure.name.endswith("_s") else number(one)
 
 
 def ramp(phase: PhaseResult) -> Ramp | None:

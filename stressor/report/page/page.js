@@ -16,6 +16,9 @@ function clock(seconds) {
   return `${head}:${two(whole)}`;
 }
 
+// As logs and other tools have it.
+const utc = (seconds) => (fact("began") ? `  ${new Date((fact("began") + seconds) * 1000).toISOString().slice(11, 19)}Z` : "");
+
 function shown(signal, value) {
   const short = (n) => Number(n.toPrecision(2));
   if (signal.endsWith("_ratio")) return `${short(value * 100)} %`;
@@ -78,7 +81,7 @@ addEventListener("pointermove", (event) => {
   if (!plot) return;
   const seconds = time(share(plot, event));
   const lines = all("path", plot).map((path) => reading(plot.closest("figure"), path, seconds));
-  tip.textContent = [clock(seconds), ...lines].join("\n");
+  tip.textContent = [clock(seconds) + utc(seconds), ...lines].join("\n");
   tip.style.left = `${Math.min(event.clientX + 14, innerWidth - tip.offsetWidth - 20)}px`;
   tip.style.top = `${Math.min(event.clientY + 14, innerHeight - tip.offsetHeight)}px`;
 });
@@ -114,6 +117,8 @@ async function keepUp() {
     if (!answer.ok) throw new Error(answer.statusText);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     const focused = all("button").indexOf(document.activeElement);
+    const opened = all("details").map((part) => part.open);
+    all("details", page).forEach((part, at) => (part.open ||= opened[at]));
     if (!drag) one("main").replaceWith(one("main", page));
     document.title = page.title;
     draw();

@@ -7,12 +7,14 @@ run was stopped for.
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
+from itertools import groupby
 
 from stressor.core.leadership import CHANGES
 from stressor.core.thresholds import STALE_PERIODS
 from stressor.journal import Record
 from stressor.model import Plan
 from stressor.report import read
+from stressor.report.facts import BreachFact
 from stressor.report.happenings import told
 from stressor.report.planned import PERIOD_S, plan_of, step_of
 
@@ -32,12 +34,13 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A moment. `signal`: the one that it is about alone; empty: all."""
+    """A moment. `signal`: the one that it is about alone; empty: all. `breach` led to it."""
 
     at_s: float
     kind: Kind
     text: str
     signal: str = ""
+    breach: BreachFact | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +88,13 @@ class Timeline:
                 self.end_s = max(self.end_s, record.t)
             self._take(record)
 
+    @property
+    def phases(self) -> tuple[Band, ...]:
+        """Each from the order of its first step to that of the next phase, or to the end."""
+        firsts = [next(some) for _, some in groupby(self.bands, key=lambda band: band.phase)]
+        ends_s = [*(band.from_s for band in firsts[1:]), self.end_s]
+        return tuple(Band(b.phase, b.from_s, s) for b, s in zip(firsts, ends_s, strict=False))
+
     def _take(self, record: Record) -> None:
         match record.kind:
             case "event.SampleTaken":
@@ -97,12 +107,16 @@ class Timeline:
                 self._end_band(record.t)
             case "effect.StopLoad":
                 self._end_band(record.t)
-                self.marks.append(Mark(record.t, Kind.ABORT, told(record) or ""))
+                self._mark(record, Kind.ABORT)
             case "effect.WarnOperator":
-                signal = read.text(read.part(read.part(record.data, "breach"), "gate"), "signal")
-                self.marks.append(Mark(record.t, Kind.WARNING, told(record) or "", signal))
+                self._mark(record, Kind.WARNING)
             case _:
                 pass
+
+    def _mark(self, record: Record, kind: Kind) -> None:
+        breach = read.breach(read.part(record.data, "breach"))
+        signal = breach.signal if breach is not None and kind is Kind.WARNING else ""
+        self.marks.append(Mark(record.t, kind, told(record) or "", signal, breach))
 
     def _end_band(self, at_s: float) -> None:
         if self.bands and self.bands[-1].to_s is None:
