@@ -143,8 +143,8 @@ evidence-faults: ## Runs on the lab behind a fault proxy, with clocks that jump;
 evidence-docs: setup ## The docs' commands and every verb, against a cluster that is dead: minutes
 	$(PYTEST) -q tests/docs/test_typed.py
 
-evidence-page: ## The report page in Chromium: axe, clicks, pictures for docs/: two minutes
-	@sh scripts/setup.sh chromium $(if $(shell command -v npm),,npm)
+evidence-page: ## The page in Chromium, the screen in tmux: axe, clicks, pictures: three minutes
+	@sh scripts/setup.sh chromium tmux $(if $(shell command -v npm),,npm)
 	@test -d build/node/node_modules/axe-core || npm install --silent --no-save --no-package-lock \
 		--prefix build/node playwright-core@1.66.1 axe-core@4.14.1
 	NODE_PATH=$(CURDIR)/build/node/node_modules $(PYTEST) -q -s -m evidence tests/page
