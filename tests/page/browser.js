@@ -5,7 +5,7 @@ const axe = require("axe-core");
 const [mode, url, pictures] = process.argv.slice(2);
 
 async function opened(browser, seen, options = {}) {
-  const page = await browser.newPage({ viewport: { width: 1100, height: 1250 }, ...options });
+  const page = await browser.newPage({ viewport: { width: 1100, height: 1360 }, ...options });
   page.on("request", (request) => request.url() === url || seen.requests.push(request.url()));
   page.on("console", (line) => line.type() === "error" && seen.errors.push(line.text()));
   page.on("pageerror", (error) => seen.errors.push(error.message));
