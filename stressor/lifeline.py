@@ -181,7 +181,7 @@ def write(state: Path, lifeline: Lifeline) -> Path:
     kept = replace(lifeline, runs=lifeline.runs[-RUNS_KEPT:])
     text = json.dumps({"schema": SCHEMA, **asdict(kept)}, indent=1, default=_plain)
     try:
-        _replace_file(path, text.encode("ascii") + b"\n")
+        replace_file(path, text.encode("ascii") + b"\n")
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     return path
@@ -292,7 +292,8 @@ def _lock(fd: int, path: Path) -> None:
             time.sleep(0.02)
 
 
-def _replace_file(path: Path, data: bytes) -> None:
+def replace_file(path: Path, data: bytes) -> None:
+    """As a whole or not at all, with mode 0600, and through no link. Raises OSError."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)

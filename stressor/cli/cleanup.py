@@ -17,6 +17,7 @@ from stressor.cli.output import output_option
 from stressor.cli.runs import entry_of
 from stressor.engine.tidy import tidy
 from stressor.errors import ConfigError, ExitCode, KubeError
+from stressor.known_clusters import file_of, known_uid
 from stressor.kube.base import Kube
 from stressor.lifeline import RunEntry, close_run, path_of, read, state_dir
 from stressor.log import Log
@@ -128,7 +129,7 @@ def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
 
 def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: bool) -> Outcome:
     troubles = _tidy_hosts(cluster, entry, log)
-    deleted, left = _delete(entry, timeout, keep_lock)
+    deleted, left = _delete(cluster, entry, timeout, keep_lock)
     log.info("api cleaned", deleted=deleted, left=left)
     hosts = read(path_of(state_dir(os.environ), cluster)).hosts
     # Here and not above: an abort suspends by this verb, and pays for nothing else.
@@ -164,6 +165,16 @@ def _tidy_host(host: Host, run: str, log: Log) -> str | None:
     return trouble
 
 
+def _require_same(cluster: str, kube: Kube) -> None:
+    """Another cluster has nothing of the run either, and that is not `clean`. Raises KubeError."""
+    state = state_dir(os.environ)
+    if (known := known_uid(state, cluster)) is None:
+        return
+    if (uid := kube.cluster_uid(deadline_s=API_DEADLINE_S)) != known:
+        gone = f"if that one is gone, remove {file_of(state, cluster)}"
+        raise KubeError(f"cluster {uid} answers, and {cluster} was {known}; {gone}")
+
+
 def _unlock(kube: Kube, run: str) -> None:
     """Give back the cluster's lock where a killed process of this run still holds it."""
     lease = kube.read_lease(deadline_s=API_DEADLINE_S)
@@ -171,11 +182,15 @@ def _unlock(kube: Kube, run: str) -> None:
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
 
 
-def _delete(entry: RunEntry, timeout: float, keep_lock: bool) -> tuple[int | None, tuple[str, ...]]:
+def _delete(
+    cluster: str, entry: RunEntry, timeout: float, keep_lock: bool
+) -> tuple[int | None, tuple[str, ...]]:
     """How many objects the API had of the run, and what would not go."""
     try:
         kube = open_cluster_of(entry)
         deletion = kube.delete_run(entry.run, deadline_s=timeout)
+        if not deletion.found:
+            _require_same(cluster, kube)
         if not keep_lock:
             _unlock(kube, entry.run)
     except (ConfigError, KubeError) as error:

@@ -62,12 +62,13 @@ _REMEDY = "check stressor_kubeconfig, the context and the server"
 @dataclass(frozen=True, slots=True)
 class ClusterAsks:
     """The questions about one cluster. `wants` says which checks are to be made; `notebook` is
-    told the images of the system's pods."""
+    told the images of the system's pods; `known_uid` is the cluster of the first contact."""
 
     inventory: Inventory
     plan: Plan | None
     wants: Callable[[str], bool]
     notebook: Notebook | None = None
+    known_uid: str | None = None
 
     def findings(self) -> tuple[Finding, ...]:
         """The findings of every wanted check. Never raises for what the API does."""
@@ -85,7 +86,7 @@ class ClusterAsks:
             uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
         except KubeError as error:
             return (_no_answer(error), *self._unasked())
-        pinned = pin.judge(uid, self.inventory.cluster_uid)
+        pinned = pin.judge(uid, self.inventory.cluster_uid, known=self.known_uid)
         if pinned[0].level is Level.FAIL:
             return (*pinned, *self._unasked())
         return (*(pinned if self.wants(pin.NAME) else ()), *self._rest(kube))

@@ -181,7 +181,7 @@ def _drill(
     # Not before it is asked for: this is what imports the Kubernetes client.
     from stressor.cli.drill_job import rehearse_job
 
-    for one in rehearse_job(site, hosts, name, crew):
+    for one in rehearse_job(site, hosts, name, crew, state):
         results.rehearsal(one)
 
 

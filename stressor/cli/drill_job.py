@@ -1,16 +1,18 @@
 """The real Job of a drill: the only part of it that needs the Kubernetes client."""
 
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from stressor.cli.clusters import open_cluster
 from stressor.cli.holder import holder
+from stressor.cli.identity import refuse_stranger
 from stressor.cli.wiring import hostnames
 from stressor.cli.wiring_ssh import cold_killer
 from stressor.engine.clock import BootClock
 from stressor.engine.drill_crew import Crew
 from stressor.engine.drill_job import JobDrill, unknown
 from stressor.engine.drill_trial import Rehearsal
-from stressor.errors import ConfigError, KubeError
+from stressor.errors import ConfigError, KubeError, Refused
 from stressor.model import Host, Inventory, Role
 from stressor.remote.connect import connect
 
@@ -18,7 +20,7 @@ API_DEADLINE_S = 5.0
 
 
 def rehearse_job(
-    site: Inventory, hosts: Sequence[Host], name: str, crew: Crew
+    site: Inventory, hosts: Sequence[Host], name: str, crew: Crew, state: Path
 ) -> Iterable[Rehearsal]:
     """On each of `hosts` that carries load. Whatever the API lacks is said of each of them."""
     workers = [host for host in hosts if Role.WORKER in host.roles]
@@ -29,7 +31,8 @@ def rehearse_job(
     try:
         kube = open_cluster(site)
         nodes = hostnames(site, kube, API_DEADLINE_S)
-    except (ConfigError, KubeError) as error:
+        refuse_stranger(state, site, kube)
+    except (ConfigError, KubeError, Refused) as error:
         return unknown(workers, f"API: {str(error).partition(chr(10))[0]}")
     job = JobDrill(
         name,

@@ -52,6 +52,7 @@ from stressor.engine.orchestrator import free_bytes, own
 from stressor.engine.preflight import Inspector
 from stressor.engine.snapshot_notes import folder_of, newest_unix_s
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
+from stressor.known_clusters import known_uid
 from stressor.kube.readyz import Credentials, credentials, readyz
 from stressor.lifeline import Lifeline, access_of, state_dir
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
@@ -142,9 +143,9 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
             pool.submit(ask) for name, ask in _asks(inspection).items() if inspection.wants(name)
         ]
         if any(map(inspection.wants, cluster_asks.NAMES)):
-            asks = ClusterAsks(
-                inspection.inventory, inspection.plan, inspection.wants, inspection.notebook
-            )
+            site = inspection.inventory
+            known = known_uid(state_dir(os.environ), site.cluster)
+            asks = ClusterAsks(site, inspection.plan, inspection.wants, inspection.notebook, known)
             asked.append(pool.submit(asks.findings))
         on_hosts = list[Finding]()
         for host, findings in inspector.inspect(inspection.inventory.hosts):

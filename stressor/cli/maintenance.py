@@ -17,6 +17,7 @@ from typing import NoReturn
 from stressor.cli.by_ansible import stagehand
 from stressor.cli.clusters import kubeconfig_for
 from stressor.cli.holder import holder
+from stressor.cli.identity import refuse_stranger
 from stressor.cli.inventories import open_inventory
 from stressor.cli.night_run import warn
 from stressor.cli.protection import refuse_protected
@@ -112,6 +113,8 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
         raise ConfigError(("nodes are drained by kubectl, and there is none on PATH",))
     try:
         kube = pinned(inventory)
+        if aim.confirm is not None:
+            refuse_stranger(chosen.state_dir, inventory, kube)
     except KubeError as error:
         raise Refused(str(error)) from error
     hand = stagehand(str(chosen.inventory_path)) if aim.via == "ansible" else None

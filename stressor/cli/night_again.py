@@ -11,6 +11,7 @@ from click.core import ParameterSource
 
 from stressor.cli.ci import job
 from stressor.cli.night_run import Ran, argv_of, followed, keeping, warn
+from stressor.cli.private import private
 from stressor.cli.stores import past_of
 from stressor.config.again import only
 from stressor.config.planfile import is_plan_file
@@ -88,7 +89,9 @@ def once_more(
     path = journal_path(state_dir(env), night.name).with_name("again.yaml")
     try:
         phases = {name.partition("/")[0] for name in found}
-        path.write_text(only(how.phasefile, phases), encoding="utf-8")
+        text = only(how.phasefile, phases)
+        with open(path, "w", encoding="utf-8", opener=private) as file:
+            file.write(text)
     except (StressorError, OSError) as error:
         warn(f"WARNING  not run once more: {error}")
         yield night

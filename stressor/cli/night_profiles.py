@@ -21,6 +21,7 @@ import click
 
 from stressor.cli import profile_nights
 from stressor.cli.night_run import Ran, warn
+from stressor.cli.private import private
 from stressor.cli.profile import MOST_S
 from stressor.config.planfile import is_plan_file, read_plan
 from stressor.engine.profile_folder import of_run, root_of
@@ -205,7 +206,8 @@ def _drawn(one: Compared, folder: Path, good: str) -> str:
     path = folder / f"flame-{one.component}-since-{quote(good, safe='')}.svg"
     drawn = differential(found.before.profile, found.after.profile, found.scale, headings(found))
     try:
-        path.write_text(drawn, encoding="utf-8")
+        with open(path, "w", encoding="utf-8", opener=private) as file:
+            file.write(drawn)
     except OSError as error:
         warn(f"WARNING  {path}: not written: {error.strerror}")
         return ""

@@ -16,6 +16,7 @@ from stressor.checks.base import Level
 from stressor.cli.holder import holder
 from stressor.cli.maintenance import Ground, Maintenance, ground_of, has_psi, maintain
 from stressor.cli.night_run import warn
+from stressor.cli.private import private
 from stressor.cli.psi_options import Aim, Crossed
 from stressor.cli.wiring_ssh import cold_killer
 from stressor.config.experiment import parse_experiment
@@ -138,7 +139,7 @@ def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
     try:
         # Whoever reads a table takes its first treatment for the baseline.
         for one in sorted(values, key=lambda one: one.host in period.treated):
-            with (folder / f"{one.outcome}.csv").open("a", newline="") as file:
+            with open(folder / f"{one.outcome}.csv", "a", newline="", opener=private) as file:
                 rows = csv.writer(file, lineterminator="\n")
                 if not file.tell():
                     rows.writerow(("host", "block", "period", "treatment", "value"))

@@ -12,6 +12,7 @@ import click
 
 from stressor.cli.clusters import open_cluster
 from stressor.cli.holder import holder
+from stressor.cli.identity import refuse_stranger
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
@@ -44,12 +45,14 @@ def pull(
 
     Exit 0: every node has it, and nothing is left in the cluster. 4: not so, or not known.
     """
-    site = open_inventory(settings(os.environ, inventory_flag=inventory, flags={}).inventory_path)
+    chosen = settings(os.environ, inventory_flag=inventory, flags={})
+    site = open_inventory(chosen.inventory_path)
     refuse_protected(site.cluster, site.hosts)
     image = image or site.load_image
     if image is None:
         raise ConfigError(("no load image: --image, or stressor_load_image in the inventory",))
     kube = open_cluster(site)
+    refuse_stranger(chosen.state_dir, site, kube)
     nodes = nodes_for(site, host, kube)
     puller = Puller(f"p{secrets.token_hex(3)}", kube, image, timeout, BootClock.start())
     for number in (signal.SIGTERM, signal.SIGHUP):
@@ -65,11 +68,7 @@ def pull(
 
 
 def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
-    """The label of each wanted host's node. Raises Refused for another cluster than the pinned one,
-    and for what is no node."""
-    uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
-    if site.cluster_uid not in (None, uid):
-        raise Refused(f"REFUSED: cluster {uid} answers, and the inventory means {site.cluster_uid}")
+    """The label of each wanted host's node. Raises Refused for what is no node."""
     wanted = names or [host.name for host in site.with_role(Role.WORKER)]
     nodes = nodes_of(site.hosts, kube.nodes(deadline_s=API_DEADLINE_S))
     if not wanted:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
 
+from stressor.cli.private import private
 from stressor.core.findings import Figure
 from stressor.core.queried import SOURCE, Queried
 from stressor.errors import JournalError
@@ -20,8 +21,8 @@ def save(journal: Path, run: str, found: Sequence[Queried]) -> None:
     """Whole or not at all. Raises OSError."""
     said = {"schema": SCHEMA, "run": run, "queries": [asdict(one) for one in found]}
     part = journal.with_name(f".{NAME}.part")
-    part.touch(mode=0o600)
-    part.write_text(json.dumps(said, indent=1) + "\n", encoding="ascii")
+    with open(part, "w", encoding="ascii", opener=private) as file:
+        file.write(json.dumps(said, indent=1) + "\n")
     part.replace(journal.with_name(NAME))
 
 

@@ -13,6 +13,7 @@ import click
 from stressor.cli import isolation, logs, wiring
 from stressor.cli.clusters import kubeconfig_for
 from stressor.cli.hosted import etcdctls_for, gateways_for
+from stressor.cli.identity import refuse_stranger
 from stressor.cli.inspection import (
     ASKED_BY_RUN,
     NAMES,
@@ -162,6 +163,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
     kube = connect_kube(login)
     refuse_moved_cluster(source, kube, API_DEADLINE_S)
     names, nodes = _nodes(suite, hosts, kube)
+    refuse_stranger(state, hosts, kube)
     plan = make_plan(
         suite,
         hosts,

@@ -2,7 +2,9 @@
 remembers of its cluster. Everything here reads; nothing is created."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
+from stressor.checks import pin
 from stressor.checks.base import Finding, Level, unknown
 from stressor.checks.cluster import Member, judge_nodes
 from stressor.core.drift import ClusterFooting, NodeFooting
@@ -18,9 +20,11 @@ PLACEMENT = "placement"
 _KEEPS_OUT = ("NoSchedule", "NoExecute")
 
 
-def server_findings(plan: Plan, inventory: Inventory, kube: Kube) -> tuple[Finding, ...]:
+def server_findings(
+    plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None
+) -> tuple[Finding, ...]:
     """What the API says against `plan`, and for it. No answer is a failure that says unknown."""
-    return (*_identity(inventory, kube), *_nodes(plan, inventory, kube))
+    return (*_identity(inventory, kube, known_uid), *_nodes(plan, inventory, kube))
 
 
 def cluster_footing(kube: Kube, deadline_s: float = API_DEADLINE_S) -> ClusterFooting:
@@ -46,22 +50,14 @@ def _node(node: NodeFacts) -> NodeFooting:
     )
 
 
-def _identity(inventory: Inventory, kube: Kube) -> Iterator[Finding]:
-    """Whether it is the cluster that the inventory pins by its UID."""
-    remedy = "check stressor_kubeconfig, the context and the server"
+def _identity(inventory: Inventory, kube: Kube, known: str | None) -> Iterator[Finding]:
+    """Whether it is the cluster that the inventory means, by its UID."""
     try:
         uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield unknown(CLUSTER, "", Level.FAIL, str(error), remedy)
+        yield unknown(CLUSTER, "", Level.FAIL, str(error), pin.REMEDY)
         return
-    if inventory.cluster_uid is None:
-        pin = f"stressor_cluster_uid: {uid}"
-        yield Finding(CLUSTER, "", Level.WARN, f"its UID {uid} is not pinned", pin)
-    elif inventory.cluster_uid != uid:
-        text = f"another cluster: its UID is {uid}, pinned is {inventory.cluster_uid}"
-        yield Finding(CLUSTER, "", Level.FAIL, text, remedy)
-    else:
-        yield Finding(CLUSTER, "", Level.PASS, f"its UID is the pinned one, {uid}")
+    yield replace(pin.judge(uid, inventory.cluster_uid, known=known)[0], check=CLUSTER)
 
 
 def _nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Finding]:

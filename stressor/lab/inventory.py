@@ -10,6 +10,8 @@ from stressor.lab import keys
 from stressor.lab import places as p
 from stressor.lab.flavours import Layout
 
+CLUSTER = "lab"
+
 
 def _variables(places: p.Places, host: p.Host, layout: Layout) -> dict[str, Any]:
     found = {
@@ -40,7 +42,7 @@ def document(
                 "ansible_user": "root",
                 "ansible_ssh_private_key_file": str(places.client_key),
                 "ansible_python_interpreter": "/usr/bin/python3",
-                "stressor_cluster": "lab",
+                "stressor_cluster": CLUSTER,
                 "stressor_kubeconfig": str(places.kubeconfig),
                 "stressor_load_image": load_image,
                 # The owner's word that this cluster may be broken for a test.

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from stressor import known_clusters
 from stressor.lab import build as building
 from stressor.lab import cluster, images, inventory, keys, kubeadm, network, requirements, spindle
 from stressor.lab import host as hosting
@@ -239,6 +240,8 @@ def bring_up(places: p.Places, shape: Shape, say: Say) -> Record:
     ledger = Ledger(places.ledger, record)
     ledger.update()
     _write_inventory(ledger, places, hosts, kit.load_image)
+    # A new cluster under the old name: its first run is a first contact.
+    known_clusters.file_of(places.state.parent, inventory.CLUSTER).unlink(missing_ok=True)
     _start(ledger, places, hosts, kit, say)
     ledger.update(phase="up")
     return ledger.record

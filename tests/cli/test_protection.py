@@ -1,13 +1,16 @@
 """`protected: true`: what would change the cluster is refused before anybody is asked anything."""
 
+import sys
 from pathlib import Path
 
+import click
 import pytest
 
 from stressor.cli.manual import commands
 from stressor.config.inventory import load_inventory
 from stressor.lifeline import refresh
 from stressor.main import main, stressor
+from tests.cli.child import run
 
 PHASES = (
     "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"
@@ -25,6 +28,18 @@ CHANGING = {
     "psi crossover": "--for grub --confirm c",
     "psi experiment": "--for grub --confirm c --prometheus http://127.0.0.1:1",
 }
+BY_RUN = {"nightly"}
+TAKING_AWAY = {"abort", "cleanup", "unlock"}
+LOOKING = {
+    *("diagnose", "drill lifeline", "etcd snapshot", "etcd status", "init", "metrics", "plan"),
+    *("preflight", "profile collect", "psi compare", "psi estimate", "psi status"),
+}
+ELSEWHERE = {
+    *("changepoints", "compare", "completion", "config", "crossover", "demo", "examples"),
+    *("exit-codes", "exporter", "history", "lab", "man", "manifests", "profile diff"),
+    *("profile show", "profile since", "psi relabel", "report", "status", "watch"),
+}
+"""With all their verbs: they reach no cluster of an inventory."""
 
 
 @pytest.fixture
@@ -47,6 +62,32 @@ def test_it_is_refused(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
         main(f"{verb} {CHANGING[verb]}".split())
     assert "cluster c is protected" in "".join(capsys.readouterr())
     assert ended.value.code == 3
+
+
+@pytest.mark.usefixtures("protected")
+def test_no_plan_of_a_recovery_is_written(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as ended:
+        main(["recover", "--write-plan", "plan.json"])
+    assert "cluster c is protected" in "".join(capsys.readouterr())
+    assert ended.value.code == 3
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("protected")
+def test_a_night_is_refused(tmp_path: Path) -> None:
+    words = (sys.executable, "-m", "stressor", "nightly", *CHANGING["run"].split())
+    done = run(*words, "--inventory", "inventory.yaml", state=tmp_path)
+    assert (done.returncode, "cluster c is protected" in done.stderr) == (3, True)
+
+
+def test_of_every_verb_it_is_said_whether_it_changes_a_cluster() -> None:
+    verbs = {
+        ctx.command_path.removeprefix("stressor ")
+        for ctx in commands(stressor)
+        if not isinstance(ctx.command, click.Group) or ctx.command.invoke_without_command
+    }
+    known = {"stressor", *CHANGING, *BY_RUN, *TAKING_AWAY, *LOOKING, *ELSEWHERE}
+    assert {verb for verb in verbs - known if verb.split()[0] not in ELSEWHERE} == set()
 
 
 def test_no_verb_that_wants_a_confirmation_is_forgotten() -> None:

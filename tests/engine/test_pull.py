@@ -109,14 +109,12 @@ def test_what_could_not_be_removed_is_said() -> None:
     assert site.lines[-1].endswith("kubectl delete namespace stressor-p1")
 
 
-def test_nothing_is_pulled_beside_a_run_nor_in_another_cluster() -> None:
+def test_nothing_is_pulled_beside_a_run_nor_on_what_is_no_node() -> None:
     site = Site({})
     site.kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=60, deadline_s=1.0)
     with pytest.raises(LockHeld):
         site.pull()
     hosts = (Host("n1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),)
-    with pytest.raises(Refused, match="the inventory means other"):
-        nodes_for(Inventory("c", hosts, cluster_uid="other"), (), site.kube)
     with pytest.raises(Refused, match="not nodes of the cluster: n1"):
         nodes_for(Inventory("c", hosts), (), site.kube)
 

@@ -1,10 +1,12 @@
 """Whoever can lay a link in the state folder does not choose what stressor writes to."""
 
 import os
+import stat
 from pathlib import Path
 
 import pytest
 
+from stressor.cli import queried_file
 from stressor.engine.abort_script import publish
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalWriter
@@ -27,4 +29,13 @@ def test_no_lifeline_file_is_written_through_a_link(tmp_path: Path, link: str) -
     (tmp_path / "lifeline" / link.replace("PID", str(os.getpid()))).symlink_to(tmp_path / "theirs")
     with pytest.raises(ConfigError, match="cannot be written"):
         publish(tmp_path, "c", (), 0.0)
+    assert not (tmp_path / "theirs").exists()
+
+
+def test_what_lies_beside_a_journal_is_private_and_follows_no_link(tmp_path: Path) -> None:
+    queried_file.save(tmp_path / "journal.jsonl", "r1", ())
+    assert stat.S_IMODE((tmp_path / queried_file.NAME).stat().st_mode) == 0o600
+    (tmp_path / f".{queried_file.NAME}.part").symlink_to(tmp_path / "theirs")
+    with pytest.raises(OSError, match="symbolic links"):
+        queried_file.save(tmp_path / "journal.jsonl", "r1", ())
     assert not (tmp_path / "theirs").exists()
