@@ -149,10 +149,10 @@ evidence-page: ## The report page in Chromium: axe, clicks, pictures for docs/: 
 		--prefix build/node playwright-core@1.66.1 axe-core@4.14.1
 	NODE_PATH=$(CURDIR)/build/node/node_modules $(PYTEST) -q -s -m evidence tests/page
 
-evidence-package: dist ## What `make dist` made, installed without a network, and as images: minutes
+evidence-package: dist ## What `make dist` made, installed without a network, as images, and for PYTHONS: minutes
 	@sh scripts/setup.sh buildah
 	$(VENV)/stressor lab build
-	$(PYTEST) -q -m evidence tests/package
+	STRESSOR_PYTHONS="$(PYTHONS)" $(PYTEST) -q -m evidence tests/package
 
 $(TOOLS)/mkdocs:
 	python3 -m venv .venv-tools
@@ -164,8 +164,10 @@ docs: setup $(TOOLS)/mkdocs ## Write docs/cli.md and docs/names.md anew, and bui
 	$(TOOLS)/mkdocs build --strict
 
 audit: $(TOOLS)/mkdocs ## Known vulnerabilities of what requirements.lock pins; asks PyPI
-	@test -x $(TOOLS)/pip-audit || $(TOOLS)/pip install -q pip-audit
-	$(TOOLS)/pip-audit --strict --disable-pip --requirement requirements.lock
+	@test -x $(TOOLS)/pip-audit || $(TOOLS)/pip install -q pip-audit==2.10.1
+	@# Without --strict, a package of which nothing could be learned would pass.
+	$(TOOLS)/pip-audit --strict --disable-pip --requirement requirements.lock || { \
+		echo "audit: not passed. Without a table of vulnerabilities above, it is UNKNOWN" >&2; exit 1; }
 
 dist: setup $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
 	sh scripts/dist.sh

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -18,6 +19,17 @@ from tests.evidence.sources import ROOT
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(1200)]
 DIST = ROOT / "dist"
 WHEEL = DIST / f"stressor-{__version__}-py3-none-any.whl"
+PYTHONS = os.environ.get("STRESSOR_PYTHONS", "").split() or ["python3.13", "python3.14"]
+"""Names on PATH, or paths. One that is not there fails."""
+HELPS = """
+from stressor.cli.manual import commands
+from stressor.main import stressor
+for one in commands(stressor):
+    stressor.main([*one.command_path.split()[1:], "--help"], "stressor", standalone_mode=False)
+"""
+FAST = "not lab and not ssh and not slow and not evidence"
+OF_LIBRARY = ("tests/contract/kube", "tests/journal", "tests/lifeline", "tests/log")
+ABORT = "tests/cli/test_abort_contract.py::test_at_the_same_time_and_after_the_end_it_is_clean"
 
 
 def said(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:
@@ -82,13 +94,20 @@ def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None
     assert "--detach" in buildah("run", "cronjob", "--", "stressor", "run", "--help")
 
 
-@pytest.mark.parametrize("version", ["3.12", "3.13"])
-def test_a_later_python_loads_every_verb_and_runs_the_demo(tmp_path: Path, version: str) -> None:
-    """It has to be on PATH, or be one of pyenv's."""
-    name = f"python{version}"
-    python = next(Path.home().glob(f".pyenv/versions/*/bin/{name}"), name)
-    said(python, "-m", "venv", tmp_path)
-    said(tmp_path / "bin/pip", "install", "-q", "--no-compile", f"{WHEEL}[lab]")
-    said(tmp_path / "bin/stressor", "man", "man1", cwd=tmp_path)
-    demo = (tmp_path / "bin/stressor", "demo", "--simulated")
-    assert "report.html" in said(*demo, cwd=tmp_path, STRESSOR_STATE=str(tmp_path))
+@pytest.mark.parametrize("python", PYTHONS, ids=lambda name: Path(name).name)
+def test_a_later_python_runs_the_wheel(tmp_path: Path, python: str) -> None:
+    """Every verb's help, the demo, an abort over SSH, and the tests of what stands most on the
+    standard library: in a copy of them that has no other stressor beside it."""
+    own, work = tmp_path / "venv/bin", tmp_path / "work"
+    said(python, "-m", "venv", own.parent)
+    pip = (own / "pip", "install", "-q", "--no-compile")
+    said(*pip, "--require-hashes", "-r", ROOT / "requirements.lock")
+    said(*pip, "--no-deps", WHEEL)
+    shutil.copytree(ROOT / "tests", work / "tests", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copy(ROOT / "pyproject.toml", work)
+    helps = said(own / "python", "-W", "error", "-c", HELPS, cwd=work)
+    assert "Usage: stressor psi crossover" in helps
+    demo = (own / "stressor", "demo", "--simulated")
+    assert "report.html" in said(*demo, cwd=work, STRESSOR_STATE=str(tmp_path))
+    for tests in (("-m", FAST, *OF_LIBRARY), (ABORT,)):
+        assert " passed" in said(own / "python", "-m", "pytest", "-q", *tests, cwd=work)
