@@ -60,7 +60,7 @@ evidence-abort: setup ## Load dies and is proven dead, whatever of Kubernetes is
 evidence-abort-latency: setup ## Five breaches on the lab: sample arrived to last host proven
 	$(PYTEST) -q -s -m evidence tests/lab -k abort_latency
 
-evidence-sigkill: setup ## SIGKILL of the run at 20 seeded moments
+evidence-sigkill: setup ## SIGKILL of the run upon 22 records of its journal: under ten minutes
 	$(PYTEST) -q -s -m evidence tests/lab -k sigkill
 
 evidence-recovery: setup ## Lost quorums on two kinds of Kubernetes, brought back: half an hour

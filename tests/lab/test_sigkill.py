@@ -6,21 +6,22 @@ import random
 import signal
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
+from pathlib import Path
 
 import pytest
 
 from stressor.engine.tidy import tidy
 from stressor.guard.script import kill_argv
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import journal_path, path_of, read, state_dir
 from stressor.remote.connect import connect
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import Bed, Run, wait_for
+from tests.lab.turns import SEED, await_record, targets
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
 
 Launch = Callable[..., Run]
 
-SEED = 20261201
 MOMENTS = 20
 SAMPLED = 3
 TRIES = 10
@@ -43,37 +44,93 @@ def remains(bed: Bed, host: str, run: str) -> str:
     return bed.ssh(host, "sh", "-c", script, "sh", run).strip()
 
 
-def kill_at(bed: Bed, launch: Launch, moment_s: float) -> dict[str, object]:
-    """Run, SIGKILL at the moment, abort, clean up; what was seen. Fails where anything is left."""
-    run = launch("disk", hold="4s", deadline="60s", jobs=2)
-    time.sleep(moment_s)
-    run.signal(signal.SIGKILL)
-    run.process.wait(10)
-    journal = journal_path(state_dir(os.environ), run.name)
-    seen: dict[str, object] = {"moment_s": moment_s, "records": 0}
-    if journal.exists():
-        report = bed.stressor("report", run.name, "-o", "json")
-        assert report.returncode == 0, report.stderr
-        folded = json.loads(report.stdout)
-        seen |= {"records": len(list(run.records())), "stage": folded["stage"]}
-    aborted = bed.stressor("abort", "--run", run.name)
+def clear(bed: Bed, run: str) -> None:
+    """Abort and clean up. Fails where anything is left on a host."""
+    aborted = bed.stressor("abort", "--run", run)
     assert aborted.returncode == 0, aborted.stdout + aborted.stderr
-    assert all(not bed.marked(host, run.name) for host in bed.load_hosts)
-    cleaned = bed.stressor("cleanup", "--run", run.name)
+    assert all(not bed.marked(host, run) for host in bed.load_hosts)
+    cleaned = bed.stressor("cleanup", "--run", run)
     assert cleaned.returncode == 0, cleaned.stdout + cleaned.stderr
     for host in bed.inventory.hosts:
-        assert remains(bed, host.name, run.name) == "", host.name
-    return seen
+        assert remains(bed, host.name, run) == "", host.name
+
+
+def reported(bed: Bed, run: Run) -> dict[str, object]:
+    """What the report says of a run that was killed. Fails where that is more than is known."""
+    report = bed.stressor("report", run.name, "-o", "json")
+    assert report.returncode == 0, report.stderr
+    folded, kinds = json.loads(report.stdout), run.kinds()
+    if "effect.Finish" not in kinds:
+        assert (folded["exit_code"], folded["verdict"] == "pass") == (None, False), folded
+    return {"records": len(kinds), "stage": folded["stage"], "verdict": folded["verdict"]}
 
 
 @pytest.mark.parametrize("moment_s", sorted(random.Random(SEED).sample(moments_s(), SAMPLED)))
 def test_sigkill_at_a_sampled_moment(bed: Bed, launch: Launch, moment_s: float) -> None:
-    kill_at(bed, launch, moment_s)
+    run = launch("disk", hold="4s", deadline="60s", jobs=2)
+    time.sleep(moment_s)
+    run.signal(signal.SIGKILL)
+    run.process.wait(10)
+    if journal_path(state_dir(os.environ), run.name).exists():
+        reported(bed, run)
+    clear(bed, run.name)
+
+
+def cleans_up(run: str) -> bool:
+    """Whether the child with which a run cleans up after itself lives: it outlives the run."""
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if f"\0cleanup\0--run\0{run}\0".encode() in path.read_bytes():
+                return True
+    return False
+
+
+def is_on_file(bed: Bed, run: str) -> bool:
+    lifeline = read(path_of(state_dir(os.environ), bed.inventory.cluster))
+    return any(entry.run == run for entry in lifeline.runs)
+
+
+def unlock(bed: Bed, run: Run) -> None:
+    """A run that died before the lifeline file knew it has touched no host, and may have the
+    lock."""
+    assert "effect.ArmGuards" not in run.kinds()
+    freed = bed.stressor("unlock", run.name, "--inventory", str(bed.inventory_path))
+    assert freed.returncode == 0, freed.stdout + freed.stderr
+    for host in bed.inventory.hosts:
+        assert remains(bed, host.name, run.name) == "", host.name
+
+
+def kill_upon(bed: Bed, launch: Launch, target: str | int) -> dict[str, object] | None:
+    """Run, SIGKILL as soon as the record is in the journal, clear; what was seen. Fails where
+    anything is left. None: the run ended without such a record."""
+    run = launch("disk", hold="4s", deadline="60s", jobs=2)
+    journal = journal_path(state_dir(os.environ), run.name)
+    found = await_record(journal, target, lambda: run.process.poll() is None, 180.0)
+    run.signal(signal.SIGKILL)
+    if run.process.wait(10) != -signal.SIGKILL or found is None:
+        print(f"\nnot killed upon {target}:\n{run.said()}")
+        run.make_sure()
+        return None
+    seen = {"upon": found[1], "number": found[0], **reported(bed, run)}
+    wait_for(lambda: not cleans_up(run.name) or None, 90.0, run.said)
+    if on_file := is_on_file(bed, run.name):
+        clear(bed, run.name)
+    else:
+        unlock(bed, run)
+    assert run.name not in bed.kubectl("get", "namespaces,leases", "-A", "-o", "json")
+    print(f"\n{run.name}: {seen}")
+    return {**seen, "on_file": on_file}
 
 
 @pytest.mark.evidence
 def test_evidence_sigkill(bed: Bed, launch: Launch, record: Callable[[object], None]) -> None:
-    record({"seed": SEED, "moments": [kill_at(bed, launch, m) for m in moments_s()]})
+    """A gate may stop a run before it has come to its record: that one is tried once more."""
+    kills = []
+    for target in targets():
+        seen = kill_upon(bed, launch, target) or kill_upon(bed, launch, target)
+        assert seen is not None, f"two runs ended without {target}"
+        kills.append(seen)
+    record({"seed": SEED, "kills": kills})
 
 
 def test_a_late_loop_that_is_tidied_in_the_middle_of_a_scan_leaves_no_unit(bed: Bed) -> None:
