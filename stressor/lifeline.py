@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from types import MappingProxyType
+from typing import Any
 
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
@@ -296,11 +297,14 @@ def _replace_file(path: Path, data: bytes) -> None:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
-    with open(fd, "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(fd)
-    temporary.replace(path)
+    try:
+        with open(fd, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(fd)
+        temporary.replace(path)
+    finally:
+        temporary.unlink(missing_ok=True)
     folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(folder)
@@ -332,19 +336,16 @@ def _damaged(path: Path, what: str) -> ConfigError:
 def _lifeline(data: dict[str, object]) -> Lifeline:
     if data["schema"] != SCHEMA:
         raise ValueError(f"schema {data['schema']}, this program knows {SCHEMA}")
-    kept = _known(Lifeline, data)
+    kept = _known(Lifeline, data, "cluster")
     hosts, runs = _list(kept.pop("hosts")), _list(kept.pop("runs", []))
-    drills = _list(kept.pop("drills", []))
+    drills = tuple(map(_drill, _list(kept.pop("drills", []))))
     return Lifeline(
-        **kept,
-        hosts=tuple(_host(host) for host in hosts),
-        runs=tuple(_run(run) for run in runs),
-        drills=tuple(_drill(drill) for drill in drills),
+        **kept, hosts=tuple(map(_host, hosts)), runs=tuple(map(_run, runs)), drills=drills
     )
 
 
 def _host(data: dict[str, object]) -> Host:
-    kept = _known(Host, data)
+    kept = _known(Host, data, "name")
     host = Host(
         **{
             **kept,
@@ -361,32 +362,24 @@ def _host(data: dict[str, object]) -> Host:
 
 
 def _route(data: dict[str, object]) -> Route:
-    kept = _known(Route, data)
-    jumps = tuple(_route(jump) for jump in _list(kept.pop("jumps", [])))
-    route = Route(**kept, jumps=jumps)
-    if not isinstance(route.address, str) or not isinstance(route.port, int):
-        raise TypeError(f"route to {route.address!r} port {route.port!r}")
-    return route
+    kept = _known(Route, data, *(one.name for one in fields(Route) if one.name != "jumps"))
+    return Route(**{**kept, "jumps": tuple(map(_route, _list(kept.get("jumps", []))))})
 
 
 def _run(data: dict[str, object]) -> RunEntry:
-    kept = _known(RunEntry, data)
+    kept = _known(RunEntry, data, "run", "started_unix_s", "deadline_unix_s")
     # What only makes an abort faster or better explained must not keep it from its work.
-    if not isinstance(kept.get("control_path"), str):
-        kept.pop("control_path", None)
-    if not isinstance(kept.get("beat_timeout_s"), int | float):
-        kept.pop("beat_timeout_s", None)
+    for name, kind in (("control_path", str), ("beat_timeout_s", int | float)):
+        if not isinstance(kept.get(name), kind):
+            kept.pop(name, None)
     return RunEntry(**{**kept, "hosts": tuple(_list(kept["hosts"]))})
 
 
 def _drill(data: dict[str, object]) -> DrillEntry:
     kept = _known(DrillEntry, data)
-    rehearsed = tuple(_proven(one) for one in _list(kept.pop("rehearsed", [])))
+    ways = _list(kept.pop("rehearsed", []))
+    rehearsed = tuple(ProvenWay(**_known(ProvenWay, one)) for one in ways)
     return DrillEntry(**{**kept, "ways": tuple(_list(kept["ways"]))}, rehearsed=rehearsed)
-
-
-def _proven(data: dict[str, object]) -> ProvenWay:
-    return ProvenWay(**_known(ProvenWay, data))
 
 
 def _list(value: object) -> list:  # type: ignore[type-arg]
@@ -395,7 +388,11 @@ def _list(value: object) -> list:  # type: ignore[type-arg]
     return value
 
 
-def _known(record: type, data: dict[str, object]) -> dict:  # type: ignore[type-arg]
-    """The fields that this program knows: a newer one may have written more."""
-    names = {field.name for field in fields(record)}
-    return {name: value for name, value in data.items() if name in names}
+def _known(record: type, data: dict[str, object], *needed: str) -> dict[str, Any]:
+    """The fields that this program knows: a newer one may have written more. Raises TypeError
+    where one that an abort has `needed` is of another type."""
+    kinds: dict[str, Any] = {field.name: field.type for field in fields(record)}
+    for name in data.keys() & needed:
+        if not isinstance(data[name], int | float if kinds[name] is float else kinds[name]):
+            raise TypeError(f"{name} is {data[name]!r}")
+    return {name: value for name, value in data.items() if name in kinds}

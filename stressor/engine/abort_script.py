@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterator
+from contextlib import suppress
 from importlib.resources import files
 from pathlib import Path
 
@@ -68,6 +69,8 @@ def _write(path: Path, text: str) -> Path:
             os.fsync(fd)
         temporary.replace(path)
     except OSError as error:
+        with suppress(OSError):
+            temporary.unlink()
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     return path
 

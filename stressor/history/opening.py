@@ -31,6 +31,7 @@ _FULL = (
     "nothing was half written. Make room on its disk, or name another store (--store FILE or"
     " $STRESSOR_HISTORY); then stressor history import brings in the runs that it lacks"
 )
+_COPY = "even who reads it writes beside it: copy it into a folder of yours"
 _REMEDIES = {
     "disk is full": _FULL,
     "No space left": _FULL,
@@ -40,7 +41,9 @@ _REMEDIES = {
     "lock timeout": _BUSY,
     "malformed": _AGAIN,
     "not a database": _AGAIN,
-    "readonly": "even who reads it writes beside it: copy it into a folder of yours",
+    "readonly": _COPY,
+    # So it says on a file system that is mounted read-only.
+    "unable to open": f"is its disk read-only, or its folder somebody else's? If so, {_COPY}",
 }
 """By a word of the databases' messages."""
 _LOCAL = "name a local one: --store FILE or $STRESSOR_HISTORY"
@@ -52,11 +55,15 @@ def open_engine(where: str) -> Engine:
     A store that is not there yet is made, with its folder, for this user alone. Raises ConfigError
     for a place where none can be, HistoryError for a store that cannot be used."""
     engine = _server(where) if "://" in where else _file(Path(os.path.realpath(where)))
-    with told(engine), engine.connect() as connection:
-        known = _revision(connection)
-    if known != REVISIONS[-1]:
-        with writing(engine) as connection:
-            migrate(connection)
+    try:
+        with told(engine), engine.connect() as connection:
+            known = _revision(connection)
+        if known != REVISIONS[-1]:
+            with writing(engine) as connection:
+                migrate(connection)
+    except HistoryError:
+        engine.dispose()
+        raise
     return engine
 
 

@@ -121,6 +121,8 @@ def test_a_new_preflight_keeps_the_runs(tmp_path: Path) -> None:
         ('"address": "10.0.0.2"', '"address": "node1.example"'),
         ('"address": "fd00::1"', '"address": "jump.example"'),
         ('"port": 2222', '"port": "ssh"'),
+        ('"user": "root"', '"user": 0'),
+        ('"run": "8000",', '"run": 8000,'),
         ('"openssh"', '"telnet"'),
         ('"worker"', '"king"'),
         ('"run": "8000",', ""),
