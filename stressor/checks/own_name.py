@@ -1,9 +1,13 @@
 """Whether a host knows its own name without DNS: sudo asks for it and waits for dead resolvers."""
 
+import shlex
+
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
 from stressor.model import Host
 
 NAME = "own-name"
+_LONGEST = 64
+"""Of a name: HOST_NAME_MAX of Linux."""
 _SCRIPT = """\
 name=$(hostname 2>/dev/null </dev/null) || name=$(cat /proc/sys/kernel/hostname)
 echo "name=$name"
@@ -38,7 +42,7 @@ def judge(reading: Reading) -> tuple[Finding, ...]:
     if name is None or facts.one("hosts") is None:
         why = "its own name, or /etc/hosts"
         return (unknown(NAME, host, Level.WARN, why, "hostname; cat /etc/hosts"),)
-    remedy = f"echo '127.0.1.1 {name[:30]}' >>/etc/hosts"
+    remedy = f"echo {shlex.quote(f'127.0.1.1 {name[:_LONGEST]}')} >>/etc/hosts"
     if facts.one("lookup") == "slow":
         # Whatever the files say: this is the look-up that sudo makes, by the host's own nsswitch.
         text = f"looking up {name[:20]} takes more than 3 s: sudo -n, too"

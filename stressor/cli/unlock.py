@@ -6,6 +6,7 @@ stays, for it is true. The Lease expires by itself; this is for those who cannot
 
 import json
 import os
+import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -142,7 +143,7 @@ def _of_another(lease: Lease, now_unix_s: float) -> Outcome:
         return Outcome(ExitCode.PASS, text, "stressor preflight", lease)
     since = moment(lease.acquired_unix_s)
     text = f"{_holder(lease)} holds it since {since}, until {end} if it is not renewed"
-    abort = lease.abort_command or f"stressor unlock {lease.run}"
+    abort = lease.abort_command or shlex.join(("stressor", "unlock", lease.run))
     return Outcome(ExitCode.LOCK_HELD, text, abort, lease)
 
 

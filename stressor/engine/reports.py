@@ -1,6 +1,7 @@
 """What a guard says, as events: sequence numbers are matched, PSI totals differenced, survivors
 gathered until their proof line. Pure but for what it remembers of one host."""
 
+import shlex
 from dataclasses import dataclass, field, replace
 from typing import assert_never
 
@@ -63,7 +64,7 @@ class Reports:
             word, *holder = refusal.reason.split()
             if word == "held" and len(holder) == 2:
                 run, who = holder
-                reason = f"run {run} of {who} holds it; stressor abort --run {run}"
+                reason = f"run {run} of {who} holds it; stressor abort --run {shlex.quote(run)}"
                 return (ev.GuardRefused(at_s, self.host, reason, run),)
             return (ev.GuardRefused(at_s, self.host, refusal.reason),)
         return (ev.GuardTripped(at_s, self.host, refusal.reason.removeprefix("tripped ")),)

@@ -5,6 +5,7 @@ fields) and cost 5 to 15 times the time, so they are not used for reading.
 """
 
 import math
+import re
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any
@@ -23,6 +24,8 @@ from stressor.workloads.job import (
 Object = Mapping[str, Any]
 
 _ROLE = "node-role.kubernetes.io/"
+_ABORT = re.compile(r"stressor abort( --(run|cluster) [a-z0-9][a-z0-9.-]*)*")
+"""It is offered to be typed, and whoever may write the Lease has chosen it."""
 
 
 def metadata(thing: Object) -> Mapping[str, Any]:
@@ -148,10 +151,11 @@ def lease(thing: Object) -> Lease:
     expires = math.inf
     if renewed is not None and isinstance(duration_s, int):
         expires = renewed + duration_s
+    abort = annotations(thing).get(ABORT_ANNOTATION)
     return Lease(
         holder=spec.get("holderIdentity") or "",
         run=annotations(thing).get(RUN_LABEL, ""),
-        abort_command=annotations(thing).get(ABORT_ANNOTATION, ""),
+        abort_command=abort if isinstance(abort, str) and _ABORT.fullmatch(abort) else "",
         renewed_unix_s=renewed or 0.0,
         expires_unix_s=expires,
         uid=meta.get("uid", ""),

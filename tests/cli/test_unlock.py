@@ -83,7 +83,7 @@ def test_a_lock_stays_until_every_host_has_said_that_it_may_go(
 
 def held(kube: FakeKube, run: str = "r1") -> None:
     kube.acquire_lease(
-        holder="ann@desk:7", run=run, abort_command="a", expires_s=60, deadline_s=1.0
+        holder="ann@desk:7", run=run, abort_command="stressor abort", expires_s=60, deadline_s=1.0
     )
 
 
@@ -94,7 +94,7 @@ def test_free_hosts_leave_it_to_the_lease() -> None:
     assert _lease("r1", kube, now_s).text == "free: nobody holds the cluster"
     held(kube)
     other = _lease("r2", kube, now_s)
-    assert (other.code, other.next_command) == (ExitCode.LOCK_HELD, "a")
+    assert (other.code, other.next_command) == (ExitCode.LOCK_HELD, "stressor abort")
     assert "run r1 of ann@desk:7 holds it since 2027-01-15T08:00:00Z, until" in other.text
     assert kube.read_lease(deadline_s=1.0) is not None
     assert _lease("r1", kube, now_s).code is ExitCode.PASS
