@@ -37,6 +37,11 @@ def whole(word: str) -> int | None:
     return int(word) if digits.isascii() and digits.isdigit() and len(digits) <= 20 else None
 
 
+def counted(word: str) -> int | None:
+    """As `whole`, without a sign."""
+    return None if word.startswith("-") else whole(word)
+
+
 def script_argv(name: str, body: str, *words: str) -> tuple[str, ...]:
     """An argv that runs the constant `body` in the frame of check `name`. `words` are its "$@":
     data never becomes script."""

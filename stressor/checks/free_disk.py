@@ -1,6 +1,7 @@
 """Free space and inodes where guard, kubelet, etcd and load write."""
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.framing import counted
 from stressor.model import Host
 
 NAME = "free-disk"
@@ -85,6 +86,8 @@ def _row(lines: tuple[str, ...]) -> tuple[int, int] | None:
     the last column, so the numbers are found around the percent sign."""
     words = lines[-1].split() if lines else []
     for at, word in enumerate(words):
-        if word.endswith("%") and word[:-1].isdigit() and at and words[at - 1].isdigit():
-            return int(word[:-1]), int(words[at - 1])
+        if at and word.endswith("%"):
+            used, free = counted(word[:-1]), counted(words[at - 1])
+            if used is not None and free is not None:
+                return used, free
     return None

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.framing import counted
 from stressor.model import Host
 
 NAME = "memory-room"
@@ -53,4 +54,5 @@ class MemoryRoom:
 def _bytes(text: str | None) -> int | None:
     """Of `123 kB`, which the kernel calls 1024 bytes each."""
     number, _, unit = (text or "").partition(" ")
-    return int(number) * 1024 if number.isdecimal() and unit == "kB" else None
+    kib = counted(number)
+    return kib * 1024 if kib is not None and unit == "kB" else None

@@ -7,6 +7,7 @@ part of that data: it does not count.
 from collections.abc import Iterable
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.framing import counted
 from stressor.model import Host, Role
 
 NAME = "snapshot"
@@ -59,14 +60,14 @@ def judge(reading: Reading) -> tuple[Finding, ...]:
     host, facts = reading.host, reading.facts
     if facts.one("skip") is not None:
         return (Finding(NAME, host, Level.SKIP, "no etcd of the control plane here"),)
-    now = facts.one("now")
-    if facts.one("looked") is None or now is None or not now.isdigit():
+    now = counted(facts.one("now") or "")
+    if facts.one("looked") is None or now is None:
         return (unknown(NAME, host, Level.WARN, "whether there is a snapshot", _REMEDY),)
-    times = [int(at) for at in facts.all("at") if at.isdigit()]
+    times = [at for at in map(counted, facts.all("at")) if at is not None]
     if not times:
         text = "no etcd snapshot in the usual folders"
         return (Finding(NAME, host, Level.WARN, text, _REMEDY),)
-    age_s = int(now) - max(times)
+    age_s = now - max(times)
     if age_s < 0:
         why = "the newest snapshot lies in the future"
         return (unknown(NAME, host, Level.WARN, why, "date; ls -l"),)

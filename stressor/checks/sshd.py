@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.framing import counted
 from stressor.model import Host
 
 NAME = "sshd"
@@ -21,7 +22,7 @@ $limit sshd -T 2>/dev/null </dev/null | while read -r key value; do
     [ "$?" -eq 137 ] && echo 'stressor-lookup=slow'
 done
 """
-_STARTUPS = re.compile(r"(\d+):(\d+):(\d+)")
+_STARTUPS = re.compile(r"(\d{1,9}):(\d{1,9}):(\d{1,9})")
 _PENALTY_S = re.compile(r"(\w+(?:-\w+)*):(\d+(?:\.\d+)?)")
 
 
@@ -100,17 +101,17 @@ def _startups(value: str, handshakes: int) -> _Found:
 def _per_source(value: str, handshakes: int) -> _Found:
     """Logins under way from one address, all of ours: what is above is dropped, always. OpenSSH 8.5
     and later; absent before."""
-    if value.isdigit() and int(value) < handshakes:
+    if (most := counted(value)) is not None and most < handshakes:
         text = f"PerSourceMaxStartups {value[:6]}: drops some of {handshakes} logins"
         yield _Bad(Level.FAIL, text, f"PerSourceMaxStartups {handshakes * 2}, or none")
-    elif not value.isdigit() and value != "none":
+    elif counted(value) is None and value != "none":
         remedy = "sshd -T | grep -i persourcemaxstartups"
         yield _Bad(Level.WARN, "PerSourceMaxStartups unknown", remedy, unknown=True)
 
 
 def _sessions(value: str, sessions: int) -> _Found:
     """The session after the last allowed one is refused on the same connection."""
-    if not value.isdigit():
+    if counted(value) is None:
         yield _Bad(Level.WARN, "MaxSessions unknown", "sshd -T | grep -i maxsessions", unknown=True)
     elif int(value) < sessions:
         text = f"MaxSessions {value[:6]}: {sessions} are needed"

@@ -4,6 +4,7 @@ A bare number is refused where a unit is needed: `hold: 10` has been read as sec
 milliseconds by different tools. Zero alone needs none, it is the same in every unit.
 """
 
+import math
 import re
 
 from stressor import literals
@@ -18,7 +19,10 @@ def duration_s(value: object) -> float:
     if _is_zero(value):
         return 0.0
     if isinstance(value, str) and _DURATION.fullmatch(value):
-        return sum(float(n) * _SECONDS[unit] for n, unit in _DURATION_PART.findall(value))
+        seconds = sum(float(n) * _SECONDS[unit] for n, unit in _DURATION_PART.findall(value))
+        # So many digits that they are infinite, now or as milliseconds, are no length of time.
+        if math.isfinite(seconds * 1000):
+            return seconds
     raise ValueError(f"{_shown(value)} is not a duration: write it like 90s, 10m or 2h")
 
 

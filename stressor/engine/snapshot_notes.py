@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from stressor.engine.snapshot import Snapshot
 
 SCHEMA_VERSION = 1
+_DAMAGED = (ValueError, KeyError, TypeError, OverflowError, RecursionError)
 
 
 def folder_of(state: Path, cluster: str) -> Path:
@@ -38,7 +39,7 @@ def newest_unix_s(folder: Path) -> float | None:
     where there is none. A note that cannot be read is no snapshot."""
     times = []
     for path in folder.glob("*.json"):
-        with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+        with contextlib.suppress(OSError, *_DAMAGED):
             said = json.loads(path.read_text())
             if Path(said["path"]).stat().st_size == int(said["size_bytes"]):
                 times.append(float(said["at_unix_s"]))

@@ -40,7 +40,9 @@ def rbd_volume(driver: str, attributes: Mapping[str, str]) -> CsiVolume | None:
         return None
     try:
         pools = _pools(attributes)
-    except (KeyError, TypeError, ValueError):
+    except (KeyError, TypeError, ValueError, RecursionError):
+        return None
+    if not all(isinstance(pool, str) for pool in pools):
         return None
     if not pools or not attributes.get("clusterID"):
         return None

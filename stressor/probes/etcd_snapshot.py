@@ -13,6 +13,7 @@ SUM_BYTES = 32
 PAGE_BYTES = 512
 """Whoever reads a snapshot tells from the size whether a sum is there: a db is a multiple of this
 (etcdutl/snapshot, hasChecksum)."""
+_ODD = (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,7 @@ def piece(line: bytes) -> Piece | str:
         data = base64.b64decode(result.get("blob", ""), validate=True)
         # The gateway leaves out what is zero, and writes 64 bits as text.
         return Piece(data, int(result.get("remaining_bytes", result.get("remainingBytes", 0))))
-    except (ValueError, TypeError, KeyError, AttributeError) as error:
+    except _ODD as error:
         return f"not a piece of a snapshot: {type(error).__name__} in {line[:60]!r}"
 
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from stressor.framing import Facts, script_argv
+from stressor.framing import Facts, counted, script_argv
 
 NAME = "memory"
 _SCRIPT = """\
@@ -43,18 +43,14 @@ def of(facts: Facts) -> Memory:
     return Memory(
         total_bytes=_bytes(sizes.get("MemTotal:")),
         available_bytes=_bytes(sizes.get("MemAvailable:")),
-        oom_kills=_whole((facts.one("vmstat") or "").removeprefix("oom_kill ")),
+        oom_kills=counted((facts.one("vmstat") or "").removeprefix("oom_kill ")),
         killed=tuple(_killed(facts.all("kill"))),
     )
 
 
 def _bytes(kib: str | None) -> int | None:
-    value = _whole(kib or "")
+    value = counted(kib or "")
     return None if value is None else value * 1024
-
-
-def _whole(text: str) -> int | None:
-    return int(text) if text.isdecimal() else None
 
 
 def _killed(lines: Iterable[str]) -> Iterator[str]:

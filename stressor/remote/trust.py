@@ -142,7 +142,7 @@ def _key(words: list[str]) -> HostKey | None:
         return None
     try:
         base64.b64decode(words[1], validate=True)
-    except binascii.Error:
+    except ValueError:
         return None
     return HostKey(words[0], words[1])
 

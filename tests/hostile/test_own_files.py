@@ -1,0 +1,100 @@
+"""Files that stressor wrote or that people write for it, damaged: read, or refused by name."""
+
+import random
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from stressor import lifeline
+from stressor.config import kubeconfig_file, planfile
+from stressor.config.acks import parse_acks
+from stressor.config.inventory import load_inventory
+from stressor.config.layers import ConfigFile, Layer, read_file
+from stressor.config.metrics import load_profile
+from stressor.config.notify import load_notify
+from stressor.config.yamlfile import read_yaml
+from stressor.engine import abort_script, snapshot_notes
+from stressor.errors import ConfigError
+from stressor.lifeline import Lifeline, RunEntry
+from stressor.remote.trust import parse_known_hosts
+from tests.config.test_planfile import PLAN
+from tests.evidence.sources import ROOT
+from tests.hostile.damage import damaged
+from tests.hostile.test_parsers import SEEDS, each_seed, recorded
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
+KUBECONFIG = """\
+current-context: c
+contexts: [{name: c, context: {cluster: c, user: u, namespace: s}}]
+clusters: [{name: c, cluster: {server: "https://10.0.0.1:6443", certificate-authority-data: AAAA}}]
+users: [{name: u, user: {token: t, exec: {command: x, args: [z], env: [{name: A, value: b}]}}}]
+"""
+KNOWN_HOSTS = """\
+10.0.0.1,[10.0.0.?]:2222,!x ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA==
+@revoked * ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB==
+|1|F1E1KeoE/eEWhi10WpGv4OdiO6Y=|3988QV0VE8wmZL7suNrYQLITLCg= ssh-rsa AAAAB3NzaC1yc2E=
+"""
+
+
+def a_lifeline(folder: Path) -> str:
+    hosts = load_inventory(ROOT / "inventories" / "example.yaml").hosts[:2]
+    entry = RunEntry("r1", 1.0, 2.0, "journal.jsonl", "stressor-r1", "k", hosts=(hosts[0].name,))
+    return lifeline.write(folder, Lifeline("c", 1.0, hosts, (entry,))).read_text()
+
+
+def a_plan(folder: Path) -> str:
+    planfile.write_plan(folder / "plan.json", PLAN)
+    return (folder / "plan.json").read_text()
+
+
+def a_note(folder: Path) -> str:
+    (folder / "db").write_text("x")
+    return f'{{"path": "{folder}/db", "size_bytes": 1, "at_unix_s": 1.5}}'
+
+
+def for_an_abort(path: Path) -> object:
+    """What can be read can be acted on."""
+    found = lifeline.read(path)
+    return [[*abort_script.by_hand(host)] for host in found.hosts], abort_script.script_text(found)
+
+
+def text_of(pattern: str) -> Callable[[Path], str]:
+    return lambda _: recorded(pattern)[0]
+
+
+FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
+    "lifeline": (a_lifeline, for_an_abort),
+    "plan": (a_plan, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
+    "snapshot-note": (a_note, lambda path: snapshot_notes.newest_unix_s(path.parent)),
+    "kubeconfig": (lambda _: KUBECONFIG, lambda path: kubeconfig_file.read_file(str(path))),
+    "known-hosts": (
+        lambda _: KNOWN_HOSTS,
+        lambda path: parse_known_hosts(path.read_text(), "10.0.0.1", 22),
+    ),
+    "settings": (
+        lambda _: "inventory: a.yaml\nelection_timeout: 2s\nlog_level: info\n",
+        lambda path: read_file(ConfigFile(Layer.USER, path, True, True), {}),
+    ),
+    "metrics": (text_of("phases/metrics/psi-cost.yaml"), lambda path: load_profile(path, {})),
+    "notify": (text_of("tests/docs/desk/notify.yaml"), lambda path: load_notify(path, {})),
+    "acks": (text_of("tests/docs/desk/known.yaml"), lambda path: parse_acks(read_yaml(path))),
+}
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_a_damaged_file_is_read_or_refused(tmp_path: Path, name: str) -> None:
+    make, load = FILES[name]
+    sound, path = make(tmp_path), tmp_path / "file.json"
+    (tmp_path / "tickets-url").write_text("https://tickets.example/hook")
+    path.touch(0o600)
+    path.write_text(sound)
+    assert load(path)
+
+    def trial(rng: random.Random) -> None:
+        path.write_text(damaged(sound, rng))
+        with suppress(ConfigError):
+            load(path)
+
+    each_seed(trial)
