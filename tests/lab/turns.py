@@ -39,8 +39,10 @@ LOOK_S = 0.002
 
 
 def targets() -> tuple[str | int, ...]:
-    """The first record of each turn, and some by their number, the same in every process."""
-    return (*TURNS, *sorted(random.Random(SEED).sample(range(1, FEWEST), SEEDED)))
+    """The first record of each turn, and one by its number from each part of the run, the same in
+    every process."""
+    seeded, part = random.Random(SEED), FEWEST // SEEDED
+    return (*TURNS, *(at + seeded.randrange(part) for at in range(0, FEWEST, part)))
 
 
 def turn_of(line: bytes) -> str:
