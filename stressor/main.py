@@ -80,8 +80,6 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
 )
 FOR_ABORT = frozenset({"stop", "kill", "cancel", "halt"})
 """What people type who mean it."""
-EMERGENCY = frozenset({"abort", "diagnose", "etcd", "recover"})
-"""They load little, and must not wait for a terminal that was stopped."""
 
 DESCRIPTORS = 65536
 """Far above what thousands of hosts take. Not the hard limit, which may be a billion: some programs
@@ -100,6 +98,10 @@ class Verbs(click.Group):
         module, _, name = VERBS[cmd_name][0].partition(":")
         found = getattr(importlib.import_module(module), name)
         assert isinstance(found, click.Command)
+        if ctx.resilient_parsing:
+            from stressor.cli.completing import offer_files
+
+            offer_files(found)
         return found
 
     def resolve_command(
@@ -110,7 +112,8 @@ class Verbs(click.Group):
 
             meant = ["abort"] if args[0] in FOR_ABORT else difflib.get_close_matches(args[0], VERBS)
             ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {meant[0]}?' if meant else ''}")
-        if ctx.resilient_parsing or args[0] in EMERGENCY or not _is_watched():
+        # An abort loads little, and must not wait for a terminal that was stopped.
+        if ctx.resilient_parsing or args[0] == "abort" or not _is_watched():
             return super().resolve_command(ctx, args)
         # Libraries take up to a second to load: a person sees at once that the command was taken.
         _show(f"{args[0]} ...")
@@ -131,6 +134,12 @@ class Verbs(click.Group):
         """The top of every verb: what nobody has named ends here, as some lines."""
         try:
             return super().invoke(ctx)
+        except click.NoSuchOption as error:
+            if any(error.option_name in param.opts for param in self.params):
+                raise click.UsageError(
+                    f"{error.option_name} goes before the verb.", error.ctx
+                ) from error
+            raise
         except (StressorError, click.ClickException, click.Abort, Exit, BrokenPipeError):
             raise
         except KeyboardInterrupt:
@@ -149,18 +158,38 @@ class Verbs(click.Group):
 
 @click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__)
+@click.option(
+    "-c",
+    "--config",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Settings, instead of the nearest stressor.yaml.",
+)
 @click.option("-v", "--verbose", count=True, help="Log to stderr what is done; -vv: everything.")
 @click.option("-q", "--quiet", is_flag=True, help="Log errors only.")
-@click.option("--log-file", metavar="FILE", help="Append the log to FILE, too.")
+@click.option(
+    "--log-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Append the log to FILE, too.",
+)
 @click.option("--debug", is_flag=True, help="Show the traceback of an unforeseen error.")
 @click.pass_context
 def stressor(
-    ctx: click.Context, verbose: int, quiet: bool, log_file: str | None, debug: bool
+    ctx: click.Context,
+    config: str | None,
+    verbose: int,
+    quiet: bool,
+    log_file: str | None,
+    debug: bool,
 ) -> None:
     """Find out what a Kubernetes cluster can carry, without killing it.
 
     In an emergency: `stressor abort`, from any terminal. It needs no Kubernetes API.
     """
+    if config is not None:
+        # There the verbs look for it, and the processes that they start.
+        os.environ["STRESSOR_CONFIG"] = os.path.abspath(config)
     ctx.obj = {"log_file": log_file, "log_level": _log_level(verbose, quiet)}
 
 

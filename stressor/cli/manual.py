@@ -14,6 +14,9 @@ from stressor.errors import MEANINGS, ConfigError, ExitCode
 from stressor.report.document import document
 from stressor.report.table import table
 
+COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"
+"""A zsh has no `compdef` until its completion is started, and a new account's does not do that."""
+
 
 @click.command()
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
@@ -22,12 +25,14 @@ def completion(ctx: click.Context, shell: str) -> None:
     """Print what makes a shell complete verbs and options.
 
     \b
-    bash, zsh:  eval "$(stressor completion bash)"
-    fish:       stressor completion fish | source
+    bash:  eval "$(stressor completion bash)"
+    zsh:   eval "$(stressor completion zsh)"
+    fish:  stressor completion fish | source
     """
     kind = get_completion_class(shell)
     assert kind is not None
-    click.echo(kind(ctx.find_root().command, {}, "stressor", "_STRESSOR_COMPLETE").source())
+    script = kind(ctx.find_root().command, {}, "stressor", "_STRESSOR_COMPLETE").source()
+    click.echo(script.replace("    compdef ", f"    {COMPINIT}\n        compdef "))
 
 
 @click.command("exit-codes")

@@ -8,6 +8,7 @@ from stressor.cli.output import WIDE, outputs
 from stressor.cli.runs import journal_of
 from stressor.journal import read
 from stressor.report import json as as_json
+from stressor.report import junit as as_junit
 from stressor.report import markdown as as_markdown
 from stressor.report import text as as_text
 from stressor.report.fold import fold
@@ -17,7 +18,11 @@ from stressor.report.table import width_of
 @click.command()
 @click.argument("run", required=False)
 @outputs(
-    "wide", "markdown", "html", says=f"{WIDE} markdown: its scorecard. html: one file, with charts."
+    "wide",
+    "markdown",
+    "html",
+    "junit",
+    says=f"{WIDE} markdown: its scorecard. html: one file, with charts. junit: a case a phase.",
 )
 def report(run: str | None, output: str) -> None:
     """What RUN (default: the newest; or a journal's path) did and found, and what to do next."""
@@ -28,6 +33,6 @@ def report(run: str | None, output: str) -> None:
 
         click.echo(as_page(journal).encode(), nl=False)
         return
-    render = {"json": as_json.render, "markdown": as_markdown.render}
+    render = {"json": as_json.render, "markdown": as_markdown.render, "junit": as_junit.render}
     as_table = partial(as_text.render, width=width_of(output))
     click.echo(render.get(output, as_table)(fold(journal)), nl=False)

@@ -64,6 +64,31 @@ def test_a_word_that_is_no_verb_is_told_which_one_is(typed: str, meant: str) -> 
     assert f"Did you mean {meant}?" in said(typed)
 
 
+def test_an_option_of_all_verbs_is_told_its_place() -> None:
+    assert "Error: --debug goes before the verb." in said("exit-codes", "--debug")
+    assert "No such option" in said("exit-codes", "--fast")
+
+
+@pytest.mark.slow
+def test_settings_are_named_before_the_verb(tmp_path: Path) -> None:
+    (mine := tmp_path / "mine.yaml").write_text("image: mine:1\n")
+    words = (sys.executable, "-m", "stressor", "-c", str(mine), "config", "view")
+    assert "mine:1" in run(*words, state=tmp_path, STRESSOR_CONFIG="/dev/null").stdout
+    mine.unlink()
+    done = run(*words, state=tmp_path)
+    assert (done.returncode, "mine.yaml" in done.stderr) == (2, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("verb", ["run", "diagnose", "recover", "etcd"])
+def test_the_first_word_comes_before_any_verb_is_loaded(tmp_path: Path, verb: str) -> None:
+    """Then it costs what Python and click do: 60 to 80 ms. `abort` has a test of its own."""
+    probe = str(Path(__file__).with_name("first_output.py"))
+    done = run(sys.executable, "-P", probe, verb, state=tmp_path, TERM="xterm", CI="")
+    ours = {name for name in done.stdout.split() if name.startswith("stressor")}
+    assert ours == {"stressor", "stressor.errors", "stressor.main"}, done.stderr
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("line", "offered"), [("ab", "abort"), ("report -o h", "html")])
 def test_bash_completes(tmp_path: Path, line: str, offered: str) -> None:
@@ -72,6 +97,14 @@ def test_bash_completes(tmp_path: Path, line: str, offered: str) -> None:
     path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
     done = run("bash", "-c", script, "bash", *line.split(), state=tmp_path, PATH=path)
     assert done.stdout.strip() == offered, done.stderr
+
+
+@pytest.mark.slow
+def test_the_name_of_a_file_is_left_to_the_shell(tmp_path: Path) -> None:
+    line = {"COMP_WORDS": "stressor etcd status --key id", "COMP_CWORD": "4"}
+    words = (sys.executable, "-m", "stressor")
+    done = run(*words, state=tmp_path, _STRESSOR_COMPLETE="bash_complete", **line)
+    assert done.stdout == "file,id\n", done.stderr
 
 
 def test_each_verb_has_a_man_page_with_its_options(tmp_path: Path) -> None:
