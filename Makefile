@@ -140,8 +140,10 @@ evidence-faults: ## Runs on the lab behind a fault proxy, with clocks that jump;
 		$(GO) install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0
 	$(PYTEST) -q -s -m evidence tests/lab/test_runbooks.py tests/lab/test_faults.py
 
-evidence-docs: setup ## The docs' commands and every verb, against a cluster that is dead: minutes
-	$(PYTEST) -q tests/docs/test_typed.py
+evidence-docs: $(TOOLS)/mkdocs ## The site, completion in three shells, the docs' commands against a dead cluster: minutes
+	@sh scripts/setup.sh zsh fish linux-perf
+	$(TOOLS)/mkdocs build --strict
+	$(PYTEST) -q -m evidence tests/docs
 
 evidence-page: ## The report page in Chromium: axe, clicks, pictures for docs/: two minutes
 	@sh scripts/setup.sh chromium $(if $(shell command -v npm),,npm)

@@ -24,5 +24,5 @@ class Terminal(io.RawIOBase):
 
 
 if __name__ == "__main__":
-    sys.stdout = sys.stderr = io.TextIOWrapper(Terminal(), "utf-8", write_through=True)  # type: ignore[type-var]
+    sys.stdout = sys.stderr = io.TextIOWrapper(Terminal(), "utf-8", write_through=True)
     main()

@@ -101,9 +101,9 @@ def test_bash_completes(tmp_path: Path, line: str, offered: str) -> None:
 
 @pytest.mark.slow
 def test_the_name_of_a_file_is_left_to_the_shell(tmp_path: Path) -> None:
-    line = {"COMP_WORDS": "stressor etcd status --key id", "COMP_CWORD": "4"}
-    words = (sys.executable, "-m", "stressor")
-    done = run(*words, state=tmp_path, _STRESSOR_COMPLETE="bash_complete", **line)
+    line = ("COMP_WORDS=stressor etcd status --key id", "COMP_CWORD=4")
+    words = ("env", *line, sys.executable, "-m", "stressor")
+    done = run(*words, state=tmp_path, _STRESSOR_COMPLETE="bash_complete")
     assert done.stdout == "file,id\n", done.stderr
 
 

@@ -1,13 +1,16 @@
-"""The docs name no verb and no option that the program lacks, and the site leaves no page out."""
+"""The docs name no verb and no option that the program lacks, each command in them is accounted
+for, and the site has every page and no dead link."""
 
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import click
 
 from stressor.main import stressor
+from tests.docs.commands import NOT_RUN, RUN_BY, shown
 from tests.docs.names import names
 from tests.evidence.sources import ROOT
 
@@ -53,3 +56,36 @@ def test_the_names_are_those_of_the_code() -> None:
 def test_every_page_is_on_the_site() -> None:
     pages = {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")}
     assert set(re.findall(r"\S+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)) == pages
+
+
+def test_each_command_is_run_by_a_test_or_has_its_reason() -> None:
+    lines, known = set(shown()), (*RUN_BY, *NOT_RUN)
+    assert [line for line in lines if not any(re.match(one, line) for one in known)] == []
+    assert [one for one in known if not any(re.match(one, line) for line in lines)] == []
+
+
+def test_the_tests_that_run_commands_exist() -> None:
+    for node in RUN_BY.values():
+        file, _, name = node.partition("::")
+        assert f"\ndef {name}(" in (ROOT / "tests" / file).read_text(), node
+
+
+def prose(page: Path) -> str:
+    return re.sub(r"(?ms)^```.*?^```$", "", page.read_text())
+
+
+def anchors(page: Path) -> set[str]:
+    """As Python-Markdown makes them of headings."""
+    titles = re.findall(r"(?m)^#+ (.*)", re.sub(r"\]\(.*?\)", "", prose(page)))
+    bare = (re.sub(r"(?a)[^\w\s-]", "", title).strip().lower() for title in titles)
+    return {re.sub(r"[-\s]+", "-", title) for title in bare}
+
+
+def test_every_link_leads_to_a_place_on_the_site() -> None:
+    """What `mkdocs build --strict` refuses, without mkdocs."""
+    for page in (ROOT / "docs").rglob("*.md"):
+        for file, anchor in re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", prose(page)):
+            target = (page.parent / file).resolve() if file else page
+            assert target.exists(), (page.name, file)
+            assert target.is_relative_to(ROOT / "docs"), (page.name, file)
+            assert not anchor or anchor in anchors(target), (page.name, file, anchor)

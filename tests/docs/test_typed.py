@@ -11,6 +11,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,8 +19,12 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.config.inventory import load_inventory
 from stressor.engine.abort_script import publish
+from stressor.engine.profile_folder import root_of, store
 from stressor.lifeline import RunEntry, journal_path, record_run
 from stressor.main import VERBS
+from stressor.profiles.collection import Collection, Recording, State
+from stressor.profiles.components import Component
+from tests.docs.commands import ELSEWHERE
 from tests.evidence.sources import ROOT
 from tests.report import journals
 
@@ -32,10 +37,11 @@ MORE = (
     "history list",
     "crossover swapped.csv",
     "exporter textfile --out run.prom",
+    "report -o junit",
 )
 """Verbs that the docs name only within sentences."""
-ELSEWHERE = re.compile(r"lab |demo|watch --serve|exporter serve|profile collect .*--phase ")
-"""They make a cluster, or wait for ever: each has tests of its own."""
+HOPELESS = frozenset({"init"})
+"""It has no hosts but the API's: exit 2 is its answer to a dead one. tests/cli/test_init.py."""
 VARYING = re.compile(
     r"[\d-]{8,}T[\d:.]+Z?(-\d+)?|\b[rm]?[\da-f]{6,}\b(-\d+)?|-?\d+\.\d+(?= ?s\b|,?$)|\d\d:\d\d:\d\d"
     r"|(?<=node)\d|(?<=192\.0\.2\.)\d",
@@ -52,7 +58,6 @@ MEANT = {
     r"\.\./kubespray/\S+": "inventory.yaml",
     "fsync_p99": "sync_iops",
     "--since 14d": "--since 99999d",
-    "w1 --host w2": "node1 --host node2",
     r"\S*\$\(oc .*": "https://192.0.2.1",
     "abort": "abort --budget 6",
 }
@@ -71,9 +76,8 @@ def typed() -> list[str]:
     )
     lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)
     bare = {re.split(r"  | [#>|&\[]| \.\.\.", line)[0] for line in (*lines, *MORE)}
-    return sorted(
-        one for one in bare if one.split()[0] in (*VERBS, "-v") and not ELSEWHERE.match(one)
-    )
+    ours = (one for one in bare if one.split()[0] in (*VERBS, "-v", "-c"))
+    return sorted(one for one in ours if not ELSEWHERE.match(f"stressor {one}"))
 
 
 @pytest.fixture
@@ -116,7 +120,7 @@ def said(line: str, desk: Path) -> str:
         "sh",
     )
     env = {"HOME": "/mnt", "STRESSOR_STATE": "/mnt/state", "STRESSOR_INVENTORY": "inventory.yaml"}
-    env["ANSIBLE_REMOTE_TMP"] = "/tmp"
+    env |= {"ANSIBLE_REMOTE_TMP": "/tmp", "PYTHONPATH": str(ROOT)}
     env["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
     argv = (*alone, "stressor", *shlex.split(line.replace("~", "/mnt")))
     done = subprocess.run(
@@ -126,15 +130,59 @@ def said(line: str, desk: Path) -> str:
     return f"exit {done.returncode}\n{re.sub(r'(?m) +(?=#)| +$', ' ', text)}"
 
 
-@pytest.mark.parametrize("line", typed(), ids=lambda line: line[:100])
-def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
+def with_workers(desk: Path) -> None:
+    text = (desk / "inventory.yaml").read_text()
+    more = "w1: {ansible_host: 192.0.2.4}, w2: {ansible_host: 192.0.2.5}, node1: {}"
+    (desk / "inventory.yaml").write_text(text.replace("node1: {}", more))
+
+
+def with_profiles(desk: Path) -> None:
+    """Of two nights, in October and November 2026."""
+    found = (Recording(Component.KUBELET, "node1", State.RECORDED, "a.pb.gz"),)
+    for at_s, name in ((1_791_000_000.0, "before"), (1_794_000_000.0, "mix")):
+        data = {"a.pb.gz": (desk / f"{name}.pb.gz").read_bytes()}
+        store(root_of(desk / "state", "lab"), Collection("lab", at_s, 30, "", "cpu", found), data)
+
+
+def with_a_suite_half_done(desk: Path) -> None:
+    left = replace(journals.STEP, index=1, phase="memory", kind="memory", params={})
+    plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, left))
+    raw = journals.raw([(0.0, "note.Plan", plan), *journals.aborted()[1:]])
+    raw = raw.replace(b'"demo"', b'"staging-full"').replace(b"7f3a", b"r4f09c2")
+    journal_path(desk / "state", "r4f09c2").write_bytes(raw)
+
+
+def prepare(line: str, desk: Path) -> None:
+    """What the page says to be there when this is typed."""
+    if "sync_p99_s" in line:
+        path = journal_path(desk / "state", "r4f09c2")
+        more = '"write_p99_s": 0.01, "write_iops"'
+        path.write_text(path.read_text().replace('"write_iops"', more))
+    if line.startswith("diagnose --host"):
+        key = (desk / ".ssh" / "id_ed25519.pub").read_text()
+        (desk / ".ssh" / "known_hosts").write_text(f"10.0.0.1 {key}")
+    if "--from-lab" in line:
+        (desk / "state" / "lab").mkdir()
+        shutil.copy(desk / "inventory.yaml", desk / "state" / "lab")
+    if "--host w1" in line:
+        with_workers(desk)
+    if line.startswith("profile since"):
+        with_profiles(desk)
+    if "--resume" in line:
+        with_a_suite_half_done(desk)
     if line.startswith(("history show", "history list", "changepoints")):
         said("history import", desk)
     if line == "run night.plan":
         said("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", desk)
     if line.startswith("init") and "--from-ansible" not in line:
         (desk / "inventory.yaml").unlink()
+
+
+@pytest.mark.parametrize("line", typed(), ids=lambda line: line[:100])
+def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
+    prepare(line, desk)
     text = said(line, desk)
+    assert text.startswith("exit 2\n") == (line in HOPELESS), text
     assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
     # Hosts answer in any order, and the ways of a drill end in any.
     lines = dict.fromkeys(one[:160].rstrip() for one in text.splitlines())

@@ -1,0 +1,89 @@
+"""Who runs each command that README and docs/ show on a line of its own. Keys are patterns for the
+beginning of a line. Commands of stressor that stand in neither table are typed by test_typed.py;
+the console blocks of tutorial and runbooks by tests/lab."""
+
+import re
+from collections.abc import Iterator
+
+from tests.evidence.sources import ROOT
+
+_TUTORIAL = "lab/test_tutorial.py::test_the_tutorial_is_what_happens"
+_DIST = "package/test_dist.py"
+_CHECKED = "playbooks/test_checked.py"
+_LOGIN = "lab/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
+RUN_BY = {
+    r"make demo|stressor demo$": "lab/test_runbooks.py::test_the_demo_comes_to_its_end",
+    r"stressor demo --simulated": (
+        "live/test_verbs.py::test_the_simulated_demo_is_no_run_among_the_real_ones"
+    ),
+    r"make lab-up|stressor lab (up$|down)": (
+        "lab_env/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"
+    ),
+    r"stressor lab (profile|up --profile|break spindle)": (
+        "lab/test_report_003.py::test_etcd_takes_less_than_the_least_and_gives_its_room_back"
+    ),
+    r"stressor lab heal": (
+        "lab/test_replace.py::test_a_member_with_a_damaged_log_makes_way_for_a_new_one"
+    ),
+    r"stressor profile collect .*--phase ": (
+        "cli/test_profile_collect.py"
+        "::test_a_night_has_the_name_of_its_phase_only_if_the_load_outlived_it"
+    ),
+    r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
+    r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
+    r'eval "\$\(stressor completion': "docs/test_shells.py::test_a_shell_completes",
+    r"sudo (install|systemctl enable)": "docs/test_shells.py::test_systemd_takes_the_units",
+    r"(loops|treatment)=|if cat /proc/pressure|for turn|done$": (
+        "docs/test_shells.py::test_the_script_of_a_crossover_writes_its_rows"
+    ),
+    r"sh abort-CLUSTER\.sh": (
+        "engine/test_abort_script.py::test_a_real_host_proves_that_nothing_runs"
+    ),
+    r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_a_check_changes_nothing",
+    r"ansible-playbook .*/host-prepare": (
+        f"{_CHECKED}::test_preparing_is_repeatable_and_can_be_taken_back"
+    ),
+    r"ansible-playbook .*/etcd-recover": (
+        "playbooks/test_recover_played.py::test_i7_a_played_plan_ends_only_the_proven_etcds"
+    ),
+    r"kubectl (apply -f rbac|create token)": _LOGIN,
+    r"pipx install": f"{_DIST}::test_pipx_installs_it_and_it_works_without_a_network",
+    r"python3 -m venv /opt|/opt/stressor/bin/pip install --no-index": (
+        f"{_DIST}::test_both_images_are_built_without_an_engine_and_run"
+    ),
+}
+"""A test below tests/ that runs this program in this way, with names and paths of its own."""
+NOT_RUN = {
+    r"make test": "it is what runs the tests",
+    r"export |cd |less ": "they only prepare a shell, or show a file",
+    r"\.venv/bin/pip wheel|python3 -m venv ~": f"{_TUTORIAL} does the same, with pinned versions",
+    r"podman build": f"no engine runs where tests do: {_DIST} builds both files with buildah",
+    r"sudo systemctl daemon-reload": "it would change the machine that the tests run on",
+    r"kubectl -n monitoring port-forward": "the lab has no Prometheus inside of its cluster",
+    r"\(umask 077; oc whoami": "it needs an OpenShift",
+    r"amtool silence query": "no test starts an Alertmanager",
+}
+ELSEWHERE = re.compile("|".join(RUN_BY))
+"""Of stressor's own, these make a cluster or wait for ever."""
+
+_PROGRAMS = (
+    "amtool ansible ansible-playbook apt apt-get awk bash buildah cat cd chmod cp crictl ctr curl"
+    " docker echo etcdctl etcdutl eval export for git go grep helm if journalctl jq kubectl less ls"
+    " make man mkdir mv oc perf pip pipx podman promtool psql python python3 rm scp sed sh source"
+    " sqlite3 ssh ssh-keygen sudo systemctl tar uv wget"
+)
+_COMMAND = re.compile(rf"({_PROGRAMS.replace(' ', '|')}|\S*/bin/\S+|\./\S+) |\(|\w+=\S+$|done$")
+"""Indented blocks hold output and files, too: a command is known by its program, or by `$`."""
+
+
+def shown() -> Iterator[str]:
+    """Those that test_typed.py and the console blocks leave to others."""
+    for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
+        text = re.sub(r"(?ms)^```.*?^```$", "", page.read_text())
+        for prompt, whole in re.findall(r"(?m)^ {4}(\$ )?(\S.*)", text):
+            line = re.split(r" +# ", whole)[0].replace(".venv/bin/stressor", "stressor")
+            if line.startswith("stressor "):
+                is_elsewhere = re.match(r"stressor (lab|demo)", line) or ELSEWHERE.match(line)
+                yield from (line,) if is_elsewhere else ()
+            elif prompt or _COMMAND.match(line):
+                yield line

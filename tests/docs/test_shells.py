@@ -1,0 +1,99 @@
+"""What the docs have people type beside stressor, in real shells: `make evidence-docs`."""
+
+import os
+import re
+import shutil
+import sys
+import textwrap
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from tests.cli.child import run
+from tests.evidence.sources import ROOT
+from tests.live.test_verbs import STRESSOR, terminal, written
+from tests.report import journals
+
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
+PATH = f"{Path(sys.executable).parent}:{os.defpath}:/usr/sbin"
+SHELLS = {
+    "bash --norc": 'eval "$(stressor completion bash)"',
+    "zsh -f": 'eval "$(stressor completion zsh)"',
+    "fish --no-config": "stressor completion fish | source",
+}
+COMPLETED = {
+    "ab": "abort",
+    "abort --bu": "abort --budget",
+    "etcd sn": "etcd snapshot",
+    "report -o h": "report -o html",
+    "run ph": "run phases.yaml",
+    "crossover ph": "crossover phases.yaml",
+    "-c inv": "-c inventory.yaml",
+    "diagnose --inventory inv": "diagnose --inventory inventory.yaml",
+}
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_a_shell_completes(tmp_path: Path, shell: str) -> None:
+    assert SHELLS[shell] in (ROOT / "docs" / "install.md").read_text()
+    (tmp_path / "phases.yaml").touch()
+    (tmp_path / "inventory.yaml").touch()
+    with terminal(*shell.split(), HOME=str(tmp_path), PATH=PATH) as shown:
+
+        def heard(keys: str) -> str:
+            """The words of the line that these keys make: Ctrl-A puts a printf before them."""
+            os.write(shown.fd, f"{keys}\x01printf '%s ' BE''GIN \x05 E''ND\n".encode())
+            shown.until("BEGIN ")
+            return shown.until(" END")
+
+        heard("ready")
+        heard(f"; cd; {SHELLS[shell]}; echo x")
+        found = {typed: heard(f"stressor {typed}\t") for typed in COMPLETED}
+    assert found == {typed: f"stressor {whole}" for typed, whole in COMPLETED.items()}
+
+
+def block(page: str, first: str) -> str:
+    """The indented lines of a page, from the one that begins so."""
+    found = re.search(rf"(?m)^    {first}.*\n(    .*\n)*", (ROOT / "docs" / page).read_text())
+    assert found is not None
+    return textwrap.dedent(found[0])
+
+
+def typed(script: str, folder: Path, *words: str) -> str:
+    """With a network, mounts and processes of its own."""
+    alone = ("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
+    argv = (*alone, "sh", "-ec", f'ip link set lo up; cd "$HOME"\n{script}', "sh", *words)
+    done = run(*argv, state=folder, limit_s=180.0, PATH=PATH, HOME=str(folder))
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_curl_gets_the_metrics(tmp_path: Path) -> None:
+    (tmp_path / ".curlrc").write_text("fail\nretry-connrefused\nretry 150\nretry-delay 1\n")
+    assert "# TYPE stressor_" in typed(block("exporter.md", "stressor exporter serve"), tmp_path)
+
+
+def test_the_page_of_a_run_is_served(tmp_path: Path) -> None:
+    path = written(tmp_path, journals.loading(), -100.0)
+    with terminal(*STRESSOR, "watch", "--serve", str(path)) as shown:
+        shown.until("PAGE      ")
+        with urllib.request.urlopen(shown.until("\r"), timeout=60.0) as page:
+            assert "7f3a" in page.read().decode()
+
+
+def test_systemd_takes_the_units(tmp_path: Path) -> None:
+    """In an empty /etc/systemd/system. Nothing is started: the systemd that runs is not ours."""
+    shutil.copy(Path(__file__).with_name("desk") / "inventory.yaml", tmp_path)
+    shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
+    lines = block("manifests.md", "stressor manifests systemd service").replace("sudo ", "")
+    lines = lines.replace("systemctl daemon-reload", "").replace("--now", "--root=/")
+    script = f"""mount -t tmpfs none /etc/systemd/system; {lines}
+        systemd-analyze verify /etc/systemd/system/nightly.* 2>&1
+        ls /etc/systemd/system/timers.target.wants"""
+    assert typed(script, tmp_path) == "nightly.timer\n"
+
+
+def test_the_script_of_a_crossover_writes_its_rows(tmp_path: Path) -> None:
+    script = block("crossover.md", "loops=").replace("loops=1000000", "loops=1000")
+    assert re.fullmatch(r"([^,]+,7,2,(no)?psi,\d[\d.]*\n){5}", typed(script, tmp_path, "2", "7"))
