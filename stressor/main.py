@@ -161,7 +161,7 @@ class Verbs(click.Group):
 @click.option(
     "-c",
     "--config",
-    type=click.Path(readable=False),
+    shell_complete=click.Path().shell_complete,
     metavar="FILE",
     help="Settings, instead of the nearest stressor.yaml.",
 )
@@ -169,7 +169,7 @@ class Verbs(click.Group):
 @click.option("-q", "--quiet", is_flag=True, help="Log errors only.")
 @click.option(
     "--log-file",
-    type=click.Path(readable=False),
+    shell_complete=click.Path().shell_complete,
     metavar="FILE",
     help="Append the log to FILE, too.",
 )

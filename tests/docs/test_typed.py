@@ -57,6 +57,7 @@ MEANT = {
     "--after START/END": "--after 2026-01-02T00:00Z/2026-01-02T06:00Z",
     r"\.\./kubespray/\S+": "inventory.yaml",
     "fsync_p99": "sync_iops",
+    "/media/usb/": "/tmp/",
     "--since 14d": "--since 99999d",
     r"\S*\$\(oc .*": "https://192.0.2.1",
     "abort": "abort --budget 6",
