@@ -26,6 +26,9 @@ from stressor.kube.transport import Request, Response
 from stressor.kube.verbs import ApiKube
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
+_OPENING = threading.Lock()
+"""The client keeps certificates in files that the whole process shares, and gives out the name of
+one before it has written it (`kube_config._create_temp_file_with_content`)."""
 
 
 def connect(login: Login) -> Kube:
@@ -49,7 +52,8 @@ def _client(login: Login) -> Any:
     # Typed in some versions of the client and not in others.
     open_client: Any = config.new_client_from_config_dict
     try:
-        return open_client(config_dict=dict(login.document), persist_config=False)
+        with _OPENING:
+            return open_client(config_dict=dict(login.document), persist_config=False)
     except (config.ConfigException, OSError, ValueError, TypeError, AssertionError) as error:
         raise KubeError(f"connect: {login.shown} cannot be used: {error}") from error
 

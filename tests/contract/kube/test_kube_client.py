@@ -1,11 +1,15 @@
 """The connection of the real client: log-in, time, and what its errors say."""
 
 import contextlib
+import os
 import socket
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -170,3 +174,38 @@ def test_impersonation_goes_with_each_request_group_by_group() -> None:
         b"Impersonate-Group: a",
         b"Impersonate-Group: b",
     ]
+
+
+def test_threads_that_connect_at_once_share_one_whole_file_of_the_authority(tmp_path: Path) -> None:
+    """In a process of its own, whose writes are slow. Whoever comes second used to be given the
+    file before anything was in it: preflight then refused a sound cluster."""
+    env = {**os.environ, "TMPDIR": str(tmp_path)}
+    said = subprocess.check_output((sys.executable, "-c", _AT_ONCE), env=env, text=True, timeout=60)
+    assert said.split() == ["authority"] * 2
+    assert not list(tmp_path.iterdir())
+
+
+_AT_ONCE = """
+import pathlib, threading, time
+from concurrent.futures import ThreadPoolExecutor
+from kubernetes.config import kube_config
+from stressor.kube.client import _client
+from tests.contract.kube.conftest import login
+
+writing = threading.Event()
+
+def slow(path, mode="r"):
+    writing.set()
+    time.sleep(0.2)
+    return open(path, mode)
+
+def authority(second):
+    if second:
+        writing.wait(30)
+    way = login("https://127.0.0.1:1")
+    way.document["clusters"][0]["cluster"]["certificate-authority-data"] = "YXV0aG9yaXR5"
+    return pathlib.Path(_client(way).configuration.ssl_ca_cert).read_text()
+
+kube_config.open = slow
+print(*ThreadPoolExecutor(2).map(authority, (False, True)))
+"""
