@@ -200,7 +200,7 @@ def _delete(
 
 
 def as_text(outcome: Outcome) -> str:
-    """Plain lines. The last is what a run that cleans up after itself keeps in its journal."""
+    """Plain lines. A run that cleans up after itself keeps the first LEFT and the last one."""
     lines = []
     if outcome.deleted is not None:
         found = f"{outcome.deleted} objects deleted" if outcome.deleted else "nothing found"

@@ -128,7 +128,8 @@ class Performer:
 
 
 def run_child(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
-    """Run a child of this program for at most `budget_s`; whether it succeeded, and its last line.
+    """Run a child of this program for at most `budget_s`; whether it succeeded, and its last line,
+    after the first that says what is LEFT.
 
     A child that needs longer is left to its own, shorter-lived deadline: ending it would leave the
     API side as it is, and nothing waits for it.
@@ -146,4 +147,5 @@ def run_child(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
     except subprocess.TimeoutExpired:
         return False, f"still running after {budget_s:g} s"
     lines = output.decode("utf-8", "replace").strip().splitlines()
-    return child.returncode == 0, lines[-1] if lines else ""
+    left = [line for line in lines[:-1] if line.startswith("LEFT")]
+    return child.returncode == 0, "; ".join((*left[:1], *lines[-1:]))
