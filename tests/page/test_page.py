@@ -146,3 +146,8 @@ def test_an_hour_of_ten_hosts_is_below_one_and_a_half_mib() -> None:
     page = render(soak())
     assert page.count("<path") == 210
     assert len(page.encode()) < 1.5 * 2**20
+
+
+def test_jobs_that_are_only_suspended_are_not_called_cleaned_up() -> None:
+    page = render(j.journal(j.aborted()))
+    assert ("Suspending its Jobs: " in page, "Clean-up: " in page) == (True, False)
