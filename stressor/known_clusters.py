@@ -8,6 +8,7 @@ from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.lifeline import path_of, replace_file
+from stressor.model import Inventory
 
 
 def file_of(state: Path, cluster: str) -> Path:
@@ -28,6 +29,11 @@ def known_uid(state: Path, cluster: str) -> str | None:
     if len(words) != 1 or not words[0].isprintable():
         raise ConfigError((f"{path}: damaged: remove it, and write stressor_cluster_uid",))
     return words[0]
+
+
+def first_uid(state: Path, site: Inventory) -> str | None:
+    """`known_uid` where it counts: None for a cluster that is pinned, whatever is remembered."""
+    return None if site.cluster_uid else known_uid(state, site.cluster)
 
 
 def remember(state: Path, cluster: str, uid: str) -> None:

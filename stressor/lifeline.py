@@ -368,7 +368,8 @@ def _route(data: dict[str, object]) -> Route:
 
 
 def _run(data: dict[str, object]) -> RunEntry:
-    kept = _known(RunEntry, data, "run", "started_unix_s", "deadline_unix_s")
+    times = ("started_unix_s", "deadline_unix_s") if data.get("closed_unix_s") is None else ()
+    kept = _known(RunEntry, data, "run", *times)
     # What only makes an abort faster or better explained must not keep it from its work.
     for name, kind in (("control_path", str), ("beat_timeout_s", int | float)):
         if not isinstance(kept.get(name), kind):

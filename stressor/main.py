@@ -4,6 +4,7 @@ import contextlib
 import importlib
 import os
 import resource
+import select
 import sys
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
@@ -112,7 +113,7 @@ class Verbs(click.Group):
 
             meant = ["abort"] if args[0] in FOR_ABORT else difflib.get_close_matches(args[0], VERBS)
             ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {meant[0]}?' if meant else ''}")
-        # An abort loads little, and must not wait for a terminal that was stopped.
+        # An abort loads little, and says its own first line.
         if ctx.resilient_parsing or args[0] == "abort" or not _is_watched():
             return super().resolve_command(ctx, args)
         # Libraries take up to a second to load: a person sees at once that the command was taken.
@@ -200,8 +201,10 @@ def _is_watched() -> bool:
 
 
 def _show(text: str) -> None:
+    """Not on a terminal that was stopped: `recover` must not wait for that."""
     with contextlib.suppress(OSError):
-        print(text, end="", file=sys.stderr, flush=True)
+        if select.select((), (2,), (), 0.0)[1]:
+            print(text, end="", file=sys.stderr, flush=True)
 
 
 def _log_level(verbose: int, quiet: bool) -> str | None:

@@ -6,7 +6,7 @@ from stressor.checks import pin
 from stressor.checks.base import Level
 from stressor.core.nodes import nodes_of
 from stressor.errors import Refused
-from stressor.known_clusters import file_of, known_uid, remember
+from stressor.known_clusters import file_of, first_uid, remember
 from stressor.kube.base import Kube
 from stressor.model import Inventory
 
@@ -17,7 +17,7 @@ def refuse_stranger(state: Path, site: Inventory, kube: Kube) -> None:
     """Raises Refused unless `kube` is the cluster that `site` means, which is then remembered.
     Without pin and memory that is one that has nodes of the inventory: a wrong context is not
     remembered. Raises KubeError and ConfigError, too."""
-    uid, known = kube.cluster_uid(deadline_s=API_DEADLINE_S), known_uid(state, site.cluster)
+    uid, known = kube.cluster_uid(deadline_s=API_DEADLINE_S), first_uid(state, site)
     (found,) = pin.judge(uid, site.cluster_uid, known=known)
     if found.level is Level.FAIL:
         memory = "" if site.cluster_uid else f"\n  Remembered in {file_of(state, site.cluster)}"

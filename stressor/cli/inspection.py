@@ -52,7 +52,7 @@ from stressor.engine.orchestrator import free_bytes, own
 from stressor.engine.preflight import Inspector
 from stressor.engine.snapshot_notes import folder_of, newest_unix_s
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
-from stressor.known_clusters import known_uid
+from stressor.known_clusters import first_uid
 from stressor.kube.readyz import Credentials, credentials, readyz
 from stressor.lifeline import Lifeline, access_of, state_dir
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
@@ -144,7 +144,7 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
         ]
         if any(map(inspection.wants, cluster_asks.NAMES)):
             site = inspection.inventory
-            known = known_uid(state_dir(os.environ), site.cluster)
+            known = first_uid(state_dir(os.environ), site)
             asks = ClusterAsks(site, inspection.plan, inspection.wants, inspection.notebook, known)
             asked.append(pool.submit(asks.findings))
         on_hosts = list[Finding]()

@@ -19,7 +19,7 @@ from stressor.core import placement, schedule
 from stressor.core.drift import ClusterFooting, cluster_drift
 from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
-from stressor.known_clusters import known_uid
+from stressor.known_clusters import first_uid
 from stressor.lifeline import state_dir
 from stressor.report import plan as planned
 
@@ -86,7 +86,7 @@ def _server(source: Source) -> tuple[tuple[Finding, ...], ClusterFooting | None]
     except (ConfigError, KubeError) as error:
         remedy = "check stressor_kubeconfig, the context and the server"
         return (unknown(server_checks.CLUSTER, "", Level.FAIL, str(error), remedy),), None
-    known = known_uid(state_dir(os.environ), source.inventory.cluster)
+    known = first_uid(state_dir(os.environ), source.inventory)
     return server_checks.server_findings(source.plan, source.inventory, kube, known), cluster
 
 

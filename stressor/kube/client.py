@@ -29,6 +29,8 @@ _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _OPENING = threading.Lock()
 """The client keeps certificates in files that the whole process shares, and gives out the name of
 one before it has written it (`kube_config._create_temp_file_with_content`)."""
+OPENING_S = 5.0
+"""Who holds it longer waits for a credential plugin, and must not hold up all others."""
 
 
 def connect(login: Login) -> Kube:
@@ -51,11 +53,14 @@ def _client(login: Login) -> Any:
 
     # Typed in some versions of the client and not in others.
     open_client: Any = config.new_client_from_config_dict
+    alone = _OPENING.acquire(timeout=OPENING_S)
     try:
-        with _OPENING:
-            return open_client(config_dict=dict(login.document), persist_config=False)
+        return open_client(config_dict=dict(login.document), persist_config=False)
     except (config.ConfigException, OSError, ValueError, TypeError, AssertionError) as error:
         raise KubeError(f"connect: {login.shown} cannot be used: {error}") from error
+    finally:
+        if alone:
+            _OPENING.release()
 
 
 class PoolTransport:

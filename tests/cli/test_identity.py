@@ -65,6 +65,8 @@ def test_i4_a_damaged_memory_is_no_first_contact(tmp_path: Path, text: str) -> N
     remember(tmp_path, "c", text)
     with pytest.raises(ConfigError, match="damaged"):
         refuse_stranger(tmp_path, SITE, cluster())
+    refuse_stranger(tmp_path, replace(SITE, cluster_uid=UID), cluster())
+    assert known_uid(tmp_path, "c") == UID
 
 
 @pytest.fixture

@@ -140,6 +140,14 @@ def test_damage_is_told_with_the_way_out(tmp_path: Path, old: str, new: str) -> 
         lifeline.refresh(tmp_path, "lab", FULL.hosts, 1.0)
 
 
+def test_times_of_a_run_that_is_over_keep_no_abort_from_its_work(tmp_path: Path) -> None:
+    path = lifeline.write(tmp_path, FULL)
+    data = json.loads(path.read_text())
+    data["runs"][0] |= {"deadline_unix_s": None, "closed_unix_s": 9.0}
+    path.write_text(json.dumps(data))
+    assert lifeline.read(path).hosts == FULL.hosts
+
+
 def test_fields_of_a_later_program_are_passed_over(tmp_path: Path) -> None:
     path = lifeline.write(tmp_path, FULL)
     data = json.loads(path.read_text())

@@ -176,6 +176,7 @@ def test_impersonation_goes_with_each_request_group_by_group() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_threads_that_connect_at_once_share_one_whole_file_of_the_authority(tmp_path: Path) -> None:
     """In a process of its own, whose writes are slow. Whoever comes second used to be given the
     file before anything was in it: preflight then refused a sound cluster."""
