@@ -66,7 +66,7 @@ def test_ctrl_c_on_the_screen_of_a_run(bed: Bed, phases: str) -> None:
 def test_the_demo_comes_to_its_end(bed: Bed) -> None:
     """What `make demo` starts. It checks each of its verbs' exit codes itself."""
     done = bed.stressor("demo", timeout_s=540)
-    assert (done.returncode, "Try next" in done.stdout) == (0, True), done.stdout + done.stderr
+    assert (done.returncode, "Try next" in done.stderr) == (0, True), done.stdout + done.stderr
 
 
 def test_a_lost_quorum_comes_back(bed: Bed) -> None:
