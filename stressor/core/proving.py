@@ -61,6 +61,10 @@ def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
     if quiet and proof.state is HostState.SURVIVORS:
         why = f"load was found on {proof.host} after its proof of death"
         return stop(state, at_s, StopReason.LEFTOVERS, why)
+    overdue = state.stage is Stage.PROVING and at_s >= _deadline_s(state)
+    if overdue and proof.state is HostState.SURVIVORS:
+        why = f"load runs on {proof.host} beyond its deadline, though the API has called it ended"
+        return stop(state, at_s, StopReason.LEFTOVERS, why)
     asked = state.stage is Stage.PROVING and state.arrivals_until_s is None
     if not asked or not state.counts(proof, at_s):
         return state, ()
@@ -82,9 +86,11 @@ def go_on(state: RunState, at_s: float) -> Decision:
     if state.arrivals_until_s is None:
         doubtful = tuple(h for h, p in state.proofs.items() if p.state not in PROVEN)
         return state, (fx.ProveClean(doubtful),) if doubtful else ()
-    if at_s < state.arrivals_until_s:
-        return state, (fx.WatchLoad(state.step.nodes),)
-    return _ask(state, at_s)
+    if at_s >= state.arrivals_until_s:
+        return _ask(state, at_s)
+    # A look that finds nothing proves nothing (I4), and at the deadline that matters (I2).
+    due = 0.0 <= at_s - _deadline_s(state) <= 2 * LOOK_PERIOD_S
+    return state, ((fx.ProveClean if due else fx.WatchLoad)(state.step.nodes),)
 
 
 def _proven_by_s(state: RunState) -> float:

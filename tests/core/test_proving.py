@@ -6,7 +6,7 @@ from stressor.core import effects as fx
 from stressor.core.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import HostState, StopReason
-from stressor.testing.story import Story
+from stressor.testing.story import Story, a_plan, one_step
 
 
 def ended_just_in_time() -> Story:
@@ -38,7 +38,7 @@ def test_a_proof_may_come_after_the_deadline() -> None:
 
 def test_who_is_first_asked_after_the_deadline_has_all_the_time_for_a_proof() -> None:
     story = Story().to_starting().created().finished().quiet(63.0)
-    assert story.count(fx.ProveClean) == 1
+    assert story.state.arrivals_until_s is None
     assert story.quiet(8.0).proven().is_at(Stage.COOLING)
 
 
@@ -69,3 +69,12 @@ def test_i5_nor_does_such_a_proof_let_the_next_step_begin() -> None:
     story = Story().to_loading().finished().proven("cp", "n2").quiet(3.0)
     story.proven("n1", state=HostState.SURVIVORS, took_s=1.0)
     assert story.proven("n1", took_s=3.0).is_at(Stage.PROVING)
+
+
+def test_i2_at_the_deadline_looks_that_find_nothing_are_not_believed() -> None:
+    """The API has called load ended that no guard saw, and late pods are waited for."""
+    story = Story(a_plan(one_step(deadline_s=20.0))).to_starting().created().finished()
+    assert story.quiet(19.0).count(fx.ProveClean) == 0
+    assert story.quiet(2.0).count(fx.ProveClean) > 0
+    assert story.proven("n2").quiet(1.0).is_at(Stage.PROVING)
+    assert reasons(story.proven("n1", state=HostState.SURVIVORS)) == [StopReason.LEFTOVERS]

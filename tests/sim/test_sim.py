@@ -52,6 +52,12 @@ def test_i2_load_that_is_called_ended_and_obeys_no_deadline_is_killed_at_it() ->
     assert sim.exit_code == ExitCode.BREACH
 
 
+def test_i2_so_it_is_where_no_look_finds_it() -> None:
+    """One seed in fifty thousand."""
+    faults = {Fault.API_SAYS_ENDED: 22.87, Fault.LOAD_OVERRUNS: 0.0, Fault.LOAD_NEVER_SEEN: 0.0}
+    assert played(0, faults).exit_code == ExitCode.BREACH
+
+
 def test_i3_a_run_that_is_killed_under_load_and_begun_again_is_refused() -> None:
     sim = played(0, {Fault.ORCHESTRATOR_KILLED: 10.0})
     assert restarted(sim).exit_code == ExitCode.LOCK_HELD
