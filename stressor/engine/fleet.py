@@ -53,7 +53,7 @@ class Member:
     pending: dict[int, tuple[str, float]] = field(default_factory=dict)
     proofs: dict[int, tuple[str, float]] = field(default_factory=dict)
     answered_s: float = 0.0
-    lock: threading.Lock = field(default_factory=threading.Lock)
+    lock: threading.RLock = field(default_factory=threading.RLock)
 
     def order(self, words: str, at_s: float) -> int:
         """Send one order; its sequence number. Raises ChannelClosed."""
@@ -192,17 +192,19 @@ class Fleet:
             return opened
         descriptor, reports = opened.channel.fileno(), Reports(host.name)
         member = Member(host.name, opened.way, opened.remote, opened.channel, descriptor, reports)
-        self.members[host.name] = member
-        if self._closing:
-            # Whoever closed may not have seen it: a guard must not be armed for a run that is over.
-            member.close()
-            return "the run has ended meanwhile"
-        self._joining.append(member)
-        self._wakeup.wake()
-        try:
-            member.order(words, self.clock.now_s())
-        except ChannelClosed as error:
-            return str(error)
+        # A member gets the orders to all, and a guard refuses any that comes before its arming.
+        with member.lock:
+            self.members[host.name] = member
+            if self._closing:
+                # Whoever closed may not have seen it: no guard is armed for a run that is over.
+                member.close()
+                return "the run has ended meanwhile"
+            self._joining.append(member)
+            self._wakeup.wake()
+            try:
+                member.order(words, self.clock.now_s())
+            except ChannelClosed as error:
+                return str(error)
         return None
 
     def _read(self) -> None:

@@ -4,7 +4,7 @@ import queue
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from threading import Event
+from threading import Event, Thread
 from typing import Any
 
 import pytest
@@ -128,6 +128,26 @@ def test_a_host_is_armed_by_the_first_way_that_works_and_says_which(
         event = events.get(timeout=30.0)
     assert event == ev.GuardArmed(0.0, "n1", ("timer=ok", *facts))
     assert machine.dialled[-1] == works
+
+
+def test_no_order_overtakes_the_arming() -> None:
+    """Beats go to all members while others are still being armed. A guard refuses one that comes
+    before its `arm`, and that refusal ends the run: seen with 200 hosts."""
+    beats = list[Thread]()
+
+    class Beaten(dict[str, Member]):
+        def __setitem__(self, name: str, member: Member) -> None:
+            super().__setitem__(name, member)
+            beats.append(Thread(target=fleet.order, args=("beat",)))
+            beats[0].start()
+            beats[0].join(0.2)
+
+    with started(Machine((Transport.PARAMIKO, "127.0.0.1"))) as (fleet, _, events):
+        fleet.members = Beaten()
+        fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
+        seen = [type(events.get(timeout=30.0)) for _ in range(2)]
+        beats[0].join(30.0)
+    assert seen == [ev.GuardArmed, ev.GuardAcknowledged]
 
 
 def boasting(line: str) -> tuple[str, ...]:
