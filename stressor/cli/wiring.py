@@ -288,7 +288,8 @@ def _looking(request: Request, fact: Note, by: Starter, watch: Watch) -> Watch:
 def _aloud(
     note: Callable[[str, str], None], say: Callable[[str], None]
 ) -> Callable[[str, str], None]:
-    """A run that gets no results ends at its deadline: why is said, once."""
+    """A run that gets no results ends at its deadline, and one whose pods do not start ends
+    sooner: why is said, once."""
     unsaid = {"results"}
 
     def both(topic: str, text: str) -> None:
@@ -296,6 +297,8 @@ def _aloud(
         if topic in unsaid:
             unsaid.remove(topic)
             say(f"api    results cannot be read, and are asked for again: {text}")
+        elif topic == "waiting":
+            say(f"api    a pod does not start on {text}")
 
     return both
 

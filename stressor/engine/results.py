@@ -24,18 +24,21 @@ from stressor.workloads.job import job_name
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0
 LOG_LIMIT_BYTES = 4 * 1024 * 1024
+_ON_ITS_WAY = frozenset({"", "ContainerCreating", "PodInitializing"})
+"""The kubelet's reasons for a container that waits while nothing is wrong."""
 
 
 @dataclass(slots=True)
 class Load:
     """The load of a step on one node: `pods` of them are to come. `seen` are the UIDs of those that
-    did, `ended` what became of them."""
+    did, `ended` what became of them. `held_up`: it was told why one of them does not start."""
 
     step: Step
     node: str
     pods: int
     seen: set[str] = field(default_factory=set)
     ended: dict[str, LoadResult] = field(default_factory=dict)
+    held_up: bool = False
 
     @property
     def whole(self) -> bool:
@@ -108,6 +111,10 @@ class Results:
     def _collect(self, load: Load, pods: Iterable[PodFacts]) -> None:
         for pod in pods:
             load.seen.add(pod.uid)
+            stuck = pod.container_state == "waiting" and pod.reason not in _ON_ITS_WAY
+            if stuck and not load.held_up:
+                load.held_up = True
+                self.note("waiting", ": ".join(filter(None, (load.node, pod.reason, pod.message))))
             if pod.finished and pod.uid not in load.ended:
                 load.ended[pod.uid] = self._result(pod, load.step, load.node)
 

@@ -44,8 +44,9 @@ def _proof(data: Data) -> str | None:
 
 
 def _note(data: Data) -> str | None:
-    ours = read.text(data, "topic") == "results"
-    return f"results cannot be read: {read.text(data, 'text')}" if ours else None
+    openings = {"results": "results cannot be read:", "waiting": "a pod does not start on"}
+    opening = openings.get(read.text(data, "topic"))
+    return None if opening is None else f"{opening} {read.text(data, 'text')}"
 
 
 def _moved(data: Data) -> str | None:

@@ -44,6 +44,7 @@ class Bench:
     clock: ManualClock = field(default_factory=ManualClock)
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
     facts: list[tuple[str, Mapping[str, object]]] = field(default_factory=list)
+    notes: list[tuple[str, str]] = field(default_factory=list)
     results: Results = field(init=False)
     startups: Startups = field(init=False)
     loads: dict[str, Load] = field(init=False)
@@ -77,7 +78,8 @@ class Bench:
             self.kube.create_job(job, deadline_s=1.0)
 
     def note(self, topic: str, text: str) -> None:
-        raise AssertionError(text)
+        assert topic == "waiting", text
+        self.notes.append((topic, text))
 
     def fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
         assert step == 0
@@ -257,3 +259,19 @@ def test_a_nodes_addresses_are_those_of_its_range_that_pods_get() -> None:
     assert free(replace(node, pod_cidr="10.42.0.0/26"), asked).addresses == 58
     assert free(node, None) == Free(4.0, 8, 110, None)
     assert free(node, replace(asked, cpu_cores=None)).cpu_cores is None
+
+
+@pytest.mark.parametrize(
+    ("reason", "told"),
+    [("ErrImagePull", True), ("CreateContainerError", True), ("ContainerCreating", False)],
+)
+def test_why_pods_do_not_start_is_told_once_a_node(reason: str, *, told: bool) -> None:
+    bench, node = Bench(), STEP.nodes[0]
+    waiting = {"waiting": {"reason": reason, "message": "no such image"}}
+    for index in range(2):
+        bench.pod(node, index)["status"] = {
+            "phase": "Pending",
+            "containerStatuses": [{"name": "load", "state": waiting}],
+        }
+    assert bench.look() == bench.look() == []
+    assert bench.notes == [("waiting", f"{node}: {reason}: no such image")] * told

@@ -133,6 +133,17 @@ def test_a_quota_refuses_the_second_step(site: Site) -> None:
         assert "exceeded quota" in run.said()
 
 
+def test_the_image_is_gone_from_one_node_before_the_second_step(site: Site) -> None:
+    """As after a kubelet's garbage collection; preflight has found it there."""
+    image, spare = site.bed.inventory.load_image, "registry.invalid/stressor/load:spare"
+    images = "ctr -n k8s.io images"
+    with site.undo, loading(site, SHORT + "    steps: [{}, {}]\n") as run:
+        site.change("node2", f"{images} tag --force {image} {spare}", f"{images} rm {spare}")
+        site.change("node2", f"{images} rm {image}", f"{images} tag --force {spare} {image}")
+        assert run.end(200.0) == 99, run.said()
+        assert "a pod does not start on node2: ErrImagePull" in run.said(), run.said()
+
+
 def test_i2_admission_rewrites_the_second_step(site: Site) -> None:
     with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site):
         assert run.end() == 99, run.said()

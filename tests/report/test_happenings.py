@@ -1,0 +1,18 @@
+"""Which notes of a run are told on its screen and its page."""
+
+import pytest
+
+from stressor.journal import Record
+from stressor.report.happenings import told
+
+
+@pytest.mark.parametrize(
+    ("topic", "text", "line"),
+    [
+        ("results", "401", "results cannot be read: 401"),
+        ("waiting", "n1: ErrImagePull", "a pod does not start on n1: ErrImagePull"),
+        ("ceiling", "403", None),
+    ],
+)
+def test_a_note_is_told_where_it_explains_an_end(topic: str, text: str, line: str | None) -> None:
+    assert told(Record(1.0, "note.Text", {"topic": topic, "text": text})) == line
