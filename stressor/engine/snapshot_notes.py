@@ -8,6 +8,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from stressor.lifeline import replace_file
+
 if TYPE_CHECKING:
     # Preflight asks for the notes: it does not need what takes a snapshot, or recovers an etcd.
     from stressor.engine.snapshot import Snapshot
@@ -23,15 +25,9 @@ def folder_of(state: Path, cluster: str) -> Path:
 
 def note(folder: Path, snapshot: "Snapshot") -> None:
     """Write down that it was taken. Raises OSError."""
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     name = f"{snapshot.at_unix_s:.3f}-{os.getpid()}.json"
     text = json.dumps({"schema_version": SCHEMA_VERSION, **asdict(snapshot)}, indent=2)
-    part = folder / f".{name}.part"
-    with open(
-        os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "w"
-    ) as file:
-        file.write(f"{text}\n")
-    part.replace(folder / name)
+    replace_file(folder / name, f"{text}\n".encode())
 
 
 def newest_unix_s(folder: Path) -> float | None:
