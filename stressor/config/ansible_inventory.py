@@ -99,7 +99,7 @@ class _Asking:
         stdout = self._answer(INVENTORY_PROGRAM, ("-i", self._source(), "--list"), (0,), _doubts)
         try:
             return json.loads(stdout)
-        except ValueError as error:
+        except (ValueError, RecursionError) as error:
             raise self._wrong(f"the answer of {INVENTORY_PROGRAM} is not JSON: {error}") from error
 
     def resolve(self, found: Groups) -> None:
@@ -187,7 +187,7 @@ def _results(stdout: str) -> Iterator[tuple[str, _Told]]:
     for found in _RESULT.finditer(stdout):
         try:
             result, _ = json.JSONDecoder().raw_decode(stdout, found.end())
-        except ValueError:
+        except (ValueError, RecursionError):
             continue  # no result for this host: told as unresolved
         message = result.get("msg")
         if found[2] == "SUCCESS" and isinstance(message, dict):

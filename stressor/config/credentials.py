@@ -65,7 +65,7 @@ def certificate_end(pem: bytes) -> float | None:
 
     try:
         return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
-    except ValueError:
+    except (ValueError, x509.InvalidVersion):
         return None
 
 

@@ -123,11 +123,25 @@ def _proof(data: Mapping[str, object]) -> HostProof | None:
         survivors = tuple(Survivor(**one) for one in rest)  # type: ignore[attr-defined]
     except (KeyError, TypeError, ValueError):
         return None
-    good = isinstance(host, str) and type(stopped) is int and isinstance(took_s, float)
+    good = isinstance(host, str) and _is_count(stopped) and _is_span(took_s)
+    good = good and all(map(_is_sound, survivors))
     contradicts = survivors and state in (HostState.CLEAN, HostState.STOPPED)
     if not good or state not in PROOF_STATES or contradicts:
         return None
     return HostProof(str(host), state, int(str(stopped)), survivors, float(str(took_s)))
+
+
+def _is_sound(one: Survivor) -> bool:
+    texts = all(isinstance(text, str) for text in (one.comm, one.state, one.wchan))
+    return texts and _is_count(one.pid) and _is_span(one.age_s)
+
+
+def _is_count(value: object) -> bool:
+    return type(value) is int and value >= 0
+
+
+def _is_span(value_s: object) -> bool:
+    return isinstance(value_s, float) and 0.0 <= value_s < float("inf")
 
 
 # --- what both ends need

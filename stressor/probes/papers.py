@@ -52,18 +52,18 @@ def certificates(path: str, pem: str) -> tuple[Certificate, ...]:
     from cryptography import x509
 
     try:
-        found = x509.load_pem_x509_certificates(pem.encode())
-    except ValueError:
-        return ()
-    return tuple(
-        Certificate(
-            path,
-            one.not_valid_before_utc.timestamp(),
-            one.not_valid_after_utc.timestamp(),
-            one.subject.rfc4514_string(),
+        # The parts of a certificate are parsed only when they are asked for.
+        return tuple(
+            Certificate(
+                path,
+                one.not_valid_before_utc.timestamp(),
+                one.not_valid_after_utc.timestamp(),
+                one.subject.rfc4514_string(),
+            )
+            for one in x509.load_pem_x509_certificates(pem.encode())
         )
-        for one in found
-    )
+    except (ValueError, x509.InvalidVersion):
+        return ()
 
 
 def parse_place(text: str) -> Place | None:

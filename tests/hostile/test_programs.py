@@ -1,0 +1,96 @@
+"""What Ansible, a run's own socket and certificates say, damaged: read, or refused."""
+
+import base64
+import random
+import socket
+import ssl
+import threading
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+
+from stressor.cli.abort_lines import survived
+from stressor.config.credentials import certificate_end
+from stressor.engine import control
+from stressor.errors import ConfigError
+from stressor.model import HostProof, HostState, Survivor
+from stressor.probes.papers import certificates
+from tests.certificates import certificate
+from tests.config.test_ansible_inventory import RECORDED, listing, read
+from tests.hostile.damage import damaged
+from tests.hostile.test_parsers import SEEDS, each_seed
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
+
+
+@pytest.mark.parametrize("which", ["site.json", "site_values.txt"])
+def test_a_damaged_answer_of_ansible_is_read_or_refused(tmp_path: Path, which: str) -> None:
+    hosts, values = ((RECORDED / name).read_text() for name in ("site.json", "site_values.txt"))
+    assert read(tmp_path, listing(hosts), listing(values)).hosts
+
+    def trial(rng: random.Random) -> None:
+        first = damaged(hosts, rng) if which == "site.json" else hosts
+        second = damaged(values, rng) if which == "site_values.txt" else values
+        with suppress(ConfigError):
+            # Where a variable fails, each is asked for by itself.
+            read(tmp_path, listing(first), *[listing(second)] * 50)
+
+    each_seed(trial)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
+    """Bytes of its DER are others: damage to the text around them is refused at once."""
+    text = certificate(tmp_path / "own", "CN=ann,O=system:masters", 60).read_text()
+    sound = base64.b64decode(text.split("-----")[2])
+    assert certificates("own", ssl.DER_cert_to_PEM_cert(sound))
+
+    def trial(rng: random.Random) -> None:
+        for _ in range(20):
+            der = bytearray(sound)
+            # Version, names and dates stand before the key.
+            der[rng.randrange(200)] = rng.randrange(256)
+            pem = ssl.DER_cert_to_PEM_cert(bytes(der))
+            certificates("own", pem)
+            certificate_end(pem.encode())
+
+    each_seed(trial)
+
+
+def test_i6_a_damaged_word_of_the_run_costs_an_abort_nothing(tmp_path: Path) -> None:
+    proof = HostProof("n1", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "-", 1.5),), 0.5)
+    sound = control.encoded({"proof": asdict(proof)}).decode()
+    with socket.socket(socket.AF_UNIX) as server:
+        with control.short(path := tmp_path / control.NAME) as name:
+            server.bind(name)
+        server.listen()
+        assert control.Proven(proof) in _heard(server, path, sound)
+
+        def trial(rng: random.Random) -> None:
+            *words, last = _heard(server, path, damaged(sound, rng))
+            assert isinstance(last, control.Gone)
+            for word in (one.proof for one in words if isinstance(one, control.Proven)):
+                assert word.took_s is not None
+                assert 0 <= word.took_s < float("inf")
+                assert word.stopped >= 0
+                for one in word.survivors:
+                    assert survived(one)
+                    assert [type(v) for v in asdict(one).values()] == [int, str, str, str, float]
+
+        each_seed(trial)
+
+
+def _heard(server: socket.socket, path: Path, line: str) -> list[control.Word]:
+    """What an abort makes of a run that takes its order, says `line` and ends."""
+    words = list[control.Word]()
+    request = control.Request("ann", "here", "why")
+    asking = threading.Thread(target=control.ask, args=(path, "r1", request, 30.0, words.append))
+    asking.start()
+    connection, _ = server.accept()
+    with connection:
+        next(control.lines_of(connection, 4096))
+        connection.sendall(control.encoded({"run": "r1"}) + line.encode() + b"\n")
+    asking.join(30.0)
+    return words
