@@ -24,8 +24,6 @@ Launch = Callable[..., Run]
 
 MOMENTS = 20
 SAMPLED = 3
-EVERY = int(os.environ.get("STRESSOR_SIGKILL_EVERY", "1"))
-"""Of the records, each so-manyth is tried; the evidence says how many of how many."""
 TRIES = 10
 LATEST_S = 16.0
 """A run with this file is armed after about 2 s, loads from about 8 s on, and is over by 16 s."""
@@ -128,7 +126,7 @@ def kill_upon(bed: Bed, launch: Launch, target: str | int) -> dict[str, object] 
 def test_evidence_sigkill(bed: Bed, launch: Launch, record: Callable[[object], None]) -> None:
     """A gate may stop a run before it has come to its record: that one is tried once more."""
     kills = []
-    for target in targets()[::EVERY]:
+    for target in targets():
         seen = kill_upon(bed, launch, target) or kill_upon(bed, launch, target)
         assert seen is not None, f"two runs ended without {target}"
         kills.append(seen)
