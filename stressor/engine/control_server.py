@@ -106,8 +106,14 @@ class Control:
                 connection.close()
                 continue
             thread = threading.Thread(target=self._answer, args=(connection,), daemon=True)
+            try:
+                thread.start()
+            except RuntimeError:
+                # No thread is left: the caller goes in cold.
+                connection.close()
+                continue
+            # Not before: `close` would raise for a thread that has not begun.
             self._threads.append(thread)
-            thread.start()
 
     def _answer(self, connection: socket.socket) -> None:
         with connection, contextlib.suppress(OSError):

@@ -24,6 +24,7 @@ from stressor.model import HostProof, HostState, StopReason, Survivor
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import a_plan
 from tests.disks import frozen_disk
+from tests.threads import no_threads
 
 WAIT_S = 10.0
 REQUEST = Request("ann", "ssh 10.0.0.9 desk pts/3", "paged")
@@ -108,6 +109,16 @@ def test_the_end_of_the_run_is_said(run: Control, tmp_path: Path) -> None:
     run.close(WAIT_S)
     assert ear.next() == Gone("the run has ended")
     assert not (tmp_path / "control.sock").exists()
+
+
+def test_a_caller_for_whom_there_is_no_thread_costs_neither_the_next_nor_the_end(
+    run: Control, tmp_path: Path
+) -> None:
+    words = list[Word]()
+    with no_threads():
+        ask(tmp_path / "control.sock", "r1", REQUEST, WAIT_S, words.append)
+    assert [type(word) for word in words] == [Gone]
+    assert Ear(tmp_path / "control.sock").next() == Accepted()
 
 
 def test_two_aborts_at_once_hear_both(run: Control, tmp_path: Path) -> None:
