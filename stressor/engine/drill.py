@@ -160,7 +160,7 @@ class Drill:
             fleet.order("kill interrupted")
             raise
         finally:
-            fleet.order("quit")
+            fleet.quit()
             fleet.wait_quit(wait_s)
             fleet.close()
 

@@ -107,6 +107,7 @@ class Fleet:
     _joining: list[Member] = field(default_factory=list, init=False)
     _gone: list[Member] = field(default_factory=list, init=False)
     _answered: threading.Condition = field(default_factory=threading.Condition, init=False)
+    _leaving: bool = field(default=False, init=False)
     _closing: bool = field(default=False, init=False)
 
     def start(self) -> None:
@@ -155,6 +156,12 @@ class Fleet:
             self._answered.wait_for(lambda: not self._silent(hosts, asked_s), timeout=deadline_s)
         return self._silent(hosts, asked_s)
 
+    def quit(self, hosts: Iterable[str] | None = None) -> None:
+        """Tell all members (or those of `hosts`) to quit, without waiting. A host that is still
+        being logged in to is not armed any more: its guard would hold it until the deadline."""
+        self._leaving = True
+        self.order("quit", hosts)
+
     def wait_quit(self, deadline_s: float) -> None:
         """Wait, at most so long, until every guard that was told to quit has answered."""
         with self._answered:
@@ -195,8 +202,8 @@ class Fleet:
         # A member gets the orders to all, and a guard refuses any that comes before its arming.
         with member.lock:
             self.members[host.name] = member
-            if self._closing:
-                # Whoever closed may not have seen it: no guard is armed for a run that is over.
+            if self._leaving or self._closing:
+                # Whoever left may not have seen it: no guard is armed for a run that is over.
                 member.close()
                 return "the run has ended meanwhile"
             self._joining.append(member)

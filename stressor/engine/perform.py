@@ -122,7 +122,7 @@ class Performer:
 
     def _disarm(self) -> None:
         self.starter.halted.set()
-        self.fleet.order("quit")
+        self.fleet.quit()
         self.fleet.wait_quit(DISARM_DEADLINE_S)
         self.fleet.close()
 

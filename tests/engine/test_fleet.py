@@ -150,6 +150,13 @@ def test_no_order_overtakes_the_arming() -> None:
     assert seen == [ev.GuardArmed, ev.GuardAcknowledged]
 
 
+def test_a_host_that_is_reached_after_the_others_were_told_to_quit_is_not_armed() -> None:
+    with started(Machine((Transport.PARAMIKO, "127.0.0.1"))) as (fleet, _, events):
+        fleet.quit()
+        fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
+        assert events.get(timeout=30.0) == ev.GuardRefused(0.0, "n1", "the run has ended meanwhile")
+
+
 def boasting(line: str) -> tuple[str, ...]:
     """A guard that proves what nobody has ordered yet, each time it is spoken to."""
     number = int(line.split()[0])
@@ -442,6 +449,6 @@ def test_what_a_guard_leaves_when_it_quits_is_kept(said: str, late_s: dict[str, 
     with started(Leaving()) as (fleet, _, events):
         fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
         assert isinstance(events.get(timeout=30.0), ev.GuardArmed)
-        fleet.order("quit")
+        fleet.quit()
         fleet.wait_quit(10.0)
         assert fleet.late_s == late_s

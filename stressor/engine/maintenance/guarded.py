@@ -137,9 +137,9 @@ class Guarded:
         loaded = {host.name: host for host in hosts if self._loaded}
         try:
             self.fleet.order("kill over", loaded)
-            self.fleet.order("quit", {host.name for host in self.hosts} - {*loaded})
+            self.fleet.quit({host.name for host in self.hosts} - {*loaded})
             unproven = self._unproven(loaded)
-            self.fleet.order("quit", loaded)
+            self.fleet.quit(loaded)
             proofs = each(lambda one: self.killer.kill(one, self.fleet.run, "over", None), unproven)
             self.fleet.wait_quit(QUIT_WAIT_S)
         finally:
