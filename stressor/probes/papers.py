@@ -74,6 +74,8 @@ def parse_place(text: str) -> Place | None:
     device, free_kib = _row(facts.all("k"))
     _, free_inodes = _row(facts.all("i"))
     on, inode = map(whole, (facts.one("db") or "").partition(":")[::2])
+    if on is not None and not 0 <= on < 2**63:
+        on = None  # No dev_t: major(3) would raise.
     return Place(
         Storage(None if free_kib is None else free_kib * 1024, free_inodes, device),
         None if on is None or inode is None else (on, inode),

@@ -1,6 +1,7 @@
 """A member by what a playbook brings: recorded answers in, facts out."""
 
 import http.server
+import re
 import shlex
 import subprocess
 import threading
@@ -11,6 +12,7 @@ import pytest
 
 from stressor.core.diagnosis import diagnose
 from stressor.core.member import MemberFacts, MemberState, Try
+from stressor.probes.papers import parse_place
 from stressor.probes.played import Question, command, member
 
 RECORDED = Path(__file__).parent / "fixtures" / "member"
@@ -106,3 +108,10 @@ def test_the_script_asks_twice_and_for_the_health(url: str) -> None:
     assert 5.0 <= second.at_s - first.at_s < 20.0
     assert own.health is not None
     assert own.health.ok
+
+
+@pytest.mark.parametrize("device", ["-1", "9" * 20])
+def test_a_number_that_is_no_device_is_no_db(device: str) -> None:
+    text, count = re.subn(r"(?m)^db=\d+", f"db={device}", PLACE)
+    found = parse_place(text)
+    assert (count, found is not None and found.db) == (1, None)
