@@ -116,7 +116,8 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
         if aim.confirm is not None:
             refuse_stranger(chosen.state_dir, inventory, kube)
     except KubeError as error:
-        raise Refused(str(error)) from error
+        why = f"the API does not say which cluster it is: {error}"
+        raise Refused(f"{why}. Next: stressor diagnose") from error
     hand = stagehand(str(chosen.inventory_path)) if aim.via == "ansible" else None
     here = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     site = RealSite(inventory.hosts, reach, kube, diagnoser(False).diagnose, here, hand)
