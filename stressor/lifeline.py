@@ -22,6 +22,7 @@ from typing import Any
 
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
+from stressor.system import exists
 
 SCHEMA = 1
 RUNS_KEPT = 20
@@ -194,7 +195,7 @@ def refresh(state: Path, cluster: str, hosts: tuple[Host, ...], now_unix_s: floa
     file is damaged: its runs would be lost in silence."""
     path = path_of(state, cluster)
     with _locked(path):
-        known = read(path) if path.exists() else Lifeline(cluster, now_unix_s, ())
+        known = read(path) if exists(path) else Lifeline(cluster, now_unix_s, ())
         named = {host.name for host in hosts}
         needed = {name for run in known.open_runs for name in run.hosts} - named
         kept = tuple(host for host in known.hosts if host.name in needed)

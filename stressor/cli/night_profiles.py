@@ -36,6 +36,7 @@ from stressor.report.lines import ascii_only
 from stressor.report.night import ENDED, Night
 from stressor.report.profiles import headings
 from stressor.report.slower import Slower, slower
+from stressor.system import memory_file
 
 SECONDS = 15
 """The shipped density phase holds its load for 20 s. A kubelet at a quarter of a core gives 375
@@ -122,7 +123,7 @@ def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[R
         yield lambda _ran: None
         return
     # Memory, and a session of its own, as for the run.
-    with open(os.memfd_create("stressor-profiles"), "r+b") as out:
+    with open(memory_file("stressor-profiles"), "r+b") as out:
         child = subprocess.Popen(
             how.argv,
             env=env,

@@ -5,7 +5,6 @@ could fill up, no disk. What it prints goes to where this process prints.
 """
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -18,6 +17,7 @@ import click
 
 from stressor.report import read
 from stressor.report.night import ENDED, SIGNALLED
+from stressor.system import memory_file
 
 PASSED = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _ASK_S = 0.2
@@ -47,7 +47,7 @@ def followed(
     began_s = time.monotonic()
     with _Passing().taking_signals() as passing:
         # Memory: of a disk that hangs, the run's last words could not get rid.
-        with open(os.memfd_create("stressor-run"), "r+b") as out:
+        with open(memory_file("stressor-run"), "r+b") as out:
             # In a session of its own: else a Ctrl-C at the terminal would reach it twice, and the
             # second one leaves more than the first: units of etcd that a recovery has stopped.
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)

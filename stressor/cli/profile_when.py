@@ -17,6 +17,7 @@ from stressor.cli.following import Growing
 from stressor.cli.lifelines import may_live
 from stressor.errors import Refused
 from stressor.lifeline import RunEntry, path_of, read
+from stressor.system import exists
 
 BEGIN_S = 900.0
 """How long somebody who waits for a phase waits for its run: that may drill and inspect first."""
@@ -149,7 +150,7 @@ def _refuse_ended(follower: Follower, live: RunEntry | None) -> None:
 def _live(state: Path, cluster: str) -> RunEntry | None:
     """The one that began last."""
     path = path_of(state, cluster)
-    live = may_live(read(path).open_runs, time.time()) if path.exists() else ()
+    live = may_live(read(path).open_runs, time.time()) if exists(path) else ()
     return max(live, key=lambda run: run.started_unix_s, default=None)
 
 

@@ -16,6 +16,7 @@ from stressor.history.store import Store, open_store
 from stressor.journal import encode, read
 from stressor.lifeline import journal_path, state_dir
 from stressor.report.past import past
+from stressor.system import exists
 
 store_option = click.option(
     "--store", metavar="FILE", help="The history. Default: history.db in the state folder."
@@ -75,6 +76,6 @@ def as_dict(record: object) -> dict[str, object]:
 def is_there(where: str) -> bool:
     """Whether there is a store, as far as that can be said of a URL."""
     try:
-        return "://" in where or Path(where).exists()
+        return "://" in where or exists(Path(where))
     except OSError as error:
         raise ConfigError((f"{where}: cannot be read: {error.strerror}",)) from error

@@ -17,6 +17,7 @@ from stressor.config.values import plain, text
 from stressor.config.yamlfile import Document, Mistake, did_you_mean, read_yaml, refuse
 from stressor.errors import ConfigError
 from stressor.log import Level
+from stressor.system import exists
 
 PROJECT_FILE = "stressor.yaml"
 SYSTEM_FILE = Path("/etc/stressor/config.yaml")
@@ -196,7 +197,7 @@ def home(env: Mapping[str, str]) -> Path:
 
 def _exists(path: Path) -> bool:
     try:
-        return path.exists()
+        return exists(path)
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
 

@@ -28,6 +28,7 @@ from stressor.core.quorum import may_recover
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase
 from stressor.probes import SIGNALS
+from stressor.system import exists
 from stressor.workloads import WORKLOADS
 
 SCHEMA = 1
@@ -88,7 +89,7 @@ def read_plan(path: Path) -> PlanFile:
 def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
     """Write the plan as a whole or not at all, with mode 0600. Raises ConfigError when `path`
     exists, unless `force` and it is a plan file, and when the disk refuses."""
-    if force and path.exists() and not is_plan_file(path):
+    if force and exists(path) and not is_plan_file(path):
         # A phase file named by mistake would be gone.
         raise ConfigError((f"{path}: is no plan file, and is not replaced: name another file",))
     document = _data(plan)

@@ -24,6 +24,7 @@ from stressor.profiles.collection import (
 from stressor.profiles.decode import Profile, decode
 from stressor.profiles.program import program
 from stressor.profiles.wire import MOST_GZIP_BYTES
+from stressor.system import exists
 
 T = TypeVar("T")
 
@@ -80,7 +81,7 @@ def trim(root: Path, kept: int = KEPT, most_bytes: int = MOST_KEPT_BYTES) -> Non
         # Another one may be at the same work.
         with contextlib.suppress(ProfileError, OSError):
             found = load(path)
-            if (path / KEEP).exists():
+            if exists(path / KEEP):
                 continue
             files = [one for one in _files(path, found) if one.is_file()]
             counts[found.phase] += 1

@@ -28,6 +28,7 @@ from stressor.remote.base import Completed, Remote
 from stressor.remote.command import last_line
 from stressor.remote.endpoint import Endpoint, ask_for_lines
 from stressor.remote.local import LocalRemote
+from stressor.system import exists
 
 BUDGET_S = 3600.0
 """For all of it: 8 GiB, the largest db that etcd's makers suggest, at 3 MiB/s."""
@@ -150,7 +151,7 @@ class Taker:
 
 def refuse_taken(path: Path) -> None:
     """Raise Refused where something lies at `path`."""
-    if path.exists() or path.is_symlink():
+    if exists(path) or path.is_symlink():
         raise Refused(f"{path} is there already: nothing is written over it")
 
 

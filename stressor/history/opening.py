@@ -18,6 +18,7 @@ from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 from stressor.checks.blast_radius import is_network, mount_of
 from stressor.errors import ConfigError, HistoryError
 from stressor.history.tables import REVISION_TABLE, REVISIONS
+from stressor.system import exists
 
 BUSY_S = 30.0
 """How long a writer waits for another one. A run is written in milliseconds."""
@@ -176,8 +177,8 @@ def _file(path: Path) -> Engine:
     refuse_network(path)
     try:
         # In this order: whoever makes the store meanwhile has the file before its log.
-        logged = Path(f"{path}-wal").exists()
-        if not path.exists():
+        logged = exists(Path(f"{path}-wal"))
+        if not exists(path):
             if logged:
                 raise ConfigError((f"{path}-wal: {_ORPHAN}",))
             _make(path)

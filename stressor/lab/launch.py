@@ -57,6 +57,8 @@ def launch(
 
 def signal_process(process: Process, number: signal.Signals) -> bool:
     """Send `number` to exactly this process; False when it is gone."""
+    if not hasattr(os, "pidfd_open"):
+        return _signal_by_pid(process, number)
     try:
         handle = os.pidfd_open(process.pid)
     except ProcessLookupError:
@@ -70,6 +72,16 @@ def signal_process(process: Process, number: signal.Signals) -> bool:
         return False
     finally:
         os.close(handle)
+
+
+def _signal_by_pid(process: Process, number: signal.Signals) -> bool:
+    """For a Python without pidfds, as conda-forge's: a moment lies between look and signal."""
+    try:
+        if there := alive(process):
+            os.kill(process.pid, number)
+    except ProcessLookupError:
+        return False
+    return there
 
 
 def reap() -> None:

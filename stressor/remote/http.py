@@ -80,8 +80,8 @@ def post_for_lines(
     reader = _Reader(stream, Deadline.after(deadline_s), silence_s)
     _send(stream, f"POST {path}", body, host, min(deadline_s, silence_s))
     rest = b""
+    response = _response(io.BufferedReader(reader))
     try:
-        response = http.client.HTTPResponse(_File(io.BufferedReader(reader)), method="GET")  # type: ignore[arg-type]
         response.begin()
         if response.status != 200:
             said = response.read(_LINE_BYTES).decode("utf-8", "replace")
@@ -96,6 +96,8 @@ def post_for_lines(
         _require_whole(response)
     except (http.client.HTTPException, ValueError) as error:
         raise HttpError(f"not a whole HTTP answer: {error!r}") from error
+    finally:
+        response.close()
     if rest:
         yield rest
 
@@ -144,8 +146,8 @@ def _send(
 
 def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
     """Read one answer, head and body. Raises HttpError."""
+    response = _response(file)
     try:
-        response = http.client.HTTPResponse(_File(file), method="GET")  # type: ignore[arg-type]
         response.begin()
         body = response.read(limit_bytes + 1)
         if len(body) > limit_bytes:
@@ -154,6 +156,13 @@ def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
         return HttpAnswer(response.status, body, reusable=not response.will_close)
     except (http.client.HTTPException, ValueError) as error:
         raise HttpError(f"not a whole HTTP answer: {error!r}") from error
+    finally:
+        response.close()
+
+
+def _response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
+    """To be closed: the collector may close its file first, of which Python 3.13 complains."""
+    return http.client.HTTPResponse(_File(file), method="GET")  # type: ignore[arg-type]
 
 
 def _require_whole(response: http.client.HTTPResponse) -> None:

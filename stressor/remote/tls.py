@@ -5,7 +5,6 @@ standard library takes them from a file only, so the file is an anonymous one of
 (memfd_create(2)), which no folder shows and which is gone when it is closed.
 """
 
-import os
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -14,6 +13,7 @@ from typing import TypeVar
 
 from stressor.errors import RemoteError
 from stressor.remote.base import Stream
+from stressor.system import memory_file
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ def context(authorities: str, certificate: str = "", key: str = "") -> ssl.SSLCo
 
 
 def _load(made: ssl.SSLContext, pem: bytes) -> None:
-    with open(os.memfd_create("stressor", os.MFD_CLOEXEC), "wb") as file:
+    with open(memory_file("stressor"), "wb") as file:
         file.write(pem)
         file.flush()
         made.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -48,9 +48,9 @@ def test_pods_are_listed_only_where_a_kubelet_is_silent(api: MemoryApi) -> None:
 def test_a_node_that_is_down_keeps_nobody_waiting(api: MemoryApi) -> None:
     """The API server dials it for long."""
     api.add_node("w-0", ready="False")
-    asked = list[str]()
-    each(FakeKube(api), FakeKube(api).nodes(deadline_s=1.0), lambda n, _: asked.append(n), 5.0)
-    assert asked[-1] == "w-0"
+    # In the order of their turns; which of several threads begins first is chance.
+    asked = each(FakeKube(api), FakeKube(api).nodes(deadline_s=1.0), lambda n, _: n, 5.0)
+    assert list(asked) == ["w-1", "w-2", "w-0"]
 
 
 def test_i4_who_was_not_asked_in_time_is_told_from_who_is_silent(api: MemoryApi) -> None:

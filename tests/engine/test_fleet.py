@@ -322,13 +322,11 @@ def test_i1_a_reader_that_fails_is_a_guard_lost_and_not_silence(
     with watched() as (fleet, remote, machine):
         remote.may_open.set()
         assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
-        monkeypatch.setattr(machine.opened[0], "receive", lambda: 1 // 0)
+        monkeypatch.setattr(machine.opened[0], "receive", lambda: 1 / 0)
         machine.opened[0].say("2 ok beat")
         event = fleet.events.get(timeout=30.0)
     assert isinstance(event, ev.GuardLost)
-    assert event.reason == (
-        "nobody reads its channel: ZeroDivisionError: integer division or modulo by zero"
-    )
+    assert event.reason == "nobody reads its channel: ZeroDivisionError: division by zero"
 
 
 def test_no_guard_is_armed_for_a_run_that_has_ended_meanwhile() -> None:

@@ -28,7 +28,10 @@ for one in commands(stressor):
     stressor.main([*one.command_path.split()[1:], "--help"], "stressor", standalone_mode=False)
 """
 FAST = "not lab and not ssh and not slow and not evidence"
-OF_LIBRARY = ("tests/contract/kube", "tests/journal", "tests/lifeline", "tests/log")
+OF_LIBRARY = (
+    *("tests/contract/kube", "tests/journal", "tests/lifeline", "tests/log"),
+    *("tests/cli/test_nightly.py", "tests/test_system.py"),
+)
 ABORT = "tests/cli/test_abort_contract.py::test_at_the_same_time_and_after_the_end_it_is_clean"
 
 
