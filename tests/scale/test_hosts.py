@@ -10,7 +10,7 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
@@ -37,6 +37,8 @@ from tests.scale.plane import Plane, plane
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3000)]
 COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100,200").split(",")))
 LOADED = 3
+ASKERS = 2
+"""Threads that share the client while load runs: one looks at pods, one renews the Lease."""
 PROVABLE = 50
 """A host has 2 s for its scan. More of them on two cores may not make it, and the run says so."""
 
@@ -55,7 +57,11 @@ def test_evidence_soak(record: Callable[[object], None], tmp_path: Path) -> None
     # The first sixth fills the gates' windows of five minutes.
     early, late = seen["sixths"][1], seen["sixths"][-1]
     assert late["memory_bytes"] < early["memory_bytes"] + 4 * 2**20
-    assert late["descriptors"] <= early["descriptors"]
+    # The client keeps one more connection to the API from the first time that two threads ask at
+    # once, which may be at any time.
+    others = [one["descriptors"] - one["api_connections"] for one in (early, late)]
+    assert others[1] <= others[0]
+    assert late["api_connections"] <= early["api_connections"] + ASKERS - 1
     assert late["threads"] <= early["threads"]
     assert seen["journal_bytes"] < seen["foretold_bytes"]
     record(seen)
@@ -79,7 +85,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
         on_its_own_machine(run.pid)
         wait_for(lambda: " LOAD " in log.read_text() or run.poll(), 200.0, log.read_text)
         before_s = cpu_s(run.pid)
-        sixths = [_held(run, log, length_s / 6) for _ in range(6)]
+        sixths = [_held(run, log, length_s / 6, api.api_url) for _ in range(6)]
         cores = (cpu_s(run.pid) - before_s) / length_s
         run.send_signal(signal.SIGINT)
         assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[
@@ -118,7 +124,7 @@ def _planned(api: Plane, bed: Bed, state: Path, length_s: int) -> Plan:
     return plan
 
 
-def _held(run: subprocess.Popen[bytes], log: Path, span_s: float) -> dict[str, int]:
+def _held(run: subprocess.Popen[bytes], log: Path, span_s: float, api_url: str) -> dict[str, int]:
     """What the process holds, as the medians of fifteen looks."""
     own, looks = Path(f"/proc/{run.pid}"), defaultdict(list)
     for _ in range(15):
@@ -127,8 +133,20 @@ def _held(run: subprocess.Popen[bytes], log: Path, span_s: float) -> dict[str, i
         pages = int((own / "statm").read_text().split()[1])
         looks["memory_bytes"].append(pages * os.sysconf("SC_PAGE_SIZE"))
         looks["descriptors"].append(len(os.listdir(own / "fd")))
+        looks["api_connections"].append(_connections(own, int(api_url.rpartition(":")[2])))
         looks["threads"].append(len(os.listdir(own / "task")))
     return {name: int(median(found)) for name, found in looks.items()}
+
+
+def _connections(own: Path, port: int) -> int:
+    """Its sockets to that port, by tcp and fd of proc(5)."""
+    rows = (line.split() for line in (own / "net/tcp").read_text().splitlines()[1:])
+    sockets = {f"socket:[{row[9]}]" for row in rows if row[2].endswith(f":{port:04X}")}
+    held = set()
+    for link in (own / "fd").iterdir():
+        with suppress(FileNotFoundError):
+            held.add(os.readlink(link))
+    return len(held & sockets)
 
 
 def _times(journal: Journal) -> dict[str, float | None]:
