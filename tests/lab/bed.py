@@ -109,9 +109,13 @@ class Bed:
         up = self.stressor("lab", "up", timeout_s=300)
         assert up.returncode == 0, up.stderr
         if any(fault in healed for fault in PODLESS):
-            self._await_controllers()
-            for host in self.load_hosts:
-                self._await_pod(host)
+            self.settle()
+
+    def settle(self) -> None:
+        """Wait until controllers and kubelets work again, after the API was away."""
+        self._await_controllers()
+        for host in self.load_hosts:
+            self._await_pod(host)
 
     def kubectl(self, *argv: str, stdin: str | None = None) -> str:
         """The lab's kubectl, as its administrator."""

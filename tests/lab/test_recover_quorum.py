@@ -27,10 +27,12 @@ LOSSES = {"incident-003": incident, "every etcd dead, units stopped": all_dead}
 
 
 @pytest.fixture
-def known(bed: Bed) -> Bed:
-    """The lab, whose lifeline file is written: preflight does it, whatever it says."""
+def known(bed: Bed) -> Iterator[Bed]:
+    """The lab, whose lifeline file is written: preflight does it, whatever it says. Its controllers
+    come back later than its quorum, and the next test may start a run at once."""
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
-    return bed
+    yield bed
+    bed.settle()
 
 
 def test_a_quorum_of_dead_members_comes_back(known: Bed) -> None:
