@@ -18,6 +18,8 @@ def exists(path: Path) -> bool:
         if error.errno not in _ABSENT:
             raise
         return False
+    except ValueError:
+        return False  # A NUL in it: no file has such a name.
     return True
 
 

@@ -11,6 +11,7 @@ from stressor.system import exists, memory_file
 def test_what_cannot_be_looked_at_is_not_absent(tmp_path: Path) -> None:
     (file := tmp_path / "file").touch()
     assert [exists(one) for one in (file, tmp_path / "none", file / "none")] == [True, False, False]
+    assert not exists(tmp_path / "a\0b")
     with pytest.raises(OSError, match="too long"):
         exists(tmp_path / ("x" * 300))
 

@@ -162,6 +162,7 @@ def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
 
 def _response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
     """To be closed: the collector may close its file first, of which Python 3.13 complains."""
+    # Its stub asks for a socket; it calls `makefile` alone, which `_File` has.
     return http.client.HTTPResponse(_File(file), method="GET")  # type: ignore[arg-type]
 
 
