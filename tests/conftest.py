@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from tests.evidence.sources import digest
 from tests.lab.bed import Bed
+from tests.provenance import describe_machine, read_commit
 from tests.sampling import Sampling
 
 DEFAULT_SPINDLE_MS = "1"
@@ -54,19 +54,16 @@ def lab() -> Bed:
 
 @pytest.fixture
 def record(request: pytest.FixtureRequest) -> Callable[[object], None]:
-    """Write an evidence file: docs/evidence/NAME.json, with date and revision."""
+    """Write an evidence file: docs/evidence/NAME.json, with commit, date and machine."""
 
     def write(figures: object) -> None:
         name = request.node.name.removeprefix("test_evidence_").replace("_", "-")
-        revision = subprocess.run(
-            ("git", "rev-parse", "--short", "HEAD"), capture_output=True, text=True, check=True
-        ).stdout.strip()
         today = datetime.datetime.now(tz=datetime.UTC).date().isoformat()
         document = {
             "evidence": name,
             "date": today,
-            "revision": revision,
-            "sources": digest(name),
+            "revision": read_commit(),
+            "machine": describe_machine(),
             "figures": figures,
         }
         folder = Path(__file__).resolve().parents[1] / "docs" / "evidence"

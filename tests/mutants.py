@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "one armed guard is enough": ("run", "not state.armed >= frozenset(state.plan.guarded)", "0"),

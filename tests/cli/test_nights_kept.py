@@ -3,13 +3,14 @@
 import json
 from pathlib import Path
 
+import grimp
 import pytest
 
 from stressor.cli import nights_kept, nights_store
+from stressor.core import kept
 from stressor.core.changepoint import Rules
 from stressor.core.tonight import tonight
 from stressor.history.store import open_store
-from tests.evidence.sources import reached
 from tests.history.nights import FIXED, SLOWER, night
 
 RULES = Rules()
@@ -56,5 +57,6 @@ def test_what_another_program_has_kept_is_not_used(where: str) -> None:
 def test_whichever_code_judges_counts() -> None:
     """All of core that a judgement needs: a change of any of it makes what was kept void."""
     names = {Path(str(module.__file__)).name for module in nights_kept.JUDGES}
-    needed = {path.name for path in reached(("stressor.core.kept",)) if path.parent.name == "core"}
-    assert names == needed - {"__init__.py"}
+    imported = grimp.build_graph("stressor", cache_dir=None).find_upstream_modules(kept.__name__)
+    in_core = {name for name in imported if name.startswith("stressor.core.")} | {kept.__name__}
+    assert names == {f"{name.rpartition('.')[2]}.py" for name in in_core}

@@ -5,7 +5,7 @@ the console blocks of tutorial and runbooks by tests/lab."""
 import re
 from collections.abc import Iterator
 
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 _TUTORIAL = "lab/test_tutorial.py::test_the_tutorial_is_what_happens"
 _DIST = "package/test_dist.py"

@@ -12,7 +12,7 @@ import click
 from stressor.main import stressor
 from tests.docs.commands import NOT_RUN, RUN_BY, shown
 from tests.docs.names import names
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 _COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
 

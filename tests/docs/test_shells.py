@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.child import run
-from tests.evidence.sources import ROOT
 from tests.live.test_verbs import STRESSOR, terminal, written
+from tests.paths import ROOT
 from tests.report import journals
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]

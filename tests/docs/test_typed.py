@@ -25,7 +25,7 @@ from stressor.main import VERBS
 from stressor.profiles.collection import Collection, Recording, State
 from stressor.profiles.components import Component
 from tests.docs.commands import ELSEWHERE
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 from tests.report import journals
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]

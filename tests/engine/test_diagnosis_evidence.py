@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from stressor.lab.places import places
+from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.engine.diagnosis_runs import RUNS, SEED, Case, cases, play
 from tests.etcd_loads import Ground, ground
 from tests.etcds import binary
 from tests.evidence import diagnosis_page
-from tests.evidence.progress import keep, so_far
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 from tests.sshd import Sshd, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -47,7 +47,7 @@ def test_evidence_diagnosis(sshd: Sshd, tmp_path: Path, record: Callable[[object
     when a member does not come back. The next call goes on where this one ended, and asks again
     where there was no answer: this machine was too busy then."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
-    done = so_far(folder, "diagnosis")
+    done = load_checkpoint(folder, "diagnosis")
     with replaceable(tmp_path) as current:
         for case in cases():
             before = done.get(str(case), {"answered": False, "tries": 0})
@@ -56,7 +56,7 @@ def test_evidence_diagnosis(sshd: Sshd, tmp_path: Path, record: Callable[[object
                 seen["tries"] = before["tries"] + 1
                 done[str(case)] = without_facts(folder, case, seen)
                 print(done[str(case)], flush=True)
-                keep(folder, "diagnosis", done)
+                save_checkpoint(folder, "diagnosis", done)
     runs = [done[str(case)] for case in cases() if str(case) in done]
     record({"seed": SEED, "of": len(cases()), "runs": runs})
     written = json.loads((ROOT / "docs" / "evidence" / "diagnosis.json").read_text())

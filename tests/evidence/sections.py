@@ -8,7 +8,7 @@ from typing import Any
 from bench.section import placed
 from stressor.report.markdown import table
 from tests.evidence.curves import Curve, drawn
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 
 def _sim(seen: dict[str, Any]) -> Iterator[str]:

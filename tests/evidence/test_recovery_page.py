@@ -3,7 +3,7 @@
 import json
 
 from tests.evidence import recovery_page
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 
 def test_the_page_is_that_of_the_evidence() -> None:

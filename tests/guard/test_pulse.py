@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 _ASKED = """
 . "$0"

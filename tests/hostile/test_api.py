@@ -14,9 +14,9 @@ from stressor.kube.transport import Request, Response
 from stressor.kube.verbs import ApiKube
 from stressor.testing.kube import MemoryApi
 from tests.engine.test_start import Bench
-from tests.evidence.sources import ROOT
 from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import SEEDS, each_seed
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 RECORDED = {

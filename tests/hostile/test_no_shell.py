@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 SHELLS = ("sh", "/bin/sh", "bash", "dash")
 _RUNS = re.compile(r'"-[a-z]*c"|script_argv\(')

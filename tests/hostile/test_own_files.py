@@ -20,9 +20,9 @@ from stressor.errors import ConfigError
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.remote.trust import parse_known_hosts
 from tests.config.test_planfile import PLAN
-from tests.evidence.sources import ROOT
 from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import SEEDS, each_seed, recorded
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 KUBECONFIG = """\

@@ -43,8 +43,8 @@ from stressor.report.page.render import render
 from stressor.report.screen.board import Board
 from stressor.report.screen.frame import View, frame, heartbeat
 from stressor.workloads import workload
-from tests.evidence.sources import ROOT
 from tests.hostile.damage import damaged
+from tests.paths import ROOT
 from tests.report import journals
 
 SEEDS = range(*map(int, os.environ.get("STRESSOR_FUZZ_SEEDS", "0:60").split(":")))

@@ -11,8 +11,8 @@ from stressor.cli import nights_store
 from stressor.core.changepoint import Rules
 from stressor.core.past import PastRun
 from stressor.history.store import open_store
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
+from tests.paths import ROOT
 
 SUITE = ROOT / "phases" / "smoke.yaml"
 QUIET = 12

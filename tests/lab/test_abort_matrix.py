@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.places import places
+from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.evidence import abort_page
-from tests.evidence.progress import keep, so_far
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed, Run
 from tests.lab.conftest import launching
 from tests.lab.matrix import SEED, Case, cases, play, sample
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -33,16 +33,16 @@ def test_a_sampled_case(bed: Bed, launch: Launch, case: Case) -> None:
 @pytest.mark.evidence
 @pytest.mark.timeout(LIMIT_S + 400)
 def test_evidence_abort(bed: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
-    """As many cases as an hour gives; the next call goes on there, as long as the code is the same.
+    """As many cases as an hour gives; the next call at the same commit resumes there.
     One that fails is recorded as such, and the others are still played."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
-    done = so_far(folder, "abort")
+    done = load_checkpoint(folder, "abort")
     for case in cases():
         if str(case) not in done and time.monotonic() < end_s:
             (logs := tmp_path / str(case)).mkdir()
             done[str(case)] = tried(bed, logs, case)
             print(case, done[str(case)], flush=True)
-            keep(folder, "abort", done)
+            save_checkpoint(folder, "abort", done)
     played = [done[str(case)] for case in cases() if str(case) in done]
     record({"seed": SEED, "of": len(cases()), "cases": played})
     written = json.loads((ROOT / "docs" / "evidence" / "abort.json").read_text())

@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 

@@ -8,11 +8,11 @@ from collections.abc import Callable
 import pytest
 
 from stressor.lab.places import places
+from tests.checkpoints import load_checkpoint, locate_checkpoint, save_checkpoint
 from tests.evidence import nightly_page as page
-from tests.evidence.progress import keep, so_far
-from tests.evidence.sources import ROOT, digest
 from tests.lab.bed import Bed
 from tests.lab.nights import CORES, TAKES_S, figures, kubelets, planned, play, trouble
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 
@@ -22,17 +22,17 @@ LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 
 @pytest.mark.timeout(LIMIT_S + TAKES_S + 60)
 def test_evidence_nightly(bed: Bed, record: Callable[[object], None]) -> None:
-    """As many nights as an hour gives; the next call goes on there, as long as what judges is the
-    same. Kubelets are slowed down for a moment at once, and the page is made after each night: what
-    is wrong with them is not to be found out after an hour."""
+    """Runs for up to an hour; a second call at the same commit resumes. The kubelets are throttled
+    once at the start and the page is rendered after each night, so that faults show up early."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
-    done, store = so_far(folder, "nightly"), folder / f"nightly-{digest('nightly')[:16]}.db"
+    done = load_checkpoint(folder, "nightly")
+    store = locate_checkpoint(folder, "nightly").with_suffix(".db")
     with kubelets(bed) as share:
         share(CORES)
         while (plan := planned([*done.values()])) and time.monotonic() < end_s:
             share(plan.cores)
             done[str(len(done))] = night = play(bed, store, plan)
-            keep(folder, "nightly", done)
+            save_checkpoint(folder, "nightly", done)
             print(len(done), {**night, "told": len(night["told"])}, flush=True)
             assert not (why := trouble([*done.values()])), why
             if night["figures"]:

@@ -9,7 +9,6 @@ import pytest
 
 from stressor.lab.flavours import Flavour
 from tests.evidence import recovery_page
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
 from tests.lab.recovery import (
     RECOVER_LIMIT_S,
@@ -20,6 +19,7 @@ from tests.lab.recovery import (
     lab,
     played,
 )
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 TIMES = 5

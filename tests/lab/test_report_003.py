@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from stressor.lab.places import SCRATCH
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed, Run, wait_for
 from tests.lab.recovery import lab as verb
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(1200)]
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.live.terminal import LEAVE
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed, wait_for
 from tests.lab.conftest import cpu_phases
 from tests.lab.tutorial import Operator, difference, exchanges
 from tests.live.test_verbs import STRESSOR, terminal
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 

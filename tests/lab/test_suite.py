@@ -11,8 +11,8 @@ from stressor.config.phases import load_suite
 from stressor.core.needs import go_on
 from stressor.model import Verdict
 from stressor.report.phases import NOT_RUN
-from tests.evidence.sources import ROOT
 from tests.lab.bed import Bed
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 

@@ -9,8 +9,8 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from tests.evidence.sources import ROOT
 from tests.lab.bed import wait_for
+from tests.paths import ROOT
 
 TOXICS = {
     "slow": ("latency", {"latency": 300}),

@@ -16,7 +16,7 @@ from stressor.report.screen.board import Board
 from stressor.report.screen.frame import Line, Tone, View, frame, heartbeat
 from stressor.testing.incident import incident
 from stressor.testing.recorded import records
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 from tests.report import journals as j
 
 

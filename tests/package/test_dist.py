@@ -14,7 +14,7 @@ import pytest
 from stressor import __version__, shipped
 from stressor.lab import rootfs
 from stressor.lab.places import places
-from tests.evidence.sources import ROOT
+from tests.paths import ROOT
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(1200)]
 DIST = ROOT / "dist"

@@ -16,11 +16,11 @@ from stressor.lab.simulated import header
 from stressor.report.page.render import render
 from stressor.testing.incident import incident
 from tests.evidence import sections
-from tests.evidence.sources import ROOT
 from tests.live.test_screen import story
 from tests.live.test_verbs import append, written
 from tests.page.soak import soak
 from tests.page.test_page import hostile, suite
+from tests.paths import ROOT
 from tests.report import journals as j
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]

@@ -21,9 +21,9 @@ from stressor.cli.runs import journal_of
 from stressor.core import events as ev
 from stressor.errors import ConfigError
 from stressor.report.screen.frame import View
-from tests.evidence.sources import ROOT
 from tests.live.test_verbs import A_RUN, STRESSOR, append, written
 from tests.page.test_browser import BROWSER
+from tests.paths import ROOT
 from tests.report import journals as j
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]

@@ -27,8 +27,8 @@ from stressor.kube.base import Kube
 from stressor.model import Plan
 from tests.engine.test_start import Bench
 from tests.evidence import sections
-from tests.evidence.sources import ROOT
 from tests.lab.bed import wait_for
+from tests.paths import ROOT
 from tests.scale.plane import Plane, plane
 
 LOADED = 100

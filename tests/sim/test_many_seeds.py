@@ -1,5 +1,5 @@
 """`make evidence-sim`: as many seeds as the time gives. The next call goes on after the last one,
-as long as decider and simulation are the same."""
+if the commit is the same."""
 
 import os
 import time
@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.places import places
-from tests.evidence import progress, sections
+from tests.checkpoints import load_checkpoint, save_checkpoint
+from tests.evidence import sections
 from tests.mutants import MUTANTS, caught
 from tests.simulations import trial
 
@@ -21,7 +22,7 @@ BATCH = 200
 @pytest.mark.timeout(0)
 def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
     folder = places().cache / "evidence"
-    done = progress.so_far(folder, "sim").get("all", {"seeds": 0, "took_s": 0.0, "ends": {}})
+    done = load_checkpoint(folder, "sim").get("all", {"seeds": 0, "took_s": 0.0, "ends": {}})
     end_s = time.monotonic() + 60 * float(os.environ["STRESSOR_SIM_MINUTES"])
     while (began_s := time.monotonic()) < end_s:
         codes = (trial(done["seeds"] + n).exit_code for n in range(BATCH))
@@ -32,7 +33,7 @@ def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
             "took_s": took_s,
             "ends": ends + Counter(done["ends"]),
         }
-        progress.keep(folder, "sim", {"all": done})
+        save_checkpoint(folder, "sim", {"all": done})
     mutants = {name: caught(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
     assert all(mutants.values()), mutants
     record({**done, "mutants": mutants})
