@@ -124,7 +124,7 @@ def open_source(
     hosts = open_inventory(chosen.inventory_path)
     known(hosts)
     wanted = names(asked.phases)
-    suite = choose_phases(load_suite(path, inventory=hosts), wanted)
+    suite = choose_phases(load_suite(path, inventory=hosts, selected=wanted), wanted)
     suite = levels_from(asked.levels_from, suite, hosts.cluster)
     limit, timeout_s = limit_s(asked.max_duration), chosen.election_timeout_s
     source = _source(path, suite, hosts, chosen.image, timeout_s, limit, wanted)
@@ -241,7 +241,7 @@ def _phase_file(plan: PlanFile, hosts: Inventory) -> Iterable[str]:
     if not path.exists():
         return
     try:
-        suite = choose_phases(load_suite(path, inventory=hosts), plan.phases)
+        suite = choose_phases(load_suite(path, inventory=hosts, selected=plan.phases), plan.phases)
     except ConfigError as error:
         yield f"{path} can be planned no more ({error.mistakes[0]}); the plan's own steps count"
         return

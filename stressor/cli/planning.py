@@ -55,7 +55,10 @@ def _lonely(plan: Plan) -> Iterator[str]:
     """A server takes one client, and without one it waits for nobody."""
     for step in plan.steps:
         if workload(step.kind).needs(step.params).server and len(step.nodes) != 2:
-            yield f"phase {step.phase}: {step.kind} load needs two nodes, it has {len(step.nodes)}"
+            yield (
+                f"phase {step.phase}: {step.kind} load needs two nodes, it has {len(step.nodes)}: "
+                "change its `placement`, or leave the phase out with --phases"
+            )
 
 
 def storage_kinds() -> frozenset[str]:

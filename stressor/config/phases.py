@@ -4,8 +4,8 @@ Nothing is decided here about whether a phase may run; this only says whether th
 something, and what. The format is described in docs/phase-file.md.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
@@ -13,6 +13,7 @@ from typing import Protocol
 from pydantic import ValidationError
 
 from stressor.config import turn_rules
+from stressor.config.node_selection import select_nodes
 from stressor.config.recover_rules import not_allowed, recover_s
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
@@ -53,6 +54,7 @@ from stressor.workloads import COMING_S, WORKLOADS
 
 LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
 """Where load may be placed. Bystanders carry none: they belong to other clusters."""
+_GROUPS = {Role.CONTROL_PLANE: "control_plane", Role.WORKER: "workers"}
 
 
 class Workload(Protocol):
@@ -72,6 +74,7 @@ def load_suite(
     path: Path,
     *,
     inventory: Inventory | None,
+    selected: Collection[str] = (),
     signals: Iterable[SignalSpec] = SIGNALS,
     workloads: Iterable[Workload] = WORKLOADS,
 ) -> Suite:
@@ -79,11 +82,15 @@ def load_suite(
 
     Raises ConfigError with all mistakes. Without an inventory the file alone is checked: node names
     are taken as they are, a `role` gives no nodes, and no plan may be made of the result.
+
+    `selected` names the phases that will run (empty: all). The others are read as if there were no
+    inventory, so they need no hosts; the caller must drop them before planning.
     """
     document = expanded(read_yaml(path))
     check = _Check(
         document,
         inventory,
+        selected,
         {signal.name for signal in signals},
         {workload.KIND: workload for workload in workloads},
     )
@@ -98,17 +105,26 @@ def load_suite(
     refuse(document.path, mistakes)
     if entry is None:
         raise ConfigError((f"{document.path}:1: cannot be read",))
-    return _suite(entry, inventory, document.path)
+    return _suite(entry, inventory, selected, document.path)
 
 
-def _suite(entry: SuiteEntry, inventory: Inventory | None, path: str) -> Suite:
-    phases = tuple(_phase(phase, inventory) for phase in entry.phases)
+def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
+    return not selected or str(phase_name) in selected
+
+
+def _suite(
+    entry: SuiteEntry, inventory: Inventory | None, selected: Collection[str], path: str
+) -> Suite:
+    phases = tuple(
+        _phase(phase, inventory if _is_selected(phase.name, selected) else None)
+        for phase in entry.phases
+    )
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     return Suite(entry.suite, entry.baseline, phases, path, guard, entry.recover)
 
 
 def _phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
-    nodes = _nodes(entry.placement, inventory)
+    nodes = select_nodes(entry.placement, inventory)
     return Phase(
         name=entry.name,
         kind=entry.kind,
@@ -134,15 +150,6 @@ def _turns(entry: PhaseEntry, nodes: int) -> Turns | None:
     return turn_rules.turns(entry.kind, entry.params, nodes, blocks, seed, move)
 
 
-def _nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
-    if placement.nodes is not None:
-        return tuple(placement.nodes)
-    if inventory is None or placement.role is None:
-        return ()
-    names = tuple(host.name for host in inventory.with_role(Role(placement.role)))
-    return names[: placement.count]
-
-
 def _gate(entry: GateEntry) -> Gate:
     comparison = Comparison.BELOW if entry.above is None else Comparison.ABOVE
     limit = entry.below if entry.above is None else entry.above
@@ -166,6 +173,7 @@ class _Check:
 
     document: Document
     inventory: Inventory | None
+    selected: Collection[str]
     signals: set[str]
     workloads: Mapping[str, Workload]
 
@@ -179,9 +187,11 @@ class _Check:
                 yield from self._needs((*place, key), phase.get(key), seen)
             yield from self._name(place, phase, seen)
             yield from self._kind(place, phase)
-            yield from self._placement((*place, "placement"), phase.get("placement"))
+            is_selected = _is_selected(phase.get("name"), self.selected)
+            hosts_check = self if is_selected else replace(self, inventory=None)
+            yield from hosts_check._placement((*place, "placement"), phase)
             yield from self._deadline(place, phase)
-            yield from self._turns(place, phase)
+            yield from hosts_check._turns(place, phase)
             for gate_place, gate in self._items(phase, (*place, "gates")):
                 yield from self._gate(gate_place, gate)
 
@@ -256,18 +266,23 @@ class _Check:
                 named = next((key for key in params if f"`{key}`" in said), "")
                 yield self._at((*place, "params", named), text)
 
-    def _placement(self, place: Place, placement: object) -> Iterator[Mistake]:
+    def _placement(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+        placement = phase.get("placement")
         if not isinstance(placement, dict):
             return
         nodes, role = placement.get("nodes"), placement.get("role")
         if (nodes is None) == (role is None):
             yield self._at(place, "`placement` needs either `nodes` or `role`")
-        if nodes is not None and placement.get("count") is not None:
-            yield self._at((*place, "count"), "`count` goes with `role`, not with `nodes`")
+        for key in ("count", "max_count", "avoid_etcd"):
+            if nodes is not None and placement.get(key) is not None:
+                yield self._at((*place, key), f"`{key}` goes with `role`, not with `nodes`")
+        if placement.get("count") is not None and placement.get("max_count") is not None:
+            message = "use `count` (exactly N hosts) or `max_count` (up to N hosts), not both"
+            yield self._at((*place, "max_count"), message)
         if isinstance(nodes, list):
             yield from self._named_nodes((*place, "nodes"), nodes)
         if isinstance(role, str):
-            yield from self._role(place, role, placement.get("count"))
+            yield from self._role(place, role, placement.get("count"), phase.get("name"))
 
     def _named_nodes(self, place: Place, nodes: list[object]) -> Iterator[Mistake]:
         hosts = {h.name: h for h in self.inventory.hosts} if self.inventory else None
@@ -284,7 +299,7 @@ class _Check:
                     (*place, index), f"no load is placed on `{name}`: not in this cluster"
                 )
 
-    def _role(self, place: Place, role: str, count: object) -> Iterator[Mistake]:
+    def _role(self, place: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
         if role not in LOAD_ROLES:
             hint = did_you_mean(role, LOAD_ROLES) or f": use one of {', '.join(LOAD_ROLES)}"
             yield self._at((*place, "role"), f"no load is placed on role `{role}`{hint}")
@@ -292,7 +307,28 @@ class _Check:
             there = len(self.inventory.with_role(Role(role)))
             if there < (count if isinstance(count, int) else 1):
                 message = f"{there} nodes have role `{role}`, {count or 'at least 1'} wanted"
-                yield self._at((*place, "count"), message)
+                remedies = [f"add hosts to the inventory's `{_GROUPS[Role(role)]}` group"]
+                if there:
+                    remedies.append("lower `count`")
+                if others := self._list_other_phases(name):
+                    remedies.append(f"leave the phase out with --phases {','.join(others)}")
+                yield self._at((*place, "count"), f"{message}: {', or '.join(remedies)}")
+
+    def _list_other_phases(self, name: object) -> list[str]:
+        """The selected phases, other than `name`, for whose role the inventory has enough hosts."""
+        return [
+            str(phase["name"])
+            for _, phase in self._items(self.document.data, ("phases",))
+            if phase.get("name", name) != name
+            and _is_selected(phase["name"], self.selected)
+            and self._has_enough_hosts(phase.get("placement"))
+        ]
+
+    def _has_enough_hosts(self, placement: object) -> bool:
+        if not isinstance(placement, dict):
+            return False
+        count = placement.get("count")
+        return len(self._chosen(placement)) >= (count if isinstance(count, int) else 1)
 
     def _deadline(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
         deadline, hold = _duration(phase.get("deadline")), _duration(phase.get("hold"))
@@ -347,13 +383,15 @@ class _Check:
 
     def _chosen(self, placement: dict[str, object]) -> tuple[str, ...]:
         """The nodes by name; none where only an inventory could say."""
-        nodes, role, most = (placement.get(key) for key in ("nodes", "role", "count"))
+        nodes = placement.get("nodes")
         if isinstance(nodes, list):
             return tuple(map(str, nodes))
-        if self.inventory is None or role not in LOAD_ROLES:
-            return ()
-        there = tuple(host.name for host in self.inventory.with_role(Role(str(role))))
-        return there[:most] if isinstance(most, int) else there
+        keys = ("role", "count", "max_count", "avoid_etcd")
+        try:
+            entry = PlacementEntry.model_validate({k: placement[k] for k in keys if k in placement})
+        except ValidationError:
+            return ()  # Reported when the whole file is validated.
+        return select_nodes(entry, self.inventory) if entry.role in LOAD_ROLES else ()
 
     def _gate(self, place: Place, gate: dict[str, object]) -> Iterator[Mistake]:
         signal = gate.get("signal")

@@ -36,12 +36,14 @@ class Strict(BaseModel):
 
 
 class PlacementEntry(Strict):
-    """Either `nodes`, or `role` with an optional `count`; and whether they carry the load in turns,
-    in an order that `seed` draws, or the one that does leads etcd in turns."""
+    """Either `nodes`, or `role` narrowed by `count`, `max_count` and `avoid_etcd`. `turns` rotates
+    the load (or, with `move_leader`, the etcd leader) over them in an order drawn from `seed`."""
 
     nodes: list[str] | None = Field(default=None, min_length=1)
     role: str | None = None
     count: int | None = Field(default=None, ge=1)
+    max_count: int | None = Field(default=None, ge=1)
+    avoid_etcd: bool = False
     turns: int | None = Field(default=None, ge=1)
     seed: int | None = None
     move_leader: bool = False

@@ -1,0 +1,31 @@
+"""Select the hosts of a phase from its `placement`."""
+
+from collections.abc import Sequence
+
+from stressor.config.schema import PlacementEntry
+from stressor.model import Host, Inventory, Role
+
+
+def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
+    """The names of the hosts that carry the load. A role selects none without an inventory."""
+    if placement.nodes is not None:
+        return tuple(placement.nodes)
+    if inventory is None or placement.role is None:
+        return ()
+    hosts = inventory.with_role(Role(placement.role))
+    if placement.avoid_etcd:
+        hosts = _prefer_hosts_without_etcd(hosts, placement.count)
+    return tuple(host.name for host in hosts[: placement.count or placement.max_count])
+
+
+def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tuple[Host, ...]:
+    """etcd hosts are used only to reach an exact `count`, or when there is no other host."""
+    preferred = tuple(host for host in hosts if not _may_run_etcd(host))
+    if preferred and count is None:
+        return preferred
+    return (*preferred, *filter(_may_run_etcd, hosts))
+
+
+def _may_run_etcd(host: Host) -> bool:
+    """Wider than `core.quorum.etcd_hosts`: when in doubt, keep load away from the host."""
+    return Role.CONTROL_PLANE in host.roles or bool(host.etcd_data_dir or host.etcd_metrics_url)
