@@ -57,6 +57,7 @@ nav:
       - guard-protocol.md
       - changepoint.md
   - Evidence:
+      - benchmarks.md
       - security.md
       - reliability.md
       - scale.md

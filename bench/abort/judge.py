@@ -63,7 +63,7 @@ def best_cold(size: Document) -> tuple[str, float] | None:
 
 
 def targets(document: Document) -> tuple[Target, ...]:
-    """All of them, in the order of the issue that set them."""
+    """Evaluate every target against the results."""
     sizes = {int(count): size for count, size in document["sizes"].items()}
     found: list[Target] = []
     for name in ARMED:
@@ -85,10 +85,10 @@ def _of_size(name: str, count: int, size: Document) -> list[Target]:
         found.append(_below(f"{name}, {count} hosts: acknowledged", worst(trials), ACK_MS))
     emptied = worst(trials, "emptied")
     if count <= SMALL:
-        found.append(_below(f"{name}, {count} hosts: tree empty", emptied, EMPTY_MS))
+        found.append(_below(f"{name}, {count} hosts: load gone", emptied, EMPTY_MS))
     else:
         floor = worst(size.get(FLOOR, {}).get("trials", []), "emptied")
-        found.append(_within_floor(f"{name}, {count} hosts: tree empty", emptied, floor))
+        found.append(_within_floor(f"{name}, {count} hosts: load gone", emptied, floor))
     return found
 
 
@@ -119,7 +119,8 @@ def _within_floor(what: str, value_ms: float | None, floor_ms: float | None) -> 
 
 
 def _frozen(name: str, document: Document) -> Target:
-    what, wanted = f"{name}: two frozen of 16", "median not above the slowest trial without"
+    what = f"{name}: two frozen of 16"
+    wanted = "median no higher than in the slowest trial with no frozen host"
     found = document["scenarios"].get("two_frozen_hosts", {}).get("clients", {}).get(name)
     if found is None:
         return Target(what, wanted, "not measured", None)
@@ -135,19 +136,20 @@ def _frozen(name: str, document: Document) -> Target:
 
 def _fio(name: str, document: Document) -> Target:
     found = document["scenarios"].get("throttled_fio", {}).get("clients", {}).get(name, [])
-    return _below(f"{name}: throttled fio dead", worst(found, "emptied"), FIO_MS)
+    return _below(f"{name}: throttled fio gone", worst(found, "emptied"), FIO_MS)
 
 
 def _costs(cost: Document) -> Iterable[Target]:
     for transport, mib in CLIENT_MIB.items():
         one = cost.get("all", {}).get(transport)
-        what = f"armed, {transport}, {cost.get('hosts', LARGEST)} hosts, a beat a second"
+        hosts = cost.get("hosts", LARGEST)
+        what = f"stressor, armed, {transport}, {hosts} hosts, one heartbeat per second"
         # Beats that nobody acknowledged say nothing about the cost of acknowledged ones.
         counts = one and one["client"]["answered"] >= one["client"]["sent"]
         share = one["client"]["core_share"] if counts else None
-        yield _at_most(f"{what}: client's CPU", share, CORE_SHARE, "{:.1%} of a core")
+        yield _at_most(f"{what}: client CPU", share, CORE_SHARE, "{:.1%} of a core")
         memory = one and one["client"]["pss_mib"]
-        yield _at_most(f"{what}: client's memory", memory, mib, "{:.0f} MiB")
+        yield _at_most(f"{what}: client memory", memory, mib, "{:.0f} MiB")
     one = cost.get("one_host")
     share, memory = one and one["guard_core_share"], one and one["guard_pss_mib"]
     yield _at_most("a guard's CPU", share, GUARD_CORE_SHARE, "{:.1%} of a core")

@@ -35,7 +35,7 @@ def main(argv: list[str]) -> int:
         peers.set_up()
         return 0
     if asked.what == "table":
-        return results.write_readme(asked.out)
+        return results.write_page(asked.out)
     _enter_own_mounts(argv)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if down(FOLDER):
@@ -47,7 +47,7 @@ def main(argv: list[str]) -> int:
             _part(what, asked)
     finally:
         left = down(FOLDER)
-    return 1 if left else results.write_readme(asked.out)
+    return 1 if left else results.write_page(asked.out)
 
 
 def _parser() -> argparse.ArgumentParser:

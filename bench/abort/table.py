@@ -1,117 +1,129 @@
-"""README's table, from results.json and from nothing else. Pure."""
+"""Render the abort tables of docs/benchmarks.md from results.json. No I/O."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from bench.abort.judge import Target, targets, typical, worst
 
-_ORDER = ("floor", "armed", "warm", "cold")
-_MARK = {True: "met", False: "**missed**", None: "not measured"}
+_KIND_ORDER = ("floor", "armed", "warm", "cold")
+_STATUS = {True: "met", False: "missed", None: "not measured"}
+_SCENARIO_LABELS = {
+    "cannot_fork": "host cannot fork",
+    "cpu_weight_64_to_1": "CPU starvation",
+    "throttled_fio": "throttled fio",
+    "two_frozen_hosts": "frozen hosts",
+}
+_VARIANT_LABELS = {"all_well": "none frozen", "two_frozen": "two frozen"}
+_LEGEND = (
+    "Each cell reads `median / p99 → p99`, in milliseconds from the kill command. The first two\n"
+    "values are the time until a host replied, and the third is the time until its load was gone.\n"
+    "`verified` marks a reply that includes the scans for remaining load. `–` means that there\n"
+    "is no value, because some hosts did not reply or were not stopped."
+)
 
 Document = Mapping[str, Any]
 
 
 def render(document: Document) -> str:
-    """The section: one table over all sizes, the scenarios, the targets, the caveats."""
+    """Render the generated section: provenance, latency by host count, faults and targets."""
     parts = (
-        _head(document),
-        _sizes(document["sizes"]),
-        _scenarios(document["scenarios"]),
-        _targets(targets(document)),
-        "\n".join(f"- {line}" for line in document.get("findings", ())),
-        "\n".join(f"- {line}" for line in document.get("caveats", ())),
+        _render_provenance(document),
+        _LEGEND,
+        _render_sizes(document["sizes"]),
+        _render_scenarios(document["scenarios"]),
+        _render_targets(targets(document)),
     )
     return "\n\n".join(part for part in parts if part) + "\n"
 
 
-def _head(document: Document) -> str:
-    machine = document.get("machine", {})
-    where = f"{machine.get('cores')} cores ({machine.get('cpu')}), Linux {machine.get('kernel')}"
-    made = sorted(
-        {client["made"]["at"][:10] for s in document["sizes"].values() for client in s.values()}
-    )
-    return (
-        f"Real sshd processes on loopback, {where};\n"
-        f"measured {', '.join(made)} by `make bench-abort`.\n"
-        "Milliseconds from the order, median / 99th percentile over hosts: until the host's word\n"
-        "arrived, and, after the arrow, until its process tree was gone (99th percentile)."
-    )
+def format_target(target: Target) -> str:
+    """Format one target as a Markdown table row."""
+    return _format_row((target.what, target.wanted, target.measured, _STATUS[target.met]))
 
 
-def _sizes(sizes: Document) -> str:
+def _render_provenance(document: Document) -> str:
+    """Name every commit and date: parts of the benchmark can be rerun separately."""
+    parts = [client for size in document["sizes"].values() for client in size.values()]
+    parts += [*document["scenarios"].values(), document.get("cost") or {}]
+    stamps = [part["made"] for part in parts if "made" in part]
+    commits = ", ".join(sorted({stamp["revision"] for stamp in stamps}))
+    dates = ", ".join(sorted({stamp["at"][:10] for stamp in stamps}))
+    machine = document["machine"]
+    hardware = (
+        f"{machine['cores']} cores ({machine['cpu']}), {machine['memory_gib']} GiB, "
+        f"Linux {machine['kernel']}"
+    )
+    row = _format_row(("`make bench-abort`", commits, dates, hardware))
+    return _format_table(("Command", "Commit", "Date", "Machine"), [row])
+
+
+def _render_sizes(sizes: Document) -> str:
+    if not sizes:
+        return ""
     counts = sorted(sizes, key=int)
-    kinds = {name: one["kind"] for count in counts for name, one in sizes[count].items()}
-    names = sorted(kinds, key=lambda name: (_ORDER.index(kinds[name]), name))
-    rows = ["| | " + " | ".join(f"N = {count}" for count in counts) + " |"]
-    rows.append("|---|" + "---|" * len(counts))
-    rows += [
-        f"| {name}{_remark(kinds[name])} | "
-        + " | ".join(_cell(sizes[count].get(name)) for count in counts)
-        + " |"
-        for name in names
-    ]
-    return "\n".join(rows) if counts else ""
+    kinds = {name: client["kind"] for count in counts for name, client in sizes[count].items()}
+    rows = []
+    for name in sorted(kinds, key=lambda name: (_KIND_ORDER.index(kinds[name]), name)):
+        clients = (sizes[count].get(name) for count in counts)
+        cells = (_format_times(c["trials"]) if c else "not measured" for c in clients)
+        rows.append(_format_row((_label_client(name, kinds[name]), *cells)))
+    header = ("Client", *(f"{count} host{'' if count == '1' else 's'}" for count in counts))
+    return "#### By number of hosts\n\n" + _format_table(header, rows)
 
 
-def _remark(kind: str) -> str:
-    return "" if kind in ("floor", "armed") else f" ({kind})"
+def _label_client(name: str, kind: str) -> str:
+    return name if kind in name else f"{name} ({kind})"
 
 
-def _cell(client: Document | None) -> str:
-    if client is None:
-        return "—"
-    trials = client["trials"]
-    name = "acked" if typical(trials) is not None else "proven"
-    word = _pair(typical(trials, name), worst(trials, name)) + (" proof" * (name == "proven"))
-    return f"{word} → {_ms(worst(trials, 'emptied'))}"
+def _render_scenarios(scenarios: Document) -> str:
+    rows = []
+    for name, scenario in scenarios.items():
+        label = _SCENARIO_LABELS.get(name, name)
+        for client, results in scenario.get("clients", {}).items():
+            variants = results if isinstance(results, dict) else {"": results}
+            for variant, trials in variants.items():
+                suffix = f": {_VARIANT_LABELS.get(variant, variant)}" if variant else ""
+                rows.append(_format_row((label + suffix, client, _format_outcome(trials))))
+        if "not_measured" in scenario:
+            rows.append(_format_row((label, "", f"not measured: {scenario['not_measured']}")))
+    if not rows:
+        return ""
+    return "#### Under faults\n\n" + _format_table(("Scenario", "Client", "Result"), rows)
 
 
-def _pair(typical_ms: float | None, worst_ms: float | None) -> str:
-    return f"{_ms(typical_ms)} / {_ms(worst_ms)}"
+def _render_targets(results: Sequence[Target]) -> str:
+    """Count the targets met and list the rest. `python -m bench.abort table` prints them all."""
+    rows = [format_target(target) for target in results if target.met is not True]
+    summary = f"#### Targets\n\n{len(results) - len(rows)} of {len(results)} targets were met."
+    if not rows:
+        return summary
+    table = _format_table(("Case", "Target", "Measured", "Status"), rows)
+    return f"{summary} These were not:\n\n{table}"
 
 
-def _ms(value: float | None) -> str:
+def _format_outcome(trials: list[Document]) -> str:
+    missing = [trial["emptied"]["missing"] for trial in trials if trial.get("emptied")]
+    if missing and max(missing):
+        return f"load still running on {max(missing)} hosts"
+    return _format_times(trials) if missing else trials[0].get("error", "–")
+
+
+def _format_times(trials: list[Document]) -> str:
+    is_verified = any(t.get("proven") for t in trials) and typical(trials) is None
+    clock = "proven" if is_verified else "acked"
+    reply = f"{_format_ms(typical(trials, clock))} / {_format_ms(worst(trials, clock))}"
+    return f"{reply}{' verified' if is_verified else ''} → {_format_ms(worst(trials, 'emptied'))}"
+
+
+def _format_ms(value: float | None) -> str:
     if value is None:
         return "–"
     return f"{value:.1f}" if value < 20 else f"{value:.0f}"
 
 
-def _scenarios(scenarios: Document) -> str:
-    rows: list[str] = []
-    for name, scenario in scenarios.items():
-        for client, trials in scenario.get("clients", {}).items():
-            variants = trials if isinstance(trials, dict) else {"": trials}
-            for variant, some in variants.items():
-                what = f"{_words(name)} {_words(variant)}".strip()
-                rows.append(f"| {what} | {client} | {_outcome(some)} |")
-        if "not_measured" in scenario:
-            rows.append(f"| {_words(name)} | | {scenario['not_measured']} |")
-    head = "| Scenario | | word → tree gone |\n|---|---|---|\n"
-    return head + "\n".join(rows) if rows else ""
+def _format_table(header: Sequence[str], rows: Sequence[str]) -> str:
+    return "\n".join((_format_row(header), "|" + "---|" * len(header), *rows))
 
 
-def _outcome(trials: list[Document]) -> str:
-    missing = [t["emptied"]["missing"] for t in trials if t.get("emptied")]
-    if missing and max(missing):
-        return f"load alive on {max(missing)} hosts"
-    return _cell({"trials": trials}) if missing else trials[0].get("error", "–")
-
-
-def _words(name: str) -> str:
-    return name.replace("_", " ")
-
-
-def _targets(found: tuple[Target, ...]) -> str:
-    """How many were met, and each that was not. `python -m bench.abort table` prints all."""
-    met = sum(target.met is True for target in found)
-    rows = [row(target) for target in found if target.met is not True]
-    head = f"Of {len(found)} targets {met} were met"
-    if not rows:
-        return head + "."
-    table = ("| Target | wanted | measured | |", "|---|---|---|---|", *rows)
-    return head + "; not these:\n\n" + "\n".join(table)
-
-
-def row(target: Target) -> str:
-    """One target as a line of a table."""
-    return f"| {target.what} | {target.wanted} | {target.measured} | {_MARK[target.met]} |"
+def _format_row(cells: Sequence[str]) -> str:
+    return f"| {' | '.join(cells)} |"

@@ -82,10 +82,10 @@ def test_beyond_16_hosts_the_floor_of_the_same_run_is_the_measure() -> None:
     armed = client("armed", trial(spread(2, 4), spread(500, 600)))
     near = client("floor", trial(spread(1, 1), spread(200, 300)))
     far = client("floor", trial(spread(1, 1), spread(200, 299)))
-    words = "paramiko, 64 hosts: tree empty"
+    words = "paramiko, 64 hosts: load gone"
     assert judged(document("64", paramiko=armed, floor=near), words) == [True]
     assert judged(document("64", paramiko=armed, floor=far), words) == [False]
-    assert judged(document("16", paramiko=armed, floor=near), "16 hosts: tree empty") == [
+    assert judged(document("16", paramiko=armed, floor=near), "16 hosts: load gone") == [
         False,
         None,
     ]
@@ -109,7 +109,7 @@ def test_costs_are_held_against_their_limits() -> None:
     one = {"client": {"core_share": 0.051, "pss_mib": 149.0, "sent": 9, "answered": 9}}
     guard = {"guard_core_share": 0.009, "guard_pss_mib": 4.1}
     found["cost"] = {"hosts": 200, "all": {"paramiko": one}, "one_host": guard}
-    assert judged(found, "paramiko, 200 hosts, a beat") == [False, True]
+    assert judged(found, "paramiko, 200 hosts, one heartbeat") == [False, True]
     assert judged(found, "a guard's") == [True, False]
 
 
@@ -117,4 +117,4 @@ def test_beats_without_an_answer_are_no_measure_of_their_cost() -> None:
     one = {"client": {"core_share": 0.01, "pss_mib": 149.0, "sent": 9, "answered": 8}}
     found = document("3")
     found["cost"] = {"hosts": 200, "all": {"openssh": one}, "one_host": None}
-    assert judged(found, "openssh, 200 hosts, a beat") == [None, True]
+    assert judged(found, "openssh, 200 hosts, one heartbeat") == [None, True]

@@ -81,6 +81,16 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[-\s]+", "-", title) for title in bare}
 
 
+def test_every_link_in_the_readme_resolves() -> None:
+    readme = ROOT / "README.md"
+    links = re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", prose(readme))
+    assert links
+    for file, anchor in links:
+        target = ROOT / file if file else readme
+        assert target.exists(), file
+        assert not anchor or anchor in anchors(target), (file, anchor)
+
+
 def test_every_link_leads_to_a_place_on_the_site() -> None:
     """What `mkdocs build --strict` refuses, without mkdocs."""
     for page in (ROOT / "docs").rglob("*.md"):
