@@ -174,7 +174,7 @@ audit: $(TOOLS)/mkdocs ## Known vulnerabilities of what requirements.lock pins; 
 dist: setup $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
 	sh scripts/dist.sh
 
-bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansible …; writes README's table
+bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansible …; writes docs/benchmarks.md
 	$(VENV)/python -m bench.abort setup
 	$(VENV)/python -m bench.abort run
 
