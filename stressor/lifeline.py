@@ -15,11 +15,12 @@ import stat
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
+from stressor import wire
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
 from stressor.system import exists
@@ -31,6 +32,10 @@ LOCK_WAIT_S = 2.0
 _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 
 
+@wire.names(
+    "run started_unix_s deadline_unix_s journal_path namespace kubeconfig_path hosts",
+    "closed_unix_s context beat_timeout_s control_path",
+)
 @dataclass(frozen=True, slots=True)
 class RunEntry:
     """A run that may have load on the cluster: `hosts` are those with a guard. `deadline_unix_s` is
@@ -52,6 +57,7 @@ class RunEntry:
     control_path: str | None = None
 
 
+@wire.names("way at_unix_s access")
 @dataclass(frozen=True, slots=True)
 class ProvenWay:
     """A route or a backstop that was rehearsed with success, when, and by which ways in."""
@@ -61,6 +67,7 @@ class ProvenWay:
     access: str
 
 
+@wire.names("host at_unix_s ways access rehearsed")
 @dataclass(frozen=True, slots=True)
 class DrillEntry:
     """The last drill of a host in which every way of `ways` was proven. `access` is `access_of` the
@@ -74,6 +81,7 @@ class DrillEntry:
     rehearsed: tuple[ProvenWay, ...] = ()
 
 
+@wire.names("cluster written_unix_s hosts runs drills")
 @dataclass(frozen=True, slots=True)
 class Lifeline:
     """One cluster. `runs` are the latest RUNS_KEPT, oldest first; `drills` has one entry a host."""
@@ -92,7 +100,7 @@ class Lifeline:
 
 def access_of(host: Host) -> str:
     """A short digest of the ways into a host: routes, keys, sudo, transport."""
-    known = (asdict(host)["routes"], host.become, str(host.transport))
+    known = (wire.to_dict(host)["routes"], host.become, str(host.transport))
     return hashlib.sha256(json.dumps(known).encode()).hexdigest()[:16]
 
 
@@ -181,7 +189,7 @@ def write(state: Path, lifeline: Lifeline) -> Path:
     except ValueError as error:
         raise ConfigError((f"{path}: {error}",)) from error
     kept = replace(lifeline, runs=lifeline.runs[-RUNS_KEPT:])
-    text = json.dumps({"schema": SCHEMA, **asdict(kept)}, indent=1, default=_plain)
+    text = json.dumps({"schema": SCHEMA, **wire.to_dict(kept)}, indent=1, default=_plain)
     try:
         replace_file(path, text.encode("ascii") + b"\n")
     except OSError as error:
@@ -341,15 +349,15 @@ def _lifeline(data: dict[str, object]) -> Lifeline:
     kept = _known(Lifeline, data, "cluster")
     hosts, runs = _list(kept.pop("hosts")), _list(kept.pop("runs", []))
     drills = tuple(map(_drill, _list(kept.pop("drills", []))))
-    return Lifeline(
-        **kept, hosts=tuple(map(_host, hosts)), runs=tuple(map(_run, runs)), drills=drills
-    )
+    nested = {"hosts": tuple(map(_host, hosts)), "runs": tuple(map(_run, runs)), "drills": drills}
+    return wire.from_dict(Lifeline, {**kept, **nested})
 
 
 def _host(data: dict[str, object]) -> Host:
     kept = _known(Host, data, "name")
-    host = Host(
-        **{
+    host = wire.from_dict(
+        Host,
+        {
             **kept,
             "routes": tuple(_route(route) for route in _list(kept["routes"])),
             "roles": frozenset(Role(role) for role in _list(kept["roles"])),
@@ -357,15 +365,19 @@ def _host(data: dict[str, object]) -> Host:
             "fence": tuple(str(word) for word in _list(kept.get("fence", []))),
             "fence_check": tuple(str(word) for word in _list(kept.get("fence_check", []))),
             "ceph_pools": tuple(str(pool) for pool in _list(kept.get("ceph_pools", []))),
-        }
+        },
     )
     _check_addresses(host.name, host.routes)
     return host
 
 
 def _route(data: dict[str, object]) -> Route:
-    kept = _known(Route, data, *(one.name for one in fields(Route) if one.name != "jumps"))
-    return Route(**{**kept, "jumps": tuple(map(_route, _list(kept.get("jumps", []))))})
+    kept = _known(
+        Route, data, *(field.key for field in wire.get_fields(Route) if field.key != "jumps")
+    )
+    return wire.from_dict(
+        Route, {**kept, "jumps": tuple(map(_route, _list(kept.get("jumps", []))))}
+    )
 
 
 def _run(data: dict[str, object]) -> RunEntry:
@@ -375,14 +387,16 @@ def _run(data: dict[str, object]) -> RunEntry:
     for name, kind in (("control_path", str), ("beat_timeout_s", int | float)):
         if not isinstance(kept.get(name), kind):
             kept.pop(name, None)
-    return RunEntry(**{**kept, "hosts": tuple(_list(kept["hosts"]))})
+    return wire.from_dict(RunEntry, {**kept, "hosts": tuple(_list(kept["hosts"]))})
 
 
 def _drill(data: dict[str, object]) -> DrillEntry:
     kept = _known(DrillEntry, data)
     ways = _list(kept.pop("rehearsed", []))
-    rehearsed = tuple(ProvenWay(**_known(ProvenWay, one)) for one in ways)
-    return DrillEntry(**{**kept, "ways": tuple(_list(kept["ways"]))}, rehearsed=rehearsed)
+    rehearsed = tuple(wire.from_dict(ProvenWay, _known(ProvenWay, one)) for one in ways)
+    return wire.from_dict(
+        DrillEntry, {**kept, "ways": tuple(_list(kept["ways"])), "rehearsed": rehearsed}
+    )
 
 
 def _list(value: object) -> list:  # type: ignore[type-arg]
@@ -394,7 +408,7 @@ def _list(value: object) -> list:  # type: ignore[type-arg]
 def _known(record: type, data: dict[str, object], *needed: str) -> dict[str, Any]:
     """The fields that this program knows: a newer one may have written more. Raises TypeError
     where one that an abort has `needed` is of another type."""
-    kinds: dict[str, Any] = {field.name: field.type for field in fields(record)}
+    kinds = {field.key: field.annotation for field in wire.get_fields(record)}
     for name in data.keys() & needed:
         if not isinstance(data[name], int | float if kinds[name] is float else kinds[name]):
             raise TypeError(f"{name} is {data[name]!r}")

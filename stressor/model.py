@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from stressor import wire
+
 ParamValue = str | int | float | bool
 
 
@@ -28,6 +30,7 @@ class Transport(StrEnum):
     LOCAL = "local"
 
 
+@wire.names("address port user key_path host_key known_hosts_path jumps")
 @dataclass(frozen=True, slots=True)
 class Route:
     """One way to log in to a host. `address` is an IP address: abort never asks DNS.
@@ -45,6 +48,10 @@ class Route:
     jumps: tuple["Route", ...] = ()
 
 
+@wire.names(
+    "name routes roles become transport etcd_metrics_url etcd_data_dir scratch_dir apiserver_url",
+    "fence hypervisor fence_check ceph_pools openstack_server openstack_cloud protected",
+)
 @dataclass(frozen=True, slots=True)
 class Host:
     """A machine as the inventory has it. `become` means: commands run under `sudo -n`.
@@ -75,6 +82,10 @@ class Host:
     protected: bool = False
 
 
+@wire.names(
+    "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
+    "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
+)
 @dataclass(frozen=True, slots=True)
 class Inventory:
     """The hosts of one cluster and its bystanders, as read from an Ansible inventory.
@@ -129,6 +140,7 @@ class GateAction(StrEnum):
     STOP = "stop"
 
 
+@wire.names("signal comparison limit hold_s window_s action")
 @dataclass(frozen=True, slots=True)
 class Gate:
     """A limit on a signal, applied to each source (host) that reports it.
@@ -164,6 +176,7 @@ class SignalSpec:
     meaning: str
 
 
+@wire.names("at_s signal source value n detail")
 @dataclass(frozen=True, slots=True)
 class Sample:
     """One reading of one signal at one source. `value` None = asked, and no answer that counts.
@@ -180,6 +193,7 @@ class Sample:
     detail: str = ""
 
 
+@wire.names("at_s gate source value since_s stale")
 @dataclass(frozen=True, slots=True)
 class Breach:
     """A gate that fired: which, where, on what value (None: stale), since when."""
@@ -192,6 +206,7 @@ class Breach:
     stale: bool = False
 
 
+@wire.names("blocks seed share move_leader")
 @dataclass(frozen=True, slots=True)
 class Turns:
     """The same load in turns on each node alone and on all of them together (core.arms).
@@ -207,6 +222,7 @@ class Turns:
     move_leader: bool = False
 
 
+@wire.names("params said")
 @dataclass(frozen=True, slots=True)
 class Level:
     """Parameters of a soak that an earlier run gave, and from where; or none, and why not."""
@@ -215,6 +231,7 @@ class Level:
     said: str
 
 
+@wire.names("name kind needs stands_on")
 @dataclass(frozen=True, slots=True)
 class Later:
     """A phase that a run leaves to the one that goes on from it (core.needs)."""
@@ -225,6 +242,10 @@ class Later:
     stands_on: tuple[str, ...] = ()
 
 
+@wire.names(
+    "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
+    "stands_on levels",
+)
 @dataclass(frozen=True, slots=True)
 class Phase:
     """One phase of a phase file, validated. Durations in seconds. `needs` names earlier phases:
@@ -274,6 +295,7 @@ class Trip(StrEnum):
     ETCD_FSYNC = "etcd_fsync"
 
 
+@wire.names("trip above window_s")
 @dataclass(frozen=True, slots=True)
 class TripLimit:
     """A guard kills when its host is above this. `above` is a share of `window_s` for stalls,
@@ -295,6 +317,7 @@ TRIP_LIMITS = (
 on the CPU: a load that saturates it is what a CPU phase is for."""
 
 
+@wire.names("beat_timeout_s limits")
 @dataclass(frozen=True, slots=True)
 class GuardRules:
     """When the guards of a run kill by themselves, apart from the end of channel and deadline.
@@ -304,6 +327,7 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
+@wire.names("name baseline_s phases source_path guard recover_s")
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A whole phase file. `baseline_s` is watched without load before each phase. `recover_s`:
@@ -317,6 +341,7 @@ class Suite:
     recover_s: float | None = None
 
 
+@wire.names("index phase kind nodes params warm_up_s hold_s cool_down_s deadline_s gates leader")
 @dataclass(frozen=True, slots=True)
 class Step:
     """One piece of load: a phase's step on its nodes, with its parameters merged.
@@ -338,6 +363,11 @@ class Step:
     leader: str = ""
 
 
+@wire.names(
+    "run cluster suite baseline_s steps guarded sources periods_s deadline_s namespace image",
+    "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
+    "levels",
+)
 @dataclass(frozen=True, slots=True)
 class Plan:
     """What a run will do, complete before anything is touched.
@@ -392,6 +422,7 @@ class HostState(StrEnum):
 PROVEN = frozenset({HostState.CLEAN, HostState.STOPPED})
 
 
+@wire.names("pid comm state wchan age_s")
 @dataclass(frozen=True, slots=True)
 class Survivor:
     """A marked process that outlived the kill. `wchan` is the kernel function it waits in."""
@@ -403,6 +434,7 @@ class Survivor:
     age_s: float
 
 
+@wire.names("host state stopped survivors took_s detail cause late_s instead")
 @dataclass(frozen=True, slots=True)
 class HostProof:
     """The evidence of one host after a kill: `stopped` processes were killed there by it.
@@ -452,6 +484,7 @@ class Verdict(StrEnum):
     UNKNOWN = "unknown"
 
 
+@wire.names("node verdict metrics problems")
 @dataclass(frozen=True, slots=True)
 class LoadResult:
     """What a load tool reported from one node: `metrics` with units in their names.

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
 
+from stressor import wire
 from stressor.framing import Facts as Facts
 from stressor.framing import joined as joined
 from stressor.framing import parse_facts as parse_facts
@@ -28,6 +29,7 @@ class Level(StrEnum):
 _SEVERITY = (Level.PASS, Level.SKIP, Level.WARN, Level.FAIL)
 
 
+@wire.names("check host level text remedy unknown")
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One line of preflight. `host` is empty for what concerns the whole cluster. `unknown` marks

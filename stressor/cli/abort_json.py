@@ -5,8 +5,9 @@ import json
 import shlex
 import sys
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
+from stressor import wire
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, HostProof, HostState
 
@@ -60,7 +61,7 @@ def render(ending: Ending) -> str:
         "took_s": round(ending.took_s, 3),
         "jobs_suspended": ending.jobs_suspended,
         "late_until_unix_s": ending.late_until_unix_s,
-        "hosts": [{**asdict(p), "proven": p.state in PROVEN} for p in ending.proofs.values()],
+        "hosts": [{**wire.to_dict(p), "proven": p.state in PROVEN} for p in ending.proofs.values()],
     }
     return json.dumps(document, indent=2) + "\n"
 

@@ -6,11 +6,12 @@ import os
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
+from stressor import wire
 from stressor.cli.inventories import open_inventory
 from stressor.cli.lifelines import choose
 from stressor.cli.output import output_option
@@ -28,6 +29,7 @@ from stressor.report.lines import RULE, ascii_only, row
 SCHEMA_VERSION = 1
 
 
+@wire.names("host routes proven reach_s")
 @dataclass(frozen=True, slots=True)
 class Reached:
     """What an abort would need to get to a host. `reach_s`: until the first route that leads to
@@ -168,8 +170,8 @@ def _document(
         "next_command": _next(said, code),
         "cluster": known.cluster,
         "written_unix_s": known.written_unix_s,
-        "routes": [asdict(one) for one in dialled],
-        "hosts": [asdict(one) for one in reached],
+        "routes": [wire.to_dict(one) for one in dialled],
+        "hosts": [wire.to_dict(one) for one in reached],
         "warnings": list(said),
     }
     return json.dumps(data, indent=2, allow_nan=False)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from stressor import wire
 from stressor.cli.recover import ABORT, Site, new_name
 from stressor.cli.recover_flow import Task, begin_trail, narrate, tell
 from stressor.cli.wiring_etcd import diagnoser, reach
@@ -40,7 +41,7 @@ def show(site: Site, chore: Chore, as_json: bool) -> ExitCode:
     first, code = decisions[0], exit_code(decisions[0])
     following = _following(first, options, chore)
     if as_json:
-        told = {"decisions": [{type(one).__name__: encode(one)} for one in decisions]}
+        told = {"decisions": [{wire.get_tag(one): encode(one)} for one in decisions]}
         _say_json({**head(shown(first), int(code), following, site.cluster), **told})
     else:
         _say(plans_text(decisions), shown(first), following)
@@ -69,7 +70,7 @@ def run(site: Site, chore: Chore, as_json: bool) -> ExitCode:
     if as_json:
         told = {
             "performed": encode(kept.performed),
-            "decision": {type(kept.decision).__name__: encode(kept.decision)},
+            "decision": {wire.get_tag(kept.decision): encode(kept.decision)},
         }
         _say_json({**head(verdict, int(code), following, site.cluster), **told})
     else:

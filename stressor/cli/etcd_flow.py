@@ -6,9 +6,10 @@ import os
 import shutil
 import sys
 import time
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from stressor import wire
 from stressor.cli.recover import Site
 from stressor.cli.recover_flow import narrate
 from stressor.cli.wiring_etcd import diagnoser, reach
@@ -59,7 +60,7 @@ def snapshot(site: Site, out: Path | None, as_json: bool) -> ExitCode:
         note(notes, taken)
     except OSError as error:
         narrate(f"NOTE      preflight will not know of it: {notes}: {error.strerror}")
-    document = {**head("taken and proven", 0, "", _known_as(site)), **asdict(taken)}
+    document = {**head("taken and proven", 0, "", _known_as(site)), **wire.to_dict(taken)}
     sys.stdout.write(f"{json.dumps(document, indent=2)}\n" if as_json else _text(taken))
     return ExitCode.PASS
 

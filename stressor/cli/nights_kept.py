@@ -3,11 +3,12 @@
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
+from stressor import wire
 from stressor.core import changepoint, edivisive, kept, outliers, student
 from stressor.core.changepoint import Change, Judgement, Settled, Standing
 from stressor.core.kept import Kept
@@ -44,7 +45,7 @@ def load(store: Store, run: PastRun) -> Left:
 def save(store: Store, run: PastRun, left: Left) -> None:
     """Keep it for the next night. Where the store does not take it, that one takes some seconds
     more."""
-    judged = {name: asdict(one) for name, one in left.judged.items()}
+    judged = {name: wire.to_dict(one) for name, one in left.judged.items()}
     found = {"method": method(), "columns": left.columns.encoded(), "judged": judged}
     with suppress(HistoryError):
         store.keep_judgements(run.cluster, run.suite, json.dumps(found))
@@ -67,7 +68,7 @@ def _kept(found: Mapping[str, Any]) -> Kept:
         found["digest"],
         Judgement(
             tuple(
-                Change(**{**one, "standing": Standing(one["standing"])})
+                wire.from_dict(Change, {**one, "standing": Standing(one["standing"])})
                 for one in judgement["changes"]
             ),
             tuple(judgement["outliers"]),

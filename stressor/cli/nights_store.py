@@ -38,11 +38,11 @@ class Nights:
 def newest(store: Store, cluster: str | None, suite: str | None) -> PastRun:
     """The newest run of that suite on that cluster; None: of any, but for second runs of a night.
     Raises ConfigError for none."""
-    wanted = {"cluster": cluster, "suite": suite}
     runs = [
         one
         for one in store.runs()
-        if all(value in (None, getattr(one, name)) for name, value in wanted.items())
+        if cluster in (None, one.cluster)
+        and suite in (None, one.suite)
         and (suite is not None or not one.suite.endswith(again.ENDING))
     ]
     if not runs:

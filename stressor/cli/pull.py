@@ -6,10 +6,10 @@ import secrets
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import asdict
 
 import click
 
+from stressor import wire
 from stressor.cli.clusters import open_cluster
 from stressor.cli.holder import holder
 from stressor.cli.identity import refuse_stranger
@@ -119,7 +119,7 @@ def _json(image: str, found: Sequence[Pull], left: Sequence[str], code: ExitCode
         "verdict": "pass" if code is ExitCode.PASS else "unknown",
         "exit_code": int(code),
         "image": image,
-        "nodes": [asdict(one) for one in found],
+        "nodes": [wire.to_dict(one) for one in found],
         "left": left,
     }
     return json.dumps(document, indent=2)

@@ -3,9 +3,9 @@ weeks, and a history that is imported again must not."""
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict
 from pathlib import Path
 
+from stressor import wire
 from stressor.cli.private import private
 from stressor.core.findings import Figure
 from stressor.core.queried import SOURCE, Queried
@@ -19,7 +19,7 @@ SCHEMA = 1
 
 def save(journal: Path, run: str, found: Sequence[Queried]) -> None:
     """Whole or not at all. Raises OSError."""
-    said = {"schema": SCHEMA, "run": run, "queries": [asdict(one) for one in found]}
+    said = {"schema": SCHEMA, "run": run, "queries": [wire.to_dict(one) for one in found]}
     part = journal.with_name(f".{NAME}.part")
     with open(part, "w", encoding="ascii", opener=private) as file:
         file.write(json.dumps(said, indent=1) + "\n")

@@ -5,6 +5,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.ladder import Decision, NotNeeded, Options, Plan, Refusal, Stage
 from stressor.core.member import Diagnosis
 from stressor.core.scene import quorum
@@ -63,7 +64,7 @@ def plan_as_json(decisions: Sequence[Decision], options: Options, found: Diagnos
     document = {
         **_head(_shown(decisions[0]), exit_code(decisions[0]), decisions[0], options),
         **_found(found),
-        "decisions": [{type(one).__name__: encode(one)} for one in decisions],
+        "decisions": [{wire.get_tag(one): encode(one)} for one in decisions],
         "text": plan_as_text(decisions, options),
     }
     return json.dumps(document, indent=2) + "\n"
@@ -129,7 +130,7 @@ def as_json(climbed: Climbed, watched: Watched | None, options: Options) -> str:
         **_found(climbed.diagnosis),
         "performed": encode(climbed.performed),
         "watched": encode(watched),
-        "decision": {type(climbed.decision).__name__: encode(climbed.decision)},
+        "decision": {wire.get_tag(climbed.decision): encode(climbed.decision)},
         "text": as_text(climbed, watched, options),
     }
     return json.dumps(document, indent=2) + "\n"

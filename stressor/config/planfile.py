@@ -12,12 +12,13 @@ import math
 import os
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, is_dataclass
 from enum import Enum
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
+from stressor import wire
 from stressor.config.guard_rules import BEAT_MAX_S, BEAT_MIN_S
 from stressor.config.phases import LOAD_ROLES
 from stressor.config.recover_rules import LEAST_S, MOST_S, not_allowed
@@ -38,6 +39,7 @@ _BEGINNING = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "make it anew: stressor plan PHASEFILE --out FILE"
 
 
+@wire.names("written_unix_s phasefile inventory_path phases max_duration_s footing levels_from")
 @dataclass(frozen=True, slots=True)
 class PlanFile:
     """A plan that somebody may agree to: `footing` holds its suite, its steps and what they stand
@@ -185,7 +187,7 @@ def _data(value: object) -> object:
     if isinstance(value, float) and math.isfinite(value):
         return value
     if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _data(getattr(value, field.name)) for field in fields(value)}
+        return {key: _data(inner) for key, inner in wire.to_shallow_dict(value).items()}
     if isinstance(value, Mapping):
         return {str(key): _data(inner) for key, inner in value.items()}
     if isinstance(value, tuple):

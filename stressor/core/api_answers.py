@@ -4,10 +4,12 @@ judgement reads. Latencies are as precise as the servers' buckets."""
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from stressor import wire
 from stressor.core import histogram
 from stressor.core.histogram import P99_MIN_COUNT, Window
 
 
+@wire.names("count p50_s p99_s above_s")
 @dataclass(frozen=True, slots=True)
 class Latencies:
     """Of `count` requests. `p99_s` is the largest where there are fewer than P99_MIN_COUNT of them;
@@ -27,6 +29,7 @@ class Latencies:
         return cls(window.count, median_s, slow.value_s, slow.above_s)
 
 
+@wire.names("name waits rejected")
 @dataclass(frozen=True, slots=True)
 class Level:
     """What flow control did at one priority level. `waits`: how long its requests waited to be
@@ -38,6 +41,7 @@ class Level:
     rejected: int
 
 
+@wire.names("verbs refused levels")
 @dataclass(frozen=True, slots=True)
 class Served:
     """One server's own account of a span of time. `verbs` are its requests for ConfigMaps in one

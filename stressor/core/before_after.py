@@ -13,6 +13,7 @@ from enum import StrEnum
 from itertools import pairwise
 from statistics import fmean, linear_regression, variance
 
+from stressor import wire
 from stressor.core import student
 from stressor.core.over_time import Figures, Measured, Span
 from stressor.core.signflip import ALPHA, CONFIDENCE
@@ -47,6 +48,7 @@ Side = Mapping[str, Batches | str]
 """By query: its figures in each batch, or why some are missing."""
 
 
+@wire.names("before after low high marks")
 @dataclass(frozen=True, slots=True)
 class Difference:
     """The means of a query, and after less before within `low` to `high` at 95 %."""
@@ -67,6 +69,7 @@ class Difference:
         return self.low > 0 or self.high < 0
 
 
+@wire.names("spans rows prometheus_restarted kubelets_restarted truncations churned flaws")
 @dataclass(frozen=True, slots=True)
 class Compared:
     """`rows`: by query, or why it is unknown. `truncations`: of Prometheus's head within each span.

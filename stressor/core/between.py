@@ -3,11 +3,13 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.comparison import Upgrade, upgrades
 from stressor.core.past import PastRun
 from stressor.core.setups import SAME, Differences, differences
 
 
+@wire.names("upgrades revision plan unknown setup")
 @dataclass(frozen=True, slots=True)
 class Between:
     """`upgrades` are of the nodes and of stressor itself, `revision` is the git revision of both CI

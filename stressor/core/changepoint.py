@@ -16,6 +16,7 @@ from statistics import median
 from struct import pack
 from typing import NamedTuple
 
+from stressor import wire
 from stressor.core import edivisive, outliers
 from stressor.core.edivisive import Level, Search, odds
 from stressor.model import Verdict
@@ -50,6 +51,7 @@ class Worse(StrEnum):
     EITHER = "either"
 
 
+@wire.names("precision worse max_p")
 @dataclass(frozen=True, slots=True)
 class Rules:
     """What counts as a change of a metric.
@@ -73,6 +75,7 @@ class Standing(StrEnum):
     RESOLVED = "resolved"
 
 
+@wire.names("last_before first_after before after ratio p standing regression resolved_by")
 @dataclass(frozen=True, slots=True)
 class Change:
     """A metric went over from one level to another, somewhere between the nights `last_before` and
@@ -95,6 +98,7 @@ class Change:
     resolved_by: int | None = None
 
 
+@wire.names("nights outliers start borders digest")
 @dataclass(frozen=True, slots=True)
 class Settled:
     """What is known of a history however it goes on. With it the next night is judged without
@@ -111,6 +115,7 @@ class Settled:
     digest: str = ""
 
 
+@wire.names("changes outliers unknown settled")
 @dataclass(frozen=True, slots=True)
 class Judgement:
     """`outliers` are single odd nights that were left out, by their positions in the history.

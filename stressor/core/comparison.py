@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from math import isfinite
 
+from stressor import wire
 from stressor.core.findings import Figure
 from stressor.core.past import NOT_MEASURED, PastFigure, PastPhase, PastRun
 
@@ -23,6 +24,7 @@ class Change(StrEnum):
     UNKNOWN = "unknown"
 
 
+@wire.names("figure doubt")
 @dataclass(frozen=True, slots=True)
 class Side:
     """A figure in one of the runs. None: the run has none. `doubt`: why it does not count."""
@@ -36,6 +38,7 @@ class Side:
         return None if self.figure is None else self.figure.value
 
 
+@wire.names("phase name source before after change")
 @dataclass(frozen=True, slots=True)
 class Difference:
     """A figure in both runs. `source` has `*` for any host, as in `core.past.Metric`."""
@@ -57,6 +60,7 @@ class Difference:
         return ratio if isfinite(ratio) else None
 
 
+@wire.names("component before after nodes")
 @dataclass(frozen=True, slots=True)
 class Upgrade:
     """A component that had another version in the second run, and the nodes of both runs where that

@@ -7,9 +7,10 @@ that a field added to a record of the model is compared from that day on.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, is_dataclass
 from enum import Enum
 
+from stressor import wire
 from stressor.model import Inventory, Step, Suite
 
 PASSED_OVER = frozenset({"source_path"})
@@ -22,6 +23,10 @@ _UNORDERED = frozenset({"inventory hosts"})
 """Lists whose order says nothing: nodes were chosen, by name, when the plan was made."""
 
 
+@wire.names(
+    "name uid hostname control_plane unschedulable addresses taints cpu_cores memory_bytes",
+    "kubelet_version kernel_version os_image",
+)
 @dataclass(frozen=True, slots=True)
 class NodeFooting:
     """A node as the API had it. `hostname` is its kubernetes.io/hostname label. Readiness is no
@@ -42,6 +47,7 @@ class NodeFooting:
     os_image: str
 
 
+@wire.names("uid nodes")
 @dataclass(frozen=True, slots=True)
 class ClusterFooting:
     """The cluster as its API had it. `uid` is that of the kube-system namespace."""
@@ -50,6 +56,7 @@ class ClusterFooting:
     nodes: tuple[NodeFooting, ...]
 
 
+@wire.names("stressor_version election_timeout_s image inventory known_hosts suite steps cluster")
 @dataclass(frozen=True, slots=True)
 class Footing:
     """What a plan stands on. `steps` are what the program made of `suite`, its own gates included.
@@ -88,9 +95,9 @@ def drift(then: Footing, now: Footing) -> tuple[Difference, ...]:
     """
     return tuple(
         difference
-        for field in fields(Footing)
-        if field.name != "cluster"
-        for difference in _different(field.name, *_both(field.name, then, now))
+        for field in wire.get_fields(Footing)
+        if field.key != "cluster"
+        for difference in _different(field.key, *_both(field.attribute, then, now))
     ) + cluster_drift(then.cluster, now.cluster)
 
 
@@ -127,10 +134,9 @@ def _both(name: str, then: object, now: object) -> tuple[object, object]:
 
 
 def _records(place: str, then: object, now: object) -> Iterator[Difference]:
-    assert is_dataclass(then)
-    for field in fields(then):
-        if field.name not in PASSED_OVER:
-            yield from _different(f"{place} {field.name}", *_both(field.name, then, now))
+    for field in wire.get_fields(type(then)):
+        if field.key not in PASSED_OVER:
+            yield from _different(f"{place} {field.key}", *_both(field.attribute, then, now))
 
 
 def _mappings(
@@ -171,7 +177,9 @@ def _order(place: str, then: list[str], now: list[str]) -> Iterator[Difference]:
 
 
 def _keyed(place: str, items: tuple[object, ...], alone: bool) -> dict[str, object]:
-    names = [getattr(item, "name", None) for item in items]
+    names = [
+        wire.to_shallow_dict(item).get("name") if is_dataclass(item) else None for item in items
+    ]
     if None in names or len(set(names)) < len(names):
         return {place if alone else f"{place} {index}": item for index, item in enumerate(items)}
     return {f"{_NAMED.get(place, f'{place} ')}{n}": i for n, i in zip(names, items, strict=True)}

@@ -3,9 +3,11 @@ stores them before they act, and tests read them without any I/O."""
 
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.model import Breach, Step, StopReason
 
 
+@wire.names("hosts", tag="ArmGuards")
 @dataclass(frozen=True, slots=True)
 class ArmGuards:
     """Open a channel to each host, start the guard there, arm it for the run."""
@@ -13,11 +15,13 @@ class ArmGuards:
     hosts: tuple[str, ...]
 
 
+@wire.names(tag="Beat")
 @dataclass(frozen=True, slots=True)
 class Beat:
     """Tell all guards that this decider is alive. Only a finished step emits it."""
 
 
+@wire.names("hosts", tag="WatchLoad")
 @dataclass(frozen=True, slots=True)
 class WatchLoad:
     """Have guards look for the run's marked processes."""
@@ -25,6 +29,7 @@ class WatchLoad:
     hosts: tuple[str, ...]
 
 
+@wire.names("step issued_at_s", tag="StartLoad")
 @dataclass(frozen=True, slots=True)
 class StartLoad:
     """Start a step's Jobs, after a round trip to all guards; void 2 s after `issued_at_s`."""
@@ -33,6 +38,7 @@ class StartLoad:
     issued_at_s: float
 
 
+@wire.names("step count until_s last", tag="GrantRequests")
 @dataclass(frozen=True, slots=True)
 class GrantRequests:
     """Make up to `count` requests to each API server that step `step` loads. What is not begun at
@@ -44,6 +50,7 @@ class GrantRequests:
     last: bool = False
 
 
+@wire.names("to issued_at_s", tag="MoveLeader")
 @dataclass(frozen=True, slots=True)
 class MoveLeader:
     """Have the etcd of host `to` lead. Only while no load is on; void `leadership.ORDER_S` after
@@ -53,6 +60,7 @@ class MoveLeader:
     issued_at_s: float
 
 
+@wire.names("phase kind why", tag="SkipPhase")
 @dataclass(frozen=True, slots=True)
 class SkipPhase:
     """Pass over a phase, or what is left of it: one that it needs came to no good result, or etcd
@@ -63,6 +71,7 @@ class SkipPhase:
     why: str
 
 
+@wire.names("hosts", tag="ProveClean")
 @dataclass(frozen=True, slots=True)
 class ProveClean:
     """Have guards prove that no load of the run is left, killing nothing."""
@@ -70,6 +79,7 @@ class ProveClean:
     hosts: tuple[str, ...]
 
 
+@wire.names("breach", tag="WarnOperator")
 @dataclass(frozen=True, slots=True)
 class WarnOperator:
     """Say that a warning gate fired."""
@@ -77,6 +87,7 @@ class WarnOperator:
     breach: Breach
 
 
+@wire.names("reason detail breach", tag="StopLoad")
 @dataclass(frozen=True, slots=True)
 class StopLoad:
     """Kill through all armed guards. `breach` is the cause where a gate fired."""
@@ -86,6 +97,7 @@ class StopLoad:
     breach: Breach | None = None
 
 
+@wire.names("host", tag="ColdKill")
 @dataclass(frozen=True, slots=True)
 class ColdKill:
     """Kill on one host through a new connection: its guard has not acknowledged, or no proof."""
@@ -93,6 +105,7 @@ class ColdKill:
     host: str
 
 
+@wire.names("suspend_only", tag="CleanUp")
 @dataclass(frozen=True, slots=True)
 class CleanUp:
     """Remove the run's objects from the API in a child process. `suspend_only` after an abort."""
@@ -100,12 +113,14 @@ class CleanUp:
     suspend_only: bool
 
 
+@wire.names(tag="Disarm")
 @dataclass(frozen=True, slots=True)
 class Disarm:
     """Tell all guards to quit; their host timers are stopped. After a kill the tombstones stay, and
     a loop that kills late-comers until the deadline."""
 
 
+@wire.names("exit_code summary", tag="Finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
     """The run is over; `exit_code` is final."""

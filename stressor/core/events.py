@@ -3,9 +3,11 @@ the run's anchor); the journal stores events as they are, so a run can be decide
 
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.model import HostProof, LoadResult, Sample, StopReason
 
 
+@wire.names("at_s lateness_s", tag="Tick")
 @dataclass(frozen=True, slots=True)
 class Tick:
     """The loop's own pulse. `lateness_s`: how much later than due it came."""
@@ -14,6 +16,7 @@ class Tick:
     lateness_s: float
 
 
+@wire.names("at_s sample", tag="SampleTaken")
 @dataclass(frozen=True, slots=True)
 class SampleTaken:
     """A probe's reading arrived."""
@@ -22,6 +25,7 @@ class SampleTaken:
     sample: Sample
 
 
+@wire.names("at_s host facts", tag="GuardArmed")
 @dataclass(frozen=True, slots=True)
 class GuardArmed:
     """A host acknowledged arming; `facts` is its list of trips and backstops in force."""
@@ -31,6 +35,7 @@ class GuardArmed:
     facts: tuple[str, ...]
 
 
+@wire.names("at_s host reason lock_holder", tag="GuardRefused")
 @dataclass(frozen=True, slots=True)
 class GuardRefused:
     """A host could not be armed. `lock_holder` names the run that holds the host, if one does."""
@@ -41,6 +46,7 @@ class GuardRefused:
     lock_holder: str | None = None
 
 
+@wire.names("at_s host verb round_trip_s", tag="GuardAcknowledged")
 @dataclass(frozen=True, slots=True)
 class GuardAcknowledged:
     """A guard answered `verb`; `round_trip_s` is from our send to the arrival of the answer."""
@@ -51,6 +57,7 @@ class GuardAcknowledged:
     round_trip_s: float
 
 
+@wire.names("at_s host reason", tag="GuardLost")
 @dataclass(frozen=True, slots=True)
 class GuardLost:
     """A guard's channel broke. The host's dead-man is expected to kill the load there."""
@@ -60,6 +67,7 @@ class GuardLost:
     reason: str
 
 
+@wire.names("at_s host reason", tag="GuardTripped")
 @dataclass(frozen=True, slots=True)
 class GuardTripped:
     """A guard killed load on its own: its beat, deadline, or a tombstone laid by somebody."""
@@ -69,6 +77,7 @@ class GuardTripped:
     reason: str
 
 
+@wire.names("at_s step pods", tag="LoadCreated")
 @dataclass(frozen=True, slots=True)
 class LoadCreated:
     """All Jobs of a step were accepted by the API. `pods`: how many each of its nodes gets."""
@@ -78,6 +87,7 @@ class LoadCreated:
     pods: int = 1
 
 
+@wire.names("at_s step reason created", tag="StartDropped")
 @dataclass(frozen=True, slots=True)
 class StartDropped:
     """A start effect was not carried out, or only in part: `created` Jobs exist of it."""
@@ -88,6 +98,7 @@ class StartDropped:
     created: int
 
 
+@wire.names("at_s host processes commands", tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
     """A guard looked for the run's load: `processes` marked ones are alive on the host."""
@@ -98,6 +109,7 @@ class LoadSeen:
     commands: tuple[str, ...]
 
 
+@wire.names("at_s step result", tag="LoadFinished")
 @dataclass(frozen=True, slots=True)
 class LoadFinished:
     """The load of a step ended on a node by itself, and its output was parsed."""
@@ -107,6 +119,7 @@ class LoadFinished:
     result: LoadResult
 
 
+@wire.names("at_s to was now problem", tag="LeaderMoved")
 @dataclass(frozen=True, slots=True)
 class LeaderMoved:
     """What came of the order to have the etcd of `to` lead. `was` led before it and `now` does, by
@@ -120,6 +133,7 @@ class LeaderMoved:
     problem: str = ""
 
 
+@wire.names("at_s proof cold", tag="HostProven")
 @dataclass(frozen=True, slots=True)
 class HostProven:
     """A host's evidence after a kill or a proof order. `cold`: by a connection of its own."""
@@ -129,6 +143,7 @@ class HostProven:
     cold: bool = False
 
 
+@wire.names("at_s reason detail", tag="StopRequested")
 @dataclass(frozen=True, slots=True)
 class StopRequested:
     """Somebody or something outside the gates wants the load stopped."""
@@ -138,6 +153,7 @@ class StopRequested:
     detail: str
 
 
+@wire.names("at_s ok detail", tag="CleanupDone")
 @dataclass(frozen=True, slots=True)
 class CleanupDone:
     """The API side was cleaned, or could not be: never part of the proof of death."""

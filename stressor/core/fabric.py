@@ -7,9 +7,11 @@ line for a result. What is not known to have left the machine was not measured.
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from stressor import wire
 from stressor.core.overlay import Throughput
 
 
+@wire.names("host boot_id virtual hypervisor host_id maker seats")
 @dataclass(frozen=True, slots=True)
 class Machine:
     """What tells where a node runs. `boot_id`: one kernel, one id. `virtual`: None is unknown.

@@ -2,9 +2,11 @@
 
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.model import Verdict
 
 
+@wire.names("name value source n expected low high")
 @dataclass(frozen=True, slots=True)
 class Figure:
     """One measured value; its unit ends its name. None: not measured.
@@ -21,6 +23,7 @@ class Figure:
     high: float | None = None
 
 
+@wire.names("severity text advice")
 @dataclass(frozen=True, slots=True)
 class Finding:
     """What an operator should know and what to do about it, most severe first in a list. `severity`
@@ -32,6 +35,7 @@ class Finding:
     advice: str = ""
 
 
+@wire.names("phase kind verdict measured limit binds confidence figures reasons findings")
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
     """A phase, judged. PASS: measured, and within its limit where there is one; FAIL: measured, and

@@ -7,9 +7,11 @@ from hashlib import blake2b
 from math import nan
 from struct import pack
 
+from stressor import wire
 from stressor.core.changepoint import Judgement, Night, Rules, judge
 
 
+@wire.names("nights digest judgement")
 @dataclass(frozen=True, slots=True)
 class Kept:
     """What was said of a metric when its history had so many `nights`. `digest` is of their values

@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor import wire
+
 SAFETY_S = 180.0
 """After that a unit that recovery stopped is started again by its own host, unless a later step
 put that off. Longer than any step may take, with room for the pause between two steps."""
@@ -76,6 +78,7 @@ class Until(StrEnum):
         return self is Until.QUORUM
 
 
+@wire.names("host rung action argv expects limit_s repeatable")
 @dataclass(frozen=True, slots=True)
 class Step:
     """One command on one host; `host` is empty for the machine that stressor runs on.
@@ -100,6 +103,7 @@ class Step:
         return self.action is not Action.PROBE
 
 
+@wire.names("name steps until wait_s always")
 @dataclass(frozen=True, slots=True)
 class Stage:
     """Steps that run on their hosts at the same time, one a host, and the barrier behind them.
@@ -116,6 +120,7 @@ class Stage:
     always: bool = False
 
 
+@wire.names("cluster rung hosts why stages notes", tag="Plan")
 @dataclass(frozen=True, slots=True)
 class Plan:
     """One rung for one cluster. `why` quotes the diagnosis; `notes` name waits that are known, and
@@ -134,6 +139,7 @@ class Plan:
         return tuple(step for stage in self.stages for step in stage.steps)
 
 
+@wire.names("where command")
 @dataclass(frozen=True, slots=True)
 class ByHand:
     """A command for a person to judge, adapt and type. stressor never runs it."""
@@ -142,6 +148,7 @@ class ByHand:
     command: str
 
 
+@wire.names("reasons next_command by_hand", tag="Refusal")
 @dataclass(frozen=True, slots=True)
 class Refusal:
     """Nothing is done, for these `reasons`. `by_hand` is what the distribution's makers say."""
@@ -151,6 +158,7 @@ class Refusal:
     by_hand: tuple[ByHand, ...] = ()
 
 
+@wire.names("why", tag="NotNeeded")
 @dataclass(frozen=True, slots=True)
 class NotNeeded:
     """All is well."""

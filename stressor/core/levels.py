@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from stressor import wire
 from stressor.literals import share
 from stressor.model import Level, ParamValue, Phase
 
@@ -15,6 +16,7 @@ lasts seconds and a soak hours, and whoever writes its memory takes CPU, too."""
 _PARAMS = {CPU: ("workers", "load"), MEMORY: ("bytes",)}
 
 
+@wire.names("run phase kind nodes amount why")
 @dataclass(frozen=True, slots=True)
 class Borne:
     """What a phase of `run` lets a soak put on each of its `nodes`: busy cores for kind CPU, bytes

@@ -8,6 +8,7 @@ because it is their difference that speaks.
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor import wire
 from stressor.framing import host_port
 
 
@@ -26,6 +27,7 @@ USER_HZ = 100
 """Ticks a second in /proc, on every Linux ABI (time(7))."""
 
 
+@wire.names("port queued pid")
 @dataclass(frozen=True, slots=True)
 class Listener:
     """One listening TCP socket: `queued` connections wait to be accepted (Recv-Q of a listener),
@@ -36,6 +38,7 @@ class Listener:
     pid: int | None = None
 
 
+@wire.names("tid state wchan")
 @dataclass(frozen=True, slots=True)
 class Thread:
     """One thread of etcd: its state letter (proc_pid_stat(5)) and the kernel function it waits in,
@@ -46,6 +49,7 @@ class Thread:
     wchan: str = ""
 
 
+@wire.names("pid exe start_ticks cgroup argv")
 @dataclass(frozen=True, slots=True)
 class Executable:
     """A process proven by what it runs: `start_ticks` is field 22 of /proc/PID/stat, in USER_HZ
@@ -58,6 +62,11 @@ class Executable:
     argv: tuple[str, ...] = ()
 
 
+@wire.names(
+    "at_s fsync_count fsync_sum_s fsync_buckets applied_index has_leader is_leader is_learner",
+    "process_start_unix_s slow_apply_count heartbeat_failures_count db_size_bytes db_in_use_bytes",
+    "quota_bytes",
+)
 @dataclass(frozen=True, slots=True)
 class Counters:
     """What of etcd's own counters one scrape of /metrics showed. `at_s` is on the asker's clock."""
@@ -78,6 +87,10 @@ class Counters:
     quota_bytes: int | None = None
 
 
+@wire.names(
+    "cluster_id member_id leader raft_term raft_index applied_index version is_learner errors",
+    "revision",
+)
 @dataclass(frozen=True, slots=True)
 class Status:
     """The answer of /v3/maintenance/status: ids in decimal as the gateway gives them."""
@@ -95,6 +108,7 @@ class Status:
     """Of the key space; 0 where it is not known."""
 
 
+@wire.names("member_id name peer_urls client_urls is_learner")
 @dataclass(frozen=True, slots=True)
 class ListedMember:
     """One row of /v3/cluster/member/list. `name` is empty for a voter that never started."""
@@ -106,6 +120,7 @@ class ListedMember:
     is_learner: bool = False
 
 
+@wire.names("member_id name peer_urls")
 @dataclass(frozen=True, slots=True)
 class Seat:
     """A member's place in the cluster: the id that it had, its name, and where its peers reach it.
@@ -123,6 +138,7 @@ class Alarm(StrEnum):
     CORRUPT = "CORRUPT"
 
 
+@wire.names("ok took_s detail")
 @dataclass(frozen=True, slots=True)
 class Try:
     """One try of a request: `ok` False is an answer that says no (`detail`), None is silence until
@@ -133,6 +149,7 @@ class Try:
     detail: str = ""
 
 
+@wire.names("revision hash compact_revision")
 @dataclass(frozen=True, slots=True)
 class Hash:
     """hashkv at one revision: comparable only with the same revision of another member."""
@@ -142,6 +159,7 @@ class Hash:
     compact_revision: int = 0
 
 
+@wire.names("where begins_unix_s ends_unix_s subject")
 @dataclass(frozen=True, slots=True)
 class Certificate:
     """A certificate's end, in Unix seconds, and where it was seen: a path, or `served:PORT`."""
@@ -152,6 +170,7 @@ class Certificate:
     subject: str = ""
 
 
+@wire.names("free_bytes free_inodes device")
 @dataclass(frozen=True, slots=True)
 class Storage:
     """The file system of the data folder: what is left there, as df and df -i say."""
@@ -161,6 +180,7 @@ class Storage:
     device: str = ""
 
 
+@wire.names("read_count write_count in_flight_count")
 @dataclass(frozen=True, slots=True)
 class DiskUse:
     """The device below the data folder at one look (/proc/diskstats): how many reads and writes it
@@ -171,6 +191,7 @@ class DiskUse:
     in_flight_count: int
 
 
+@wire.names("path served")
 @dataclass(frozen=True, slots=True)
 class RuntimeSocket:
     """The socket of the container runtime that runs etcd. `served`: does a process listen on it?"""
@@ -179,6 +200,7 @@ class RuntimeSocket:
     served: bool | None = None
 
 
+@wire.names("ca cert key")
 @dataclass(frozen=True, slots=True)
 class ClientFiles:
     """Where on the host the certificate lies that its etcd accepts, with key and authority."""
@@ -188,6 +210,7 @@ class ClientFiles:
     key: str
 
 
+@wire.names("address port")
 @dataclass(frozen=True, slots=True)
 class Gateway:
     """Where a member's JSON gateway is reached from its own host."""
@@ -199,6 +222,14 @@ class Gateway:
         return host_port(self.address, self.port)
 
 
+@wire.names(
+    "host problem addresses member_name distro distro_evidence data_dir other_data_dir unit",
+    "unit_state manifest client_port peer_port gateway processes threads threads_again listeners",
+    "queued_again lock_owner io_bytes disk watched_s psi_io_full_ratio storage counters health",
+    "livez readyz serializable linearizable status members alarms hashes certificates log_tail",
+    "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
+    "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
+)
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
     """All that is known of the member on one host.
@@ -330,6 +361,7 @@ class Sign(StrEnum):
     THREE_SILENCES = "three linearizable tries without an answer"
 
 
+@wire.names("host state evidence signs next_command excluded")
 @dataclass(frozen=True, slots=True)
 class MemberFinding:
     """What one member is, why (`evidence`: lines that quote the facts), what allows a kill (empty:

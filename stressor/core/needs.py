@@ -8,6 +8,7 @@ ends before a phase that must not start without that.
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.effects import SkipPhase
 from stressor.core.findings import PhaseResult
 from stressor.core.levels import Borne
@@ -17,6 +18,7 @@ from stressor.model import Later, Phase, Plan, Verdict
 _SAID = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
+@wire.names("run phases skipped borne")
 @dataclass(frozen=True, slots=True)
 class Continued:
     """The run that another one goes on from: what its phases had come to by then, and which of the

@@ -8,11 +8,13 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.validity import LEAST_SHARE
 
 NO_SERIES = "no series; are jobs and labels called otherwise there? (--set)"
 
 
+@wire.names("name from_unix_s to_unix_s problem")
 @dataclass(frozen=True, slots=True)
 class Span:
     """A time to ask about, in Unix seconds. `problem` says why there is none; it is empty else."""
@@ -56,6 +58,7 @@ class Grid:
     count: int
 
 
+@wire.names("labels n min mean p50 p99 max")
 @dataclass(frozen=True, slots=True)
 class Figures:
     """A series over a span. `n` values are known, of as many as its query has times; percentiles
@@ -70,6 +73,7 @@ class Figures:
     max: float
 
 
+@wire.names("name span asked n expected figures problems infos")
 @dataclass(frozen=True, slots=True)
 class Measured:
     """One query over one span. `problems` say why it is not valid; empty: it is. `asked` is the

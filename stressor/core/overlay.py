@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
+from stressor import wire
+
 LOW_RATIO = 0.45
 """Half-way between what was measured with all offloads (0.70 and 0.88 of the underlay) and without
 those of the NIC (0.18 and 0.21): docs/overlay.md."""
@@ -65,6 +67,7 @@ class Throughput:
     most_bps: float
 
 
+@wire.names("name kind mtu tx_queues features line_rate_bps")
 @dataclass(frozen=True, slots=True)
 class Device:
     """A network device. `kind` as `ip -d link` has it, empty for a NIC. `features` by ethtool's
@@ -78,6 +81,7 @@ class Device:
     line_rate_bps: float | None = None
 
 
+@wire.names("device kind overlimits drops rate_bps")
 @dataclass(frozen=True, slots=True)
 class Held:
     """A queueing discipline and what it did between two looks. `rate_bps`: None where it does not
@@ -90,6 +94,7 @@ class Held:
     rate_bps: float | None = None
 
 
+@wire.names("packets_per_s softirq_ratio held")
 @dataclass(frozen=True, slots=True)
 class Traffic:
     """What a node did between two looks. Packets a second by device, both ways; with segmentation
@@ -100,6 +105,7 @@ class Traffic:
     held: tuple[Held, ...] = ()
 
 
+@wire.names("offload_broken vxlan_mtu")
 @dataclass(frozen=True, slots=True)
 class Felix:
     """What Calico is told for a node, by its FelixConfigurations. None: it decides by itself."""
@@ -108,6 +114,7 @@ class Felix:
     vxlan_mtu: int | None = None
 
 
+@wire.names("host underlay overlay traffic felix")
 @dataclass(frozen=True, slots=True)
 class End:
     """One of the two nodes: the devices by which it reaches the other one, and its pods. `felix`

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
+from stressor import wire
 from stressor.core.findings import Figure
 from stressor.core.setups import Setup
 from stressor.model import Verdict
@@ -23,6 +24,7 @@ UNITS: Mapping[str, str] = MappingProxyType(
 """By the end of a figure's name, the longer ends first. Ratios and counts have none."""
 
 
+@wire.names("revision build_url")
 @dataclass(frozen=True, slots=True)
 class Job:
     """The CI job that a run was part of: the git revision that it had checked out, and its page.
@@ -32,6 +34,7 @@ class Job:
     build_url: str = ""
 
 
+@wire.names("node component version")
 @dataclass(frozen=True, slots=True)
 class Version:
     """What a node ran: its `component` (kubelet, kernel, os), and which."""
@@ -41,6 +44,7 @@ class Version:
     version: str
 
 
+@wire.names("figure place")
 @dataclass(frozen=True, slots=True)
 class PastFigure:
     """A figure of a phase. `place` is its source with `*` for each host's name: "the kernel of *".
@@ -50,6 +54,7 @@ class PastFigure:
     place: str
 
 
+@wire.names("phase kind verdict measured doubt figures")
 @dataclass(frozen=True, slots=True)
 class PastPhase:
     """A phase of a run's plan. `doubt`: why none of its figures counts; empty: they do."""
@@ -62,6 +67,10 @@ class PastPhase:
     figures: tuple[PastFigure, ...] = ()
 
 
+@wire.names(
+    "run cluster suite started_unix_s verdict exit_code plan version judged_by job versions",
+    "phases setup",
+)
 @dataclass(frozen=True, slots=True)
 class PastRun:
     """A run as a history keeps it. `exit_code` None: it did not end. `plan` is the digest of what
@@ -84,6 +93,7 @@ class PastRun:
     setup: Setup = ()
 
 
+@wire.names("cluster suite phase name source")
 @dataclass(frozen=True, slots=True, order=True)
 class Metric:
     """One figure over all runs of a suite on a cluster. `source` has `*` for any host; where
@@ -104,6 +114,7 @@ class Metric:
         return unit_of(self.name)
 
 
+@wire.names("run started_unix_s value low high n expected doubt plan")
 @dataclass(frozen=True, slots=True)
 class Point:
     """What one run has of a metric. `value` None: not measured. `doubt`: why it does not count;

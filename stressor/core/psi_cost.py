@@ -8,6 +8,8 @@ formula and its source.
 import math
 from dataclasses import dataclass
 
+from stressor import wire
+
 METRICS = 6
 """cpu, memory and io, each waiting and stalled (cAdvisor, metrics/prometheus.go)."""
 AROUND = 2
@@ -25,6 +27,7 @@ OBSERVED_BYTES, OBSERVED_SERIES = 1_300_000_000, 9_000
 enabled with 500 pods of 3 cgroups."""
 
 
+@wire.names("node cgroups around problem")
 @dataclass(frozen=True, slots=True)
 class Reported:
     """What the kubelet of a node reports. `around`: the cgroups that belong to a pod and are none
@@ -41,6 +44,7 @@ class Reported:
         return not self.problem
 
 
+@wire.names("name least_bytes most_bytes formula source")
 @dataclass(frozen=True, slots=True)
 class Estimate:
     """Memory that one Prometheus needs more. None: there is no bound on that side, or nobody knows

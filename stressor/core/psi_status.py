@@ -10,6 +10,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from stressor import wire
+
 ENABLE = "stressor psi enable"
 FIRST_KERNEL = (4, 20)
 """RHEL 8 has it in its 4.18."""
@@ -32,6 +34,7 @@ class Says(StrEnum):
     UNKNOWN = "unknown"
 
 
+@wire.names("name says text fix")
 @dataclass(frozen=True, slots=True)
 class Fact:
     """One of the things that have to come together. `fix` is what to do where it says no."""
@@ -81,6 +84,7 @@ class Kubelet:
     series: tuple[int, int] | str = "its endpoint was not asked"
 
 
+@wire.names("node says facts why")
 @dataclass(frozen=True, slots=True)
 class Status:
     """A node: whether pressure of its containers is there to be scraped, and everything that was

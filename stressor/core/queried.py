@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
+from stressor import wire
 from stressor.core.changepoint import Worse
 from stressor.core.findings import Figure
 from stressor.core.over_time import Measured
@@ -18,6 +19,7 @@ BEGINNINGS: Mapping[Worse, str] = MappingProxyType(
 gets worse. Its unit does not say: a kubelet is to take few cores, and load is to get many."""
 
 
+@wire.names("phase figure asked problem")
 @dataclass(frozen=True, slots=True)
 class Queried:
     """One query over one phase, as it was `asked`. `problem`: why its figure has no value."""

@@ -3,6 +3,7 @@ takes no more writes. Unknown stays unknown (I4)."""
 
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.member import Counters
 
 FULL_RATIO = 0.95
@@ -19,6 +20,7 @@ disk."""
 _MIB = 2**20
 
 
+@wire.names("size in_use quota")
 @dataclass(frozen=True, slots=True)
 class Room:
     """In bytes. `quota` 0 or less: etcd was told to have none (--quota-backend-bytes=-1)."""

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor import wire
+
 CLUSTER = ""
 """In the place of a node's name: what is said of no single one."""
 UNSET = "(not set)"
@@ -47,6 +49,7 @@ WHOLE = frozenset({Topic.API_GATES, Topic.KUBELET, Topic.IMAGES})
 """Read whole or not at all: what such a list lacks was not set. Of other topics it was not read."""
 
 
+@wire.names("topic nodes settings")
 @dataclass(frozen=True, slots=True)
 class Group:
     """Nodes that have the same settings of a topic."""
@@ -59,6 +62,7 @@ class Group:
 Setup = tuple[Group, ...]
 
 
+@wire.names("topic name before after nodes count")
 @dataclass(frozen=True, slots=True)
 class Altered:
     """A setting that had another value on `count` nodes, of which `nodes` are the first NAMED; none
@@ -72,6 +76,7 @@ class Altered:
     count: int
 
 
+@wire.names("topic nodes count")
 @dataclass(frozen=True, slots=True)
 class Unrecorded:
     """Only one of the runs knows all of a topic on these nodes; they are told as in Altered."""
@@ -81,6 +86,7 @@ class Unrecorded:
     count: int
 
 
+@wire.names("changed more not_known")
 @dataclass(frozen=True, slots=True)
 class Differences:
     """`more`: topics, and how many changes each has beyond those that are `changed`."""

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from statistics import fmean, pstdev
 from types import MappingProxyType
 
+from stressor import wire
+
 PERF_S = 60.0
 """How long it writes, whatever the load."""
 LEAST_RATIO = 0.9
@@ -146,6 +148,7 @@ def _at_best(load: str, timed: Timed) -> Measured:
     return Measured(load, rate, slowest_s, pstdev(timed.writes_s) - most_s / 2, 0.0)
 
 
+@wire.names("member size_bytes in_use_bytes")
 @dataclass(frozen=True, slots=True)
 class DbSize:
     """The db file of one member, in bytes; `in_use_bytes` of it hold something."""

@@ -17,9 +17,10 @@ import os
 import socket
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
+from stressor import wire
 from stressor.guard.protocol import PROOF_STATES
 from stressor.model import HostProof, HostState, Survivor
 
@@ -31,6 +32,7 @@ LINE_LIMIT_BYTES = 256 * 1024
 NAME = "control.sock"
 
 
+@wire.names("who origin reason")
 @dataclass(frozen=True, slots=True)
 class Request:
     """Who wants the load stopped, from where (an SSH session, a terminal), and why."""
@@ -92,7 +94,7 @@ def ask(path: Path, run: str, request: Request, limit_s: float, hear: Hear) -> N
 def _listened(connection: socket.socket, run: str, request: Request, hear: Hear) -> str:
     if not trusted(connection):
         return "its socket belongs to somebody else"
-    connection.sendall(encoded({"abort": asdict(request)}))
+    connection.sendall(encoded({"abort": wire.to_dict(request)}))
     lines = lines_of(connection, LINE_LIMIT_BYTES)
     if decoded(next(lines, b"")) != {"run": run}:
         return "it is another run, or none"
@@ -120,7 +122,7 @@ def _proof(data: Mapping[str, object]) -> HostProof | None:
     try:
         state = HostState(str(data["state"]))
         host, stopped, took_s, rest = (data[k] for k in ("host", "stopped", "took_s", "survivors"))
-        survivors = tuple(Survivor(**one) for one in rest)  # type: ignore[attr-defined]
+        survivors = tuple(wire.from_dict(Survivor, one) for one in rest)  # type: ignore[attr-defined]
     except (KeyError, TypeError, ValueError):
         return None
     good = isinstance(host, str) and _is_count(stopped) and _is_span(took_s)

@@ -8,9 +8,10 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState
@@ -151,7 +152,7 @@ def _told(event: ev.Event, asked_s: float) -> Mapping[str, object] | None:
         case ev.HostProven():
             took_s = event.proof.took_s
             if took_s is not None and event.at_s - took_s >= asked_s:
-                return {"proof": asdict(event.proof)}
+                return {"proof": wire.to_dict(event.proof)}
             return None
         case _:
             return None

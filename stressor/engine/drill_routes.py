@@ -7,6 +7,7 @@ night when the first is gone.
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
+from stressor import wire
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import ColdKiller
 from stressor.engine.clock import Clock
@@ -74,6 +75,7 @@ class RouteDrill:
         return replace(found, evidence=Evidence.PROVEN, took_s=took_s)
 
 
+@wire.names("host number route why took_s pinned")
 @dataclass(frozen=True, slots=True)
 class Dialled:
     """A login over one route, as an abort would make it. `why` None: it led to root. `pinned`: all

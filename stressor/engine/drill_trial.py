@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor import wire
 from stressor.engine.sleeper import SLEEP_S, Place, Sleeper
 from stressor.model import PROVEN, HostProof, HostState
 
@@ -38,6 +39,7 @@ class Evidence(StrEnum):
     UNKNOWN = "unknown"
 
 
+@wire.names("host what evidence took_s detail of")
 @dataclass(frozen=True, slots=True)
 class Rehearsal:
     """What a route or a backstop did on one host. `took_s`: from what set it off to the sleep found
@@ -61,6 +63,7 @@ class Kill:
     seen: bool = True
 
 
+@wire.names("host way proven state stopped took_s detail place pid")
 @dataclass(frozen=True, slots=True)
 class Trial:
     """What one way did on one host. `proven`: the host's own proof that something died, and the

@@ -10,9 +10,10 @@ import contextlib
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
+from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.write_capacity import LOADS, Timed, client_limit, load_of
@@ -124,7 +125,9 @@ class GatewayLoads:
     def _measure(self, step: Step, when: str) -> None:
         """How large etcd's files are, and which processes serve the API, if threads can be had."""
         with contextlib.suppress(RuntimeError):
-            found = [asdict(one) for one in gateway.sizes(self.gateways.values(), self.connect)]
+            found = [
+                wire.to_dict(one) for one in gateway.sizes(self.gateways.values(), self.connect)
+            ]
             about = {"cluster": self.plan.cluster, "run": self.plan.run}
             self.note(step.index, f"etcd_db_{when}", {**about, "members": found})
             members = tuple(one.host for one in self.gateways.values())

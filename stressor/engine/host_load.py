@@ -10,9 +10,10 @@ is still the guards' to see and to end.
 import contextlib
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from functools import partial
 
+from stressor import wire
 from stressor.core import events as ev
 from stressor.core.placement import bystander_flaws
 from stressor.core.quorum import etcd_hosts
@@ -178,7 +179,7 @@ class HostLoads:
 
     def _measure(self, remote: Remote, ctl: Etcdctl, step: Step, when: str) -> None:
         """How large etcd's files are, and which processes serve the API."""
-        found = [asdict(one) for one in sizes(remote, ctl, self.members)]
+        found = [wire.to_dict(one) for one in sizes(remote, ctl, self.members)]
         about = {"cluster": self.plan.cluster, "run": self.plan.run}
         self.note(step.index, f"etcd_db_{when}", {**about, "members": found})
         servers = api_processes(self.members, self.connect)

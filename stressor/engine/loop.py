@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.run import begin, step
@@ -144,7 +145,7 @@ class Loop:
             return
         at_s = item.at_s if not isinstance(item, fx.Effect) else self.clock.now_s()
         family = "effect" if isinstance(item, fx.Effect) else "event"
-        self.journal.append(f"{family}.{type(item).__name__}", at_s, item)
+        self.journal.append(f"{family}.{wire.get_tag(item)}", at_s, item)
 
     def _maybe_hang(self) -> None:
         if self.hang_after_s is not None and self.clock.now_s() > self.hang_after_s:

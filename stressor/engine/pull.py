@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.pulls import PULLED, Image, image_by, pull_s
 from stressor.engine.clock import Clock
 from stressor.errors import KubeError
@@ -26,6 +27,7 @@ _ENDING_S = 10
 _HOPELESS = frozenset({"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"})
 
 
+@wire.names("host problem image pull_s")
 @dataclass(frozen=True, slots=True)
 class Pull:
     """One node. `problem` empty: the image was started there, and `image` says whether it had to be

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
+from stressor import wire
 from stressor.core.diagnosis import SERVING, diagnose
 from stressor.core.ladder import (
     Action,
@@ -40,6 +41,7 @@ Observe = Callable[[bool], Sequence[MemberFacts]]
 Tell = Callable[[Stage, Sequence[StepEnded]], None]
 
 
+@wire.names("plan ended whole")
 @dataclass(frozen=True, slots=True)
 class Performed:
     """A plan and what came of it. `whole`: every step was done, every barrier held."""

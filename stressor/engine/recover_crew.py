@@ -10,6 +10,7 @@ from functools import cache, partial
 from importlib.resources import files
 from typing import Protocol, assert_never
 
+from stressor import wire
 from stressor.core.ladder import Action, Step
 from stressor.engine.dialling import in_thread
 from stressor.model import Host, Transport
@@ -37,6 +38,7 @@ class StepState(StrEnum):
     UNKNOWN = "unknown"
 
 
+@wire.names("host action state detail took_s")
 @dataclass(frozen=True, slots=True)
 class StepEnded:
     """One step's end, in the host's own words where it said any."""

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.aftermath import complaints, elections
 from stressor.core.ladder import Action, Step
 from stressor.core.member import MemberFacts
@@ -20,6 +21,7 @@ ended often without its etcd only after some minutes, most of which the watch ha
 Look = Callable[[], Sequence[MemberFacts]]
 
 
+@wire.names("held_s complaints unseen_s servers")
 @dataclass(frozen=True, slots=True)
 class Watched:
     """How long it was watched, and what spoke against it; nothing, when it stayed. `unseen_s`: for

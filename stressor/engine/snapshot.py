@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
+from stressor import wire
 from stressor.core.member import ClientFiles, MemberFacts
 from stressor.core.room import SPARE_RATIO
 from stressor.engine.etcd_tls import client_tls
@@ -39,6 +40,7 @@ LOOK_S = 900.0
 _CHUNK_BYTES = 2**20
 
 
+@wire.names("path host at_unix_s size_bytes sha256 revision keys")
 @dataclass(frozen=True, slots=True)
 class Snapshot:
     """A proven one. `revision` is exact where etcdutl has looked into it (`keys` is not None); else

@@ -4,10 +4,10 @@ wherever they were put."""
 import contextlib
 import json
 import os
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from stressor import wire
 from stressor.lifeline import replace_file
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ def folder_of(state: Path, cluster: str) -> Path:
 def note(folder: Path, snapshot: "Snapshot") -> None:
     """Write down that it was taken. Raises OSError."""
     name = f"{snapshot.at_unix_s:.3f}-{os.getpid()}.json"
-    text = json.dumps({"schema_version": SCHEMA_VERSION, **asdict(snapshot)}, indent=2)
+    text = json.dumps({"schema_version": SCHEMA_VERSION, **wire.to_dict(snapshot)}, indent=2)
     replace_file(folder / name, f"{text}\n".encode())
 
 

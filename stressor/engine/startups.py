@@ -7,8 +7,9 @@ decides anything.
 
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 
+from stressor import wire
 from stressor.core.ceilings import Ceiling, Free, ceiling
 from stressor.kube.base import Kube, NodeFacts, PodFacts
 from stressor.kube.pods import NodeRequests
@@ -71,7 +72,7 @@ class Startups:
         """All that is known of the pod; None: nothing of it is new. The first word stands: some
         stamps are taken back when a pod ends."""
         old = self._known.get(pod.uid, {})
-        said = {name: at for name, at in asdict(pod.times).items() if at is not None}
+        said = {name: at for name, at in wire.to_dict(pod.times).items() if at is not None}
         for name in ("created", "started"):
             new = f"{name}_unix_s" in said.keys() - old.keys()
             if new and self._regular and self._seen_unix_s is not None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from stressor import wire
 from stressor.core.api_answers import Latencies, Level, Served
 from stressor.core.evidence import StepEvidence
 
@@ -47,11 +48,12 @@ def _account(server: str, data: Mapping[str, Any]) -> Account:
 
 
 def _served(data: Mapping[str, Any]) -> Served:
-    verbs = {verb: Latencies(**one) for verb, one in data["verbs"].items()}
+    verbs = {verb: wire.from_dict(Latencies, one) for verb, one in data["verbs"].items()}
     levels = data["levels"]
     return Served(verbs, data["refused"], None if levels is None else tuple(map(_level, levels)))
 
 
 def _level(data: Mapping[str, Any]) -> Level:
     waits = data["waits"]
-    return Level(data["name"], None if waits is None else Latencies(**waits), data["rejected"])
+    latencies = None if waits is None else wire.from_dict(Latencies, waits)
+    return Level(data["name"], latencies, data["rejected"])

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from stressor import wire
 from stressor.core.evidence import StepEvidence
 from stressor.core.fabric import Machine
 from stressor.core.overlay import Device, End, Felix, Held, Traffic
@@ -16,7 +17,7 @@ def told(step: StepEvidence) -> Iterator[tuple[End, Machine]]:
         nodes = fact.data.get("nodes") if fact.topic == TOPIC else None
         for node in nodes if isinstance(nodes, list) else ():
             try:
-                yield _end(node["end"]), Machine(**node["machine"])
+                yield _end(node["end"]), wire.from_dict(Machine, node["machine"])
             except (AttributeError, KeyError, TypeError, ValueError):
                 continue
 
@@ -28,15 +29,16 @@ def _end(data: Mapping[str, Any]) -> End:
         _device(data["underlay"]),
         _device(data["overlay"]),
         None if traffic is None else _traffic(traffic),
-        None if felix is None else Felix(**felix),
+        None if felix is None else wire.from_dict(Felix, felix),
     )
 
 
 def _device(data: Mapping[str, Any] | None) -> Device | None:
-    return None if data is None else Device(**data)
+    return None if data is None else wire.from_dict(Device, data)
 
 
 def _traffic(data: Mapping[str, Any]) -> Traffic:
     """Keys of a journal are text, those of cores are numbers."""
     softirq = {int(core): ratio for core, ratio in data["softirq_ratio"].items()}
-    return Traffic(data["packets_per_s"], softirq, tuple(Held(**one) for one in data["held"]))
+    held = tuple(wire.from_dict(Held, item) for item in data["held"])
+    return Traffic(data["packets_per_s"], softirq, held)

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from operator import itemgetter
 from typing import Any
 
@@ -22,6 +22,7 @@ from sqlalchemy import (
     select,
 )
 
+from stressor import wire
 from stressor.core.findings import Figure
 from stressor.core.past import (
     NOT_MEASURED,
@@ -83,8 +84,8 @@ class Store:
             if known is not None and known.exit_code is not None and run.exit_code is None:
                 return
             jobs = (run.job, NO_JOB if known is None else known.job, likely)
-            for name in ("revision", "build_url"):
-                row[name] = _clean(next(filter(None, (getattr(job, name) for job in jobs)), ""))
+            row["revision"] = _clean(next((job.revision for job in jobs if job.revision), ""))
+            row["build_url"] = _clean(next((job.build_url for job in jobs if job.build_url), ""))
             if self.engine.dialect.name == "sqlite":
                 # By itself it gives the id of the newest run to what comes in its place. `columns`
                 # knows by the id whether a run is as it was.
@@ -236,8 +237,8 @@ def _clean(value: object) -> object:
 
 def _row(record: Any, table: Table) -> Values:
     """The fields of a record that the table has columns for."""
-    names = (field.name for field in fields(record))
-    return {name: _clean(getattr(record, name)) for name in names if name in table.c}
+    values = wire.to_shallow_dict(record)
+    return {key: _clean(value) for key, value in values.items() if key in table.c}
 
 
 def _rows(records: Iterable[object], table: Table) -> Iterator[Values]:

@@ -5,10 +5,11 @@ import json
 import sys
 from array import array
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from stressor import wire
 from stressor.errors import JournalError
 
 SCHEMA = 1
@@ -16,6 +17,10 @@ KEPT_BYTES = 2**22
 """A longer journal stays on its disk: as records it takes twelve times its size (docs/scale.md)."""
 
 
+@wire.names(
+    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version",
+    "revision build_url",
+)
 @dataclass(frozen=True, slots=True)
 class Header:
     """Who started what, when, from where and why. `anchor_unix_s` and `anchor_boot_s` are the same
@@ -146,14 +151,14 @@ def _header(value: dict[str, object], where: str) -> Header:
         raise JournalError(f"{where}: damaged: the first line is no journal header")
     if schema > SCHEMA:
         raise JournalError(f"{where}: schema {schema} is newer than this program ({SCHEMA})")
-    kinds = {field.name: field.type for field in fields(Header)}
+    kinds = {field.key: field.annotation for field in wire.get_fields(Header)}
     kept: dict[str, Any] = {name: inner for name, inner in value.items() if name in kinds}
     for name in [name for name, inner in kept.items() if not _fits(inner, kinds[name])]:
         if kinds[name] is not str:
             raise JournalError(f"{where}: damaged: the header is not complete: {name}")
         kept[name] = ""
     try:
-        return Header(**{**kept, "argv": tuple(kept["argv"])})
+        return wire.from_dict(Header, {**kept, "argv": tuple(kept["argv"])})
     except (KeyError, TypeError) as error:
         raise JournalError(f"{where}: damaged: the header is not complete") from error
 

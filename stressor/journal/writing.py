@@ -9,10 +9,11 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import is_dataclass
 from enum import Enum
 from pathlib import Path
 
+from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.reading import Header
 
@@ -35,13 +36,13 @@ def encode(value: object) -> object:
     if isinstance(value, float):
         return _rounded(value)
     if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: encode(getattr(value, field.name)) for field in fields(value)}
+        return {key: encode(inner) for key, inner in wire.to_shallow_dict(value).items()}
     return _encode_many(value)
 
 
 def kind_of(family: str, value: object) -> str:
     """The kind of a record that holds `value`: `event.Tick` for a Tick of the family `event`."""
-    return f"{family}.{type(value).__name__}"
+    return f"{family}.{wire.get_tag(value)}"
 
 
 class JournalWriter:

@@ -2,7 +2,10 @@
 
 from dataclasses import dataclass
 
+from stressor import wire
 
+
+@wire.names("created_unix_s scheduled_unix_s networked_unix_s started_unix_s")
 @dataclass(frozen=True, slots=True)
 class PodTimes:
     """How a pod came up, by the API's stamps: Unix seconds, cut to whole ones. None: not yet, or

@@ -6,12 +6,12 @@ import functools
 import json
 import time
 from collections.abc import Callable
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
+from stressor import wire
 from stressor.lab import faults as faulting
 from stressor.lab import incident
 from stressor.lab import places as p
@@ -141,12 +141,12 @@ def status(output: str) -> None:
     found = ("no lab is up",) if ledger is None else health(ledger, places)
     broken = faulting.load(places.breaks)
     if output == "json":
-        record = None if ledger is None else asdict(ledger.record)
+        record = None if ledger is None else wire.to_dict(ledger.record)
         shown = {
             "schema_version": 1,
             "healthy": not found,
             "wrong": found,
-            "breaks": [asdict(entry) for entry in broken],
+            "breaks": [wire.to_dict(entry) for entry in broken],
             "record": record,
         }
         click.echo(json.dumps(shown, indent=1))

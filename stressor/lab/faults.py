@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from stressor import wire
 from stressor.lab import components, spindle
 from stressor.lab import host as hosting
 from stressor.lab import places as p
@@ -42,6 +43,7 @@ _ANYWHERE = frozenset({Fault.SSHD, Fault.FREEZE, Fault.CUT, Fault.DISKHANG})
 """What can befall a host that runs no Kubernetes, too."""
 
 
+@wire.names("fault host processes frozen")
 @dataclass(frozen=True, slots=True)
 class Break:
     """One fault in force. `frozen`: the component's `processes` stand still, rather than being
@@ -81,7 +83,7 @@ def load(path: Path) -> tuple[Break, ...]:
         Break(
             Fault(entry["fault"]),
             entry["host"],
-            tuple(Process(**process) for process in entry["processes"]),
+            tuple(wire.from_dict(Process, process) for process in entry["processes"]),
             entry["frozen"],
         )
         for entry in entries
@@ -90,7 +92,7 @@ def load(path: Path) -> tuple[Break, ...]:
 
 def _store(path: Path, breaks: tuple[Break, ...]) -> None:
     if breaks:
-        write_atomic(path, json.dumps([asdict(entry) for entry in breaks], indent=1) + "\n")
+        write_atomic(path, json.dumps([wire.to_dict(entry) for entry in breaks], indent=1) + "\n")
     else:
         path.unlink(missing_ok=True)
 

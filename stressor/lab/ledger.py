@@ -12,10 +12,11 @@ import os
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from stressor import wire
 from stressor.lab.errors import LabError
 from stressor.lab.flavours import Layout, layout
 from stressor.lab.profiles import Profile, ProfileName, profile
@@ -23,6 +24,7 @@ from stressor.lab.profiles import Profile, ProfileName, profile
 SCHEMA_VERSION = 1
 
 
+@wire.names("role pid start_time")
 @dataclass(frozen=True, slots=True)
 class Process:
     """A process that the lab started, told from a later one with its pid by its start time."""
@@ -33,6 +35,10 @@ class Process:
     """Field 22 of /proc/PID/stat: clock ticks after boot."""
 
 
+@wire.names(
+    "boot_id phase nodes flavour profile processes namespaces interfaces mounts cgroups",
+    "cgroup_copies folders facts",
+)
 @dataclass(frozen=True, slots=True)
 class Record:
     """The whole of lab.json."""
@@ -97,7 +103,7 @@ def write_atomic(path: Path, text: str, mode: int = 0o644) -> None:
 
 
 def to_json(record: Record) -> str:
-    return json.dumps({"schema_version": SCHEMA_VERSION, **asdict(record)}, indent=1) + "\n"
+    return json.dumps({"schema_version": SCHEMA_VERSION, **wire.to_dict(record)}, indent=1) + "\n"
 
 
 def from_json(text: str) -> Record:
@@ -106,11 +112,11 @@ def from_json(text: str) -> Record:
         data = json.loads(text)
         if data.pop("schema_version") != SCHEMA_VERSION:
             raise LabError("lab.json was written by another version of stressor")
-        processes = tuple(Process(**entry) for entry in data.pop("processes"))
+        processes = tuple(wire.from_dict(Process, entry) for entry in data.pop("processes"))
         lists: dict[str, Any] = {
             name: tuple(value) if isinstance(value, list) else value for name, value in data.items()
         }
-        return Record(processes=processes, **lists)
+        return wire.from_dict(Record, {**lists, "processes": processes})
     except (ValueError, KeyError, TypeError, AttributeError) as broken:
         raise LabError(f"lab.json cannot be read: {broken}") from broken
 
@@ -147,16 +153,17 @@ class Ledger:
         return profile(self._record.profile)
 
     def update(self, **changes: Any) -> None:
+        """Replace the values of these keys of lab.json."""
         with self._turn:
-            self._record = replace(self._record, **changes)
+            self._record = replace(self._record, **wire.to_arguments(Record, changes))
             write_atomic(self._path, to_json(self._record))
 
     def append(self, kind: str, *names: str) -> None:
         """Enter `names` into the list `kind` before they are made; known ones stay in place."""
         with self._turn:
-            known: tuple[str, ...] = getattr(self._record, kind)
+            known: tuple[str, ...] = wire.to_shallow_dict(self._record)[kind]
             new = tuple(name for name in names if name not in known)
-            changes: dict[str, Any] = {kind: known + new}
+            changes = wire.to_arguments(Record, {kind: known + new})
             self._record = replace(self._record, **changes)
             write_atomic(self._path, to_json(self._record))
 

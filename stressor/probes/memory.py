@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.framing import Facts, counted, script_argv
 
 NAME = "memory"
@@ -20,6 +21,7 @@ _KILL = re.compile(r"oom-kill:constraint=.*,task=(.+),pid=(\d+),")
 _OWN_LIMIT = re.compile(r",oom_memcg=[^,]*(pod[0-9a-f]{8}|\.service|\.scope)")
 
 
+@wire.names("total_bytes available_bytes oom_kills killed")
 @dataclass(frozen=True, slots=True)
 class Memory:
     """`oom_kills` counts every process that the kernel killed for memory since it started; None:

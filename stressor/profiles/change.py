@@ -9,6 +9,7 @@ grows when one function vanishes. So a function has changed by what both views a
 import math
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.profiles.decode import Profile, Stack
 from stressor.profiles.stacks import Spent, by_function
 
@@ -87,6 +88,7 @@ class Pair:
         return abs(difference) > max(CHANCE * error, LEAST)
 
 
+@wire.names("name self_before self_after cumulative_before cumulative_after change")
 @dataclass(frozen=True, slots=True)
 class Change:
     """A function whose share has changed: by itself, and with all that it called. `change` is that

@@ -6,10 +6,11 @@ A collection is a folder: the profiles as they came, and LISTING, which says wha
 
 import json
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict, dataclass, fields
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, TypeVar, get_origin
 
+from stressor import wire
 from stressor.errors import ProfileError
 from stressor.profiles.components import Component
 from stressor.profiles.decode import MOST_STACKS, Profile, Stack
@@ -34,6 +35,7 @@ class State(StrEnum):
     MISSING = "missing"
 
 
+@wire.names("component host state file why remedy version")
 @dataclass(frozen=True, slots=True)
 class Recording:
     """`file` is a name in the folder, where there is a profile; else `why` there is none, and
@@ -48,6 +50,7 @@ class Recording:
     version: str = ""
 
 
+@wire.names("cluster began_unix_s seconds run phase recordings")
 @dataclass(frozen=True, slots=True)
 class Collection:
     """`seconds` is how long each was recorded. `run` is what this machine had running meanwhile,
@@ -79,7 +82,7 @@ def _lacks(recordings: Iterable[Recording]) -> bool:
 
 def as_json(collection: Collection) -> str:
     """The text of LISTING."""
-    return json.dumps({"schema": SCHEMA, **asdict(collection)}, indent=2) + "\n"
+    return json.dumps({"schema": SCHEMA, **wire.to_dict(collection)}, indent=2) + "\n"
 
 
 def parse(text: str) -> Collection:
@@ -89,22 +92,22 @@ def parse(text: str) -> Collection:
         if said.pop("schema") != SCHEMA:
             raise ProfileError(f"{LISTING} is of another version of stressor")
         recordings = tuple(map(_recording, said.pop("recordings")))
-        return _typed(Collection(**said, recordings=recordings))
+        return _typed(wire.from_dict(Collection, {**said, "recordings": recordings}))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise ProfileError(f"{LISTING} is damaged: {type(error).__name__}") from error
 
 
 def _recording(said: dict[str, Any]) -> Recording:
     kinds = {"component": Component(said["component"]), "state": State(said["state"])}
-    return _typed(Recording(**{**said, **kinds}))
+    return _typed(wire.from_dict(Recording, {**said, **kinds}))
 
 
 def _typed(made: T) -> T:
     """What was `made`, if each field is what it says: JSON may hold anything. Raises TypeError."""
-    for one in fields(made):
-        kind: Any = one.type
-        if not isinstance(getattr(made, one.name), get_origin(kind) or kind):
-            raise TypeError(one.name)
+    for field in wire.get_fields(type(made)):
+        expected = get_origin(field.annotation) or field.annotation
+        if not isinstance(getattr(made, field.attribute), expected):
+            raise TypeError(field.key)
     return made
 
 

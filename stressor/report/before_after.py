@@ -1,8 +1,8 @@
 """What PSI cost a cluster, as text and as facts for JSON."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict
 
+from stressor import wire
 from stressor.core.before_after import MEMORY, Compared, Difference, Mark
 from stressor.errors import ExitCode
 from stressor.report.lines import moment, number, row
@@ -27,10 +27,12 @@ def ending(found: Compared) -> Ending:
 
 def _facts(found: Compared) -> dict[str, object]:
     rows = {
-        name: {"problem": one} if isinstance(one, str) else {**asdict(one), "value": one.value}
+        name: {"problem": one}
+        if isinstance(one, str)
+        else {**wire.to_dict(one), "value": one.value}
         for name, one in found.rows.items()
     }
-    return {**asdict(found), "rows": rows}
+    return {**wire.to_dict(found), "rows": rows}
 
 
 def _lines(found: Compared) -> Iterator[str]:

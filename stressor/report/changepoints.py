@@ -5,10 +5,11 @@ The table has Orion's columns, but for those that are wider than a terminal.
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import Any
 
+from stressor import wire
 from stressor.core.between import Between
 from stressor.core.changepoint import LEAST_NIGHTS, Change, Judgement, Standing, Worse, is_open
 from stressor.core.nights import History, Metric
@@ -279,7 +280,7 @@ def facts(history: History, found: Found, since: int, context: Context) -> dict[
         "metrics": [
             {
                 "metric": name,
-                **asdict(history.metrics[name].rules),
+                **wire.to_dict(history.metrics[name].rules),
                 "verdict": one.verdict(since),
                 "unknown": one.unknown or None,
                 "outliers": [_run(history, name, at) for at in one.outliers if at >= since],
@@ -296,12 +297,12 @@ def facts(history: History, found: Found, since: int, context: Context) -> dict[
 
 def _causes(context: Context, name: str, change: Change) -> dict[str, Any] | None:
     found = context.causes.get((name, change.first_after))
-    return None if found is None else asdict(found)
+    return None if found is None else wire.to_dict(found)
 
 
 def _profiles(context: Context, name: str, change: Change) -> dict[str, Any]:
     found = context.profiles.get((name, change.first_after))
-    return {} if found is None else {"profiles": [asdict(one) for one in found]}
+    return {} if found is None else {"profiles": [wire.to_dict(one) for one in found]}
 
 
 def _known(history: History, one: Known) -> dict[str, Any]:
@@ -318,7 +319,7 @@ def _change(history: History, name: str, change: Change) -> dict[str, Any]:
             ("resolved_by", change.resolved_by),
         )
     }
-    return {**asdict(change), **places}
+    return {**wire.to_dict(change), **places}
 
 
 def _run(history: History, name: str, at: int) -> dict[str, Any]:

@@ -2,9 +2,10 @@
 component: which function became slower."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
+from stressor import wire
 from stressor.errors import ExitCode
 from stressor.profiles.collection import Collection, Recording, State
 from stressor.profiles.components import Component
@@ -41,7 +42,7 @@ def collected_text(found: Collection, folder: Path | None, following: str | None
 def collected_json(found: Collection, folder: Path | None, following: str | None) -> str:
     """The same as one object."""
     said = "unknown" if found.lacking else "pass"
-    facts = {"folder": None if folder is None else str(folder), **asdict(found)}
+    facts = {"folder": None if folder is None else str(folder), **wire.to_dict(found)}
     return document(said, exit_code(found), following, facts)
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from stressor import wire
 from stressor.core.comparison import Change, Difference, Side, Upgrade
 from stressor.core.past import PastRun
 from stressor.core.setups import differences
@@ -31,8 +32,9 @@ def render(
     for name, run in (("A", before), ("B", after)):
         who = f"{run.run}  {moment(run.started_unix_s)}  {run.cluster}  {run.suite}"
         yield from row(name, f"{who}  {run.verdict.upper()}")
-    for name, text in OTHER.items():
-        if getattr(before, name) != getattr(after, name):
+    before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
+    for key, text in OTHER.items():
+        if before_values[key] != after_values[key]:
             yield from row("NOTE", text)
     unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
     if unknown:

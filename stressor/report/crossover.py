@@ -74,8 +74,10 @@ def _numbers(found: Crossover) -> dict[str, Any]:
 def _effect(one: Estimate | None) -> dict[str, float | None] | None:
     if one is None:
         return None
-    names = ("low", "high", "t", "p")
-    return {"value": one.value, **{name: getattr(one.test, name, None) for name in names}}
+    test = one.test
+    if test is None:
+        return {"value": one.value, "low": None, "high": None, "t": None, "p": None}
+    return {"value": one.value, "low": test.low, "high": test.high, "t": test.t, "p": test.p}
 
 
 def _effects(found: Crossover) -> Iterator[tuple[str, Estimate | None]]:

@@ -4,9 +4,9 @@ import json
 import re
 import textwrap
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
 from typing import Any
 
+from stressor import wire
 from stressor.core.member import (
     ClusterState,
     Diagnosis,
@@ -114,7 +114,11 @@ def as_json(
         "causes": found.causes,
         "took_s": round(took_s, 3),
         "members": [
-            {**asdict(one), "next_command": _named(one.next_command, cluster), "facts": _facts(own)}
+            {
+                **wire.to_dict(one),
+                "next_command": _named(one.next_command, cluster),
+                "facts": _facts(own),
+            }
             for one, own in zip(found.members, facts, strict=True)
         ],
     }
@@ -123,7 +127,7 @@ def as_json(
 
 def _facts(own: MemberFacts) -> Any:
     """Without command lines, which may hold what is nobody's business, and without histograms."""
-    return _without(asdict(own), frozenset({"argv", "fsync_buckets"}))
+    return _without(wire.to_dict(own), frozenset({"argv", "fsync_buckets"}))
 
 
 def _without(value: Any, names: frozenset[str]) -> Any:

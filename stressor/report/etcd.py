@@ -4,9 +4,9 @@ and for the exit code. Standard library only (I6)."""
 import json
 import textwrap
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
 from typing import Any
 
+from stressor import wire
 from stressor.core.ladder import Decision, NotNeeded, Options, Plan, Refusal
 from stressor.core.member import Diagnosis, MemberFacts
 from stressor.core.room import Room, room_of, told
@@ -51,7 +51,7 @@ def status_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | N
             "state": one.state,
             "rank": _rank(own),
             **_numbers(own),
-            **{f"db_{name}_bytes": value for name, value in asdict(room).items()},
+            **{f"db_{name}_bytes": value for name, value in wire.to_dict(room).items()},
             "filled_ratio": room.filled_ratio,
             "used_ratio": room.used_ratio,
             "complaint": complaint(room),

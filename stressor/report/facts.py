@@ -6,6 +6,7 @@ All times are seconds since the run's anchor. None means unknown, here as everyw
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.findings import PhaseResult
 from stressor.core.needs import Continued
 from stressor.model import PROVEN, HostState, Verdict
@@ -13,6 +14,7 @@ from stressor.model import PROVEN, HostState, Verdict
 Data = Mapping[str, object]
 
 
+@wire.names("at_s signal source value comparison limit since_s stale action")
 @dataclass(frozen=True, slots=True)
 class BreachFact:
     """A gate that fired. `value` None: the signal was stale."""
@@ -28,6 +30,7 @@ class BreachFact:
     action: str
 
 
+@wire.names("node verdict metrics problems")
 @dataclass(frozen=True, slots=True)
 class ResultFact:
     """What a load tool reported from one node."""
@@ -38,6 +41,9 @@ class ResultFact:
     problems: tuple[str, ...]
 
 
+@wire.names(
+    "index phase kind nodes params verdict ordered_s created_s results breaches dropped created"
+)
 @dataclass(frozen=True, slots=True)
 class StepFact:
     """One step, from the order to start on. `breaches` are the gates that fired while it was on;
@@ -62,6 +68,7 @@ class StepFact:
         return self.dropped is not None and self.created == 0
 
 
+@wire.names("host acknowledged_s proven_s")
 @dataclass(frozen=True, slots=True)
 class HostTiming:
     """When one host acknowledged the kill and when its death was proven."""
@@ -71,6 +78,7 @@ class HostTiming:
     proven_s: float | None
 
 
+@wire.names("ordered_s reason detail breach sample_s hosts")
 @dataclass(frozen=True, slots=True)
 class StopFact:
     """An abort: sample, order, acknowledgements, proofs. `sample_s` is when the sample that broke
@@ -91,6 +99,7 @@ class StopFact:
         return max(known) if known and len(known) == len(times) else None
 
 
+@wire.names("host state at_s stopped survivors detail cold")
 @dataclass(frozen=True, slots=True)
 class ProofFact:
     """A host's last word. `at_s` None: there never was one."""
@@ -109,6 +118,7 @@ class ProofFact:
         return self.state in PROVEN
 
 
+@wire.names("host armed_s facts last_ack_s refused lost tripped")
 @dataclass(frozen=True, slots=True)
 class GuardFact:
     """One host's guard."""
@@ -122,6 +132,7 @@ class GuardFact:
     tripped: str | None = None
 
 
+@wire.names("signal source count unknown low high last last_s")
 @dataclass(frozen=True, slots=True)
 class SignalFact:
     """The samples of one signal at one source. `unknown` are samples without a value."""
@@ -136,6 +147,7 @@ class SignalFact:
     last_s: float
 
 
+@wire.names("signal comparison limit action")
 @dataclass(frozen=True, slots=True)
 class GateFact:
     """A gate of the plan, as far as a reader needs it."""
@@ -146,6 +158,7 @@ class GateFact:
     action: str
 
 
+@wire.names("guarded steps deadline_s namespace storage_notes accepted gates")
 @dataclass(frozen=True, slots=True)
 class PlanFact:
     """The plan as it was recorded before anything started."""
@@ -159,6 +172,7 @@ class PlanFact:
     gates: tuple[GateFact, ...]
 
 
+@wire.names("ok detail")
 @dataclass(frozen=True, slots=True)
 class CleanupFact:
     """Whether the API side was cleaned; never part of the proof of death."""
@@ -167,6 +181,7 @@ class CleanupFact:
     detail: str
 
 
+@wire.names("quorum why budget_s next_command told members rungs verdict exit_code")
 @dataclass(frozen=True, slots=True)
 class RecoveryFact:
     """What was done for an etcd whose quorum a stopped run had not seen at its end. `budget_s`: how
@@ -185,6 +200,11 @@ class RecoveryFact:
     exit_code: int | None = None
 
 
+@wire.names(
+    "run cluster suite who host argv reason started_unix_s stage verdict exit_code summary",
+    "next_command cut last_s plan steps phases stop warnings proofs guards signals cleanup",
+    "recovery by_hand unknown_kinds continued",
+)
 @dataclass(frozen=True, slots=True)
 class RunReport:
     """A run as its journal tells it. `exit_code` None: the journal ends without the run's end, for

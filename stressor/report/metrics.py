@@ -1,8 +1,9 @@
 """What `stressor metrics` shows: pure, as text and as JSON."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.over_time import Figures, Measured, Span
 from stressor.errors import ExitCode
 from stressor.report.document import document
@@ -53,7 +54,7 @@ def metrics_json(found: Collected) -> str:
         "prometheus": found.prometheus,
         "run": found.run,
         "spans": [_span_json(span) for span in found.spans],
-        "queries": [asdict(one) for one in found.queries],
+        "queries": [wire.to_dict(one) for one in found.queries],
     }
     return document(found.verdict, found.exit_code, found.next_command, facts)
 

@@ -2,9 +2,10 @@
 exit code for both."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
+from stressor import wire
 from stressor.core.again import Repeat
 from stressor.core.changepoint import Judgement
 from stressor.core.nights import History
@@ -41,6 +42,7 @@ _REPEATS: Mapping[Repeat, str] = {
 }
 
 
+@wire.names("value repeat")
 @dataclass(frozen=True, slots=True)
 class Seen:
     """What a second run in the same night has measured of a suspect, and what that says."""
@@ -215,5 +217,5 @@ def _again(night: Night) -> dict[str, Any] | None:
         "run_exit_code": again.run_code,
         "took_s": round(again.took_s, 3),
         "not_measured": why(again) or None,
-        "suspects": [{"metric": name, **asdict(one)} for name, one in night.seen.items()],
+        "suspects": [{"metric": name, **wire.to_dict(one)} for name, one in night.seen.items()],
     }

@@ -5,14 +5,14 @@ import json
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import fields, replace
+from dataclasses import replace
 
-from stressor import __version__
+from stressor import __version__, wire
 from stressor.core.findings import Figure, PhaseResult
 from stressor.core.past import Job, PastFigure, PastPhase, PastRun, Version
 from stressor.core.setups import setup_of
 from stressor.errors import JournalError
-from stressor.journal import Header, Journal
+from stressor.journal import Journal
 from stressor.model import Verdict
 from stressor.report import read
 from stressor.report.facts import Data, RunReport
@@ -29,7 +29,7 @@ _STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
 def past(journal: Journal) -> PastRun:
     """The run as `report` tells it, judged by today's rules. Raises JournalError for a journal that
     does not say whose it is."""
-    head = {one.name: getattr(journal.header, one.name, None) for one in fields(Header)}
+    head = {} if journal.header is None else wire.to_shallow_dict(journal.header)
     run, started_unix_s = read.text(head, "run"), read.number(head, "anchor_unix_s")
     if not run or started_unix_s is None:
         raise JournalError("its writer died before it did anything, or its header is damaged")

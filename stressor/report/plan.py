@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from stressor import wire
 from stressor.checks.base import Finding, Level, repeated
 from stressor.core.drift import ClusterFooting
 from stressor.core.nodes import is_node
@@ -261,6 +262,7 @@ def _sources(plan: Plan, gate: Gate) -> str:
     return ", ".join(plan.sources.get(gate.signal, ())) or "no host"
 
 
+@wire.names("name login roles load signals")
 @dataclass(frozen=True, slots=True)
 class _Guarded:
     """A host that gets a guard: `load`, it carries some; `signals`, what it must report."""

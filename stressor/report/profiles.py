@@ -3,9 +3,10 @@
 import shlex
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
+from stressor import wire
 from stressor.errors import ExitCode
 from stressor.profiles.change import BLIND, Change, Pair, Side, changes, way_to
 from stressor.profiles.decode import Profile, Stack
@@ -222,7 +223,7 @@ def difference_facts(found: Difference) -> dict[str, Any]:
         "called_by": list(found.way[-2::-1]),
         "visible": found.scale.visible,
         "renamed": dict(found.renamed),
-        "functions": [asdict(one) for one in found.changes],
+        "functions": [wire.to_dict(one) for one in found.changes],
     }
 
 

@@ -1,8 +1,9 @@
 """What `stressor psi` shows: pure, as text and as JSON."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
+from stressor import wire
 from stressor.core.psi_cost import FULL_BYTES, METRICS, Cost, Estimate, Reported
 from stressor.core.psi_status import ENABLE, Says, Status
 from stressor.errors import ExitCode
@@ -56,8 +57,8 @@ def estimate_json(counts: Counts, cost: Cost) -> str:
         "metrics": counts.metrics,
         "churned_series": cost.churned,
         "unexplained_series": cost.unexplained_series,
-        "estimates": [asdict(one) for one in cost.estimates()],
-        "nodes": [asdict(node) for node in counts.nodes],
+        "estimates": [wire.to_dict(one) for one in cost.estimates()],
+        "nodes": [wire.to_dict(node) for node in counts.nodes],
     }
     return document("pass", ExitCode.PASS, RELABEL, facts)
 
@@ -92,7 +93,7 @@ def status_text(nodes: Sequence[Status]) -> str:
 def status_json(nodes: Sequence[Status]) -> str:
     """One JSON object, ending in a newline."""
     verdict, code = _VERDICTS[overall(nodes)]
-    return document(verdict, code, _next(nodes), {"nodes": [asdict(node) for node in nodes]})
+    return document(verdict, code, _next(nodes), {"nodes": [wire.to_dict(node) for node in nodes]})
 
 
 def _next(nodes: Sequence[Status]) -> str:

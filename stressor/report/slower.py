@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from stressor import wire
 from stressor.profiles.names import percent, short
 from stressor.report.collected import Compared
 
@@ -10,6 +11,7 @@ NAMED = 3
 """Functions of a component: those after the first are mostly what it calls, or its callers."""
 
 
+@wire.names("function before after")
 @dataclass(frozen=True, slots=True)
 class Grown:
     """A function, and its share of the program's CPU time with all that it calls."""
@@ -19,6 +21,7 @@ class Grown:
     after: float
 
 
+@wire.names("phase component functions flame_graph why")
 @dataclass(frozen=True, slots=True)
 class Slower:
     """A `component` under the load of `phase`; empty: all of them. `functions` grew, the one to

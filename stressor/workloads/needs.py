@@ -2,11 +2,18 @@
 
 from dataclasses import dataclass
 
+from stressor import wire
+
 MIB = 1024 * 1024
 PEER = "PEER"
 """Stands in a command line for the address of the pod that serves it."""
 
 
+@wire.names(
+    "cpu_limit_cores cpu_request_cores memory_limit_bytes memory_request_bytes held_bytes",
+    "scratch_bytes host_path host_path_bytes ios_per_s storage_class claim_bytes claim_file_bytes",
+    "host_network server on_host from_here pods may_wait",
+)
 @dataclass(frozen=True, slots=True)
 class Needs:
     """Requests and limits of one load container.

@@ -1,0 +1,150 @@
+"""Wire names: the mechanism, and that every persisted class of the package declares its names."""
+
+import ast
+import importlib
+import json
+import subprocess
+import sys
+import typing
+from dataclasses import dataclass, field, fields, is_dataclass
+from pathlib import Path
+
+import pytest
+from pydantic import TypeAdapter
+
+import stressor
+from stressor import wire
+from stressor.core import effects, events, ladder
+from stressor.journal import encode, kind_of
+
+PACKAGE = Path(stressor.__file__).parent
+
+
+@wire.names("host at_s")
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    hostname: str
+    time_s: float
+
+
+@wire.names("peers", "retries? labels?", tag="GuardLost")
+@dataclass(frozen=True, slots=True)
+class Disconnected:
+    endpoints: tuple[Endpoint, ...]
+    attempts: int = 0
+    tags: dict[str, str] = field(default_factory=dict)
+
+
+EVENT = Disconnected((Endpoint("node1", 1.5),), attempts=2)
+EVENT_JSON = '{"peers": [{"host": "node1", "at_s": 1.5}], "retries": 2}'
+
+
+def test_writers_use_wire_names():
+    assert json.dumps(wire.to_dict(EVENT)) == EVENT_JSON
+    assert json.dumps(encode(EVENT)) == EVENT_JSON
+    assert kind_of("event", EVENT) == "event.GuardLost"
+
+
+def test_readers_use_wire_names():
+    assert wire.from_dict(Endpoint, {"at_s": 1.5, "host": "node1"}) == EVENT.endpoints[0]
+    assert TypeAdapter(Disconnected).validate_json(EVENT_JSON, strict=True) == EVENT
+
+
+def test_optional_key_is_omitted_while_the_field_has_its_default():
+    assert wire.to_dict(Disconnected(())) == {"peers": ()}
+    assert wire.to_dict(Disconnected((), tags={"a": "b"})) == {"peers": (), "labels": {"a": "b"}}
+
+
+@pytest.mark.parametrize("data", [{"hostname": "node1", "at_s": 1.5}, {"host": "node1"}, [], None])
+def test_from_dict_rejects_python_names_missing_keys_and_non_objects(data):
+    with pytest.raises(TypeError):
+        wire.from_dict(Endpoint, data)
+
+
+def test_undeclared_class_fails_in_a_test():
+    @dataclass
+    class Undeclared:
+        count: int
+
+    with pytest.raises(wire.MissingNameWarning, match="Undeclared has 1 fields and 0 wire names"):
+        encode(Undeclared(1))
+    with pytest.raises(wire.MissingNameWarning, match="Endpoint has no wire tag"):
+        wire.get_tag(EVENT.endpoints[0])
+
+
+def test_undeclared_class_is_written_silently_outside_tests():
+    program = (
+        "import dataclasses; from stressor import wire\n"
+        "record = dataclasses.make_dataclass('Undeclared', ['count'])(1)\n"
+        "print(wire.get_tag(record), wire.to_dict(record))"
+    )
+    result = subprocess.run([sys.executable, "-W", "error", "-c", program], capture_output=True)
+    assert (result.stdout, result.stderr) == (b"Undeclared {'count': 1}\n", b"")
+
+
+@pytest.fixture(scope="module")
+def sources():
+    return {path.relative_to(PACKAGE): path.read_text() for path in PACKAGE.rglob("*.py")}
+
+
+@pytest.fixture(scope="module")
+def declarations(sources):
+    for path, text in sources.items():
+        if "\n@wire.names(" in text:
+            importlib.import_module(".".join(("stressor", *path.with_suffix("").parts)))
+    return {
+        cls: declaration
+        for cls, declaration in wire.DECLARATIONS.items()
+        if cls.__module__.startswith("stressor.")
+    }
+
+
+def find_dataclasses(annotation):
+    if is_dataclass(annotation):
+        yield annotation
+    for argument in typing.get_args(annotation):
+        yield from find_dataclasses(argument)
+
+
+def test_every_field_has_one_wire_name_at_its_own_position(declarations):
+    assert declarations
+    for cls, declaration in declarations.items():
+        attributes = [member.name for member in fields(cls)]
+        keys = [key.removesuffix("?") for key in declaration.keys]
+        assert len(set(keys)) == len(keys) == len(attributes), f"{cls}: {keys} for {attributes}"
+        misplaced = [
+            key
+            for key, attribute in zip(keys, attributes, strict=True)
+            if key != attribute and key in attributes
+        ]
+        assert not misplaced, f"{cls}: list the wire names in the order of the fields"
+
+
+def test_every_class_nested_in_a_persisted_class_is_declared(declarations):
+    undeclared = {
+        f"{nested.__module__}.{nested.__name__} in {cls.__name__}"
+        for cls in declarations
+        for annotation in typing.get_type_hints(cls).values()
+        for nested in find_dataclasses(annotation)
+        if nested not in declarations
+    }
+    assert not undeclared, "add @wire.names to these classes"
+
+
+@pytest.mark.parametrize("union", [events.Event, effects.Effect, ladder.Decision])
+def test_every_event_effect_and_decision_has_its_own_tag(union, declarations):
+    tags = {cls: cls in declarations and declarations[cls].tag for cls in typing.get_args(union)}
+    assert not [cls for cls, tag in tags.items() if not tag], "add @wire.names(..., tag=...)"
+    assert len(set(tags.values())) == len(tags)
+
+
+def test_no_module_derives_a_format_from_python_names(sources):
+    banned = {"asdict", "_asdict", "model_dump", "model_dump_json", "auto", "vars", "pickle"}
+    uses = [
+        f"{path}:{node.lineno}"
+        for path, text in sources.items()
+        if any(f"{name}(" in text for name in banned) or "pickle" in text
+        for node in ast.walk(ast.parse(text))
+        if getattr(node, "id", None) in banned or getattr(node, "attr", None) in banned
+    ]
+    assert not uses, "use wire.to_dict, and give enum members explicit values"
