@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.lab import golang, images, rootfs
+from stressor.lab import cgroups, golang, images, rootfs
 from stressor.lab import places as p
 from stressor.lab.shell import run
 
@@ -123,6 +123,8 @@ def _seed(places: p.Places, root: Path, tars: Path, say: Callable[[str], None]) 
         timeout_s=300,
         cwd=Path("/"),
     )  # fmt: skip
+    # `lab down` does this too, but finds them only when it runs in the same cgroup.
+    cgroups.remove_build_leftovers(cgroups.hierarchies())
     draft.rename(target)
     for stale in target.parent.glob("seed-*"):
         if stale != target:

@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _NO_PROCESSES_WAIT_S = 5.0
+_NSPAWN_CGROUPS = ("payload", "supervisor")
+"""`systemd-nspawn --keep-unit` creates these below its caller's cgroup and never removes them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +152,17 @@ def freezer_of(trees: tuple[Path, ...]) -> Path | None:
             if (folder / name).exists():
                 return folder
     return None
+
+
+def remove_build_leftovers(mounted: tuple[Hierarchy, ...]) -> None:
+    """Remove the cgroups that the container of `lab build` leaves below this process's own.
+
+    The kernel refuses to remove one that has a process or a child, so one in use stays.
+    """
+    for name in _NSPAWN_CGROUPS:
+        for folder in (*(entry.own / name for entry in mounted), *copies(mounted, name)):
+            with suppress(OSError):
+                folder.rmdir()
 
 
 def remove(folder: Path) -> bool:

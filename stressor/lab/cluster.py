@@ -85,16 +85,18 @@ def init(ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], whole: Cap
 
 
 def join(ledger: Ledger, places: p.Places, first: p.Host, host: p.Host) -> None:
-    """`kubeadm join --control-plane` on a further node; certificates are handed over as files."""
+    """`kubeadm join` on a further node. A control-plane node gets the certificates as files."""
     source, root, layout = places.root(first), places.root(host), ledger.layout
-    _hand_over(below(source, layout.pki), below(root, layout.pki), _SHARED_PKI)
+    if host.is_control_plane:
+        _hand_over(below(source, layout.pki), below(root, layout.pki), _SHARED_PKI)
     _write(root / kubeadm.DISCOVERY, (source / "etc/kubernetes/admin.conf").read_text())
-    _write(root / _CONFIG, kubeadm.join_config(host, layout))
+    _write(root / _CONFIG, kubeadm.join_config(host, layout, ledger.profile))
     argv = ["kubeadm", "join", f"--config=/{_CONFIG}"]
     hosting.inside(ledger, host, argv, timeout_s=_INIT_LIMIT_S)
-    for name in _ELSEWHERE:
-        (below(root, layout.manifests) / name).unlink()
-    _settle(root, layout)
+    if host.is_control_plane:
+        for name in _ELSEWHERE:
+            (below(root, layout.manifests) / name).unlink()
+        _settle(root, layout)
 
 
 def _settle(root: Path, layout: Layout) -> None:
@@ -153,8 +155,9 @@ def faults(
             found.append(f"not Ready: {', '.join(sorted(unready))}")
     except LabError as silent:
         found.append(f"the API of {nodes[0].name} does not answer: {silent}")
-    found += [said for host in nodes if (said := _api_fault(places, kubectl_path, host))]
-    found += _etcd_faults(ledger, nodes)
+    control_plane = p.select_control_plane(hosts)
+    found += [fault for host in control_plane if (fault := _api_fault(places, kubectl_path, host))]
+    found += _etcd_faults(ledger, control_plane)
     return tuple(found)
 
 

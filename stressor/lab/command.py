@@ -60,7 +60,9 @@ def lab() -> None:
 
 
 @lab.command()
-@click.option("--nodes", type=click.IntRange(1, 5), default=3, show_default=True)
+@click.option(
+    "--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Control-plane nodes."
+)
 @click.option(
     "--flavour",
     type=click.Choice([one.value for one in Flavour]),
@@ -156,7 +158,8 @@ def status(output: str) -> None:
         for line in found:
             click.echo(f"wrong: {line}")
         if ledger is not None and ledger.record.profile != ProfileName.PLAIN:
-            click.echo(f"slow on purpose: profile {ledger.record.profile}")
+            slow = "slow on purpose: " if ledger.profile.is_slow else ""
+            click.echo(f"{slow}profile {ledger.record.profile}")
         click.echo(f"state {places.state}")
         click.echo("healthy" if not found else "not healthy")
     if found:

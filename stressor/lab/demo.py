@@ -82,7 +82,7 @@ def demo(phases: Path, simulated: bool) -> None:
     env = {**os.environ, "STRESSOR_INVENTORY": str(places.inventory)}
     stage = Stage(phases, places, env)
     _title("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
-    stage.stressor("lab", "up")
+    stage.stressor("lab", "up", "--profile", "plain")
     stage.stressor("lab", "heal")
     _title("2. Every way of an abort, tried on a harmless sleep before any load")
     click.echo(stage.stressor("drill"), nl=False)

@@ -34,7 +34,7 @@ def thaw_everything(ledger: Ledger, places: p.Places) -> None:
     for tree in map(Path, ledger.record.cgroups):
         if tree.exists():
             cgroups.freeze(tree, False)
-    for host in p.hosts(ledger.record.nodes):
+    for host in ledger.record.hosts:
         spindle.hold(places.spindle_delay, host.name, False)
         point = places.frozen(host)
         if os.path.ismount(point):
@@ -149,9 +149,9 @@ def _remove_cgroups(ledger: Ledger) -> None:
             cgroups.remove(tree.parent)
 
 
-def _remove_runtime_folders(record_nodes: int) -> None:
+def _remove_runtime_folders(hosts: tuple[p.Host, ...]) -> None:
     """What systemd-nspawn keeps for a container that was killed."""
-    for host in p.hosts(record_nodes):
+    for host in hosts:
         for name in ("propagate", "unix-export", "locks"):
             folder = _NSPAWN_RUN / name / host.namespace
             if folder.is_dir():
@@ -174,6 +174,7 @@ def take_down(places: p.Places, say: Callable[[str], None]) -> bool:
 
     Raises LabError that names what would not go; calling again goes on from there.
     """
+    cgroups.remove_build_leftovers(cgroups.hierarchies())
     ledger = Ledger.load(places.ledger)
     if ledger is None:
         return False
@@ -194,7 +195,7 @@ def take_down(places: p.Places, say: Callable[[str], None]) -> bool:
     for name in record.namespaces:
         network.remove_namespace(name)
     _remove_cgroups(ledger)
-    _remove_runtime_folders(record.nodes)
+    _remove_runtime_folders(record.hosts)
     _remove_files(ledger, places)
     ledger.remove()
     return True

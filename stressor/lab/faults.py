@@ -41,6 +41,8 @@ class Fault(StrEnum):
 _COMPONENTS = frozenset({Fault.APISERVER, Fault.ETCD, Fault.KUBELET, Fault.CONTAINERD})
 _ANYWHERE = frozenset({Fault.SSHD, Fault.FREEZE, Fault.CUT, Fault.DISKHANG})
 """What can befall a host that runs no Kubernetes, too."""
+_ON_WORKERS = _ANYWHERE | {Fault.KUBELET, Fault.CONTAINERD, Fault.PARTITION, Fault.FSFREEZE}
+"""Faults that need neither an etcd member nor an API server."""
 
 
 @wire.names("fault host processes frozen")
@@ -67,7 +69,7 @@ class Bench:
 
     def host(self, name: str) -> p.Host:
         """Raises LabRefused for a name that the lab does not have."""
-        known = {host.name: host for host in p.hosts(self.ledger.record.nodes)}
+        known = {host.name: host for host in self.ledger.record.hosts}
         if name not in known:
             raise LabRefused(f"no host {name!r} in the lab: it has {', '.join(known)}")
         return known[name]
@@ -98,20 +100,21 @@ def _store(path: Path, breaks: tuple[Break, ...]) -> None:
 
 
 def targets(bench: Bench, fault: Fault, name: str | None) -> tuple[p.Host, ...]:
-    """The hosts meant by `name`; `all` means the Kubernetes nodes.  Raises LabRefused."""
+    """The hosts meant by `name`; `all` means the Kubernetes nodes that can have the fault.
+    Raises LabRefused."""
     if fault is Fault.SPINDLE:
         return ()
     if name is None:
         raise LabRefused(f"{fault} needs the name of a host, or `all`")
-    every = p.hosts(bench.ledger.record.nodes)
-    chosen = (
-        tuple(host for host in every if host.kubernetes) if name == "all" else (bench.host(name),)
-    )
-    if fault not in _ANYWHERE:
-        wrong = [host.name for host in chosen if not host.kubernetes]
-        if wrong:
-            raise LabRefused(f"{wrong[0]} has no {fault}: it runs no Kubernetes")
-    return chosen
+    if name == "all":
+        nodes = tuple(host for host in bench.ledger.record.hosts if host.kubernetes)
+        return nodes if fault in _ON_WORKERS else p.select_control_plane(nodes)
+    host = bench.host(name)
+    if not host.kubernetes and fault not in _ANYWHERE:
+        raise LabRefused(f"{name} has no {fault}: it runs no Kubernetes")
+    if host.worker_only and fault not in _ON_WORKERS:
+        raise LabRefused(f"{name} is a worker: the fault {fault} needs a control-plane node")
+    return (host,)
 
 
 def _sshd(bench: Bench, host: p.Host) -> Process:

@@ -66,14 +66,14 @@ def _hang(site: Site) -> None:
     """In force when it returns: until its next write an etcd is well on a disk that hangs. The
     write is made here, and gets no answer."""
     spindle.hold(site.places.spindle_delay, site.host.name, True)
-    if site.host.kubernetes:
+    if site.host.is_control_plane:
         write = (*site.ledger.layout.etcdctl, "--command-timeout=2s", "del", "stressor-lab-nothing")
         attempt([*hosting.entering(site.ledger, site.host), *write], timeout_s=30)
 
 
 def _partition(site: Site, cut: bool) -> None:
     """The other nodes are out of reach, the operator is not: a route that leads nowhere."""
-    for other in p.hosts(site.ledger.record.nodes):
+    for other in site.ledger.record.hosts:
         if other.kubernetes and other != site.host:
             verb = "replace" if cut else "delete"
             route = ["ip", "route", verb, "blackhole", f"{other.address}/32"]

@@ -127,9 +127,10 @@ def _binds(places: p.Places, host: p.Host, kit: Kit, layout: Layout) -> list[str
     writable = {
         Path("/dev/kmsg"): "/dev/kmsg",
         Path("/dev/fuse"): "/dev/fuse",
-        pool / "etcd": layout.etcd_data if host.kubernetes else p.ETCD_DATA,
         pool / "scratch": p.SCRATCH,
     }
+    if not host.worker_only:
+        writable[pool / "etcd"] = layout.etcd_data if host.kubernetes else p.ETCD_DATA
     if host.kubernetes:
         writable[places.node(host) / "containerd"] = layout.runtime_root
         writable[places.frozen(host)] = p.FROZEN

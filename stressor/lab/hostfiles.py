@@ -133,7 +133,7 @@ _SUPERVISOR = f"""\
 #!/bin/sh
 set -u
 own="setpriv --pdeathsig KILL"
-ready="curl -skf -m 2 -o /dev/null https://127.0.0.1:{p.API_PORT}/readyz"
+ready="curl -skf -m 2 -o /dev/null https://{{api_address}}:{p.API_PORT}/readyz"
 $own sh -c "until $ready; do sleep 1; done; systemd-notify --ready" &
 $own containerd &
 until ctr --address {{socket}} version >/dev/null 2>&1 && [ -f /var/lib/kubelet/config.yaml ]; do
@@ -273,7 +273,7 @@ def _common(host: p.Host, hosts: tuple[p.Host, ...], identity: Identity) -> list
 
 def _member_unit(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout) -> str:
     """A node's etcd as a unit of its own. It starts once its certificates are there."""
-    peers = (f"{one.name}=https://{one.address}:2380" for one in hosts if one.kubernetes)
+    peers = (f"{one.name}=https://{one.address}:2380" for one in p.select_control_plane(hosts))
     return _MEMBER_UNIT.format(
         name=host.name,
         address=host.address,
@@ -298,14 +298,15 @@ def _node(
         plugin = _SLOW_BRIDGE_SCRIPT.format(pod_start_s=profile.pod_start_s)
         files.append(HostFile(f"usr/lib/cni/{_SLOW_BRIDGE}", plugin, 0o755))
     if layout.waits:
-        script = _SUPERVISOR.format(socket=layout.runtime_socket)
+        api_address = hosts[0].address if host.worker_only else "127.0.0.1"
+        script = _SUPERVISOR.format(socket=layout.runtime_socket, api_address=api_address)
         files += [
             HostFile(f"etc/systemd/system/{layout.kubelet_unit}", _SUPERVISOR_UNIT),
             HostFile("usr/local/lib/stressor-lab/supervisor", script, 0o755),
         ]
     else:
         files.append(HostFile(f"etc/systemd/system/{layout.kubelet_unit}", _KUBELET_UNIT))
-    if layout.etcd_unit:
+    if layout.etcd_unit and host.is_control_plane:
         unit = _member_unit(host, hosts, layout)
         files.append(HostFile(f"etc/systemd/system/{layout.etcd_unit}", unit))
     return files

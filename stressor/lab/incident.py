@@ -67,7 +67,7 @@ def _wait_lost(sites: tuple[Site, ...], clock: Callable[[], float] = time.monoto
 
 def play(bench: Bench, say: Callable[[str], None]) -> None:
     """Play it to its end; `heal` undoes what is left.  Raises LabError when the quorum holds."""
-    nodes = tuple(host for host in p.hosts(bench.ledger.record.nodes) if host.kubernetes)
+    nodes = p.select_control_plane(bench.ledger.record.hosts)
     sites = tuple(Site(bench.ledger, bench.places, node) for node in nodes)
     say(f"{_WRITERS} writers on {nodes[0].name}, on the disk that all share")
     _soak(sites[0])

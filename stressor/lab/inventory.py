@@ -11,18 +11,22 @@ from stressor.lab import places as p
 from stressor.lab.flavours import Layout
 
 CLUSTER = "lab"
+_NO_BYSTANDERS = "this lab profile has no other cluster"
 
 
 def _variables(places: p.Places, host: p.Host, layout: Layout) -> dict[str, Any]:
-    found = {
+    variables = {
         "ansible_host": host.address,
         "ansible_port": 22,
         "stressor_host_key": keys.public(keys.host_key(places, host)),
-        "etcd_metrics_url": p.METRICS_URL,
-        "etcd_data_dir": layout.etcd_data if host.kubernetes else p.ETCD_DATA,
         "scratch_dir": p.SCRATCH,
     }
-    return {**found, "apiserver_url": host.api_url} if host.kubernetes else found
+    if not host.worker_only:
+        variables["etcd_metrics_url"] = p.METRICS_URL
+        variables["etcd_data_dir"] = layout.etcd_data if host.kubernetes else p.ETCD_DATA
+    if host.is_control_plane:
+        variables["apiserver_url"] = host.api_url
+    return variables
 
 
 def document(
@@ -33,9 +37,10 @@ def document(
     hypervisor: str = "",
 ) -> dict[str, Any]:
     """The inventory as plain data. `hypervisor`: what all hosts stand on; empty: not said."""
-    said = {host: _variables(places, host, layout) for host in hosts}
-    nodes = {host.name: found for host, found in said.items() if host.kubernetes}
-    neighbours = {host.name: found for host, found in said.items() if not host.kubernetes}
+    variables = {host: _variables(places, host, layout) for host in hosts}
+    control_plane = {host.name: variables[host] for host in hosts if host.is_control_plane}
+    workers = {host.name: variables[host] for host in hosts if host.worker_only}
+    bystanders = {host.name: variables[host] for host in hosts if not host.kubernetes}
     return {
         "all": {
             "vars": {
@@ -48,11 +53,13 @@ def document(
                 # The owner's word that this cluster may be broken for a test.
                 "disposable": True,
                 **({"stressor_hypervisor": hypervisor} if hypervisor else {}),
+                **({} if bystanders else {"stressor_bystanders_none": _NO_BYSTANDERS}),
             },
             "children": {
-                "control_plane": {"hosts": nodes},
-                "workers": {"hosts": {name: {} for name in nodes}},
-                "bystanders": {"hosts": neighbours},
+                "control_plane": {"hosts": control_plane},
+                # Without dedicated workers the control plane is untainted and carries the pods.
+                "workers": {"hosts": workers or {name: {} for name in control_plane}},
+                "bystanders": {"hosts": bystanders},
             },
         }
     }

@@ -59,11 +59,12 @@ def kubelet_config(whole: Capacity, nodes: int, layout: Layout, profile: Profile
     }
 
 
-def _registration(host: p.Host, layout: Layout) -> dict[str, Any]:
+def _registration(host: p.Host, layout: Layout, profile: Profile) -> dict[str, Any]:
+    """Without a `taints` key, kubeadm taints a control-plane node and leaves a worker untainted."""
     return {
         "criSocket": f"unix://{layout.runtime_socket}",
         "name": host.name,
-        "taints": [],
+        **({} if profile.taint_control_plane else {"taints": []}),
         "ignorePreflightErrors": ["all"],
         "kubeletExtraArgs": [{"name": "node-ip", "value": host.address}],
     }
@@ -88,7 +89,7 @@ def _etcd(nodes: tuple[p.Host, ...], layout: Layout) -> dict[str, Any]:
     client = f"{layout.pki}/apiserver-etcd-client"
     return {
         "external": {
-            "endpoints": [f"https://{node.address}:2379" for node in nodes],
+            "endpoints": [f"https://{node.address}:2379" for node in p.select_control_plane(nodes)],
             "caFile": f"{layout.pki}/etcd/ca.crt",
             "certFile": f"{client}.crt",
             "keyFile": f"{client}.key",
@@ -123,23 +124,22 @@ def init_config(
         **_API,
         "kind": "InitConfiguration",
         "localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT},
-        "nodeRegistration": _registration(host, layout),
+        "nodeRegistration": _registration(host, layout, profile),
         "skipPhases": ["addon", "preflight"],
     }
     kubelet = kubelet_config(whole, len(nodes), layout, profile)
     return yaml.safe_dump_all([init, cluster, kubelet])
 
 
-def join_config(host: p.Host, layout: Layout) -> str:
-    """kubeadm's configuration for a further control plane node."""
+def join_config(host: p.Host, layout: Layout, profile: Profile) -> str:
+    """kubeadm's configuration for a further control-plane node or a worker."""
+    endpoint = {"localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT}}
     join = {
         **_API,
         "kind": "JoinConfiguration",
         "discovery": {"file": {"kubeConfigPath": f"/{DISCOVERY}"}},
-        "controlPlane": {
-            "localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT}
-        },
-        "nodeRegistration": _registration(host, layout),
+        **({"controlPlane": endpoint} if host.is_control_plane else {}),
+        "nodeRegistration": _registration(host, layout, profile),
         "skipPhases": ["preflight"],
     }
     return yaml.safe_dump(join)

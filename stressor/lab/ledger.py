@@ -19,6 +19,7 @@ from typing import Any
 from stressor import wire
 from stressor.lab.errors import LabError
 from stressor.lab.flavours import Layout, layout
+from stressor.lab.places import Host
 from stressor.lab.profiles import Profile, ProfileName, profile
 
 SCHEMA_VERSION = 1
@@ -47,6 +48,7 @@ class Record:
     phase: str
     """`starting` until the lab was healthy once, then `up`; `down` while it is taken apart."""
     nodes: int = 0
+    """Control-plane nodes; the profile adds workers or a bystander."""
     flavour: str = ""
     profile: str = ProfileName.PLAIN.value
     processes: tuple[Process, ...] = ()
@@ -63,6 +65,11 @@ class Record:
     """Folders that `down` deletes after the mounts are gone."""
     facts: Mapping[str, Any] = field(default_factory=dict)
     """What others may want to read: versions, addresses, image names, paths."""
+
+    @property
+    def hosts(self) -> tuple[Host, ...]:
+        """Every host of this lab."""
+        return profile(self.profile).list_hosts(self.nodes)
 
     @property
     def cgroups_to_empty(self) -> tuple[Path, ...]:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from string import ascii_lowercase
 
 from stressor import shipped
 
@@ -36,6 +37,12 @@ class Host:
     number: int
     """Last octet of the address; also orders the hosts."""
     kubernetes: bool
+    worker_only: bool = False
+    """A Kubernetes node that runs neither etcd nor an API server."""
+
+    @property
+    def is_control_plane(self) -> bool:
+        return self.kubernetes and not self.worker_only
 
     @property
     def address(self) -> str:
@@ -67,6 +74,21 @@ def hosts(nodes: int) -> tuple[Host, ...]:
     """The Kubernetes nodes `node1`… and the bystander, in the order in which they start."""
     members = tuple(Host(f"node{i}", 10 + i, kubernetes=True) for i in range(1, nodes + 1))
     return (*members, Host("bystander", 21, kubernetes=False))
+
+
+def list_stock_hosts(control_plane_count: int) -> tuple[Host, ...]:
+    """The control-plane nodes `cp-a`… and two workers, in the order in which they start."""
+    letters = enumerate(ascii_lowercase[:control_plane_count])
+    return (
+        *(Host(f"cp-{letter}", 11 + index, kubernetes=True) for index, letter in letters),
+        Host("worker-a", 31, kubernetes=True, worker_only=True),
+        Host("worker-b", 32, kubernetes=True, worker_only=True),
+    )
+
+
+def select_control_plane(hosts: tuple[Host, ...]) -> tuple[Host, ...]:
+    """The hosts that run an API server and a member of the cluster's etcd."""
+    return tuple(host for host in hosts if host.is_control_plane)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,16 +1,17 @@
 """What a lab may be set up like: values for `lab up` that differ from one real cluster to another.
 
-A flavour says where things are; a profile says how well they do.  A lab keeps its profile: `heal`
-brings back the profile's own slowness, not the usual one.
+A flavour sets paths and units; a profile sets the hosts and how fast they are. A lab keeps its
+profile: `heal` restores the profile's own delays, not the default ones.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from types import MappingProxyType
+from types import Callable, MappingProxyType
 
+from stressor.lab import places as p
 from stressor.lab.flavours import Flavour
 from stressor.lab.spindle import DEFAULT_DELAY_MS
 
@@ -19,6 +20,7 @@ class ProfileName(StrEnum):
     """What `lab up --profile` takes."""
 
     PLAIN = "plain"
+    STOCK = "stock"
     REPORT_003 = "report-003"
 
 
@@ -37,7 +39,8 @@ class Profile:
     `pod_start_s`: what a node's network plugin takes for each pod, one after the other.
     `overlay`: pods of different nodes reach each other through a VXLAN tunnel, which no device
     helps with, instead of by routes.  `hypervisor`: what the inventory says that all hosts stand
-    on; empty: nothing.
+    on; empty: nothing. `list_hosts` gives the hosts for a number of control-plane nodes.
+    `taint_control_plane` keeps kubeadm's `NoSchedule` taint on those nodes.
     """
 
     about: tuple[str, ...]
@@ -48,12 +51,28 @@ class Profile:
     pod_start_s: float = 0.0
     overlay: bool = False
     hypervisor: str = ""
+    list_hosts: Callable[[int], tuple[p.Host, ...]] = p.hosts
+    taint_control_plane: bool = False
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether flushes or pod starts are delayed beyond the default."""
+        return self.flush_ms > DEFAULT_DELAY_MS or self.pod_start_s > 0
 
 
 PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
     {
         ProfileName.PLAIN: Profile(
             about=("an ordinary small cluster: flushes of 1 ms, and nothing that is wrong",)
+        ),
+        ProfileName.STOCK: Profile(
+            about=(
+                "a cluster as kubeadm installs it by default:",
+                "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
+                "workers worker-a and worker-b, and no bystander",
+            ),
+            list_hosts=p.list_stock_hosts,
+            taint_control_plane=True,
         ),
         ProfileName.REPORT_003: Profile(
             about=(

@@ -68,7 +68,7 @@ def _facts(places: p.Places, hosts: tuple[p.Host, ...], kit: building.Kit) -> di
         "known_hosts": str(places.known_hosts),
         "client_key": str(places.client_key),
         "spindle_delay_file": str(places.spindle_delay),
-        "api_endpoints": [host.api_url for host in hosts if host.kubernetes],
+        "api_endpoints": [host.api_url for host in p.select_control_plane(hosts)],
         "addresses": {host.name: host.address for host in hosts},
     }
 
@@ -125,13 +125,16 @@ def _start(
     if ledger.profile.overlay:
         _all(lambda node: _without_offloads(ledger, node), nodes)
     if ledger.layout.etcd_unit:
-        say("etcd as a unit on each node: usually 3 s")
-        cluster.start_members(ledger, places, nodes, whole)
+        say("etcd as a unit on each control-plane node: usually 3 s")
+        cluster.start_members(ledger, places, p.select_control_plane(nodes), whole)
     say(f"kubeadm init on {nodes[0].name}: usually 8 s")
     cluster.init(ledger, places, nodes, whole)
-    for node in nodes[1:]:
+    for node in p.select_control_plane(nodes)[1:]:
         say(f"kubeadm join of {node.name}: usually 10-20 s")
         cluster.join(ledger, places, nodes[0], node)
+    if workers := tuple(node for node in nodes if node.worker_only):
+        say(f"kubeadm join of {len(workers)} workers: usually 3 s")
+        _all(lambda worker: cluster.join(ledger, places, nodes[0], worker), workers)
     say("waiting until all nodes are Ready and all etcd members healthy")
     cluster.wait_healthy(ledger, places, kit.programs["kubectl"], hosts)
     # Not earlier: on a slow disk a join would take minutes.
@@ -148,8 +151,7 @@ def health(ledger: Ledger, places: p.Places) -> tuple[str, ...]:
     dead = [entry.role for entry in record.processes if not alive(entry)]
     if dead:
         return (f"ended: {', '.join(dead)}",)
-    hosts = p.hosts(record.nodes)
-    return cluster.faults(ledger, places, Path(record.facts["programs"]["kubectl"]), hosts)
+    return cluster.faults(ledger, places, Path(record.facts["programs"]["kubectl"]), record.hosts)
 
 
 def _wait_well(
@@ -200,7 +202,7 @@ def _renew_load_image(ledger: Ledger, places: p.Places, say: Say) -> None:
     if image.name == facts["load_image"]:
         return
     say(f"{image.name} into the running nodes: usually 5 s")
-    hosts = p.hosts(ledger.record.nodes)
+    hosts = ledger.record.hosts
     tar = places.state / image.file_name
     images.write(image, tar)
     nodes = tuple(host for host in hosts if host.kubernetes)
@@ -222,9 +224,9 @@ def bring_up(places: p.Places, shape: Shape, say: Say) -> Record:
             _renew_load_image(ledger, places, say)
             return ledger.record
         take_down(places, say)
-    overlay = profile(str(shape.profile)).overlay
-    requirements.check(places, building.cold(places), overlay=overlay)
-    hosts = p.hosts(shape.nodes)
+    wanted = profile(str(shape.profile))
+    requirements.check(places, building.cold(places), overlay=wanted.overlay)
+    hosts = wanted.list_hosts(shape.nodes)
     network.require_free(hosts)
     kit = building.build(places, say)
     keys.make(places, hosts)

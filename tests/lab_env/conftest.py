@@ -106,7 +106,7 @@ class Lab:
 
     @property
     def hosts(self) -> tuple[p.Host, ...]:
-        return p.hosts(self.ledger.record.nodes)
+        return self.ledger.record.hosts
 
     def host(self, name: str) -> p.Host:
         return next(host for host in self.hosts if host.name == name)

@@ -156,7 +156,9 @@ def test_configuration_for_kubeadm_parses(flavour: Flavour) -> None:
     assert list(documents["ClusterConfiguration"]["etcd"]) == [
         "external" if flavour is Flavour.SYSTEMD else "local"
     ]
-    registration = yaml.safe_load(kubeadm.join_config(nodes[1], where))["nodeRegistration"]
+    registration = yaml.safe_load(kubeadm.join_config(nodes[1], where, profile("plain")))[
+        "nodeRegistration"
+    ]
     assert registration["name"] == "node2"
     assert registration["criSocket"] == f"unix://{where.runtime_socket}"
 
