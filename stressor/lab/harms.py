@@ -15,7 +15,6 @@ from types import MappingProxyType
 
 from stressor.lab import cgroups, network, papers, spindle
 from stressor.lab import host as hosting
-from stressor.lab import places as p
 from stressor.lab.components import Component, Site
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.shell import attempt, run

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from types import Callable, MappingProxyType
+from types import MappingProxyType
 
 from stressor.lab import places as p
 from stressor.lab.flavours import Flavour
