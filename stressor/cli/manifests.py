@@ -9,6 +9,7 @@ import click
 import yaml
 
 from stressor.cli.planning import limit_s
+from stressor.config.builtin_suites import resolve_phase_file
 from stressor.config.units import duration_s
 from stressor.errors import ConfigError
 from stressor.manifests import alerts, cronjob, rbac, systemd
@@ -130,7 +131,8 @@ def service(
     phasefile: str, inventory: str, max_duration: str, user: str, more: tuple[str, ...]
 ) -> None:
     """The service, for /etc/systemd/system/NAME.service. Its state is in /var/lib/stressor."""
-    python, phases, hosts = map(os.path.abspath, (sys.executable, phasefile, inventory))
+    suite = str(resolve_phase_file(phasefile))
+    python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
     mistakes = [f"{path!a}: {_PATHS}" for path in (python, phases, hosts) if not usable(path)]
     if _USER.fullmatch(user) is None:
         mistakes.append(f"--user {user!a}: is no name of a user")

@@ -11,6 +11,7 @@ import click
 from stressor.checks.base import Finding, Level, unknown
 from stressor.cli import server_checks
 from stressor.cli.output import output_option
+from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import Asked, Source, open_source
 from stressor.cli.planning import soaks, storage_kinds
 from stressor.config.layers import ELECTION_TIMEOUT_S
@@ -25,7 +26,7 @@ from stressor.report import plan as planned
 
 
 @click.command()
-@click.argument("phasefile", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("phasefile", type=PHASE_FILE)
 @click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
 @click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
 @click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
@@ -55,6 +56,8 @@ def plan(
 ) -> None:
     """Show what PHASEFILE, or a plan file, would do: every object, node, ceiling, privilege, gate
     and end.
+
+    PHASEFILE is a path, or the name of a built-in suite such as smoke or cpu.
 
     Touches neither hosts nor the API, except that --dry-run=server reads the API. Exit 3 when a run
     of this plan would be refused for what is known; then no plan file is written. Where storage

@@ -14,6 +14,7 @@ from stressor.cli import audit
 from stressor.cli.inspection import NAMES, Inspection, inspect
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import outputs
+from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import Asked, open_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.settings import settings
@@ -27,9 +28,7 @@ from stressor.workloads.gates import slow_fsync_s
 
 
 @click.command()
-@click.argument(
-    "phasefile", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
-)
+@click.argument("phasefile", required=False, type=PHASE_FILE)
 @click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
 @click.option("--only", multiple=True, metavar="NAME", help="Only this check; may be repeated.")
 @click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")

@@ -7,9 +7,9 @@ from typing import Any
 import click
 
 from stressor.cli.output import output_option
+from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.psi_options import (
     LOADERS,
-    PATH,
     Aim,
     Crossed,
     Observed,
@@ -168,7 +168,9 @@ def crossover(**words: Any) -> None:
 @psi.command()
 @aim_options()
 @source_options
-@click.option("--load", type=PATH, metavar="PHASEFILE", help="Containers to add, before and after.")
+@click.option(
+    "--load", type=PHASE_FILE, metavar="PHASEFILE", help="Containers to add, before and after."
+)
 @duration("--settle", "1h", "Before each of the two spans.")
 @duration("--observe", "2h5m", "Each span; with --load, the hold of its last phase instead.")
 @output_option

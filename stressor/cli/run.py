@@ -27,6 +27,7 @@ from stressor.cli.live.relay import relayed
 from stressor.cli.live.terminal import takes_frames
 from stressor.cli.narrate import Unwaited
 from stressor.cli.output import output_option
+from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import Asked, Source, open_source, refuse_late, refuse_moved_cluster
 from stressor.cli.planning import make_plan, storage_kinds
 from stressor.cli.protection import refuse_protected
@@ -78,7 +79,7 @@ class Options:
 
 
 @click.command()
-@click.argument("phasefile", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("phasefile", type=PHASE_FILE)
 @click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
 @click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
 @click.option("--reason", default="", help="Why you run this; kept in the journal.")
@@ -103,6 +104,8 @@ class Options:
 def run(detach: bool, **words: Any) -> None:
     """Run PHASEFILE, or a plan file: guards armed first, load as Jobs, stopped over SSH when a
     limit breaks. A plan is refused when what it stands on has changed.
+
+    PHASEFILE is a path, or the name of a built-in suite such as smoke or cpu.
 
     Ctrl-C aborts and verifies; from any other terminal: stressor abort.
     """

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from stressor.config.builtin_suites import resolve_phase_file
 from stressor.config.yamlfile import (
     Document,
     Mistake,
@@ -101,7 +102,7 @@ class _Suite:
         if not isinstance(name, str):
             self.wrong(place, f"`{FROM}` must be the name of a phase file")
             return None
-        path = Path(self.document.path).parent / name
+        path = resolve_phase_file(name, Path(self.document.path).parent)
         if not path.is_file():
             hint = did_you_mean(name, (one.name for one in path.parent.glob("*.yaml")))
             self.wrong(place, f"`{FROM}`: there is no file {path}{hint}")
