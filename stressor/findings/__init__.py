@@ -40,6 +40,10 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     """What a phase came to, and whether the API was itself again after it."""
     own = JUDGES.get(phase.kind, plain.judge)
     # These are judged by the API's latency, so their verdict hangs on its return as well.
-    if own in (memory.judge, soak.judge) or (own is cpu.judge and cpu.is_ramp(phase)):
+    if (
+        own is soak.judge
+        or (own is memory.judge and memory.is_latency_compared(phase))
+        or (own is cpu.judge and cpu.is_ramp(phase))
+    ):
         return own(phase)
     return afterwards.told(phase, own(phase))

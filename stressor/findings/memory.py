@@ -18,7 +18,8 @@ from stressor.findings.order import step_reasons, worst_first
 from stressor.model import Verdict
 
 SIGNAL = "apiserver_readyz_s"
-LIMIT = f"no victims, API below {SLO_RATIO:g}x"
+LIMIT_WITHOUT_LATENCY = "no victims"
+LIMIT = f"{LIMIT_WITHOUT_LATENCY}, API below {SLO_RATIO:g}x"
 _SEED = 7
 _SETUP = ("severity", "reason", "fix")
 _LEVELS = {"serious": Verdict.FAIL, "unknown": Verdict.UNKNOWN}
@@ -42,10 +43,11 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     short = [f"step {step.index}: {why}" for step in phase.steps for why in shortage.ran_out(step)]
     void = {step.index: flaws(phase, step) or tuple(_unsure(step)) for step in phase.steps}
     good = [step for step in phase.steps if not void[step.index]]
-    speeds = tuple(_speed(phase, series, good) for series in phase.of(SIGNAL)) if good else ()
+    compare = bool(good) and is_latency_compared(phase)
+    speeds = tuple(_speed(phase, series, good) for series in phase.of(SIGNAL)) if compare else ()
     reasons = [*step_reasons(void)]
     reasons += [f"{one.source}: {doubt}" for one in speeds for doubt in one.doubts]
-    if good and not speeds:
+    if compare and not speeds:
         reasons.append("nobody measured how fast the API answers")
     slow = [one.slow for one in speeds if one.slow]
     verdicts = (
@@ -57,13 +59,18 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=merge(verdicts),
         measured=_measured(good, len(phase.steps)),
-        limit=LIMIT,
+        limit=LIMIT if is_latency_compared(phase) else LIMIT_WITHOUT_LATENCY,
         binds="memory" if short else "",
         confidence=_confidence(speeds),
         figures=tuple(_figures(phase, good, speeds)),
         reasons=tuple(reasons),
         findings=worst_first(_findings(phase, short, slow)),
     )
+
+
+def is_latency_compared(phase: PhaseEvidence) -> bool:
+    """Whether API latency is part of the verdict: it is unless every step opts out."""
+    return any(step.params.get("compare_latency", True) for step in phase.steps)
 
 
 def _unsure(step: StepEvidence) -> Iterator[str]:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
 from stressor.workloads.needs import MIB, Needs
-from stressor.workloads.params import Check, between, complaints, size_bytes
+from stressor.workloads.params import Check, between, complaints, size_bytes, yes_or_no
 
 KIND = "memory"
 DEFAULTS: Mapping[str, ParamValue] = {"bytes": "256MiB"}
@@ -37,11 +37,14 @@ def _held(value: ParamValue) -> str | None:
 
 
 CHECKS: Mapping[str, Check] = {"bytes": _held}
+"""Parameters of the load itself, which a soak takes too."""
+_VERDICT_CHECKS: Mapping[str, Check] = {"compare_latency": yes_or_no}
+"""With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """What is wrong with a step's merged parameters; each names its parameter in backticks."""
-    return tuple(text for _, text in complaints(params, CHECKS))
+    return tuple(text for _, text in complaints(params, {**CHECKS, **_VERDICT_CHECKS}))
 
 
 def default_gates() -> tuple[Gate, ...]:

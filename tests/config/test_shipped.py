@@ -36,7 +36,7 @@ AROUND_STEP_S = 10.0
         ("isolation", ["pulses"]),
         ("network", ["network"]),
         ("control-plane", ["api-requests", "etcd-writes"]),
-        ("cpu", ["cpu-ramp", "cpu-placement"]),
+        ("cpu", ["cpu-ramp"]),
         ("cpu-placement", ["cpu-placement"]),
         ("memory", ["memory"]),
         ("density", ["density"]),

@@ -246,3 +246,22 @@ def test_a_leader_that_moves_voids_the_step() -> None:
         Verdict.UNKNOWN,
         ("step 0: etcd's leader changed",),
     )
+
+
+def without_latency(facts=FACTS):
+    """A phase that opts out of the latency comparison, with an API that is 3 times slower."""
+    opted_out = replace(held(facts), params={"compare_latency": False})
+    return phase("memory", [opted_out], [api(during_s=0.3, after_s=0.3)])
+
+
+def test_latency_is_left_out_of_the_verdict_when_the_phase_opts_out():
+    assert judge(seen(FACTS, api(during_s=0.3, after_s=0.3))).verdict is Verdict.FAIL
+    result = judge(without_latency())
+    assert (result.verdict, result.limit, result.reasons) == (Verdict.PASS, "no victims", ())
+    assert [finding.severity for finding in result.findings] == [Verdict.UNKNOWN]
+
+
+def test_kills_and_missing_answers_still_count_without_the_latency_comparison():
+    killed = looks("n1", {"oom_kills": 4, "killed": ["node etcd[9]"]})
+    assert judge(without_latency((*FACTS, *killed))).verdict is Verdict.FAIL
+    assert judge(without_latency(without("events"))).verdict is Verdict.UNKNOWN

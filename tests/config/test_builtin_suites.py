@@ -1,0 +1,147 @@
+"""Built-in suites are found by name, fit clusters other than the lab, and can reach a verdict."""
+
+import json
+from collections import Counter
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from stressor import shipped
+from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
+from stressor.config.inventory import load_inventory
+from stressor.config.phases import load_suite
+from stressor.core.knee import LEAST_SAMPLES
+from stressor.core.signflip import pairs_needed
+from stressor.findings import density, drift, network
+from stressor.main import stressor
+
+LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003"}
+PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)
+CONTROL_PLANE = ("master-0", "master-1", "master-2")
+WORKERS = ("pool-7f", "pool-9c")
+STAMP_ERROR_S = 3
+OWN_SUITE = """\
+suite: own
+phases:
+  - {name: own, kind: cpu, placement: {role: worker}, hold: 5s, deadline: 30s}
+"""
+
+
+@pytest.fixture
+def inventory_path(tmp_path, monkeypatch):
+    """An empty working directory, and a cluster whose etcd hosts are also the first workers."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path / "state"))
+    members = {
+        name: {
+            "ansible_host": f"192.0.2.{11 + index}",
+            "apiserver_url": f"https://192.0.2.{11 + index}:6443",
+            "etcd_metrics_url": "http://127.0.0.1:2381/metrics",
+        }
+        for index, name in enumerate(CONTROL_PLANE)
+    }
+    workers = {name: {"ansible_host": f"192.0.2.{21 + i}"} for i, name in enumerate(WORKERS)}
+    variables = {
+        "stressor_cluster": "other",
+        "stressor_load_image": "load:1",
+        "stressor_bystanders_none": "a cluster on paper",
+    }
+    groups = {
+        "all": {"vars": variables},
+        "control_plane": {"hosts": members},
+        "workers": {"hosts": {**dict.fromkeys(CONTROL_PLANE), **workers}},
+    }
+    path = tmp_path / "inventory.yaml"
+    path.write_text(yaml.safe_dump(groups, sort_keys=False))
+    return path
+
+
+def plan(name, inventory_path):
+    argv = ["plan", name, "--inventory", str(inventory_path), "-o", "json"]
+    return CliRunner().invoke(stressor, argv)
+
+
+def load_phases(name, inventory_path):
+    return load_suite(resolve_phase_file(name), inventory=load_inventory(inventory_path)).phases
+
+
+def test_the_documented_suites_are_built_in():
+    assert {"smoke", "nightly", "staging-full", "cpu", "disk", "soak"} <= set(PORTABLE)
+
+
+@pytest.mark.parametrize("name", PORTABLE)
+def test_suite_is_planned_by_name_for_a_cluster_with_other_node_names(name, inventory_path):
+    result = plan(name, inventory_path)
+    assert result.exit_code == 0, result.output
+    assert json.loads(result.stdout)["plan"]["suite"] == name
+
+
+@pytest.mark.parametrize("name", PORTABLE)
+def test_only_cpu_and_control_plane_phases_load_etcd_hosts(name, inventory_path):
+    for phase in load_phases(name, inventory_path):
+        allowed = CONTROL_PLANE if phase.kind in ("cpu", "api", "control_plane") else WORKERS
+        assert phase.nodes
+        assert set(phase.nodes) <= set(allowed), phase.name
+
+
+def list_missing_evidence(phase, baseline_s):
+    """Why the phase could not reach a verdict even on a quiet cluster, at one sample a second."""
+    steps = [{**phase.params, **step} for step in phase.steps]
+    is_ramp = phase.kind == "cpu" and len(steps) > 1
+    compares_memory = phase.kind == "memory" and steps[0].get("compare_latency", True)
+    turns = Counter((s.get("protocol"), s.get("streams"), s.get("path")) for s in steps)
+    compares_paths = phase.kind == "network" and len({path for *_, path in turns}) > 1
+    problems = {
+        "blocks": phase.turns is not None and phase.turns.blocks < pairs_needed(),
+        "pairs": compares_paths and min(turns.values()) < network.LEAST_PAIRS,
+        "samples": (is_ramp or compares_memory)
+        and min(baseline_s, phase.hold_s / 2) <= LEAST_SAMPLES,
+        "cool-down": compares_memory and phase.cool_down_s < 2 * LEAST_SAMPLES,
+        "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.LEAST_GROUP * pairs_needed(),
+        "limit": phase.kind == "density"
+        and steps[0].get("startup_limit_s", density.LIMIT_S) <= 2 * STAMP_ERROR_S,
+    }
+    return [name for name, applies in problems.items() if applies]
+
+
+@pytest.mark.parametrize("name", PORTABLE)
+def test_every_phase_measures_enough_to_reach_a_verdict(name, inventory_path):
+    suite = load_suite(resolve_phase_file(name), inventory=load_inventory(inventory_path))
+    missing = {phase.name: list_missing_evidence(phase, suite.baseline_s) for phase in suite.phases}
+    assert missing == {phase.name: [] for phase in suite.phases}
+
+
+@pytest.mark.parametrize("file_name", ["smoke", "smoke.yaml"])
+def test_a_local_file_wins_over_the_built_in_suite(file_name, inventory_path, tmp_path):
+    (tmp_path / file_name).write_text(OWN_SUITE)
+    assert json.loads(plan("smoke", inventory_path).stdout)["plan"]["suite"] == "own"
+
+
+def test_a_local_directory_does_not_hide_the_built_in_suite(inventory_path, tmp_path):
+    (tmp_path / "nightly").mkdir()
+    assert json.loads(plan("nightly", inventory_path).stdout)["plan"]["suite"] == "nightly"
+
+
+def test_a_local_file_does_not_change_what_a_built_in_suite_includes(inventory_path, tmp_path):
+    (tmp_path / "cpu.yaml").write_text(OWN_SUITE)
+    assert load_phases("smoke", inventory_path)[0].name == "cpu-ramp"
+
+
+@pytest.mark.parametrize("command", ["run", "plan", "preflight"])
+@pytest.mark.parametrize("name", ["smok", "smoke.yaml", "phases/smoke.yaml"])
+def test_a_missing_file_is_a_usage_error_that_suggests_a_suite(command, name, inventory_path):
+    result = CliRunner().invoke(stressor, [command, name, "--inventory", str(inventory_path)])
+    assert result.exit_code == 2
+    assert "did you mean `smoke`?" in result.stderr
+
+
+def test_a_suite_includes_a_built_in_one_by_name(inventory_path, tmp_path):
+    (tmp_path / "own.yaml").write_text("suite: own\nphases: [{from: density}]\n")
+    assert [phase.name for phase in load_phases("own.yaml", inventory_path)] == ["density"]
+
+
+def test_a_systemd_service_gets_the_path_of_the_built_in_suite(inventory_path):
+    options = ["--inventory", str(inventory_path), "--max-duration", "2h"]
+    result = CliRunner().invoke(stressor, ["manifests", "systemd", "service", "nightly", *options])
+    assert f" nightly {shipped.folder('phases')}/nightly.yaml " in result.stdout
