@@ -31,6 +31,7 @@ nav:
       - drill.md
       - plan.md
       - watch.md
+      - pod-start.md
       - etcd.md
       - node-config.md
       - overlay.md

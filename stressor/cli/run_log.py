@@ -40,6 +40,9 @@ def say_event(log: Log, event: ev.Event) -> None:
             _say_guard(log.bind(node=event.host), event)
         case ev.LoadCreated() | ev.LoadSeen() | ev.LoadFinished() | ev.StartDropped():
             _say_load(log, event)
+        case ev.PodsPending():
+            for pod in event.pods:
+                log.debug("pod pending", node=pod.node, reason=pod.reason, blocked=pod.blocked)
         case ev.LeaderMoved():
             say = log.warning if event.problem else log.info
             seen = {"to": event.to, "was": event.was, "now": event.now}

@@ -255,6 +255,7 @@ def _drive(
     watch = witness.watched(control.watched(logged(request.log, plan.run, narrator.watch)))
     accounts = Accounts(clock.now_s, fact)
     watch = accounts.watched(_looking(request, fact, starter, watch))
+    watch = results.monitor.wrap(watch)
     loop = Loop(plan, clock, events, performer, journal, watch, request.hang_after_s)
     sampler = Sampler(clock, events)
     on_signals(clock, events, narrator.leave)

@@ -98,6 +98,29 @@ class StartDropped:
     created: int
 
 
+@wire.names("node reason message remedy blocked")
+@dataclass(frozen=True, slots=True)
+class PendingPod:
+    """Why no pod has started on `node`. `reason` and `message` are Kubernetes' own where it gives
+    any. `blocked`: waiting is not expected to help."""
+
+    node: str
+    reason: str
+    message: str
+    remedy: str
+    blocked: bool
+
+
+@wire.names("at_s step pods", tag="PodsPending")
+@dataclass(frozen=True, slots=True)
+class PodsPending:
+    """The nodes of a step whose pods are blocked or slow to start. Replaces the previous report."""
+
+    at_s: float
+    step: int
+    pods: tuple[PendingPod, ...]
+
+
 @wire.names("at_s host processes commands", tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
@@ -173,6 +196,7 @@ Event = (
     | GuardTripped
     | LoadCreated
     | StartDropped
+    | PodsPending
     | LoadSeen
     | LoadFinished
     | LeaderMoved

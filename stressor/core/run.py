@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
-from stressor.core import api_load, leadership, proving, stopping
+from stressor.core import api_load, leadership, pod_start, proving, stopping
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.needs import give_up
@@ -82,6 +82,8 @@ def _running(state: RunState, event: ev.Event) -> Decision:
             return _acknowledged(state, event.host, event.at_s), ()
         case ev.LoadCreated() | ev.StartDropped() | ev.LoadSeen() | ev.LoadFinished():
             return _load(state, event)
+        case ev.PodsPending():
+            return pod_start.handle_pending_pods(state, event)
         case ev.LeaderMoved():
             return _led(state, event)
         case ev.HostProven():
@@ -259,6 +261,7 @@ def _not_led(state: RunState, at_s: float, why: str) -> Decision:
 def _start(state: RunState, at_s: float) -> Decision:
     state = replace(state.entering(Stage.STARTING, at_s), started=True, seen=frozenset())
     state = replace(state, finished=(), proofs={}, load_since_s=at_s, looked_s=None)
+    state = replace(state, pending_pods=(), blocked_since_s={})
     # Requests come from here: none arrives at a host behind anybody's back.
     until_s = None if api_load.is_api(state.step) else at_s + stopping.START_BY_S
     state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
@@ -274,8 +277,7 @@ def _supervise(state: RunState, at_s: float) -> Decision:
         why = f"nobody said within {STARTING_LIMIT_S:.0f} s whether Jobs were created"
         return stopping.stop(state, at_s, StopReason.START_FAILED, why)
     if state.stage is Stage.APPEARING and elapsed_s > APPEARING_LIMIT_S:
-        missing = frozenset(state.step.nodes) - state.seen
-        why = f"no load process appeared on {', '.join(sorted(missing))}"
+        why = pod_start.describe_timeout(state, APPEARING_LIMIT_S)
         return stopping.stop(state, at_s, StopReason.START_FAILED, why)
     if state.stage is Stage.STARTING:
         return state, ()

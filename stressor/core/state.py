@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from stressor.core.events import PendingPod
 from stressor.core.leadership import Lead
 from stressor.core.thresholds import Watch, watches
 from stressor.model import (
@@ -69,7 +70,8 @@ class RunState:
     servers was to get by now. `lead` is what became of etcd's leadership. `cold_s` is when each
     host was last ordered a cold kill, `cold_open` those whose answer is still to come; `cleaned`:
     the last clean-up of the API side has ended. `survived_s`: by host, when the last order was
-    given that found survivors there.
+    given that found survivors there. `pending_pods` is the API's last report on pods of the
+    current step that have not started; `blocked_since_s` is when each node was first blocked.
     """
 
     plan: Plan
@@ -91,6 +93,8 @@ class RunState:
     survived_s: Mapping[str, float] = field(default_factory=dict)
     arrivals_until_s: float | None = None
     pods: int = 1
+    pending_pods: tuple[PendingPod, ...] = ()
+    blocked_since_s: Mapping[str, float] = field(default_factory=dict)
     granted: int = 0
     kill_acked: frozenset[str] = frozenset()
     cold_s: Mapping[str, float] = field(default_factory=dict)

@@ -12,12 +12,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 
+from stressor.core.pod_start import describe_cause
 from stressor.engine.abort import ColdKiller
 from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED, Crew
 from stressor.engine.drill_guard import DrillGuard, NotTried, arm
 from stressor.engine.drill_trial import Backstop, Evidence, Kill, Rehearsal, flaw
 from stressor.engine.lock import ClusterLock
+from stressor.engine.pod_monitor import JobInspector
 from stressor.engine.tidy import tidy
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import Kube, PodFacts
@@ -223,7 +225,9 @@ class JobDrill:
         except KubeError as error:
             return f"the guard saw no pod; API: {_first_line(error)}"
         states = [f"{pod.phase} {pod.reason}".strip() for pod in pods if pod.job == job]
-        return f"the guard saw no pod within {self.bounds.pod_s:.0f} s: {''.join(states) or 'none'}"
+        cause = JobInspector(self.kube, self._run, self.clock).diagnose_now(job, host.name, pods)
+        status = describe_cause(cause) if cause else "".join(states) or "none"
+        return f"the guard saw no pod within {self.bounds.pod_s:.0f} s: {status}"
 
     def _delete(self, deadline_s: float) -> str | None:
         """Remove what the API has of it; None, or what is left there."""

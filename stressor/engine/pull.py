@@ -10,8 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.core.events import PendingPod
+from stressor.core.pod_start import GRACE_S, describe_cause
 from stressor.core.pulls import PULLED, Image, image_by, pull_s
 from stressor.engine.clock import Clock
+from stressor.engine.pod_causes import is_pull_failure
+from stressor.engine.pod_monitor import JobInspector
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import Step
@@ -24,7 +28,6 @@ LOOK_S = 0.5
 EVENT_LOOKS = 6
 """A kubelet's event may come after the end of its pod, or never."""
 _ENDING_S = 10
-_HOPELESS = frozenset({"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"})
 
 
 @wire.names("host problem image pull_s")
@@ -90,7 +93,10 @@ class Puller:
             needs=Needs(),
         )
         self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
-        pod = self._awaited(job_name(self.run, 0, node))
+        pod, cause = self._await_pod(host, job_name(self.run, 0, node))
+        if cause is not None:
+            timeout = "" if cause.blocked else f"not started within {self.limit_s:g} s: "
+            return Pull(host, timeout + describe_cause(cause))
         if pod is None:
             return Pull(host, f"no pod came within {self.limit_s:g} s")
         if pod.exit_code != 0:
@@ -98,22 +104,30 @@ class Puller:
         message = self._message(pod)
         return Pull(host, "", image_by(message), pull_s(message))
 
-    def _awaited(self, job: str) -> PodFacts | None:
-        """The Job's pod when it has ended, cannot have its image, or time is up."""
-        end_s, pod = self.clock.now_s() + self.limit_s, None
+    def _await_pod(self, host: str, job: str) -> tuple[PodFacts | None, PendingPod | None]:
+        """Wait until the Job's pod has ended, cannot start, or time is up. Returns the pod, and the
+        cause if it has not started. A failed pull is the answer that was asked for: no grace."""
+        inspector = JobInspector(self.kube, self.run, self.clock)
+        unblocked_s = self.clock.now_s()
+        end_s, pod, cause = unblocked_s + self.limit_s, None, None
         while self.clock.now_s() < end_s:
             self.pause(LOOK_S)
             pods = self.kube.pods(self.run, deadline_s=API_DEADLINE_S)
             pod = next((one for one in pods if one.job == job), pod)
-            if pod is not None and (pod.finished or pod.reason in _HOPELESS):
+            cause = inspector.diagnose({job: host}, pods).get(job)
+            if pod is not None and pod.finished:
                 break
-        return pod
+            if cause is None or not cause.blocked:
+                unblocked_s = self.clock.now_s()
+            elif is_pull_failure(cause) or self.clock.now_s() - unblocked_s >= GRACE_S:
+                break
+        return pod, cause
 
     def _problem(self, pod: PodFacts) -> str:
         said = ": ".join(filter(None, (pod.reason, pod.message))) or pod.phase
         if pod.exit_code is not None:
             return f"the image is there, and ended with {pod.exit_code}: {said}"
-        if pod.finished or pod.reason in _HOPELESS:
+        if pod.finished:
             return said
         return f"not started within {self.limit_s:g} s: {said}"
 

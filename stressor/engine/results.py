@@ -1,4 +1,4 @@
-"""Watching the Jobs of a run through the API, for their results only.
+"""Watching the Jobs of a run through the API, for their results and for pods that cannot start.
 
 That a pod ended, or is gone, proves nothing about its processes (I5): hosts are proven by guards.
 An API that does not answer delays results and changes no decision.
@@ -7,13 +7,15 @@ An API that does not answer delays results and changes no decision.
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.core import events as ev
+from stressor.core.pod_start import describe_blocked_pods
 from stressor.core.verdict import merge
 from stressor.engine.clock import Clock
 from stressor.engine.ends import judged
 from stressor.engine.loop import EventQueue
+from stressor.engine.pod_monitor import JobInspector, PodMonitor
 from stressor.engine.startups import Fact, Startups
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, PodFacts
@@ -59,6 +61,11 @@ class Results:
     note: Callable[[str, str], None]
     fact: Fact
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
+    monitor: PodMonitor = field(init=False)
+
+    def __post_init__(self) -> None:
+        inspector = JobInspector(self.kube, self.plan.run, self.clock)
+        self.monitor = PodMonitor(self.plan, self.clock, self.events, inspector, self.hostname)
 
     def start(self) -> None:
         threading.Thread(target=self._run, name="results", daemon=True).start()
@@ -92,20 +99,25 @@ class Results:
         """One look at the pods of all `loads`; those that have ended are taken out. Raises
         KubeError."""
         found: dict[str, list[PodFacts]] = defaultdict(list)
-        for pod in self.kube.pods(self.plan.run, deadline_s=POLL_DEADLINE_S):
+        pods = self.kube.pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        for pod in pods:
             found[pod.job].append(pod)
         startups.turn(self.clock.unix_s())
         for job, load in loads.items():
             startups.see(load.step, load.node, found[job])
+        self.monitor.report(pods)
         for job, load in loads.items():
             self._collect(load, found[job])
         for job in [job for job, load in loads.items() if load.whole]:
-            self._finish(loads.pop(job))
+            self._finish(job, loads.pop(job))
         for job in self._cut_short(loads, found):
-            self._finish(loads.pop(job))
+            self._finish(job, loads.pop(job))
 
-    def _finish(self, load: Load) -> None:
+    def _finish(self, job: str, load: Load) -> None:
         result = together(load.node, load.pods, load.ended.values())
+        if (cause := self.monitor.inspector.get_final_cause(job)) is not None:
+            # The other problems only follow from this one: no output, no exit code.
+            result = replace(result, problems=(describe_blocked_pods((cause,)),))
         self.events.put(ev.LoadFinished(self.clock.now_s(), load.step.index, result))
 
     def _collect(self, load: Load, pods: Iterable[PodFacts]) -> None:

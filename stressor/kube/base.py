@@ -80,7 +80,7 @@ class PodFacts:
     a container that was killed for it says no more than "Error". Empty: it was not.
     `exit_code` None: not ended, or the API does not know. `deleting` says that deletion was asked
     for. `ip` is empty until it has an address. That a pod is gone from the API proves nothing about
-    its processes (I5).
+    its processes (I5). `nominated_node` is where the scheduler is preempting other pods for it.
     """
 
     namespace: str
@@ -99,6 +99,7 @@ class PodFacts:
     deleting: bool = False
     ip: str = ""
     times: PodTimes = field(default_factory=PodTimes)
+    nominated_node: str = ""
 
     @property
     def finished(self) -> bool:
@@ -108,7 +109,8 @@ class PodFacts:
 
 @dataclass(frozen=True, slots=True)
 class JobFacts:
-    """A load Job. `condition` is Complete, Failed, Suspended or empty; `reason` its cause."""
+    """A load Job. `condition` is Complete, Failed, Suspended or empty; `reason` its cause.
+    `started`: the Job controller has processed it."""
 
     namespace: str
     name: str
@@ -123,6 +125,7 @@ class JobFacts:
     condition: str = ""
     reason: str = ""
     deleting: bool = False
+    started: bool = False
 
 
 @dataclass(frozen=True, slots=True)

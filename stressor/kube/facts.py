@@ -98,6 +98,7 @@ def pod_facts(pod: Object) -> PodFacts:
         deleting=meta.get("deletionTimestamp") is not None,
         ip=status.get("podIP") or "",
         times=_times(meta, status, detail),
+        nominated_node=status.get("nominatedNodeName") or "",
     )
 
 
@@ -120,6 +121,7 @@ def job_facts(job: Object) -> JobFacts:
         condition=end.get("type", ""),
         reason=end.get("reason") or "",
         deleting=meta.get("deletionTimestamp") is not None,
+        started=bool(status.get("startTime")),
     )
 
 

@@ -51,7 +51,7 @@ _OBJECT: Mapping[str, Shape] = {
         "overhead": dict,
     },
     "status": {
-        **_texts("phase reason message podIP"),
+        **_texts("phase reason message podIP nominatedNodeName startTime"),
         **dict.fromkeys(("active", "succeeded", "failed"), int),
         "allocatable": dict,
         "total": dict,

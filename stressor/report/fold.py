@@ -270,6 +270,7 @@ _PASSED_OVER = frozenset(
     {
         "event.Tick",
         "event.StopRequested",
+        "event.PodsPending",
         "effect.Beat",
         "effect.SkipPhase",
         "effect.WatchLoad",

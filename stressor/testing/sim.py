@@ -267,6 +267,11 @@ class SimCluster:
                 return
             for node in made.nodes:
                 after_s = self.rng.uniform(0.2, 6.0 + made.stored_s)
+                if self._broken(Fault.POD_BLOCKED) and node == made.nodes[0]:
+                    blocked_s, reports = simapi.block_pod(index, node, self.at_s, self.rng)
+                    after_s += blocked_s
+                    for report in reports:
+                        self._later(report.at_s - self.at_s, partial(self._tell, report))
                 self._later(after_s, partial(self._appear, node, effect, last_s))
             if (word := made.word(self.at_s, index)) is not None:
                 self._tell(word)

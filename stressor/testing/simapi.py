@@ -50,6 +50,17 @@ def creation(nodes: tuple[str, ...], faults: Set[Fault], rng: random.Random) -> 
     return Creation(after_s, nodes, None if Fault.API_SILENT in faults else "")
 
 
+def block_pod(
+    step: int, node: str, at_s: float, rng: random.Random
+) -> tuple[int, list[ev.PodsPending]]:
+    """A pod that is unschedulable from `at_s` on: for how many seconds, and each poll's report. The
+    block may end within the grace period, after the run was stopped, or too late for any load."""
+    blocked_s = rng.choice((rng.randint(1, 9), rng.randint(12, 55), 90))
+    pod = ev.PendingPod(node, "Unschedulable", "untolerated taint", "tolerate it", blocked=True)
+    reports = [ev.PodsPending(at_s + second, step, (pod,)) for second in range(blocked_s)]
+    return blocked_s, [*reports, ev.PodsPending(at_s + blocked_s, step, ())]
+
+
 def result_after_s(faults: Set[Fault], rng: random.Random) -> float | None:
     """From the end of a pod until a list shows it; None: none ever does."""
     if Fault.API_HALF_OPEN in faults:

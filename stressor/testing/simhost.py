@@ -44,6 +44,7 @@ class Fault(StrEnum):
     API_GONE = "api_gone"
     API_HALF_OPEN = "api_half_open"
     API_NONSENSE = "api_nonsense"
+    POD_BLOCKED = "pod_blocked"
 
 
 @dataclass(slots=True)

@@ -140,6 +140,16 @@ def test_i4_a_pod_that_never_runs_rehearses_nothing(cluster: Cluster) -> None:
     assert nothing_left(cluster.kube)
 
 
+def test_drill_names_why_its_pod_cannot_start(cluster: Cluster) -> None:
+    def fail_pulls() -> None:
+        state = {"waiting": {"reason": "ErrImagePull", "message": "not found"}}
+        for pod in (thing for thing in cluster.kube.api.objects.values() if thing["kind"] == "Pod"):
+            pod["status"]["containerStatuses"][0]["state"] = state
+
+    cluster.starts, cluster.paused = False, fail_pulls
+    assert "ErrImagePull: not found. To fix: " in cluster.found()[Backstop.JOB].detail
+
+
 @pytest.mark.parametrize(
     ("exit_code", "evidence", "text"),
     [

@@ -90,8 +90,25 @@ def test_i4_without_an_event_a_pull_has_no_time() -> None:
 )
 def test_after_a_node_that_fails_no_other_is_tried(reason: str, problem: str) -> None:
     site = Site({}, {"n1": reason})
-    assert site.pull()[0] == (Pull("n1", problem), Pull("n2", "not tried after n1"))
+    first, second = site.pull()[0]
+    assert first.problem.partition(". To fix: ")[0] == problem
+    assert second == Pull("n2", "not tried after n1")
     assert site.is_clean()
+
+
+def test_pull_names_a_refused_pod_without_waiting_for_its_timeout() -> None:
+    site, job = Site({}), job_name("p1", 0, "n1")
+
+    def refuse_pod(span_s: float) -> None:
+        site.at_s += span_s
+        objects = site.kube.api.objects
+        if objects.pop(f"/api/v1/namespaces/stressor-p1/pods/{job}-pod", None):
+            objects[f"/apis/batch/v1/namespaces/stressor-p1/jobs/{job}"]["status"] = {}
+            tell(site.kube, "stressor-p1", job, "FailedCreate", "exceeded quota")
+
+    first, _ = Puller("p1", site.kube, "i", 300.0, site, refuse_pod).pull(NODES)
+    assert first.problem.startswith("FailedCreate: exceeded quota. To fix: raise")
+    assert site.at_s < 15.0
 
 
 def test_an_api_that_fails_midway_is_cleaned_up_after() -> None:

@@ -18,7 +18,7 @@ from stressor.model import Host, Inventory, Phase, Role, SignalSpec, Subject, Su
 from stressor.report.evidence import evidence
 from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
-from stressor.testing.story import FSYNC, HOSTS
+from stressor.testing.story import FSYNC, HOSTS, a_plan
 from tests.report.journals import journal
 from tests.sim_aborts import aborted
 from tests.simulations import restarted, trial
@@ -78,6 +78,33 @@ def test_i5_a_job_whose_request_timed_out_is_waited_for() -> None:
     (dropped,) = (item for _, item in sim.history if isinstance(item, ev.StartDropped))
     assert dropped.created > 0
     assert (sim.ended_s or 0.0) > 60.0
+
+
+def test_i3_pod_that_starts_after_it_was_given_up_is_killed() -> None:
+    """The simulation fails a run that ends, or disarms a guard, while load is alive or can arrive.
+    Here the API refuses the clean-up, so that nothing but the guards holds a late pod back."""
+    late_starts = 0
+    for seed in range(20):
+        sim = played(seed, {Fault.POD_BLOCKED: 0.0, Fault.API_REFUSES: 10.0})
+        stop = sim._state.stop
+        if stop is not None and stop.detail.startswith("pod cannot start"):
+            assert sim.exit_code == ExitCode.BREACH
+            late_starts += sim._hosts["n1"].started_s > stop.at_s
+    assert late_starts > 0
+
+
+def test_blocked_pod_stops_the_run_within_15_s_unless_it_recovers() -> None:
+    codes = set()
+    for seed in range(20):
+        sim = SimCluster(seed, random.Random(seed), a_plan(), {Fault.POD_BLOCKED: 0.0})
+        sim.run()
+        stop = sim._state.stop
+        reports = [e for _, e in sim.history if isinstance(e, ev.PodsPending)]
+        blocked_s = [e.at_s for e in reports if e.pods]
+        assert (stop is not None) == (len(blocked_s) > 10)
+        assert stop is None or stop.at_s - blocked_s[0] < 15.0
+        codes.add(sim.exit_code)
+    assert codes == {ExitCode.PASS, ExitCode.BREACH}
 
 
 def test_same_seed_same_run() -> None:

@@ -1,0 +1,73 @@
+"""The controller's response to pods that Kubernetes cannot start."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.core import effects as fx
+from stressor.core import events as ev
+from stressor.core.run import APPEARING_LIMIT_S
+from stressor.core.state import Stage
+from stressor.core.stopping import START_BY_S
+from stressor.model import HostState, StopReason
+from stressor.testing.story import Story, a_plan, one_step
+
+TAINTED = ev.PendingPod("n2", "Unschedulable", "untolerated taint.", "tolerate it", blocked=True)
+
+
+def report_for(story, seconds, *pods, step=0):
+    for _ in range(seconds):
+        story.tell(ev.PodsPending(story.at_s, step, pods)).quiet(1.0)
+    return story
+
+
+def start_step():
+    return Story().to_starting().created().seen("n1")
+
+
+def test_blocked_pod_stops_the_run_after_the_grace_period():
+    story = report_for(start_step(), 10, TAINTED)
+    assert story.is_at(Stage.APPEARING)
+    report_for(story, 1, TAINTED, replace(TAINTED, node="n1"))
+    detail = "pod cannot start on n2: Unschedulable: untolerated taint. To fix: tolerate it"
+    assert fx.StopLoad(StopReason.START_FAILED, detail) in story.said
+
+
+def test_blocked_server_pod_stops_the_run_before_all_jobs_exist():
+    story = report_for(Story().to_starting(), 11, TAINTED, replace(TAINTED, node="n1"))
+    assert story.state.stop.detail.endswith("Also blocked: n1 (Unschedulable)")
+
+
+def test_grace_period_restarts_when_the_pod_makes_progress():
+    story = report_for(report_for(start_step(), 9, TAINTED), 1)
+    assert report_for(story, 9, TAINTED).seen("n2").is_at(Stage.LOADING)
+
+
+def test_grace_period_does_not_carry_over_to_the_next_step():
+    story = Story(a_plan(one_step(), one_step(1))).to_starting().created()
+    report_for(story, 9, TAINTED).seen().finished().proven().quiet(2.5).created(1)
+    assert report_for(story, 9, TAINTED, step=1).is_at(Stage.APPEARING)
+
+
+@pytest.mark.parametrize(("node", "step"), [("n1", 0), ("other", 0), ("n2", 7)])
+def test_report_about_a_loaded_node_or_another_step_is_ignored(node, step):
+    story = report_for(start_step(), 20, replace(TAINTED, node=node), step=step)
+    assert story.is_at(Stage.APPEARING)
+
+
+@pytest.mark.parametrize(("reports", "blocked"), [(1, True), (40, False)])
+def test_silent_api_and_slow_pod_keep_the_normal_limit(reports, blocked):
+    story = report_for(start_step(), reports, replace(TAINTED, blocked=blocked))
+    assert story.quiet(APPEARING_LIMIT_S - reports).is_at(Stage.APPEARING)
+    detail = story.quiet(0.5).state.stop.detail
+    assert detail.startswith("no load process appeared on n2 within 45 s; last status on n2: Unsch")
+
+
+def test_i5_blocked_node_needs_a_proof_from_after_the_last_possible_start():
+    story = report_for(start_step(), 11, TAINTED).proven().quiet(START_BY_S - 12.0)
+    assert story.is_at(Stage.ABORTING)
+    assert story.count(fx.Disarm) == 0
+    assert fx.ProveClean(("n2",)) in story.quiet(1.5).said
+    assert story.proven("n2", state=HostState.SURVIVORS).quiet(1.0).exit_code is None
+    assert fx.ColdKill("n2") in story.said
+    assert story.proven("n2", state=HostState.STOPPED).cleaned().exit_code == 99
