@@ -206,6 +206,26 @@ class Breach:
     stale: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class Taint:
+    """A taint of a Kubernetes node."""
+
+    key: str
+    effect: str
+    value: str = ""
+
+
+@wire.names("key operator value effect")
+@dataclass(frozen=True, slots=True)
+class Toleration:
+    """A toleration of a Kubernetes pod. An empty `effect` matches every effect."""
+
+    key: str
+    operator: str = "Equal"
+    value: str = ""
+    effect: str = ""
+
+
 @wire.names("blocks seed share move_leader")
 @dataclass(frozen=True, slots=True)
 class Turns:
@@ -244,7 +264,7 @@ class Later:
 
 @wire.names(
     "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
-    "stands_on levels",
+    "stands_on levels tolerations? control_plane_nodes?",
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
@@ -256,6 +276,9 @@ class Phase:
     each held for `hold_s`; a phase without steps has one empty step. With `turns` it has no other
     and becomes a step each turn. `deadline_s` bounds each step's load from its start, whatever else
     fails (I2).
+
+    `tolerations` come from the phase file and apply to every Job. The Jobs on `control_plane_nodes`
+    also tolerate the control-plane taints (core.taints).
     """
 
     name: str
@@ -272,6 +295,8 @@ class Phase:
     turns: Turns | None = None
     stands_on: tuple[str, ...] = ()
     levels: tuple[Level, ...] = ()
+    tolerations: tuple[Toleration, ...] = ()
+    control_plane_nodes: tuple[str, ...] = ()
 
 
 class ApiVerb(StrEnum):
@@ -341,13 +366,17 @@ class Suite:
     recover_s: float | None = None
 
 
-@wire.names("index phase kind nodes params warm_up_s hold_s cool_down_s deadline_s gates leader")
+@wire.names(
+    "index phase kind nodes params warm_up_s hold_s cool_down_s deadline_s gates leader",
+    "tolerations? control_plane_nodes?",
+)
 @dataclass(frozen=True, slots=True)
 class Step:
     """One piece of load: a phase's step on its nodes, with its parameters merged.
 
     `index` counts steps over the whole suite from 0 and is the step's identity in a run. `leader`
     is the host whose etcd is made to lead before the load starts; empty: whoever leads goes on.
+    `tolerations` and `control_plane_nodes` are as in `Phase`.
     """
 
     index: int
@@ -361,6 +390,8 @@ class Step:
     deadline_s: float
     gates: tuple[Gate, ...]
     leader: str = ""
+    tolerations: tuple[Toleration, ...] = ()
+    control_plane_nodes: tuple[str, ...] = ()
 
 
 @wire.names(

@@ -9,21 +9,22 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.checks.base import Finding, Level, unknown
-from stressor.model import Host
+from stressor.core.taints import find_blocking_taints
+from stressor.model import Host, Taint
 
 NAME = "failure-domain"
-_KEEPS_OUT = ("NoSchedule", "NoExecute")
 _TAINT = "node-role.kubernetes.io/control-plane:NoSchedule"
 _SAY = "stressor_hypervisor: NAME for each of them in the inventory; bare metal: its own name"
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A control-plane node. `taints` are written `key:effect`."""
+    """A control-plane node. `worker` is its inventory name if it is in the workers group too."""
 
     name: str
-    taints: tuple[str, ...]
+    taints: tuple[Taint, ...]
     unschedulable: bool
+    worker: str = ""
 
 
 def judge(hosts: Sequence[Host], nodes: Sequence[Node]) -> tuple[Finding, ...]:
@@ -80,13 +81,17 @@ def judge_taints(nodes: Sequence[Node]) -> tuple[Finding, ...]:
             "",
             Level.WARN,
             f"control-plane node {node.name} takes workloads",
-            f"kubectl taint node {node.name} {_TAINT}",
+            _suggest_taint(node),
         )
         for node in nodes
-        if not node.unschedulable and not any(map(_keeps_out, node.taints))
+        if not find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     )
     return found or (Finding(NAME, "", Level.PASS, "control-plane nodes take no workloads"),)
 
 
-def _keeps_out(taint: str) -> bool:
-    return taint.rpartition(":")[2] in _KEEPS_OUT
+def _suggest_taint(node: Node) -> str:
+    """The taint alone would block the `role: worker` phases that select the node."""
+    command = f"kubectl taint node {node.name} {_TAINT}"
+    if not node.worker:
+        return command
+    return f"remove {node.worker} from the inventory's workers group, then: {command}"

@@ -92,7 +92,8 @@ def _absent(image: str, policy: str, host: str, obstacle: str) -> Finding:
         remedy = "push it, then stressor_load_image: REGISTRY/NAME:TAG; or import it on the node"
         return Finding(NAME, host, Level.FAIL, text, remedy)
     text = f"{image} is not there: it would be pulled ({policy}) at the start of the load"
-    return Finding(NAME, host, Level.WARN, text, f"stressor pull, or there: crictl pull {image}")
+    remedy = f"stressor pull --host {host}, or there: crictl pull {image}"
+    return Finding(NAME, host, Level.WARN, text, remedy)
 
 
 def _unpullable(wanted: _Reference, policy: str) -> Iterator[str]:

@@ -20,11 +20,13 @@ from stressor.checks import (
     pin,
     quotas,
     rbac,
+    scheduling,
     storage_class,
 )
 from stressor.checks.base import Finding, Level, unknown
 from stressor.cli import demand
 from stressor.cli.clusters import login_for
+from stressor.cli.server_checks import list_pod_placements
 from stressor.cli.setups import Notebook
 from stressor.core.api_load import asks_api_servers
 from stressor.core.nodes import nodes_of
@@ -48,6 +50,7 @@ NAMES = (
     access_path.NAME,
     pin.NAME,
     cluster.NODES,
+    scheduling.NAME,
     rbac.NAME,
     failure_domain.NAME,
     images.NAME,
@@ -102,6 +105,7 @@ class ClusterAsks:
         """Every other question, side by side."""
         asks: Mapping[str, Callable[[Kube], tuple[Finding, ...]]] = {
             cluster.NODES: self._nodes,
+            scheduling.NAME: self._check_scheduling,
             rbac.NAME: self._access,
             failure_domain.NAME: self._domains,
             images.NAME: self._images,
@@ -120,6 +124,20 @@ class ClusterAsks:
         nodes = kube.nodes(deadline_s=API_DEADLINE_S)
         members = (cluster.Member(n.name, n.addresses, n.control_plane, n.ready) for n in nodes)
         return cluster.judge_nodes(self.inventory, tuple(members))
+
+    def _check_scheduling(self, kube: Kube) -> tuple[Finding, ...]:
+        """The plan's nodes; without a plan, the workers."""
+        nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+        if self.plan is None:
+            workers = nodes_of(self.inventory.with_role(Role.WORKER), nodes).items()
+            results = [scheduling.check_worker(self.inventory.host(h), n) for h, n in workers]
+        else:
+            placements = list_pod_placements(self.plan, self.inventory, nodes)
+            results = [scheduling.check_steps(*placement) for placement in placements]
+        if not results:
+            return (Finding(scheduling.NAME, "", Level.SKIP, "no node would run load pods"),)
+        passed = Finding(scheduling.NAME, "", Level.PASS, "no taint or cordon blocks the load pods")
+        return tuple(finding for findings in results for finding in findings) or (passed,)
 
     def _access(self, kube: Kube) -> tuple[Finding, ...]:
         plan, groups = self.plan, kube.api_groups(deadline_s=API_DEADLINE_S)
@@ -141,9 +159,14 @@ class ClusterAsks:
         )
 
     def _domains(self, kube: Kube) -> tuple[Finding, ...]:
+        all_nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+        workers = nodes_of(self.inventory.with_role(Role.WORKER), all_nodes)
+        names = {node.name: host for host, node in workers.items()}
         nodes = tuple(
-            failure_domain.Node(node.name, node.taints, node.unschedulable)
-            for node in kube.nodes(deadline_s=API_DEADLINE_S)
+            failure_domain.Node(
+                node.name, node.taints, node.unschedulable, names.get(node.name, "")
+            )
+            for node in all_nodes
             if node.control_plane
         )
         return failure_domain.judge(self.inventory.with_role(Role.CONTROL_PLANE), nodes)
@@ -152,6 +175,8 @@ class ClusterAsks:
         image = self.inventory.load_image if self.plan is None else self.plan.image
         if image is None:
             return (Finding(images.NAME, "", Level.SKIP, "no load image is named yet"),)
+        if self.plan is not None and not demand.steps_of(self.plan):
+            return (Finding(images.NAME, "", Level.SKIP, "the plan creates no pods"),)
         hosts = {node.name: host for host, node in self._load_nodes(kube)}
         listed = tuple(
             images.NodeImages(hosts[one.node], one.node, one.names, one.listed)
@@ -252,10 +277,13 @@ class ClusterAsks:
         return admission.judge(_labels(tried[0])[ENFORCE_LABEL], tuple(map(_trial, answers)))
 
     def _load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
-        """The nodes that are to carry load, by inventory name; without a plan, all that may."""
-        steps = () if self.plan is None else self.plan.steps
-        wanted = {name for step in steps for name in step.nodes}
-        hosts = (host for host in self.inventory.hosts if not wanted or host.name in wanted)
+        """The nodes that run load pods, by inventory name. Without a plan: the workers, or all
+        nodes if there is no worker."""
+        if self.plan is None:
+            hosts = self.inventory.with_role(Role.WORKER) or self.inventory.hosts
+        else:
+            names = {name for step in demand.steps_of(self.plan) for name in step.nodes}
+            hosts = tuple(host for host in self.inventory.hosts if host.name in names)
         return tuple(nodes_of(hosts, kube.nodes(deadline_s=API_DEADLINE_S)).items())
 
 

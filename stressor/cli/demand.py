@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from stressor.checks.quotas import PodDemand, StepDemand
+from stressor.core.taints import list_tolerations
 from stressor.model import Plan, Step
 from stressor.workloads import disk, on_host, pods_of, workload
 from stressor.workloads.job import ephemeral_limit_bytes, job_manifest, namespace_manifests
@@ -84,17 +85,20 @@ def _jobs(plan: Plan, namespace: str) -> Iterator[dict[str, object]]:
         if on_host(step):
             continue
         kind = workload(step.kind)
+        # A control-plane node's Job has the most tolerations, which admission may refuse.
+        node = (*step.control_plane_nodes, *step.nodes)[0]
         yield dict(
             job_manifest(
                 run=plan.run,
                 namespace=namespace,
                 image=plan.image,
                 step=step,
-                node=step.nodes[0],
+                node=node,
                 argv=kind.argv(step.params, step.warm_up_s + step.hold_s),
                 start_by_unix_s=far_unix_s - TRIED_AGAIN_S,
                 end_by_unix_s=far_unix_s,
                 deadline_s=step.deadline_s,
                 needs=kind.needs(step.params),
+                tolerations=list_tolerations(step, node),
             )
         )

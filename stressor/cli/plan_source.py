@@ -247,6 +247,9 @@ def _phase_file(plan: PlanFile, hosts: Inventory) -> Iterable[str]:
         return
     levels = {phase.name: phase.levels for phase in plan.footing.suite.phases}
     phases = tuple(with_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
+    if not any(phase.control_plane_nodes for phase in plan.footing.suite.phases):
+        # Version 1 of the plan file has no such field, which is no change in the phase file.
+        phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)
     for difference in suite_drift(plan.footing.suite, replace(suite, phases=phases)):
         yield f"{path} says otherwise by now, the plan's own steps count: {difference}"
 

@@ -4,20 +4,19 @@ remembers of its cluster. Everything here reads; nothing is created."""
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from stressor.checks import pin
+from stressor.checks import pin, scheduling
 from stressor.checks.base import Finding, Level, unknown
 from stressor.checks.cluster import Member, judge_nodes
 from stressor.core.drift import ClusterFooting, NodeFooting
 from stressor.core.nodes import nodes_of
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
-from stressor.model import Inventory, Plan, Role, Step
+from stressor.model import Host, Inventory, Plan, Role, Step
 from stressor.workloads import on_host, workload
 
 API_DEADLINE_S = 5.0
 CLUSTER = "cluster"
-PLACEMENT = "placement"
-_KEEPS_OUT = ("NoSchedule", "NoExecute")
+PLACEMENT = scheduling.NAME
 
 
 def server_findings(
@@ -41,7 +40,8 @@ def _node(node: NodeFacts) -> NodeFooting:
         control_plane=node.control_plane,
         unschedulable=node.unschedulable,
         addresses=node.addresses,
-        taints=node.taints,
+        # Plan files have always stored taints without their values.
+        taints=tuple(f"{taint.key}:{taint.effect}" for taint in node.taints),
         cpu_cores=node.cpu_cores,
         memory_bytes=node.memory_bytes,
         kubelet_version=node.kubelet_version,
@@ -68,13 +68,20 @@ def _nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Finding]:
         return
     members = (Member(n.name, n.addresses, n.control_plane, n.ready) for n in nodes)
     yield from judge_nodes(inventory, tuple(members))
-    found = node_of(inventory, nodes)
-    # Taints and sizes are nothing to a load that is no pod.
-    in_pods = tuple(step for step in plan.steps if not on_host(step))
-    for name in dict.fromkeys(name for step in in_pods for name in step.nodes):
-        steps = tuple(step for step in in_pods if name in step.nodes)
-        if name in found:
-            yield from _placed(name, found[name], steps)
+    for host, node, steps in list_pod_placements(plan, inventory, nodes):
+        yield from _placed(host, node, steps)
+
+
+def list_pod_placements(
+    plan: Plan, inventory: Inventory, nodes: Sequence[NodeFacts]
+) -> Iterator[tuple[Host, NodeFacts, tuple[Step, ...]]]:
+    """Each host that runs load pods, with its node and the steps that create them."""
+    node_by_host = node_of(inventory, nodes)
+    pod_steps = tuple(step for step in plan.steps if not on_host(step))
+    for name in dict.fromkeys(name for step in pod_steps for name in step.nodes):
+        if name in node_by_host:
+            steps = tuple(step for step in pod_steps if name in step.nodes)
+            yield inventory.host(name), node_by_host[name], steps
 
 
 def node_of(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:
@@ -83,30 +90,16 @@ def node_of(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, No
     return nodes_of(hosts, nodes)
 
 
-def _placed(host: str, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[Finding]:
+def _placed(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[Finding]:
     """Whether the scheduler would put load there, and whether the node can carry it."""
-    against = tuple(_keeps_off(node))
-    for text, remedy in against:
-        yield Finding(PLACEMENT, host, Level.FAIL, text, remedy)
+    against = scheduling.check_steps(host, node, steps)
+    yield from against
     small = tuple(_too_small(node, steps))
     for text in small:
         remedy = "lower the phase's params, or plan for a throttled load"
-        yield Finding(PLACEMENT, host, Level.WARN, text, remedy)
+        yield Finding(PLACEMENT, host.name, Level.WARN, text, remedy)
     if not against and not small:
-        yield Finding(PLACEMENT, host, Level.PASS, f"node {node.name} takes the load")
-
-
-def _keeps_off(node: NodeFacts) -> Iterator[tuple[str, str]]:
-    if node.unschedulable:
-        yield f"node {node.name} is cordoned", f"kubectl uncordon {node.name}"
-    for taint in node.taints:
-        key, _, effect = taint.rpartition(":")
-        if effect in _KEEPS_OUT:
-            remedy = f"kubectl taint node {node.name} {key}:{effect}-"
-            yield f"the taint {taint} of node {node.name} keeps load off", remedy
-    if not node.hostname:
-        remedy = f"kubectl label node {node.name} kubernetes.io/hostname={node.name}"
-        yield f"node {node.name} lacks the label that load is placed by", remedy
+        yield Finding(PLACEMENT, host.name, Level.PASS, f"node {node.name} takes the load")
 
 
 def _too_small(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:

@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 
 from stressor.config.hostlist import Described, name_flaw
 from stressor.core.member import Distro
+from stressor.core.taints import find_blocking_taints
 from stressor.errors import ConfigError
 from stressor.kube.base import NodeFacts
 from stressor.model import Role
 
-_KEEPS_OFF = ("NoSchedule", "NoExecute")
+_CONTROL_PLANE_ROLES = frozenset({"etcd", "master", "controlplane"})
+"""Other node-role.kubernetes.io/ labels of such nodes: RKE2's, older kubeadm's and RKE's."""
 _EMBEDDED = (Distro.RKE2, Distro.K3S)
 """Distributions that label each node that carries an etcd."""
 
@@ -83,9 +85,9 @@ def join(
 def roles_of(node: NodeFacts) -> frozenset[Role]:
     """What a node is to a run. One that carries an etcd is watched like a control plane; one of the
     control plane carries load, too, when no taint keeps ordinary pods off."""
-    if not (node.control_plane or "etcd" in node.roles):
+    if not (node.control_plane or _CONTROL_PLANE_ROLES.intersection(node.roles)):
         return frozenset({Role.WORKER})
-    if any(taint.endswith(tuple(f":{effect}" for effect in _KEEPS_OFF)) for taint in node.taints):
+    if find_blocking_taints(node.taints, ()):
         return frozenset({Role.CONTROL_PLANE})
     return frozenset({Role.CONTROL_PLANE, Role.WORKER})
 

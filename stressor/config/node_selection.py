@@ -18,6 +18,17 @@ def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tupl
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])
 
 
+def select_control_plane_nodes(
+    placement: PlacementEntry, inventory: Inventory | None
+) -> tuple[str, ...]:
+    """The control-plane hosts that the placement asks for by role or by name. Their Jobs tolerate
+    the control-plane taints. `role: worker` asks for none, even if a worker has both roles."""
+    if inventory is None or placement.role == Role.WORKER:
+        return ()
+    control_plane = {host.name for host in inventory.with_role(Role.CONTROL_PLANE)}
+    return tuple(name for name in select_nodes(placement, inventory) if name in control_plane)
+
+
 def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tuple[Host, ...]:
     """etcd hosts are used only to reach an exact `count`, or when there is no other host."""
     preferred = tuple(host for host in hosts if not _may_run_etcd(host))

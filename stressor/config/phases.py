@@ -13,7 +13,7 @@ from typing import Protocol
 from pydantic import ValidationError
 
 from stressor.config import turn_rules
-from stressor.config.node_selection import select_nodes
+from stressor.config.node_selection import select_control_plane_nodes, select_nodes
 from stressor.config.recover_rules import not_allowed, recover_s
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
@@ -21,9 +21,11 @@ from stressor.config.schema import (
     PhaseEntry,
     PlacementEntry,
     SuiteEntry,
+    TolerationEntry,
     complaint,
 )
 from stressor.config.taken import expanded
+from stressor.config.toleration_rules import validate_toleration
 from stressor.config.units import duration_s, in_unit_of
 from stressor.config.yamlfile import (
     Document,
@@ -47,6 +49,7 @@ from stressor.model import (
     Role,
     SignalSpec,
     Suite,
+    Toleration,
     Turns,
 )
 from stressor.probes import SIGNALS
@@ -139,7 +142,13 @@ def _phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         params=MappingProxyType(entry.params),
         steps=tuple(MappingProxyType(step) for step in entry.steps),
         turns=_turns(entry, len(nodes)),
+        tolerations=tuple(map(_build_toleration, entry.tolerations)),
+        control_plane_nodes=select_control_plane_nodes(entry.placement, inventory),
     )
+
+
+def _build_toleration(entry: TolerationEntry) -> Toleration:
+    return Toleration(entry.key, entry.operator or "Equal", entry.value, entry.effect)
 
 
 def _turns(entry: PhaseEntry, nodes: int) -> Turns | None:
@@ -190,6 +199,7 @@ class _Check:
             is_selected = _is_selected(phase.get("name"), self.selected)
             hosts_check = self if is_selected else replace(self, inventory=None)
             yield from hosts_check._placement((*place, "placement"), phase)
+            yield from self._validate_tolerations(place, phase)
             yield from self._deadline(place, phase)
             yield from hosts_check._turns(place, phase)
             for gate_place, gate in self._items(phase, (*place, "gates")):
@@ -329,6 +339,15 @@ class _Check:
             return False
         count = placement.get("count")
         return len(self._chosen(placement)) >= (count if isinstance(count, int) else 1)
+
+    def _validate_tolerations(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+        for item_place, item in self._items(phase, (*place, "tolerations")):
+            try:
+                toleration = _build_toleration(TolerationEntry.model_validate(item))
+            except ValidationError:
+                continue  # Reported when the whole file is validated.
+            for key, message in validate_toleration(toleration):
+                yield self._at((*item_place, key), message)
 
     def _deadline(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
         deadline, hold = _duration(phase.get("deadline")), _duration(phase.get("hold"))

@@ -23,6 +23,7 @@ from stressor.config.guard_rules import BEAT_MAX_S, BEAT_MIN_S
 from stressor.config.phases import LOAD_ROLES
 from stressor.config.recover_rules import LEAST_S, MOST_S, not_allowed
 from stressor.config.schema import DEADLINE_LIMIT_S
+from stressor.config.toleration_rules import validate_toleration
 from stressor.config.turn_rules import flaws as turn_flaws
 from stressor.core.drift import Footing
 from stressor.core.quorum import may_recover
@@ -32,7 +33,8 @@ from stressor.probes import SIGNALS
 from stressor.system import exists
 from stressor.workloads import WORKLOADS
 
-SCHEMA = 1
+SCHEMAS = (1, 2)
+"""Version 2 adds tolerations. A plan without any is still written as version 1."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _BEGINNING = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -79,8 +81,9 @@ def read_plan(path: Path) -> PlanFile:
     if document is None:
         raise _damaged(path, "not JSON, or cut off")
     schema = document.pop(MARKER, None)
-    if schema != SCHEMA or isinstance(schema, bool):
-        message = f"{path}: plan format {schema!r}, this program knows {SCHEMA}: {_REMEDY}"
+    if schema not in SCHEMAS or isinstance(schema, bool):
+        known = " and ".join(map(str, SCHEMAS))
+        message = f"{path}: plan format {schema!r}, this program knows {known}: {_REMEDY}"
         raise ConfigError((message,))
     digest = document.pop(_DIGEST, None)
     if digest != _digest(document):
@@ -96,7 +99,7 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
         raise ConfigError((f"{path}: is no plan file, and is not replaced: name another file",))
     document = _data(plan)
     assert isinstance(document, dict)
-    whole = {MARKER: SCHEMA, **document, _DIGEST: _digest(document)}
+    whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _digest(document)}
     text = json.dumps(whole, indent=1, allow_nan=False) + "\n"
     try:
         _put(path, text.encode("ascii"), force)
@@ -104,6 +107,11 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
         raise ConfigError((f"{path}: exists already: name another file, or --force",)) from error
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
+
+
+def _choose_schema(plan: PlanFile) -> int:
+    phases = plan.footing.suite.phases
+    return 2 if any(phase.tolerations or phase.control_plane_nodes for phase in phases) else 1
 
 
 def _plan(path: Path, document: dict[str, object]) -> PlanFile:
@@ -135,6 +143,7 @@ def _mistakes(footing: Footing) -> Iterator[str]:
             *_bounds(phase),
             *_load(phase),
             *_places(phase, hosts),
+            *_validate_tolerations(phase),
             *turn_flaws(phase, hosts.values()),
         )
         yield from (f"phase {phase.name}: {text}" for text in told)
@@ -171,6 +180,11 @@ def _places(phase: Phase, hosts: Mapping[str, Host]) -> Iterator[str]:
     for node in phase.nodes:
         if node not in hosts or not hosts[node].roles.intersection(LOAD_ROLES):
             yield f"no load is placed on `{node}`: not in this cluster"
+
+
+def _validate_tolerations(phase: Phase) -> Iterator[str]:
+    for toleration in phase.tolerations:
+        yield from (message for _, message in validate_toleration(toleration))
 
 
 def _digest(document: Mapping[str, object]) -> str:

@@ -49,6 +49,15 @@ class PlacementEntry(Strict):
     move_leader: bool = False
 
 
+class TolerationEntry(Strict):
+    """Kubernetes' fields of a toleration; `toleration_rules` validates their values."""
+
+    key: str = ""
+    operator: str = ""
+    value: str = ""
+    effect: str = ""
+
+
 class GateEntry(Strict):
     """`above` and `below` stay as written: their unit depends on the signal."""
 
@@ -66,6 +75,7 @@ class PhaseEntry(Strict):
     name: Name
     kind: str
     placement: PlacementEntry
+    tolerations: list[TolerationEntry] = Field(default_factory=list)
     hold: Duration
     deadline: Duration
     warm_up: Duration = 0.0
@@ -99,6 +109,7 @@ _PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {
     (): SuiteEntry,
     ("phases",): PhaseEntry,
     ("phases", "placement"): PlacementEntry,
+    ("phases", "tolerations"): TolerationEntry,
     ("phases", "gates"): GateEntry,
     ("guard",): GuardEntry,
 }

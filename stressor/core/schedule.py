@@ -256,4 +256,6 @@ def _step(index: int, phase: Phase, load: _Load, safety_gates: tuple[Gate, ...])
         deadline_s=phase.deadline_s,
         gates=(*phase.gates, *added),
         leader=load.leader,
+        tolerations=phase.tolerations,
+        control_plane_nodes=tuple(n for n in load.nodes if n in phase.control_plane_nodes),
     )

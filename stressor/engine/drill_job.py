@@ -19,11 +19,12 @@ from stressor.engine.drill_crew import INTERRUPTED, Crew
 from stressor.engine.drill_guard import DrillGuard, NotTried, arm
 from stressor.engine.drill_trial import Backstop, Evidence, Kill, Rehearsal, flaw
 from stressor.engine.lock import ClusterLock
+from stressor.engine.node_tolerations import fetch_node_tolerations
 from stressor.engine.pod_monitor import JobInspector
 from stressor.engine.tidy import tidy
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import Kube, PodFacts
-from stressor.model import PROVEN, Host, HostState, Step
+from stressor.model import PROVEN, Host, HostState, Step, Toleration
 from stressor.remote.base import Remote
 from stressor.workloads.job import job_manifest, job_name, namespace_manifests
 from stressor.workloads.needs import Needs
@@ -149,6 +150,7 @@ class JobDrill:
     def _create(self, hosts: Sequence[Host]) -> int:
         """Both Jobs for each host; the end of those that end themselves, in Unix seconds."""
         run, bounds = self._run, self.bounds
+        tolerations = fetch_node_tolerations(self.kube, bounds.api_s)
         manifests = namespace_manifests(
             run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False
         )
@@ -156,11 +158,19 @@ class JobDrill:
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED: now_unix_s + int(bounds.load_s), ENDING: now_unix_s + int(bounds.entry_s)}
         for host in hosts:
+            node_tolerations = tolerations.get(self.hostname[host.name], ())
             for index, end_by in ends.items():
-                self._create_one(index, host, now_unix_s, end_by)
+                self._create_one(index, host, now_unix_s, end_by, node_tolerations)
         return ends[ENDING]
 
-    def _create_one(self, index: int, host: Host, now_unix_s: int, end_by_unix_s: int) -> None:
+    def _create_one(
+        self,
+        index: int,
+        host: Host,
+        now_unix_s: int,
+        end_by_unix_s: int,
+        tolerations: tuple[Toleration, ...],
+    ) -> None:
         node = self.hostname[host.name]
         load_s = self.bounds.load_s
         step = Step(index, "drill", "drill", (host.name,), {}, 0.0, load_s, 0.0, load_s, ())
@@ -175,6 +185,7 @@ class JobDrill:
             end_by_unix_s=end_by_unix_s,
             deadline_s=load_s,
             needs=Needs(),
+            tolerations=tolerations,
         )
         self.kube.create_job(manifest, deadline_s=self.bounds.api_s)
 

@@ -14,11 +14,12 @@ from stressor.core.events import PendingPod
 from stressor.core.pod_start import GRACE_S, describe_cause
 from stressor.core.pulls import PULLED, Image, image_by, pull_s
 from stressor.engine.clock import Clock
+from stressor.engine.node_tolerations import fetch_node_tolerations
 from stressor.engine.pod_causes import is_pull_failure
 from stressor.engine.pod_monitor import JobInspector
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, PodFacts
-from stressor.model import Step
+from stressor.model import Step, Toleration
 from stressor.workloads.job import job_manifest, job_name, namespace_manifests
 from stressor.workloads.needs import Needs
 
@@ -60,15 +61,19 @@ class Puller:
     def pull(self, nodes: Mapping[str, str]) -> Iterator[Pull]:
         """`nodes`: each host's kubernetes.io/hostname label. After one whose pull may still be on,
         no other is begun. Raises KubeError. Whatever happens, `remove` has to follow."""
+        tolerations = fetch_node_tolerations(self.kube, API_DEADLINE_S)
         manifests = namespace_manifests(
             run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False
         )
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         failed = ""
         for host, node in nodes.items():
-            found = Pull(host, f"not tried after {failed}") if failed else self._one(host, node)
-            failed = failed or (host if found.problem else "")
-            yield found
+            if failed:
+                yield Pull(host, f"not tried after {failed}")
+                continue
+            result = self._one(host, node, tolerations.get(node, ()))
+            failed = host if result.problem else ""
+            yield result
 
     def remove(self) -> tuple[str, ...]:
         """Delete all of it, and see it gone; what is left, or may be."""
@@ -78,7 +83,7 @@ class Puller:
             return (f"unknown: {error}",)
         return tuple(f"{one.kind} {one.name}" for one in left)
 
-    def _one(self, host: str, node: str) -> Pull:
+    def _one(self, host: str, node: str, tolerations: tuple[Toleration, ...]) -> Pull:
         start_by_unix_s = int(self.clock.unix_s() + self.limit_s)
         manifest = job_manifest(
             run=self.run,
@@ -91,6 +96,7 @@ class Puller:
             end_by_unix_s=start_by_unix_s + _ENDING_S,
             deadline_s=self.limit_s + _ENDING_S,
             needs=Needs(),
+            tolerations=tolerations,
         )
         self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
         pod, cause = self._await_pod(host, job_name(self.run, 0, node))

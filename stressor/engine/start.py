@@ -18,6 +18,7 @@ from typing import Protocol
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S, load_bounds_unix_s
+from stressor.core.taints import list_tolerations
 from stressor.core.write_capacity import by_gateway
 from stressor.engine.clock import Clock
 from stressor.engine.dialling import NO_THREAD, in_thread
@@ -250,6 +251,7 @@ class Starter:
             end_by_unix_s=end_by,
             deadline_s=_job_deadline_s(step, needs),
             needs=needs,
+            tolerations=list_tolerations(step, node),
         )
 
     def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:

@@ -15,6 +15,7 @@ from stressor.kube.events import EventFacts
 from stressor.kube.limits import LimitRangeFacts, QuotaFacts
 from stressor.kube.pods import NodeRequests, PodTimes
 from stressor.kube.volumes import FreeVolume, StorageClassFacts
+from stressor.model import Taint
 
 
 class KubeRefused(KubeError):
@@ -44,7 +45,7 @@ class NodeFacts:
     unschedulable: bool
     control_plane: bool
     addresses: tuple[str, ...] = ()
-    taints: tuple[str, ...] = ()
+    taints: tuple[Taint, ...] = ()
     cpu_cores: float | None = None
     memory_bytes: int | None = None
     memory_pressure: bool | None = None

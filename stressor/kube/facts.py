@@ -12,6 +12,7 @@ from typing import Any
 
 from stressor.kube.base import JobFacts, Lease, Leftover, NodeFacts, PodFacts
 from stressor.kube.pods import PodTimes
+from stressor.model import Taint
 from stressor.quantity import quantity
 from stressor.workloads.job import (
     ABORT_ANNOTATION,
@@ -59,7 +60,9 @@ def node_facts(node: Object) -> NodeFacts:
         unschedulable=bool(spec.get("unschedulable")),
         control_plane=f"{_ROLE}control-plane" in labels(node),
         addresses=tuple(a.get("address", "") for a in addresses),
-        taints=tuple(f"{t.get('key', '')}:{t.get('effect', '')}" for t in taints),
+        taints=tuple(
+            Taint(t.get("key") or "", t.get("effect") or "", t.get("value") or "") for t in taints
+        ),
         cpu_cores=quantity(allocatable.get("cpu")),
         memory_bytes=None if memory is None else math.floor(memory),
         kubelet_version=info.get("kubeletVersion", ""),

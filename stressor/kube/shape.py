@@ -42,7 +42,7 @@ _OBJECT: Mapping[str, Shape] = {
         "selector": {"labels": _SELECTOR},
         "leaseDurationSeconds": int,
         "finalizers": (str,),
-        "taints": (_texts("key effect"),),
+        "taints": (_texts("key value effect"),),
         "limits": (_texts("type"),),
         "csi": {**_texts("driver volumeHandle"), "volumeAttributes": _LABELS},
         "containers": _CONTAINERS,

@@ -18,6 +18,7 @@ from stressor.report import read
 from stressor.report.facts import Data, RunReport
 from stressor.report.fold import fold
 
+_TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 OF_THE_RUN = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
 """What differs in a plan from run to run though the same is done."""
 OF_ANY_STEP = ("density", "disk")
@@ -54,8 +55,14 @@ def past(journal: Journal) -> PastRun:
 
 
 def digest(plan: Data) -> str:
-    """SHA-256 of what a plan would do, whichever run does it."""
+    """SHA-256 of what a plan would do, whichever run does it. Tolerations are left out: they do
+    not change the load, so runs with and without them stay comparable."""
     same = {name: value for name, value in plan.items() if name not in OF_THE_RUN}
+    if steps := read.parts(plan, "steps"):
+        same["steps"] = [
+            {key: value for key, value in step.items() if key not in _TOLERATION_KEYS}
+            for step in steps
+        ]
     return hashlib.sha256(json.dumps(same, sort_keys=True).encode("ascii")).hexdigest()
 
 

@@ -11,6 +11,7 @@ from stressor.checks.base import Finding, Level, repeated
 from stressor.core.drift import ClusterFooting
 from stressor.core.nodes import is_node
 from stressor.core.schedule import step_ends_s
+from stressor.core.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.errors import ExitCode
 from stressor.journal import encode
 from stressor.kube.verbs import LOCK_NAMESPACE
@@ -196,8 +197,18 @@ def _step(outlook: Outlook, step: Step, end_s: float) -> Iterator[str]:
     )
     yield from item(f"worst case: its load is gone {_span(end_s)} after the run's start")
     yield from without_pod(step) if needs.on_host else _pod(needs, kind.touches_storage)
+    if not needs.on_host:
+        yield from _render_tolerations(step)
     for gate in step.gates:
         yield from item(f"{gate.action}: {_gate(gate)} at {_sources(outlook.plan, gate)}")
+
+
+def _render_tolerations(step: Step) -> Iterator[str]:
+    if step.tolerations:
+        yield from item(f"tolerates: {', '.join(map(format_toleration, step.tolerations))}")
+    if step.control_plane_nodes:
+        keys = ", ".join(toleration.key for toleration in CONTROL_PLANE_TOLERATIONS)
+        yield from item(f"tolerates on {', '.join(step.control_plane_nodes)}: {keys}")
 
 
 def _pod(needs: Needs, touches_storage: bool) -> Iterator[str]:
@@ -372,6 +383,9 @@ def _step_facts(outlook: Outlook, step: Step, end_s: float) -> dict[str, object]
         "gone_by_s": end_s,
         "touches_storage": kind.touches_storage,
         "pod": encode(needs),
+        "tolerations": {
+            node: encode(list_tolerations(step, node)) for node in step.nodes if not needs.on_host
+        },
         "security_level": "privileged" if needs.of_host else "restricted",
     }
 

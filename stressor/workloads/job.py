@@ -11,7 +11,7 @@ import math
 import re
 from collections.abc import Mapping, Sequence
 
-from stressor.model import Step
+from stressor.model import Step, Toleration
 from stressor.workloads.needs import MIB, Needs
 
 RUN_LABEL = "stressor.dev/run"
@@ -78,6 +78,7 @@ def job_manifest(
     end_by_unix_s: int,
     deadline_s: float,
     needs: Needs,
+    tolerations: Sequence[Toleration] = (),
 ) -> Manifest:
     """The Job that puts one step's load on one node.
 
@@ -91,6 +92,8 @@ def job_manifest(
         raise ValueError("load needs a deadline, a start-by and a later end-by")
     pod = _pod(run, node, needs)
     pod["activeDeadlineSeconds"] = math.ceil(deadline_s)
+    if tolerations:
+        pod["tolerations"] = [_render_toleration(toleration) for toleration in tolerations]
     pod["containers"] = [_container(run, image, argv, start_by_unix_s, end_by_unix_s, needs)]
     labels = _labels(run) | {STEP_LABEL: str(step.index)}
     about = {PHASE_ANNOTATION: step.phase, NODE_ANNOTATION: node}
@@ -110,6 +113,16 @@ def job_manifest(
             "template": {"metadata": {"labels": labels, "annotations": about}, "spec": pod},
         },
     }
+
+
+def _render_toleration(toleration: Toleration) -> Manifest:
+    fields = {
+        "key": toleration.key,
+        "operator": toleration.operator,
+        "value": toleration.value,
+        "effect": toleration.effect,
+    }
+    return {name: value for name, value in fields.items() if value}
 
 
 def _counts(pods: int) -> Manifest:

@@ -7,7 +7,7 @@ from stressor.checks import access_path, failure_domain, leftover_runs, pin
 from stressor.checks.base import Finding, Level
 from stressor.checks.failure_domain import Node
 from stressor.checks.leftover_runs import Left
-from stressor.model import Host
+from stressor.model import Host, Taint
 
 UID = "9d3c5c1e-5a4e-4f0e-9a35-0d4c5c1b7f10"
 
@@ -120,17 +120,22 @@ def test_the_remedy_is_the_line_of_the_inventory() -> None:
     assert found.remedy.startswith("stressor_hypervisor: NAME")
 
 
-CLOSED = Node("cp-1", ("node-role.kubernetes.io/control-plane:NoSchedule",), unschedulable=False)
+CLOSED = Node(
+    "cp-1", (Taint("node-role.kubernetes.io/control-plane", "NoSchedule"),), unschedulable=False
+)
 
 
 @pytest.mark.parametrize(
     ("node", "level"),
     [
         (CLOSED, Level.PASS),
-        (Node("cp-1", ("CriticalAddonsOnly:NoExecute",), unschedulable=False), Level.PASS),
+        (
+            Node("cp-1", (Taint("CriticalAddonsOnly", "NoExecute"),), unschedulable=False),
+            Level.PASS,
+        ),
         (Node("cp-1", (), unschedulable=True), Level.PASS),
         (Node("cp-1", (), unschedulable=False), Level.WARN),
-        (Node("cp-1", ("busy:PreferNoSchedule",), unschedulable=False), Level.WARN),
+        (Node("cp-1", (Taint("busy", "PreferNoSchedule"),), unschedulable=False), Level.WARN),
     ],
 )
 def test_a_control_plane_node_that_takes_workloads_is_a_warning(node: Node, level: Level) -> None:

@@ -94,8 +94,12 @@ def test_a_node_that_keeps_load_off_fails_with_what_lets_it_in() -> None:
     found = bad(kube, inventory=pinned(kube))
     assert [(one.level, one.remedy) for one in found] == [
         (Level.FAIL, "kubectl uncordon w1"),
-        (Level.FAIL, "kubectl taint node w1 dedicated:NoExecute-"),
-        (Level.FAIL, "kubectl taint node w1 hard:NoSchedule-"),
+        (
+            Level.FAIL,
+            "place the load on other nodes, or add to the phase: tolerations: ["
+            '{key: "dedicated", value: "db", effect: NoExecute}, '
+            '{key: "hard", effect: NoSchedule}]',
+        ),
     ]
 
 

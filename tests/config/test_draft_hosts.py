@@ -8,11 +8,11 @@ from stressor.config.hostlist import Described
 from stressor.core.member import Distro
 from stressor.errors import ConfigError
 from stressor.kube.base import NodeFacts
-from stressor.model import Role
+from stressor.model import Role, Taint
 
 CP = frozenset({Role.CONTROL_PLANE})
 WORKER = frozenset({Role.WORKER})
-TAINT = ("node-role.kubernetes.io/control-plane:NoSchedule",)
+TAINT = (Taint("node-role.kubernetes.io/control-plane", "NoSchedule"),)
 
 
 def node(
@@ -20,7 +20,7 @@ def node(
     address: str,
     *,
     control_plane: bool = False,
-    taints: tuple[str, ...] = (),
+    taints: tuple[Taint, ...] = (),
     roles: tuple[str, ...] = (),
 ) -> NodeFacts:
     return NodeFacts(
@@ -75,11 +75,18 @@ def test_a_node_without_an_internal_address_needs_a_list() -> None:
         (CP1, CP),
         (node("a", "10.0.0.3", control_plane=True), CP | WORKER),
         (
-            node("a", "10.0.0.3", control_plane=True, taints=("x:PreferNoSchedule",)),
+            node("a", "10.0.0.3", control_plane=True, taints=(Taint("x", "PreferNoSchedule"),)),
             CP | WORKER,
         ),
-        (node("a", "10.0.0.3", taints=("CriticalAddonsOnly:NoExecute",), roles=("etcd",)), CP),
-        (node("a", "10.0.0.3", taints=("dedicated:NoSchedule",)), WORKER),
+        (
+            node(
+                "a", "10.0.0.3", taints=(Taint("CriticalAddonsOnly", "NoExecute"),), roles=("etcd",)
+            ),
+            CP,
+        ),
+        (node("a", "10.0.0.3", taints=(Taint("dedicated", "NoSchedule"),)), WORKER),
+        (node("a", "10.0.0.3", taints=TAINT, roles=("master",)), CP),
+        (node("a", "10.0.0.3", taints=TAINT, roles=("controlplane",)), CP),
     ],
 )
 def test_what_a_node_is_to_a_run(facts: NodeFacts, roles: frozenset[Role]) -> None:

@@ -64,7 +64,7 @@ def test_every_value_survives_the_file(tmp_path: Path) -> None:
         for place, footing in changes(FOOTING)
         # Not: a value of another type than the record's own, and what no phase file may say.
         if not place.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
-        and not place.endswith("levels+")
+        and not place.endswith(("levels+", "tolerations+"))
         and not list(_mistakes(footing))
     }
     assert len(others) > 80
@@ -136,9 +136,9 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
     assert "does not match its sha256" in refused(path)
 
 
-@pytest.mark.parametrize("schema", [0, 2, "1", None, True])
+@pytest.mark.parametrize("schema", [0, 3, "1", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "this program knows 1" in refused(edited(tmp_path, {"stressor_plan": schema}))
+    assert "this program knows 1 and 2" in refused(edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from stressor.model import Host, Route
 from stressor.testing.kube import FakeKube, Fault
 from stressor.workloads.job import job_name
 from tests.engine.drill_site import HOST, DrillSite, InOrder
+from tests.tolerations import list_posted_tolerations
 
 QUICK = JobBounds(arm_s=0.2, pod_s=0.2, proof_s=0.3)
 RUN = "d0j"
@@ -72,6 +73,13 @@ def cluster() -> Cluster:
 
 def nothing_left(kube: Kube) -> bool:
     return kube.leftovers(RUN, deadline_s=1.0) == ()
+
+
+def test_jobs_tolerate_the_taints_of_their_node(cluster):
+    taint = {"key": "dedicated", "value": "db", "effect": "NoSchedule"}
+    cluster.kube.api.objects["/api/v1/nodes/node-1"]["spec"] = {"taints": [taint]}
+    cluster.found()
+    assert list_posted_tolerations(cluster.kube) == [[{**taint, "operator": "Equal"}]] * 2
 
 
 def test_a_jobs_pod_is_killed_by_the_guard_and_the_other_one_ends_itself(cluster: Cluster) -> None:

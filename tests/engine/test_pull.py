@@ -17,6 +17,7 @@ from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.story import Story, a_plan, one_step
 from stressor.workloads.job import job_name
+from tests.tolerations import list_posted_tolerations
 
 COLD = 'Successfully pulled image "i" in 1m2.5s (1m10s including waiting). Image size: 9 bytes.'
 WARM = 'Container image "i" already present on machine'
@@ -178,3 +179,14 @@ def test_a_burst_is_looked_at_as_it_is_ordered_and_when_its_pods_run() -> None:
     assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}
     watch(story.created().seen().state, ev.Tick(story.at_s, 0.0), ())
     assert facts.get(timeout=10.0) == {"n2": "pulled"}
+
+
+def test_job_tolerates_the_taints_of_its_node_but_no_node_condition():
+    site = Site({})
+    taint = {"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}
+    condition = {"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}
+    for name in NODES.values():
+        site.kube.api.add_node(name)
+    site.kube.api.objects[f"/api/v1/nodes/{NODES['n1']}"]["spec"] = {"taints": [taint, condition]}
+    site.pull()
+    assert list_posted_tolerations(site.kube) == [[{**taint, "operator": "Equal"}], []]

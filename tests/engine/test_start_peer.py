@@ -11,12 +11,13 @@ from stressor.core.state import Stage
 from stressor.core.stopping import START_BY_S
 from stressor.engine.start import PEER_LIMIT_S
 from stressor.kube.base import PodFacts
-from stressor.model import ParamValue, Plan, Verdict
+from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.story import NODES, Story, a_plan, one_step
 from stressor.workloads.network import IDLE_S
 from tests.engine.test_start import Bench
+from tests.tolerations import list_posted_tolerations
 
 
 def network(**params: ParamValue) -> Plan:
@@ -171,3 +172,15 @@ def test_an_api_that_does_not_say_is_asked_again(status: int) -> None:
     bench = Site().bench(kube)
     assert isinstance(bench.start(), ev.LoadCreated)
     assert bench.clock.now_s() == 2.0
+
+
+def test_only_the_job_on_the_control_plane_tolerates_its_taints():
+    step = one_step(
+        kind="network", tolerations=(Toleration("gpu", "Exists"),), control_plane_nodes=NODES[:1]
+    )
+    bench = Bench(plan=a_plan(step))
+    assert isinstance(bench.start(), ev.LoadCreated)
+    server, client = list_posted_tolerations(bench.kube)
+    assert client == [{"key": "gpu", "operator": "Exists"}]
+    assert {"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"} in server
+    assert client[0] in server

@@ -1,0 +1,173 @@
+"""Preflight and the server dry run on a cluster with a tainted control plane and two workers."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.checks.base import Level
+from stressor.cli.cluster_asks import ClusterAsks
+from stressor.cli.demand import manifests
+from stressor.cli.planning import make_plan
+from stressor.cli.server_checks import cluster_footing, server_findings
+from stressor.config.phases import load_suite
+from stressor.model import Host, Inventory, Role, Route
+from stressor.testing.kube import FakeKube
+
+IMAGE = "localhost/load:1"
+KUBEADM = "node-role.kubernetes.io/control-plane:NoSchedule"
+ROLES = {
+    **dict.fromkeys(("cp1", "cp2", "cp3"), Role.CONTROL_PLANE),
+    **dict.fromkeys(("w1", "w2"), Role.WORKER),
+}
+HOSTS = tuple(Host(name, (Route("10.9.0.1"),), frozenset({role})) for name, role in ROLES.items())
+STOCK = Inventory("c", HOSTS, load_image=IMAGE)
+CP1_IS_WORKER = replace(
+    STOCK,
+    hosts=(replace(HOSTS[0], roles=frozenset({Role.CONTROL_PLANE, Role.WORKER})), *HOSTS[1:]),
+)
+
+
+def make_cluster(**taints):
+    """`taints` replace those of a node, as `key=value:effect` separated by spaces. Only the
+    workers have the load image."""
+    kube = FakeKube()
+    for name, role in ROLES.items():
+        control_plane = role is Role.CONTROL_PLANE
+        images = (("pause:1",),) if control_plane else ((IMAGE,),)
+        kube.api.add_node(name, control_plane=control_plane, images=images)
+        texts = taints.get(name, KUBEADM if control_plane else "").split()
+        get_spec(kube, name)["taints"] = [parse_taint(text) for text in texts]
+    return kube
+
+
+def get_spec(kube, name):
+    return kube.api.objects[f"/api/v1/nodes/{name}"]["spec"]
+
+
+def parse_taint(text):
+    pair, _, effect = text.partition(":")
+    key, _, value = pair.partition("=")
+    return {"key": key, "effect": effect, **({"value": value} if value else {})}
+
+
+@pytest.fixture
+def plan_phase(tmp_path):
+    def plan(placement, line="", inventory=STOCK, kind="cpu"):
+        path = tmp_path / "p.yaml"
+        path.write_text(
+            f"suite: s\nphases:\n  - name: a\n    kind: {kind}\n    hold: 60s\n    deadline: 150s\n"
+            f"    placement: {{{placement}}}\n    {line}\n"
+        )
+        suite = load_suite(path, inventory=inventory)
+        return make_plan(suite, inventory, run="planned", image=None, election_timeout_s=1.0)
+
+    return plan
+
+
+def run_preflight(kube, plan, inventory=STOCK, checks=("placement",)):
+    findings = ClusterAsks(inventory, plan, lambda name: name in checks).of(kube)
+    return [finding for finding in findings if finding.level in (Level.WARN, Level.FAIL)]
+
+
+def find_failures(kube, plan, inventory=STOCK):
+    """The failures of preflight, which must be those of the server dry run."""
+    failures = run_preflight(kube, plan, inventory)
+    assert failures == [f for f in server_findings(plan, inventory, kube) if f.level is Level.FAIL]
+    return failures
+
+
+@pytest.mark.parametrize("placement", ["role: control_plane", "nodes: [cp1, w1]"])
+@pytest.mark.parametrize(
+    "taints",
+    [
+        KUBEADM,
+        "node-role.kubernetes.io/master:NoSchedule",
+        "node-role.kubernetes.io/controlplane=true:NoSchedule",
+        f"node-role.kubernetes.io/etcd=true:NoExecute {KUBEADM}",
+        "CriticalAddonsOnly=true:NoExecute",
+    ],
+)
+def test_load_on_the_control_plane_tolerates_its_taints(plan_phase, placement, taints):
+    assert find_failures(make_cluster(cp1=taints), plan_phase(placement)) == []
+
+
+def test_worker_in_the_same_phase_does_not_tolerate_them(plan_phase):
+    (failure,) = find_failures(make_cluster(w1=KUBEADM), plan_phase("nodes: [cp1, w1]"))
+    assert failure.host == "w1"
+
+
+def test_role_worker_does_not_tolerate_them_on_a_host_with_both_roles(plan_phase):
+    plan = plan_phase("role: worker", inventory=CP1_IS_WORKER)
+    (failure,) = find_failures(make_cluster(), plan, CP1_IS_WORKER)
+    assert failure.text == f"phase a does not tolerate the taint {KUBEADM} of node cp1"
+    assert failure.remedy.startswith("remove cp1 from the inventory's workers group, or add")
+
+
+@pytest.mark.parametrize(
+    ("toleration", "blocked"),
+    [
+        ("{key: k, value: v}", False),
+        ("{key: k, value: v, effect: NoExecute}", False),
+        ("{key: k, operator: Exists}", False),
+        ("{key: k}", True),
+        ("{key: k, value: other}", True),
+        ("{key: k, value: v, effect: NoSchedule}", True),
+        ("{key: other, operator: Exists}", True),
+    ],
+)
+def test_toleration_must_match_key_value_and_effect(plan_phase, toleration, blocked):
+    kube = make_cluster(w1="k=v:NoExecute soft:PreferNoSchedule")
+    plan = plan_phase("role: worker", f"tolerations: [{toleration}]")
+    assert [failure.host for failure in find_failures(kube, plan)] == ["w1"] * blocked
+
+
+def test_the_line_in_the_remedy_fixes_the_failure(plan_phase):
+    kube = make_cluster(cp2=f"{KUBEADM} example.com/gpu=true:NoSchedule 1:NoExecute")
+    (failure,) = find_failures(kube, plan_phase("role: control_plane"))
+    assert "example.com/gpu=true:NoSchedule, 1:NoExecute of node cp2" in failure.text
+    line = failure.remedy.partition("add to the phase: ")[2]
+    assert find_failures(kube, plan_phase("role: control_plane", line)) == []
+
+
+def test_node_conditions_are_reported_once_and_without_a_toleration(plan_phase):
+    kube = make_cluster(
+        w1="node.kubernetes.io/unschedulable:NoSchedule",
+        w2="node.kubernetes.io/disk-pressure:NoSchedule",
+    )
+    get_spec(kube, "w1")["unschedulable"] = True
+    assert [failure.remedy for failure in find_failures(kube, plan_phase("role: worker"))] == [
+        "kubectl uncordon w1",
+        "fix the node first: kubectl describe node w2",
+    ]
+
+
+def test_load_without_pods_needs_no_toleration_and_no_image(plan_phase):
+    plan = plan_phase("nodes: [cp1]", kind="control_plane")
+    kube = make_cluster(cp1="k:NoSchedule")
+    assert run_preflight(kube, plan, checks=("placement", "images")) == []
+
+
+def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
+    checks = ("nodes", "placement", "images")
+    assert run_preflight(make_cluster(), None, checks=checks) == []
+    (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks)
+    assert (warning.level, warning.host) == (Level.WARN, "w2")
+    assert warning.remedy.endswith('tolerations: [{key: "k", value: "v", effect: NoSchedule}]')
+
+
+def test_advice_to_taint_a_worker_says_to_remove_it_from_the_workers_first():
+    warnings = run_preflight(make_cluster(cp1=""), None, CP1_IS_WORKER, ("failure-domain",))
+    assert warnings[-1].remedy == (
+        f"remove cp1 from the inventory's workers group, then: kubectl taint node cp1 {KUBEADM}"
+    )
+
+
+def test_admission_dry_run_uses_the_job_with_the_control_plane_tolerations(plan_phase):
+    _, job = manifests(plan_phase("nodes: [w1, cp1]"), "default")
+    tolerations = job["spec"]["template"]["spec"]["tolerations"]
+    assert {"key": "node-role.kubernetes.io/etcd", "operator": "Exists"} in tolerations
+
+
+def test_plan_files_store_taints_as_version_1_did():
+    nodes = cluster_footing(make_cluster(w1="k=v:NoSchedule")).nodes
+    assert next(node.taints for node in nodes if node.name == "w1") == ("k:NoSchedule",)
