@@ -20,6 +20,11 @@ WAIT_S = 1.0
 def close_aside(state: Path, cluster: str, *runs: str) -> bool | None:
     """Whether each of `runs` was noted. None: not within WAIT_S; it is still being tried."""
     argv = (sys.executable, "-m", "stressor.cli.closing", str(state), cluster, *runs)
+    return run_detached_write(argv, WAIT_S)
+
+
+def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
+    """Whether the child `argv` succeeded. None: it did not start, or still runs after `wait_s`."""
 
     def note() -> bool:
         child = subprocess.Popen(
@@ -33,7 +38,7 @@ def close_aside(state: Path, cluster: str, *runs: str) -> bool | None:
 
     try:
         # Starting it waits for a disk, too: for the one with the interpreter.
-        return Attempt(note).wait(Deadline.after(WAIT_S))
+        return Attempt(note).wait(Deadline.after(wait_s))
     except (Overrun, OSError, RuntimeError):  # no process, no thread
         return None
 

@@ -9,7 +9,10 @@ import json
 import sys
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
+from stressor import wire
+from stressor.cli.closing import run_detached_write
 from stressor.cli.errand import Said, follow
 from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
@@ -18,8 +21,9 @@ from stressor.errors import ExitCode, StressorError
 from stressor.remote.deadline import Overrun
 from stressor.report import read
 from stressor.report.json import SCHEMA_VERSION
+from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
 
-_ENDED_BY_ITSELF = frozenset({ExitCode.PASS, ExitCode.FAILED, ExitCode.INCONCLUSIVE})
+RECORD_LIMIT_S = 5.0
 _SILENT = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupError, TypeError)
 """What it is not to get an answer, or not a whole one."""
 LIMIT_S = 60.0
@@ -33,7 +37,7 @@ def judged(
 ) -> tuple[Finish, tuple[PhaseResult, ...]]:
     """`finish` with the exit code that its phases give it, and what they came to. Without an answer
     a run is inconclusive, or as bad as it was: its journal is there to be judged again."""
-    if finish.exit_code not in _ENDED_BY_ITSELF:
+    if finish.exit_code not in COMPLETED:
         return finish, ()
     try:
         report = json.loads(follow(_argv(run), LIMIT_S + SHARE * length_s, _unheard).stdout)
@@ -45,6 +49,16 @@ def judged(
         failed = finish.exit_code == ExitCode.FAILED
         code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
         return replace(finish, exit_code=code, summary=why), ()
+
+
+def record_verdict(journal: Path, finish: Finish) -> bool:
+    """Append the evaluated verdict to the journal; False if that failed. A stopped run needs no
+    record, because the exit code in its `effect.Finish` is final."""
+    if finish.exit_code not in COMPLETED:
+        return True
+    data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
+    argv = (sys.executable, "-m", "stressor.cli.append_record", str(journal), VERDICT_KIND, data)
+    return run_detached_write(argv, RECORD_LIMIT_S) is True
 
 
 def reported(

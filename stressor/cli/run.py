@@ -21,7 +21,7 @@ from stressor.cli.inspection import (
     accepted,
     refuse_unfit,
 )
-from stressor.cli.judging import judged, reported
+from stressor.cli.judging import judged, record_verdict, reported
 from stressor.cli.live.detach import run_detached
 from stressor.cli.live.relay import relayed
 from stressor.cli.live.terminal import takes_frames
@@ -117,6 +117,9 @@ def run(detach: bool, **words: Any) -> None:
     name, length_s = request.plan.run, request.plan.deadline_s
     finish, recovery = _execute(request, screen, plain=options.plain)
     finish, found = judged(name, finish, length_s=length_s)
+    journal = journal_path(state_dir(os.environ), name)
+    if not record_verdict(journal, finish):
+        screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(reported(name, finish, length_s=length_s), nl=False)

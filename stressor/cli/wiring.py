@@ -48,7 +48,7 @@ from stressor.engine.perform import Performer
 from stressor.engine.results import Results
 from stressor.engine.sampler import Sampler
 from stressor.engine.start import Starter
-from stressor.errors import ExitCode
+from stressor.errors import ExitCode, StressorError
 from stressor.guard.script import guard_argv
 from stressor.journal import Header, JournalWriter
 from stressor.kube.base import Kube
@@ -59,6 +59,7 @@ from stressor.log import Log, Screen, Silent
 from stressor.model import Inventory, Plan, Role
 from stressor.remote.connect import connect, connect_any, preload
 from stressor.report.facts import RecoveryFact
+from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 
 JOURNAL_CLOSE_S = 5.0
 CONTROL_CLOSE_S = 0.5
@@ -119,13 +120,7 @@ def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
     def note(topic: str, text: str) -> None:
         journal.append("note.Text", clock.now_s(), {"topic": topic, "text": text})
 
-    journal.append("note.Plan", clock.now_s(), plan)
-    journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
-    journal.append("note.Setup", clock.now_s(), written(request.setup))
-    if request.continued is not None:
-        journal.append("note.Continued", clock.now_s(), request.continued)
-    commands = [line for host in request.inventory.hosts for line in by_hand(host)]
-    journal.append("note.ByHand", clock.now_s(), {"commands": commands})
+    _record_inputs(request, clock, journal)
     control = Control(plan.run, clock, queue.SimpleQueue())
     witness = Witness()
     try:
@@ -143,9 +138,32 @@ def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
         finally:
             control.close(CONTROL_CLOSE_S)
             lock.release()
+    except (Exception, KeyboardInterrupt) as error:
+        journal.append(VERDICT_KIND, clock.now_s(), _convert_error(error))
+        raise
     finally:
         journal.close(JOURNAL_CLOSE_S)
     return finish, recovery
+
+
+def _record_inputs(request: Request, clock: BootClock, journal: JournalWriter) -> None:
+    journal.append("note.Plan", clock.now_s(), request.plan)
+    journal.append(RULES_KIND, clock.now_s(), {"version": RULES_VERSION})
+    journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
+    journal.append("note.Setup", clock.now_s(), written(request.setup))
+    if request.continued is not None:
+        journal.append("note.Continued", clock.now_s(), request.continued)
+    commands = [line for host in request.inventory.hosts for line in by_hand(host)]
+    journal.append("note.ByHand", clock.now_s(), {"commands": commands})
+
+
+def _convert_error(error: BaseException) -> RunVerdict:
+    """The verdict of a run that ends with `error`, with the exit code that `main` gives it."""
+    if isinstance(error, StressorError):
+        return RunVerdict(int(error.exit_code), " ".join(str(error).split()))
+    if isinstance(error, KeyboardInterrupt):
+        return RunVerdict(int(ExitCode.INTERRUPTED), "interrupted")
+    return RunVerdict(int(ExitCode.INTERNAL), f"{type(error).__name__}: {error}")
 
 
 def _look_after(

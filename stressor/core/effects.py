@@ -123,7 +123,7 @@ class Disarm:
 @wire.names("exit_code summary", tag="Finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """The run is over; `exit_code` is final."""
+    """The run is over. Evaluating its phases may still raise an `exit_code` of 0 or 6."""
 
     exit_code: int
     summary: str

@@ -45,6 +45,11 @@ def kind_of(family: str, value: object) -> str:
     return f"{family}.{wire.get_tag(value)}"
 
 
+def format_record(kind: str, t: float, data: object) -> bytes:
+    """One line of a journal. Raises JournalError when `data` cannot be encoded or is no record."""
+    return _dump({"t": encode(t), "kind": kind, "data": _as_dict(data)})
+
+
 class JournalWriter:
     """Writes one journal. Thread-safe; the clock gives seconds since the anchor.
 
@@ -90,7 +95,7 @@ class JournalWriter:
     def append(self, kind: str, t: float, data: object) -> None:
         """Queue one record, without waiting; where that is impossible, count it as dropped. Raises
         JournalError when `data` cannot be encoded or is no record."""
-        line = _dump({"t": encode(t), "kind": kind, "data": _as_dict(data)})
+        line = format_record(kind, t, data)
         with self._changed:
             if self._closing or self._failure or len(self._waiting) >= self._limit:
                 self._dropped += 1

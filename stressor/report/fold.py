@@ -1,8 +1,7 @@
 """The report is a fold over the journal (I8): records in, facts out, nothing else is asked.
 
-So an old run can be read by a newer program, and a killed run reports as far as it came. False
-beats unknown beats true: the run's own exit code is one witness, and no verdict is better than the
-evidence beside it (I5).
+So an old run can be read by a newer program, and a killed run reports as far as it came.
+`report.verdict` decides the verdict; a run without an end never passes (I5).
 """
 
 from collections.abc import Callable, Mapping
@@ -10,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import PhaseResult
 from stressor.core.needs import Continued
-from stressor.core.verdict import merge, of_exit_code
+from stressor.core.verdict import merge
 from stressor.errors import ExitCode
 from stressor.journal import Journal, Record
 from stressor.model import HostState, Verdict
@@ -29,8 +28,16 @@ from stressor.report.facts import (
     StopFact,
 )
 from stressor.report.leaders import left
-from stressor.report.phases import NOT_RUN, earlier, outcome, results, with_earlier
+from stressor.report.phases import NOT_RUN, earlier, results
 from stressor.report.proofs import Proofs
+from stressor.report.verdict import (
+    RULES_KIND,
+    VERDICT_KIND,
+    RunVerdict,
+    evaluate_run,
+    prefer_recorded,
+    read_verdict,
+)
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
 
@@ -64,10 +71,17 @@ class _Fold:
     recovery: RecoveryFact | None = None
     by_hand: tuple[str, ...] = ()
     suspend_only: bool = False
-    exit_code: int | None = None
-    summary: str = ""
+    finish: RunVerdict | None = None
+    recorded: RunVerdict | None = None
+    rules_version: int = 1
     unknown_kinds: dict[str, None] = field(default_factory=dict)
     continued: Continued | None = None
+
+    @property
+    def exit_code(self) -> int | None:
+        """The controller's exit code, or that of an error which ended the run without one."""
+        end = self.finish or self.recorded
+        return None if end is None else end.exit_code
 
     def take(self, record: Record) -> None:
         handler = _HANDLERS.get(record.kind)
@@ -233,9 +247,15 @@ class _Fold:
             self.recovery = read.recovered(self.recovery, record.data)
 
     def on_end(self, record: Record) -> None:
-        self.exit_code = read.whole(record.data, "exit_code")
-        self.summary = read.text(record.data, "summary")
+        self.finish = read_verdict(record)
         self._reach("ended")
+
+    def on_verdict(self, record: Record) -> None:
+        self.recorded = read_verdict(record)
+        self._reach("ended")
+
+    def on_rules(self, record: Record) -> None:
+        self.rules_version = read.whole(record.data, "version") or 1
 
 
 _HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
@@ -265,6 +285,8 @@ _HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
     "effect.CleanUp": _Fold.on_cleaning,
     "event.CleanupDone": _Fold.on_cleaned,
     "effect.Finish": _Fold.on_end,
+    VERDICT_KIND: _Fold.on_verdict,
+    RULES_KIND: _Fold.on_rules,
 }
 _PASSED_OVER = frozenset(
     {
@@ -299,11 +321,13 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
     proofs = state.proofs.final(state.guarded, accepted=accepted) if started else ()
     steps = tuple(_judged(step, state) for step in state.steps.values())
     phases = results(journal)
-    summary = left(journal) if state.exit_code is None else state.summary
-    code, summary = outcome(state.exit_code, summary, phases)
-    before = earlier(state.continued, phases)
-    if state.continued is not None:
-        code, summary = with_earlier(code, summary, state.continued.run, before)
+    evidence = _list_evidence(steps, proofs)
+    computed = state.finish and evaluate_run(
+        state.finish, phases, state.continued, evidence, state.rules_version
+    )
+    end = prefer_recorded(state.recorded, computed)
+    so_far = (*evidence, *(p.verdict for p in (*earlier(state.continued, phases), *phases)))
+    summary = (end.summary if end else "", "" if state.finish else left(journal))
     return RunReport(
         run=header.run if header else "",
         cluster=header.cluster if header else "",
@@ -314,9 +338,9 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
         reason=header.reason if header else "",
         started_unix_s=header.anchor_unix_s if header else None,
         stage=state.stage,
-        verdict=_verdict(state, steps, proofs, (*before, *phases)),
-        exit_code=code,
-        summary=summary,
+        verdict=end.verdict if end else merge((Verdict.UNKNOWN, *so_far)),
+        exit_code=end.exit_code if end else None,
+        summary="; ".join(filter(None, summary)),
         next_command=_next_command(header.run if header else None, state, started, proofs, phases),
         cut=journal.cut,
         last_s=journal.records[-1].t if journal.records else None,
@@ -346,20 +370,15 @@ def _judged(step: StepFact, state: _Fold) -> StepFact:
     return replace(step, verdict=merge(verdicts))
 
 
-def _verdict(
-    state: _Fold,
-    steps: tuple[StepFact, ...],
-    proofs: tuple[ProofFact, ...],
-    phases: tuple[PhaseResult, ...],
-) -> Verdict:
-    verdicts = [of_exit_code(state.exit_code), *(step.verdict for step in steps)]
-    verdicts += [phase.verdict for phase in phases]
+def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -> list[Verdict]:
+    """The verdict of each step, and one for each host that is not proven clean."""
+    verdicts = [step.verdict for step in steps]
     verdicts += [
         Verdict.FAIL if proof.state is HostState.SURVIVORS else Verdict.UNKNOWN
         for proof in proofs
         if not proof.proven
     ]
-    return merge(verdicts)
+    return verdicts
 
 
 def _next_command(

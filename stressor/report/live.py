@@ -12,6 +12,7 @@ from stressor.report.exposition import SIGNAL, Families, add_measured, add_run, 
 from stressor.report.facts import Data, GuardFact, RunReport
 from stressor.report.fold import fold
 from stressor.report.status import silent
+from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
 
 OLD_S = 60.0
 """An older value says nothing of now: the slowest signals come every 15 s, and on a large cluster
@@ -40,12 +41,14 @@ newest about each thing is kept."""
 @dataclass(frozen=True, slots=True)
 class Stand:
     """How a run stands. `report` says nothing of what it measured: to judge that takes the whole
-    journal, and a gigabyte of memory just when the run may be looking after an etcd. So 0 as its
-    `exit_code` says that it came through, and not yet how it ended. None: it has none."""
+    journal, and a gigabyte of memory just when the run may be looking after an etcd. So `exit_code`
+    is the controller's until the run has recorded its verdict, and `is_final` says whether it can
+    still change. None: the run has not ended."""
 
     header: Header
     report: RunReport
     exit_code: int | None
+    is_final: bool
 
 
 class Present:
@@ -73,8 +76,16 @@ class Present:
     def stand(self, header: Header) -> Stand:
         """How the run of this header stands."""
         records = self.records
-        ends = (read.whole(one.data, "exit_code") for one in records if one.kind == "effect.Finish")
-        return Stand(header, fold(Journal(header, records, cut=False)), next(ends, None))
+        by_kind = {record.kind: record for record in records}
+        finish, recorded = (
+            read_verdict(by_kind[kind]) if kind in by_kind else None
+            for kind in ("effect.Finish", VERDICT_KIND)
+        )
+        end = prefer_recorded(recorded, finish)
+        code = None if end is None else end.exit_code
+        provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RULES_KIND in by_kind else [])]
+        is_final = recorded is not None or code not in provisional
+        return Stand(header, fold(Journal(header, records, cut=False)), code, is_final)
 
 
 def _said(data: Data, about: tuple[tuple[str, ...], ...]) -> Iterable[str]:
@@ -95,7 +106,7 @@ def add_live(families: Families, stand: Stand, now_s: float, is_open: bool | Non
     if not running:
         unproven = load_unproven(stand.exit_code, is_open)
         families.add("stressor_run_load_unproven", unproven, **where)
-    if stand.exit_code != ExitCode.PASS:
+    if stand.is_final:
         families.add("stressor_run_exit_code", stand.exit_code, **where)
     if report.last_s is not None:
         last_unix_s = header.anchor_unix_s + report.last_s

@@ -28,8 +28,8 @@ _STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
 
 
 def past(journal: Journal) -> PastRun:
-    """The run as `report` tells it, judged by today's rules. Raises JournalError for a journal that
-    does not say whose it is."""
+    """The run as `report` tells it, with its phases evaluated by this version. Raises JournalError
+    for a journal that does not name its run."""
     head = {} if journal.header is None else wire.to_shallow_dict(journal.header)
     run, started_unix_s = read.text(head, "run"), read.number(head, "anchor_unix_s")
     if not run or started_unix_s is None:

@@ -5,8 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import Finding, PhaseResult
 from stressor.core.needs import Continued, go_on
-from stressor.core.verdict import exit_code, merge
-from stressor.errors import ExitCode
+from stressor.core.verdict import merge
 from stressor.findings import judge
 from stressor.journal import Journal
 from stressor.model import Later, Verdict
@@ -29,37 +28,10 @@ def results(journal: Journal) -> tuple[PhaseResult, ...]:
     return (*own, *_later(plan, own))
 
 
-def outcome(
-    code: int | None, summary: str, phases: tuple[PhaseResult, ...]
-) -> tuple[int | None, str]:
-    """The run's own exit code and summary, unless all went well while it ran, and what it measured
-    did not."""
-    found = merge(phase.verdict for phase in phases)
-    if code != ExitCode.PASS or not phases or found is Verdict.PASS:
-        return code, summary
-    waiting = [phase.phase for phase in phases if phase.measured == NOT_RUN]
-    if waiting:
-        measured = merge(phase.verdict for phase in phases if phase.phase not in waiting)
-        rest = f"what was measured: {measured}; still to be run: {', '.join(waiting)}"
-        return exit_code(found), f"{summary}; {rest}"
-    return exit_code(found), f"{summary}; what was measured: {found}"
-
-
 def earlier(continued: Continued | None, own: tuple[PhaseResult, ...]) -> tuple[PhaseResult, ...]:
     """The phases of the runs that one goes on from, but for those that it has itself."""
     names = {phase.phase for phase in own}
     return tuple(one for one in (continued.phases if continued else ()) if one.phase not in names)
-
-
-def with_earlier(
-    code: int | None, summary: str, run: str, before: tuple[PhaseResult, ...]
-) -> tuple[int | None, str]:
-    """The same of a run that came through and goes on from `run`: it shows one scorecard, and is no
-    better than any row of it."""
-    found = merge((Verdict.PASS, *(phase.verdict for phase in before)))
-    if found is Verdict.PASS or code not in (ExitCode.PASS, ExitCode.INCONCLUSIVE):
-        return code, summary
-    return exit_code(found), f"{summary}; before, in run {run}: {found}"
 
 
 @dataclass(slots=True)

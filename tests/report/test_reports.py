@@ -78,7 +78,7 @@ def test_status(name: str, now_s: float, snapshot: SnapshotAssertion) -> None:
     [
         ("clean", Verdict.PASS, 0, "stressor report 7f3a"),
         ("aborted", Verdict.FAIL, 99, "stressor cleanup --run 7f3a"),
-        ("unproven", Verdict.FAIL, 98, "stressor abort"),
+        ("unproven", Verdict.UNKNOWN, 98, "stressor abort"),
         ("killed", Verdict.UNKNOWN, None, "stressor abort"),
     ],
 )
@@ -143,7 +143,7 @@ def without(items: list[Item], kind: str, last: bool = True) -> Journal:
 
 def test_i5_no_verdict_is_better_than_its_evidence() -> None:
     report = fold(without(clean(), "event.HostProven"))
-    assert (report.exit_code, report.verdict) == (0, Verdict.UNKNOWN)
+    assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
     assert report.proofs[-1].detail == "no proof in the journal"
     assert report.next_command == "stressor abort"
     report = fold(without(clean(), "event.LoadFinished"))

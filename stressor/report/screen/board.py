@@ -213,7 +213,7 @@ class Board:
             self._enter(Stage.CLEANING, record.t)
 
     def on_end(self, record: Record) -> None:
-        if (code := read.whole(record.data, "exit_code")) is not None:
+        if (code := read.whole(record.data, "exit_code")) is not None and not self.unproven_end:
             self.finish = Finish(code, read.text(record.data, "summary"))
             self._enter(Stage.ENDED, record.t)
 
@@ -238,4 +238,5 @@ _HANDLERS: Mapping[str, Callable[[Board, Record], None]] = {
     "effect.StopLoad": Board.on_stop,
     "effect.CleanUp": Board.on_cleaning,
     "effect.Finish": Board.on_end,
+    "note.Verdict": Board.on_end,
 }

@@ -1,0 +1,92 @@
+"""The verdict of a run: one exit code, from which every output derives pass, fail or unknown.
+
+`run` writes its final verdict to the journal, and a recorded verdict never changes. Without that
+record, it is computed from the controller's exit code and the results of the phases.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+
+from stressor import wire
+from stressor.core.findings import PhaseResult
+from stressor.core.needs import Continued
+from stressor.core.verdict import exit_code, merge, of_exit_code
+from stressor.errors import ExitCode
+from stressor.journal import Record
+from stressor.model import Verdict
+from stressor.report import read
+from stressor.report.phases import NOT_RUN, earlier
+
+VERDICT_KIND = "note.Verdict"
+RULES_KIND, RULES_VERSION = "note.VerdictRules", 2
+"""A journal without this record follows version 1, in which a failed phase did not raise the
+controller's exit code 6 to 7."""
+COMPLETED = frozenset({ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED})
+"""Exit codes of a run that was not stopped. Only these depend on the results of its phases."""
+
+
+@wire.names("exit_code summary")
+@dataclass(frozen=True, slots=True)
+class RunVerdict:
+    """How a run ended."""
+
+    exit_code: int
+    summary: str
+
+    @property
+    def verdict(self) -> Verdict:
+        return of_exit_code(self.exit_code)
+
+
+def read_verdict(record: Record) -> RunVerdict | None:
+    """The verdict in an `effect.Finish` or `note.Verdict` record; None if it has no exit code."""
+    code = read.whole(record.data, "exit_code")
+    return None if code is None else RunVerdict(code, read.text(record.data, "summary"))
+
+
+def evaluate_run(
+    finish: RunVerdict,
+    phases: tuple[PhaseResult, ...],
+    continued: Continued | None,
+    evidence: Iterable[Verdict],
+    rules_version: int,
+) -> RunVerdict:
+    """The worst of the controller's verdict, the phases, the `evidence` of steps and hosts, and the
+    phases of a resumed run. A stopped run keeps the exit code of its stop."""
+    if finish.exit_code not in COMPLETED:
+        return finish
+    result = finish
+    if finish.exit_code == ExitCode.PASS or rules_version >= RULES_VERSION:
+        result = _worsen(result, (phase.verdict for phase in phases), _describe_phases(phases))
+        result = _worsen(result, evidence, "a step or a host has no passing record")
+    if continued is not None:
+        before = [phase.verdict for phase in earlier(continued, phases)]
+        result = _worsen(result, before, f"before, in run {continued.run}: {merge(before)}")
+    return result
+
+
+def prefer_recorded(recorded: RunVerdict | None, computed: RunVerdict | None) -> RunVerdict | None:
+    """The recorded verdict, with a remark if the data evaluates differently now. Nothing replaces
+    the exit code that says load may still be running."""
+    if recorded is None or computed is None:
+        return recorded or computed
+    if computed.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        return computed
+    if computed.exit_code == recorded.exit_code or recorded.exit_code not in COMPLETED:
+        return recorded
+    remark = f"evaluated again by this version: {computed.verdict}"
+    return replace(recorded, summary=f"{recorded.summary}; {remark}")
+
+
+def _worsen(result: RunVerdict, verdicts: Iterable[Verdict], reason: str) -> RunVerdict:
+    worst = merge((result.verdict, *verdicts))
+    if worst is result.verdict:
+        return result
+    return RunVerdict(int(exit_code(worst)), f"{result.summary}; {reason}")
+
+
+def _describe_phases(phases: tuple[PhaseResult, ...]) -> str:
+    waiting = [phase.phase for phase in phases if phase.measured == NOT_RUN]
+    measured = merge(phase.verdict for phase in phases if phase.phase not in waiting)
+    rest = f"; still to be run: {', '.join(waiting)}" if waiting else ""
+    return f"what was measured: {measured}{rest}"

@@ -1,0 +1,179 @@
+"""Every reader of a journal shows the verdict and exit code that `run` ended with.
+
+The engine is replaced by a prepared journal. Everything after it is real, child processes included.
+"""
+
+import json
+from types import SimpleNamespace
+from xml.etree import ElementTree
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.cli import run as run_command
+from stressor.cli.judging import record_verdict
+from stressor.cli.report import report
+from stressor.cli.status import status
+from stressor.cli.watch import watch
+from stressor.core import effects as fx
+from stressor.core import events as ev
+from stressor.core.findings import PhaseResult
+from stressor.journal import read
+from stressor.lifeline import journal_path
+from stressor.model import HostState, LoadResult, StopReason, Verdict
+from stressor.report.exposition import Families
+from stressor.report.fold import fold
+from stressor.report.live import Present, add_live
+from stressor.report.past import past
+from stressor.report.verdict import RunVerdict, evaluate_run
+from tests.cli.test_cut_journal import lines as read_passed_run
+from tests.exporter.pages import told, value
+from tests.report import journals
+
+RUN = "7f3a"
+RULES = (0.0, "note.VerdictRules", {"version": 2})
+
+
+def complete(step_verdict, code):
+    """All steps ended; node1's result has `step_verdict`, and the controller's code is `code`."""
+    result = journals.event(ev.LoadFinished(67.0, 0, LoadResult("node1", step_verdict)))
+    return [*journals.clean()[:-1], result, journals.effect(68.0, fx.Finish(code, "steps ended"))]
+
+
+def stop(reason, code):
+    """Stopped after node1 had failed, which must not change the verdict of the stop."""
+    return [
+        *journals.loading(),
+        journals.event(ev.LoadFinished(12.0, 0, LoadResult("node1", Verdict.FAIL))),
+        journals.effect(12.1, fx.StopLoad(reason, "requested")),
+        *(journals.proven(12.5, host, HostState.STOPPED) for host in journals.HOSTS),
+        journals.effect(15.0, fx.Finish(code, "stopped")),
+    ]
+
+
+ENDINGS = {
+    "inconclusive": (complete(Verdict.PASS, 0), "unknown", 6),
+    "failed": (complete(Verdict.FAIL, 7), "fail", 7),
+    "failed and inconclusive": (complete(Verdict.FAIL, 6), "fail", 7),
+    "breach": (journals.aborted(), "fail", 99),
+    "survivors": (journals.unproven(), "unknown", 98),
+    "abort": (stop(StopReason.ABORTED_ELSEWHERE, 99), "fail", 99),
+    "SIGINT": (stop(StopReason.OPERATOR, 130), "unknown", 130),
+    "SIGTERM": (stop(StopReason.TERMINATED, 143), "unknown", 143),
+    "refused": ([*journals.armed(), journals.effect(1.0, fx.Finish(3, "no"))], "unknown", 3),
+}
+
+
+@pytest.fixture
+def path(state, monkeypatch):
+    monkeypatch.setenv("STRESSOR_STATE", str(state))
+    path = journal_path(state, RUN)
+    path.parent.mkdir(parents=True)
+    return path
+
+
+def finish_run(path, monkeypatch):
+    """The output of `stressor run -o json` for the journal at `path`."""
+    (end,) = read(path).of(("effect.Finish",))
+    request = SimpleNamespace(plan=journals.PLAN)
+    monkeypatch.setattr(run_command, "_request", lambda *_: (request, None))
+    monkeypatch.setattr(run_command, "_execute", lambda *_, **__: (fx.Finish(**end.data), None))
+    monkeypatch.setattr(run_command, "onward", lambda *_: "")
+    written = []
+    screen = SimpleNamespace(write=written.append, drain=lambda: None)
+    monkeypatch.setattr(run_command, "Unwaited", lambda _: screen)
+    return CliRunner().invoke(run_command.run, [str(path), "-o", "json"]), "".join(written)
+
+
+def invoke(command, *args):
+    result = CliRunner().invoke(command, [RUN, *args])
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def get_exported_code(path):
+    journal, present, families = read(path), Present(), Families()
+    present.take(journal.records)
+    add_live(families, present.stand(journal.header), 1000.0, is_open=False)
+    return value(told(families), "stressor_run_exit_code")
+
+
+def check_readers(path, verdict, code):
+    word, number = verdict.upper(), "none" if code is None else code
+    assert f"VERDICT   {word}  exit code {number}\n" in invoke(report)
+    assert f"<b>{word}</b> exit code {number}<" in invoke(report, "-o", "html")
+    exit_text = "no exit code" if code is None else f"exit code {code}"
+    assert f"**{word}** ({exit_text})" in invoke(report, "-o", "markdown")
+    case = ElementTree.fromstring(invoke(report, "-o", "junit")).find(".//testcase[@name='run']")
+    assert case[0].tag == {"pass": "system-out", "fail": "failure", "unknown": "error"}[verdict]
+    for command in (report, status):
+        document = json.loads(invoke(command, "-o", "json"))
+        assert (document["verdict"], document["exit_code"]) == (verdict, code)
+    stored = past(read(path))
+    assert (stored.verdict, stored.exit_code) == (verdict, code)
+    assert get_exported_code(path) == code
+
+
+def check_run_and_readers(path, monkeypatch, verdict, code):
+    result, screen = finish_run(path, monkeypatch)
+    document = json.loads(result.stdout)
+    assert (document["verdict"], document["exit_code"], result.exit_code) == (verdict, code, code)
+    line = f"VERDICT   {verdict.upper()}  exit code {code}\n"
+    assert line in screen
+    assert "WARNING" not in screen
+    check_readers(path, verdict, code)
+    monkeypatch.setattr("os.nice", int)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    assert line in invoke(watch, "--plain")
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_readers_agree_with_the_run(ending, path, monkeypatch):
+    items, verdict, code = ENDINGS[ending]
+    path.write_bytes(journals.raw([RULES, *items]))
+    check_run_and_readers(path, monkeypatch, verdict, code)
+
+
+def test_readers_agree_with_a_run_that_passed(path, monkeypatch):
+    path.write_bytes(b"".join(read_passed_run()))
+    check_run_and_readers(path, monkeypatch, "pass", 0)
+
+
+def test_killed_run_has_no_exit_code_and_does_not_pass(path):
+    path.write_bytes(journals.raw([RULES, *journals.loading()])[:-9])
+    check_readers(path, "unknown", None)
+
+
+@pytest.mark.parametrize(("rules_version", "code"), [(1, 6), (2, 7)])
+def test_failed_phase_outranks_an_inconclusive_step_from_rules_version_2(rules_version, code):
+    phases = (PhaseResult("api", "api", Verdict.FAIL, "overloaded"),)
+    result = evaluate_run(RunVerdict(6, ""), phases, None, [Verdict.UNKNOWN], rules_version)
+    assert result.exit_code == code
+
+
+def test_journal_without_rules_keeps_the_exit_code_that_its_run_had(path):
+    path.write_bytes(journals.raw(complete(Verdict.FAIL, 6)))
+    check_readers(path, "unknown", 6)
+
+
+def test_recorded_verdict_survives_a_different_evaluation(path):
+    path.write_bytes(journals.raw([RULES, *complete(Verdict.FAIL, 6)]))
+    assert get_exported_code(path) is None
+    assert record_verdict(path, fx.Finish(0, "as evaluated then"))
+    check_readers(path, "pass", 0)
+    assert fold(read(path)).summary == "as evaluated then; evaluated again by this version: fail"
+
+
+def test_i5_no_recorded_verdict_hides_load_that_may_be_running():
+    journal = journals.journal([*journals.unproven(), (50.0, "note.Verdict", RunVerdict(1, "bug"))])
+    assert fold(journal).exit_code == 98
+    crashed = journals.journal([*journals.loading(), (50.0, "note.Verdict", RunVerdict(98, "bug"))])
+    result = fold(crashed)
+    assert (result.exit_code, result.next_command) == (98, "stressor abort")
+
+
+def test_verdict_is_not_appended_to_an_incomplete_line(path):
+    torn = journals.raw(journals.clean())[:-9]
+    path.write_bytes(torn)
+    assert not record_verdict(path, fx.Finish(6, "inconclusive"))
+    assert path.read_bytes() == torn
