@@ -1,52 +1,76 @@
 # Two commands for a bare Debian 12 as root: `make demo` and `make test`. Both do all set-up.
 .DELETE_ON_ERROR:
-.PHONY: help setup check lint-playbooks test demo lab-up lab-down lock evidence-abort evidence-abort-latency evidence-sigkill \
-	evidence-cgroup2 evidence-diagnosis evidence-nightly evidence-postgres evidence-profiles evidence-prometheus \
-	evidence-crossover evidence-psi evidence-recovery evidence-replay evidence-suite evidence-faults evidence-fuzz \
-	evidence-package evidence-page evidence-scale evidence-sim evidence-hosts evidence-soak evidence-nodes \
-	evidence-docs evidence-midway test-all audit docs dist bench-abort bench-changepoint clean
+.PHONY: help setup check test test-all lint lint-playbooks test-fast test-system test-serial test-etcd \
+	test-lab demo lab-build lab-up lab-down experiments experiment docs audit dist bench-abort \
+	bench-changepoint lock clean
+MAKEFLAGS += --no-print-directory
+# Container images often set this. Each process that a test starts would then compile stressor again.
+unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv/bin
 TOOLS := .venv-tools/bin
-SHELL_SCRIPTS := $(shell git ls-files '*.sh' .ci/run scripts)
-GO := PATH=$$PATH:$(CURDIR)/$(VENV) go
-PYTEST := $(VENV)/python -m pytest
+SHELL_SCRIPTS := $(shell git ls-files '*.sh' .ci/run)
+PYTEST = $(VENV)/python -m pytest -q --durations=10 $(PYTEST_ARGS)
+# Limits the tiers after test-fast to one marker: `make test-lab ONLY=ci`.
+ONLY :=
+SELECT = not evidence$(if $(ONLY), and $(ONLY))
+# These tests mostly wait, so there are more workers than cores.
+SYSTEM_WORKERS := 4
+ETCD_WORKERS := 0
 
 help: ## This list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 26
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 20
 
 setup: ## Debian packages and the virtual environment (seconds when done before)
 	@sh scripts/setup.sh
 
-check: ## Lint, types, contracts, fast tests: some minutes, no root, no lab
-	@test -x $(VENV)/ruff || sh scripts/setup.sh
-	$(VENV)/ruff check .
-	$(VENV)/ruff format --check .
-	$(VENV)/mypy
-	$(VENV)/lint-imports
+$(VENV)/python:
+	@sh scripts/setup.sh
+
+check: $(VENV)/python ## Linters and fast tests, side by side: no root, no lab; at most 3 minutes
+	@$(MAKE) -j2 lint test-fast
+
+test: ONLY := ci
+test: ## What CI runs: check, then the tests marked `ci` of each tier; at most 20 minutes
+test-all: lint-playbooks ## Every test once, except the experiments; at most 75 minutes
+test test-all: setup
+	@$(MAKE) check
+	@# One after the other, also under -j: the later tiers need the machine to themselves.
+	@$(MAKE) -j1 $(if $(ONLY),,--keep-going) ONLY=$(ONLY) test-system test-serial test-etcd test-lab
+
+lint: ## ruff, shellcheck, import contracts and mypy
+	$(VENV)/ruff check -q .
+	$(VENV)/ruff format -q --check .
 	$(VENV)/shellcheck $(SHELL_SCRIPTS)
-	$(PYTEST) -q -m "not lab and not ssh and not slow and not evidence"
+	$(VENV)/lint-imports --no-logo
+	$(VENV)/mypy
 
 lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own
 	@test -x .venv-lint/bin/ansible-lint || \
 		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==26.11.0; }
 	PATH=$(CURDIR)/.venv-lint/bin:$$PATH .venv-lint/bin/ansible-lint --offline playbooks
 
-test: SEED ?= $(shell git rev-parse --short HEAD)
-test: sample = --sample-seed=$(SEED) --for-minutes=$(1)
-test: ## All fast tests, and of those with sshd and on the lab a sample by SEED: under 15 minutes
-test-all: lint-playbooks ## Every test once, as CI does: 75 minutes
-test test-all: setup
-	$(MAKE) --no-print-directory check
-	@# The lab's parts are built beside the tests that need no lab, with what those leave of the CPU.
-	@nice -n 19 $(VENV)/stressor lab build & build=$$!; trap 'kill $$build' EXIT; \
-		$(PYTEST) -q -m "(ssh or slow) and not lab and not evidence" $(call sample,3) && \
-		wait $$build && trap - EXIT
-	$(PYTEST) -q -m "lab and not evidence" $(call sample,4)
-	$(VENV)/stressor lab down
+test-fast: ## Tier 1: tests without a marker, on all cores
+	$(PYTEST) -n auto --dist worksteal -m "not (lab or ssh or slow or evidence)"
+
+test-system: ## Tier 2: slow tests and those with a real sshd, in parallel (root)
+	$(PYTEST) -n $(SYSTEM_WORKERS) --dist worksteal -m "(ssh or slow) and not lab and not serial and $(SELECT)"
+
+test-serial: ## Tier 3: those of them that need the machine to themselves (root)
+	$(PYTEST) -m "serial and not lab and $(SELECT)"
+
+test-etcd: lab-build ## Tier 4: tests with the lab's etcd and kubectl binaries, without a cluster (root)
+	$(PYTEST) -n $(ETCD_WORKERS) -m "lab and no_cluster and $(SELECT)"
+
+test-lab: lab-build ## Tier 5: tests on the lab's Kubernetes; takes the lab down, also after a failure (root)
+	trap 'exit 130' INT TERM HUP; trap '$(VENV)/stressor lab down || exit' EXIT; \
+		$(PYTEST) --durations=40 -m "lab and not no_cluster and $(SELECT)"
 
 demo: setup ## The main job on the lab: load, breach, abort, proof, report
 	$(VENV)/stressor demo
+
+lab-build: ## Build the lab's binaries and images: 12 minutes once, then seconds
+	$(VENV)/stressor lab build
 
 lab-up: setup ## A real three-node Kubernetes on this machine
 	$(VENV)/stressor lab up
@@ -54,115 +78,18 @@ lab-up: setup ## A real three-node Kubernetes on this machine
 lab-down: ## Take the lab down: nothing is left
 	$(VENV)/stressor lab down
 
-evidence-abort: setup ## Load dies and is proven dead, whatever of Kubernetes is away: 80 runs, an hour
-	$(PYTEST) -q -s -m evidence tests/lab/test_abort_matrix.py
+experiments: $(VENV)/python ## List the experiments: long measurements that no other target runs
+	@$(VENV)/python -m scripts.experiment list
 
-evidence-abort-latency: setup ## Five breaches on the lab: sample arrived to last host proven
-	$(PYTEST) -q -s -m evidence tests/lab -k abort_latency
-
-evidence-sigkill: setup ## SIGKILL of the run upon 22 records of its journal: under ten minutes
-	$(PYTEST) -q -s -m evidence tests/lab -k sigkill
-
-evidence-recovery: setup ## Lost quorums on two kinds of Kubernetes, brought back: half an hour
-	$(PYTEST) -q -s -m evidence tests/lab/test_recover_quorum.py tests/lab/test_replace.py \
-		tests/lab/test_aftercare.py tests/engine/test_heals_etcd.py
-
-evidence-suite: setup ## All phases of a load test on the lab, to docs/example-scorecard.md: under an hour
-	$(VENV)/stressor lab build
-	$(PYTEST) -q -s -m evidence tests/engine/test_etcd_writes.py tests/lab/test_suite.py
-
-evidence-profiles: setup ## 100,000 damaged CPU profiles are read or refused, within 100 MiB: minutes
-	$(PYTEST) -q -s -m evidence tests/profiles
-
-evidence-midway: setup ## Each kind of load on the lab is aborted in its middle, and run again: ten minutes
-	$(PYTEST) -q tests/lab/test_midway.py
-
-evidence-replay: setup ## Field report 003 on a lab like its cluster: each phase finds what it found there
-	$(PYTEST) -q -s -m evidence tests/lab/test_report_003.py
-
-evidence-cgroup2: ## The guard on cgroup v2 with all controllers, in an emulated virtual machine
-	@sh scripts/setup.sh qemu-system-x86
-	$(VENV)/stressor lab build --vm
-	$(PYTEST) -q -s -m vm tests/vm/test_cgroup2.py
-
-evidence-crossover: ## Two virtual machines swap PSI by real reboots, and are measured: a quarter of an hour
-	@sh scripts/setup.sh qemu-system-x86
-	$(PYTEST) -q -s -m evidence tests/vm/test_crossover.py
-
-evidence-psi: ## A node is drained and rebooted with PSI, and a real Prometheus says what it cost: half an hour
-	@sh scripts/setup.sh qemu-system-x86 prometheus prometheus-node-exporter
-	$(PYTEST) -q -s -m evidence tests/vm/test_psi.py tests/maintenance/test_many_pods.py
-
-evidence-postgres: ## A history in a real PostgreSQL, with its driver in a folder of its own
-	@sh scripts/setup.sh postgresql
-	@test -d build/psycopg || $(VENV)/pip install -q --target build/psycopg "psycopg[binary]==3.3.9"
-	PYTHONPATH=build/psycopg $(PYTEST) -q -m evidence tests/history
-
-evidence-prometheus: ## Metrics, alerts and the dashboard's queries in a real Prometheus: two minutes
-	@sh scripts/setup.sh prometheus prometheus-node-exporter
-	$(PYTEST) -q -s -m evidence tests/exporter
-
-evidence-diagnosis: setup ## No slow etcd is called wedged: 100 runs under seeded load, 20 for contrast
-	$(VENV)/stressor lab build
-	$(PYTEST) -q -s -m evidence tests/engine/test_diagnosis_evidence.py tests/engine/test_states_etcd.py \
-		tests/lab/test_diagnose.py
-
-evidence-nightly: setup ## Nights in a row on the lab, then with slow kubelets: found, and little else. An hour
-	$(VENV)/stressor lab build
-	$(PYTEST) -q -s -m evidence tests/lab/test_nightly.py
-
-evidence-sim: setup ## Seeds of the simulation for MINUTES (55), from where the last call ended
-	STRESSOR_SIM_MINUTES=$(or $(MINUTES),55) $(PYTEST) -q -s -m evidence tests/sim
-
-evidence-fuzz: setup ## 2,000 damaged inputs for each parser: minutes
-	STRESSOR_FUZZ_SEEDS=0:2000 $(PYTEST) -q tests/hostile
-
-evidence-scale: setup ## What deciding and journal cost, by hosts and by hours, to docs/scale.md: minutes
-	$(PYTEST) -q -s -m evidence tests/scale/test_cost.py
-
-evidence-hosts: setup ## Whole runs over 10 to 200 sshds, to docs/scale.md: minutes
-	$(VENV)/stressor lab build
-	$(PYTEST) -q -s tests/scale/test_hosts.py::test_evidence_hosts
-
-evidence-soak: setup ## Memory, descriptors and threads of a run of half an hour, to docs/scale.md
-	$(VENV)/stressor lab build
-	$(PYTEST) -q -s tests/scale/test_hosts.py::test_evidence_soak
-
-evidence-nodes: setup ## Plan and density on 500 and 2,000 kwok nodes, to docs/scale.md: minutes
-	$(VENV)/stressor lab build
-	@test -x build/kwok/kwok || GOBIN=$(CURDIR)/build/kwok $(GO) install sigs.k8s.io/kwok/cmd/kwok@v0.8.0
-	@test -d build/kwok/stage || cp -r "$$($(GO) env GOMODCACHE)/sigs.k8s.io/kwok@v0.8.0/kustomize/stage" build/kwok
-	$(PYTEST) -q -s tests/scale/test_nodes.py
-
-evidence-faults: ## Runs on the lab behind a fault proxy, with clocks that jump; the runbooks: a quarter of an hour
-	@sh scripts/setup.sh libfaketime
-	@test -x build/toxiproxy/server || GOBIN=$(CURDIR)/build/toxiproxy \
-		$(GO) install github.com/Shopify/toxiproxy/v2/cmd/server@v2.11.0
-	$(PYTEST) -q -s -m evidence tests/lab/test_runbooks.py tests/lab/test_faults.py
-
-evidence-docs: $(TOOLS)/mkdocs ## The site, completion in three shells, the docs' commands against a dead cluster: minutes
-	@sh scripts/setup.sh zsh fish linux-perf
-	$(TOOLS)/mkdocs build --strict
-	$(PYTEST) -q -m evidence tests/docs
-
-evidence-page: ## The page in Chromium, the screen in tmux: axe, clicks, pictures: three minutes
-	@sh scripts/setup.sh chromium tmux $(if $(shell command -v npm),,npm)
-	@test -d build/node/node_modules/axe-core || npm install --silent --no-save --no-package-lock \
-		--prefix build/node playwright-core@1.66.1 axe-core@4.14.1
-	NODE_PATH=$(CURDIR)/build/node/node_modules $(PYTEST) -q -s -m evidence tests/page
-
-evidence-package: dist ## What `make dist` made, installed without a network, as images, and for PYTHONS: minutes
-	@sh scripts/setup.sh buildah
-	$(VENV)/stressor lab build
-	STRESSOR_PYTHONS="$(PYTHONS)" $(PYTEST) -q -m evidence tests/package
+experiment: $(VENV)/python ## Run one of them and update its pages: make experiment NAME=abort
+	@$(VENV)/python -m scripts.experiment run "$$NAME"
 
 $(TOOLS)/mkdocs:
 	python3 -m venv .venv-tools
 	$(TOOLS)/pip install -q --disable-pip-version-check mkdocs==1.6.1 build==1.6.1 cyclonedx-bom==9.0.0 pipx==1.21.8
 
-docs: setup $(TOOLS)/mkdocs ## Write docs/cli.md and docs/names.md anew, and build the site into site/
-	$(VENV)/python -m tests.docs.reference >docs/cli.md
-	$(VENV)/python -m tests.docs.names >docs/names.md
+docs: setup $(TOOLS)/mkdocs ## Rewrite the generated pages in docs/, and build the site into site/
+	$(VENV)/python -m scripts.pages
 	$(TOOLS)/mkdocs build --strict
 
 audit: $(TOOLS)/mkdocs ## Known vulnerabilities of what requirements.lock pins; asks PyPI

@@ -80,4 +80,4 @@ nav:
       - decisions/0008-a-stopped-suite-goes-on-as-a-new-run.md
       - decisions/0009-reboots-are-no-run.md
       - decisions/0010-screens-are-other-processes.md
-      - decisions/0011-make-test-is-a-sample.md
+      - decisions/0011-make-test-is-a-fixed-set.md

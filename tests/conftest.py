@@ -1,19 +1,19 @@
 """What tests of several folders stand on."""
 
-import datetime
 import json
 import subprocess
 import sys
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
 from tests.lab.bed import Bed
-from tests.provenance import describe_machine, read_commit
-from tests.sampling import Sampling
+from tests.provenance import collect_provenance
+from tests.tiers import DEFAULT_PROFILE, mark_compat_tests, rank_by_lab_profile
+
+pytest_plugins = ["pytester"]
 
 DEFAULT_SPINDLE_MS = "1"
 # An example's time says how busy the machine is, and nothing of the code. The same examples come
@@ -24,22 +24,18 @@ settings.register_profile("same", deadline=None, derandomize=True)
 settings.load_profile("same")
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--for-minutes", type=float, help="Run a sample: begin no test after so long.")
-    parser.addoption("--sample-seed", default="", help="What draws that sample.")
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    if (minutes := config.option.for_minutes) is not None:
-        end_s = time.monotonic() + 60 * minutes
-        config.pluginmanager.register(Sampling(config.option.sample_seed, end_s))
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
+    mark_compat_tests(items)  # Before `-m` selects.
+    yield
+    items.sort(key=rank_by_lab_profile)
 
 
 @pytest.fixture(scope="session")
 def lab() -> Bed:
     """The lab, brought up if it is not, with nothing broken. It stays up for the next test."""
     for words in (
-        ("up", "--profile", "plain"),
+        ("up", "--profile", DEFAULT_PROFILE),
         ("heal",),
         ("break", "spindle", "--ms", DEFAULT_SPINDLE_MS),
     ):
@@ -58,14 +54,7 @@ def record(request: pytest.FixtureRequest) -> Callable[[object], None]:
 
     def write(figures: object) -> None:
         name = request.node.name.removeprefix("test_evidence_").replace("_", "-")
-        today = datetime.datetime.now(tz=datetime.UTC).date().isoformat()
-        document = {
-            "evidence": name,
-            "date": today,
-            "revision": read_commit(),
-            "machine": describe_machine(),
-            "figures": figures,
-        }
+        document = {"evidence": name, **collect_provenance(), "figures": figures}
         folder = Path(__file__).resolve().parents[1] / "docs" / "evidence"
         folder.mkdir(parents=True, exist_ok=True)
         (folder / f"{name}.json").write_text(json.dumps(document, indent=1) + "\n")

@@ -1,10 +1,16 @@
 """The commit and the machine that an experiment's result is recorded with."""
 
+import datetime
 import os
 import platform
 import subprocess
 
 from tests.paths import ROOT
+
+
+def collect_provenance() -> dict[str, str]:
+    today = datetime.datetime.now(tz=datetime.UTC).date().isoformat()
+    return {"date": today, "revision": read_commit(), "machine": describe_machine()}
 
 
 def read_commit() -> str:

@@ -66,6 +66,7 @@ def test_the_jobs_of_each_run_are_suspended(monkeypatch: pytest.MonkeyPatch) -> 
 @pytest.mark.parametrize(
     ("now_unix_s", "left_s"),
     [(NOW, 600.0), (NOW + 700.0, None), (NOW - 86400.0, 660.0), (0.0, 660.0)],
+    ids=["now", "after-deadline", "clock-a-day-behind", "clock-at-epoch"],
 )
 def test_late_comers_are_killed_until_the_deadline_whatever_the_clock_says(
     now_unix_s: float, left_s: float | None

@@ -15,7 +15,7 @@ from tests.cli.test_aftercare import PLANE, Desk, breached
 from tests.etcds import binary, running_etcds
 
 HERE = (Route("127.0.0.1"),)
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 
 def test_the_plan_of_a_real_diagnosis_is_shown(

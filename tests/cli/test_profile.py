@@ -61,7 +61,7 @@ def test_show_lists_functions_or_folded_stacks() -> None:
     assert sum(int(line.rpartition(" ")[2]) for line in folded) == 593
 
 
-@pytest.mark.parametrize("content", [b"403 Forbidden", gzip.compress(b"\x0f")])
+@pytest.mark.parametrize("content", [b"403 Forbidden", gzip.compress(b"\x0f", mtime=0)])
 def test_a_file_that_is_no_profile_is_named(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "a.pb.gz"
     file.write_bytes(content)

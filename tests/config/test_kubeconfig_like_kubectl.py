@@ -36,7 +36,7 @@ DIALLED = ("connection refused", "was refused", "proxyconnect", "socks connect")
 ASKED = ("executable", "fork/exec")
 """It accepted the configuration and went for its plugin, which is not there."""
 
-pytestmark = [pytest.mark.slow, pytest.mark.lab]
+pytestmark = [pytest.mark.slow, pytest.mark.lab, pytest.mark.no_cluster]
 
 
 @dataclass(frozen=True, slots=True)

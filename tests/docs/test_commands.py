@@ -9,9 +9,9 @@ from pathlib import Path
 
 import click
 
+from scripts.pages.names import names
 from stressor.main import stressor
 from tests.docs.commands import NOT_RUN, RUN_BY, shown
-from tests.docs.names import names
 from tests.paths import ROOT
 
 _COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
@@ -45,7 +45,7 @@ def test_every_command_in_the_docs_exists() -> None:
 
 def test_the_reference_is_what_help_prints() -> None:
     """By another process: a command that a test has called by itself has lost its `-h` for good."""
-    said = subprocess.check_output((sys.executable, "-m", "tests.docs.reference"), cwd=ROOT)
+    said = subprocess.check_output((sys.executable, "-m", "scripts.pages.reference"), cwd=ROOT)
     assert (ROOT / "docs" / "cli.md").read_bytes() == said, "make docs"
 
 

@@ -1,4 +1,4 @@
-"""What the docs have people type beside stressor, in real shells: `make evidence-docs`."""
+"""What the docs have people type beside stressor, in real shells: `make experiment NAME=docs`."""
 
 import os
 import re

@@ -1,5 +1,5 @@
 """Each command that the docs show on a line of its own, and each verb, typed on a bad night: there
-are two old runs, and nothing of the cluster answers. `make evidence-docs`.
+are two old runs, and nothing of the cluster answers. `make experiment NAME=docs`.
 
 What they print is a snapshot, with # for what differs from time to time. On a living cluster,
 tutorial and runbooks are run by tests/lab.

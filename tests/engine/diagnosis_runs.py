@@ -1,4 +1,4 @@
-"""The runs of `make evidence-diagnosis`: `stressor diagnose`, as an operator types it, against
+"""The runs of the `diagnosis` experiment: `stressor diagnose`, as an operator types it, against
 three real etcd members under load from a seed. In most of them nobody is wedged, and none may be
 called so; for contrast, in some one member is, under the same kinds of load."""
 

@@ -37,7 +37,7 @@ from tests.disks import frozen_disk, in_memory, slow_disk
 from tests.etcds import Etcds, Member, binary, issued, running_etcds
 from tests.sshd import Sshd, running_sshd
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(150)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(150)]
 HEAVY = ("kubernetes", "ansible", "ansible_runner", "rich", "pydantic", "sqlalchemy", "jinja2")
 BUDGET_S = 40.0
 """Twice as long as an operator waits: client, hosts and members share this machine."""

@@ -15,11 +15,9 @@ from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.engine.diagnosis_runs import RUNS, SEED, Case, cases, play
 from tests.etcd_loads import Ground, ground
 from tests.etcds import binary
-from tests.evidence import diagnosis_page
-from tests.paths import ROOT
 from tests.sshd import Sshd, running_sshd
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(240)]
 LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 """No new run is begun after that."""
 SAMPLED = tuple(case for case in cases() if case.number in (4, 11))
@@ -59,8 +57,6 @@ def test_evidence_diagnosis(sshd: Sshd, tmp_path: Path, record: Callable[[object
                 save_checkpoint(folder, "diagnosis", done)
     runs = [done[str(case)] for case in cases() if str(case) in done]
     record({"seed": SEED, "of": len(cases()), "runs": runs})
-    written = json.loads((ROOT / "docs" / "evidence" / "diagnosis.json").read_text())
-    (ROOT / "docs" / "diagnosis-evidence.md").write_text(diagnosis_page.render(written))
     assert [one["run"] for one in runs if one["accused"]] == []
     assert [one["run"] for one in runs if one["problem"]] == []
     assert sum(one["answered"] and one["wedge"] is None for one in runs) >= RUNS * 0.9

@@ -40,7 +40,7 @@ from tests.engine.ward import Ward
 from tests.etcds import Etcds, binary, running_etcds
 from tests.sshd import free_port, running_sshd
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 KEPT = {f"key-{number}": f"value-{number}" for number in range(20)}
 VALUE = base64.b64encode(os.urandom(1_000_000)).decode()
 

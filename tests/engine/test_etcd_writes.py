@@ -27,7 +27,7 @@ from tests.engine.test_host_load import STEP
 from tests.engine.ward import Ward
 from tests.etcds import Etcds, binary, running_etcds
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 
 @pytest.fixture

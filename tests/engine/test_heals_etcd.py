@@ -20,7 +20,7 @@ from tests.engine.ward import Ward
 from tests.etcd_loads import hand_over
 from tests.etcds import Member, binary, running_etcds
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(300)]
 PATIENT_S = 45.0
 """Members, hosts and recovery share this machine; a disk has to be seen hanging for a while."""
 

@@ -47,7 +47,7 @@ from tests.etcds import Etcds, Member, binary, running_etcds
 from tests.report.journals import Item, journal
 
 NAMES = ("n1", "n2", "n3")
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 
 @dataclass(frozen=True, slots=True)

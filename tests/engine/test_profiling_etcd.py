@@ -12,7 +12,7 @@ from stressor.profiles.decode import decode
 from stressor.remote.connect import connect_any
 from tests.etcds import binary, running_etcds
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(90)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]
 
 
 def recorded(folder: Path, *options: str) -> Profiled | Problem:

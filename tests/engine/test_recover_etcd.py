@@ -18,7 +18,7 @@ from tests.engine.recover_site import identity
 from tests.engine.ward import Ward
 from tests.etcds import Etcds, binary, running_etcds
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 KEY = {"key": "a2VwdA=="}
 

@@ -27,7 +27,7 @@ from tests.etcd_loads import hand_over
 from tests.etcds import Etcds, Member, binary, running_etcds
 from tests.sshd import alive
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 START = """\
 [ -s "$SITE/etcd.pid" ] && readlink "/proc/$(cat "$SITE/etcd.pid")/exe" >/dev/null && exit

@@ -36,7 +36,7 @@ from tests.etcd_loads import hand_over
 from tests.etcds import Etcds, Member, binary, running_etcds
 from tests.sshd import alive, free_port
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(170)]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 BUDGET_S = 40.0
 """Twice as long as an operator waits: client and members share this machine."""
 KEPT = b"what was acknowledged"

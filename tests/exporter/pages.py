@@ -36,7 +36,7 @@ def value(found: dict[Series, float], name: str, **labels: str) -> float | None:
 
 
 def mistakes(name: str) -> list[str]:
-    """What `promtool check metrics` would say of a name; `make evidence-prometheus` asks it."""
+    """What `promtool check metrics` would say of a name; the `prometheus` experiment runs it."""
     words = name.split("_")
     found = [f"{name}: `{word}` is abbreviated" for word in words if word in _ABBREVIATED]
     found += [f"{name}: ends in {end}" for end in _RESERVED if name.endswith(end)]

@@ -1,4 +1,4 @@
-"""Against a real Prometheus and a real node_exporter (`make evidence-prometheus`)."""
+"""Against a real Prometheus and a real node_exporter (`make experiment NAME=prometheus`)."""
 
 import json
 import shutil

@@ -249,8 +249,8 @@ def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(
             else:
                 client.send("3 kill test")
                 client.wait_for("3 ok kill")
-            # How soon is measured by `make evidence-abort-latency`: whoever is starved of the CPU
-            # himself, as this test may be, sees it late.
+            # The `abort-latency` experiment measures how soon. This test may itself be starved of
+            # CPU, and would see it late.
             assert eventually(lambda: load.pids == [])
             proof = parse(client.wait_for("! proof ", within_s=9))
             assert isinstance(proof, ProofLine)

@@ -1,4 +1,4 @@
-"""A store in a real PostgreSQL, which this test starts (`make evidence-postgres`)."""
+"""A store in a real PostgreSQL, which this test starts (`make experiment NAME=postgres`)."""
 
 import shutil
 import subprocess

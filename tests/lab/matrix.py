@@ -1,5 +1,6 @@
-"""The matrix of `make evidence-abort`: one part of Kubernetes away or frozen on every node, one way
-in which the load has to end, one kind of load; in half of the cases nothing else would end it.
+"""The matrix of the `abort` experiment: one part of Kubernetes away or frozen on every node,
+one way in which the load has to end, one kind of load; in half of the cases nothing else would
+end it.
 
 Each case is one real run. What it saw is a value, in docs/abort-evidence.md.
 """

@@ -52,6 +52,7 @@ def wait_until_hung(run: Run) -> float:
     raise AssertionError("the decider never fell silent")
 
 
+@pytest.mark.ci
 def test_i3_a_stopped_and_continued_run_starts_nothing(bed: Bed, launch: Launch) -> None:
     run = launch("cpu")
     run.wait_loading()

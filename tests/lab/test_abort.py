@@ -31,6 +31,7 @@ def disable_guards(bed: Bed, run: str) -> None:
         assert said == ["dead"], f"{host.name}: {said}"
 
 
+@pytest.mark.ci
 def test_the_minimum_acceptance(bed: Bed, launch: Launch) -> None:
     """API server and kubelet stopped everywhere, the run's process SIGKILLed in mid-fio, guards,
     dead-man and host timers disabled: abort itself must do the work, and prove it."""

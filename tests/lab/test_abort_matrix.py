@@ -1,6 +1,5 @@
 """Load is dead on every host that can be reached, whatever of Kubernetes is away or frozen."""
 
-import json
 import os
 import time
 from collections.abc import Callable
@@ -11,11 +10,9 @@ import pytest
 
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, save_checkpoint
-from tests.evidence import abort_page
 from tests.lab.bed import Bed, Run
 from tests.lab.conftest import launching
 from tests.lab.matrix import SEED, Case, cases, play, sample
-from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -45,8 +42,6 @@ def test_evidence_abort(bed: Bed, tmp_path: Path, record: Callable[[object], Non
             save_checkpoint(folder, "abort", done)
     played = [done[str(case)] for case in cases() if str(case) in done]
     record({"seed": SEED, "of": len(cases()), "cases": played})
-    written = json.loads((ROOT / "docs" / "evidence" / "abort.json").read_text())
-    (ROOT / "docs" / "abort-evidence.md").write_text(abort_page.render(written))
     assert [one["case"] for one in done.values() if one["problem"]] == []
 
 

@@ -11,7 +11,7 @@ from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
 from stressor.remote.connect import connect
 from tests.lab.bed import Bed, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(120), pytest.mark.ci]
 
 NODE = "node2"
 DEADLINE_S = 8.0

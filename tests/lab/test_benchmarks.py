@@ -50,6 +50,7 @@ def sleeps(bed: Bed, host: Host) -> str:
     return bed.ssh(host.name, "pgrep", "-fx", "sleep 53")
 
 
+@pytest.mark.ci
 def test_i5_what_a_benchmark_leaves_is_killed_and_it_can_be_armed_again(
     bed: Bed, guarded: Guarded
 ) -> None:

@@ -11,6 +11,7 @@ from tests.paths import ROOT
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
+@pytest.mark.ci
 def test_kubeadm_members_are_healthy_and_known_for_what_they_are(bed: Bed) -> None:
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     said = json.loads(done.stdout)
@@ -40,7 +41,7 @@ NAMED = {
 }
 """What a fault of one member may be called; docs/diagnosis.md has the table."""
 SAMPLED = random.Random(20261217).sample(sorted(NAMED), 1)
-"""What `make test-all` plays; `make evidence-diagnosis` plays all."""
+"""What `make test-all` plays; `make experiment NAME=diagnosis` plays all."""
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Real faults between a run and its cluster: `make evidence-faults`. After each the verdict is
+"""Real faults between a run and its cluster (the `faults` experiment). After each the verdict is
 true, the report agrees with it, and a clean-up leaves nothing."""
 
 import base64

@@ -71,6 +71,7 @@ def test_i2_the_entry_points_end_alone(bed: Bed) -> None:
 
 
 @pytest.mark.usefixtures("namespace")
+@pytest.mark.ci
 def test_i2_the_pods_deadline_alone(bed: Bed) -> None:
     job = built(bed, end_s=FAR_S)
     job["spec"]["template"]["spec"]["activeDeadlineSeconds"] = SOON_S
@@ -78,6 +79,7 @@ def test_i2_the_pods_deadline_alone(bed: Bed) -> None:
 
 
 @pytest.mark.usefixtures("namespace")
+@pytest.mark.ci
 def test_i2_the_jobs_deadline_alone(bed: Bed) -> None:
     job = built(bed, end_s=FAR_S)
     job["spec"]["activeDeadlineSeconds"] = SOON_S

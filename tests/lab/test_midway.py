@@ -1,4 +1,4 @@
-"""Each kind of load is aborted in its middle: `make evidence-midway`."""
+"""Each kind of load is aborted in its middle: `make experiment NAME=midway`."""
 
 import json
 import time

@@ -1,18 +1,16 @@
 """Nights in a row on the lab: kubelets that became slower are found, and little else is."""
 
-import json
 import os
 import time
 from collections.abc import Callable
 
 import pytest
 
+from scripts.pages import nightly as page
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, locate_checkpoint, save_checkpoint
-from tests.evidence import nightly_page as page
 from tests.lab.bed import Bed
 from tests.lab.nights import CORES, TAKES_S, figures, kubelets, planned, play, trouble
-from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 
@@ -37,13 +35,13 @@ def test_evidence_nightly(bed: Bed, record: Callable[[object], None]) -> None:
             assert not (why := trouble([*done.values()])), why
             if night["figures"]:
                 known = figures([*done.values()], store)
-                page.render({"date": "", "revision": "", "figures": known})
+                page.render({"date": "", "revision": "", "machine": "m", "figures": known})
     assert plan is None, "these are not all nights yet: call it again"
-    record(figures([*done.values()], store))
-    written = json.loads((ROOT / "docs" / "evidence" / "nightly.json").read_text())
-    (ROOT / "docs" / "nightly-evidence.md").write_text(page.render(written))
-    found = written["figures"]
+    found = figures([*done.values()], store)
+    record(found)
     assert [one.metric for one in page.slower(found) if one.confirmed is not None]
     wrong = [one.metric for one in page.wrong(found) if one.confirmed is not None]
     assert len(wrong) <= 1, wrong
-    assert [name for name in wrong if name not in page.WHY] == [], "say why: nightly_page.WHY"
+    assert [name for name in wrong if name not in page.WHY] == [], (
+        "add the reason to WHY in scripts/pages/nightly.py"
+    )

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from stressor.lab.flavours import Flavour
-from tests.evidence import recovery_page
 from tests.lab.bed import Bed
 from tests.lab.recovery import (
     RECOVER_LIMIT_S,
@@ -35,6 +34,7 @@ def known(bed: Bed) -> Iterator[Bed]:
     bed.settle()
 
 
+@pytest.mark.ci
 def test_a_quorum_of_dead_members_comes_back(known: Bed) -> None:
     """The other loss ends by R2, which `test_aftercare` sees at work."""
     seen = played(known, all_dead, by_recover, "kept")
@@ -63,7 +63,6 @@ def test_evidence_recovery(any_lab: Bed, record: Callable[[object], None]) -> No
     """Each flavour, each loss, the incident several times; and once as a playbook does it."""
     seen = [one for flavour in FLAVOURS for one in _flavour(any_lab, flavour)]
     record({"recoveries": seen})
-    recovery_page.write(ROOT)
     ours = [one for one in seen if one["by"] == "recover"]
     assert [one for one in ours if (one["quorum_s"] or RECOVER_LIMIT_S) > TARGET_S] == []
 

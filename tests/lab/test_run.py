@@ -26,6 +26,7 @@ def test_a_cpu_phase_runs_is_seen_and_is_proven_gone(bed: Bed, launch: Launch) -
     assert all(not bed.marked(host, run.name) for host in bed.load_hosts)
 
 
+@pytest.mark.ci
 def test_i1_no_load_when_one_guard_does_not_answer(bed: Bed, launch: Launch) -> None:
     """A guard's channel that is frozen between arming and start: refused, nothing started."""
     # Its silence is noticed after 3 s: the load must not be due before.
@@ -72,6 +73,7 @@ def freeze_channel(bed: Bed, host: str, run: str) -> str:
     return pid
 
 
+@pytest.mark.ci
 def test_complaint_13_a_breach_stops_the_disk_phase_within_three_seconds(
     bed: Bed, launch: Launch
 ) -> None:

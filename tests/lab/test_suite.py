@@ -7,18 +7,19 @@ from typing import Any
 
 import pytest
 
+from scripts.pages.results import format_provenance
 from stressor.config.phases import load_suite
 from stressor.core.needs import go_on
 from stressor.model import Verdict
 from stressor.report.phases import NOT_RUN
 from tests.lab.bed import Bed
 from tests.paths import ROOT
+from tests.provenance import collect_provenance
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 
 SUITE = ROOT / "phases" / "staging-full.yaml"
 PAGE = ROOT / "docs" / "example-scorecard.md"
-MADE = "Made by `make evidence-suite` on the [lab](lab.md); do not edit."
 LIMIT_S = 3 * 3600.0
 """Twice as long as the suite takes, for what has to be gone on with."""
 ENDED = (0, 6, 7, 99)
@@ -40,7 +41,8 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
             run.make_sure()
         print(run.name, code, flush=True)
         # After each run: an hour of measurements should not be lost with the next one.
-        PAGE.write_text(f"{page}\n{MADE}\n")
+        provenance = format_provenance("suite", collect_provenance())
+        PAGE.write_text(f"{page}\n{provenance}\nGenerated on the [lab](lab.md); do not edit.\n")
         assert code in ENDED, run.said()
         if not still_wanted(report):
             break

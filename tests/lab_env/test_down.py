@@ -11,7 +11,7 @@ import pytest
 
 from tests.lab_env.conftest import Lab, traces
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(4000)]
+pytestmark = [pytest.mark.lab(profile=None), pytest.mark.timeout(4000)]
 
 STOPS = ("hosts: usually", "kubeadm init", "kubeadm join of node2")
 """Progress lines after which `up` is killed: while booting, in init, in a join."""

@@ -1,4 +1,4 @@
-"""What the pressure of 500 pods costs a real Prometheus (`make evidence-psi`).
+"""What the pressure of 500 pods costs a real Prometheus (`make experiment NAME=psi`).
 
 No kubelet takes part: a page in cAdvisor's shape is made of the pressure files of 1,500 real
 cgroups, and to enable PSI is to put those on the page.

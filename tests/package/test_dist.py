@@ -1,4 +1,4 @@
-"""What `make dist` has made, away from the checkout: `make evidence-package`."""
+"""What `make dist` has made, away from the checkout: `make experiment NAME=package`."""
 
 import json
 import os

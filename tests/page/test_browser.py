@@ -1,4 +1,4 @@
-"""The report page in Chromium: `make evidence-page`. Writes the pictures in docs/pictures/."""
+"""The report page in Chromium (the `page` experiment). Writes the pictures in docs/pictures/."""
 
 import json
 import shutil
@@ -15,7 +15,6 @@ from stressor.journal import Journal
 from stressor.lab.simulated import header
 from stressor.report.page.render import render
 from stressor.testing.incident import incident
-from tests.evidence import sections
 from tests.live.test_screen import story
 from tests.live.test_verbs import append, written
 from tests.page.soak import soak
@@ -80,4 +79,3 @@ def test_evidence_page(tmp_path: Path, record: Callable[[object], None]) -> None
     seen = looked_at(soak(), tmp_path)
     assert seen["first_paint_s"] < 1.0
     record({key: seen[key] for key in ("size_bytes", "first_paint_s", "requests", "violations")})
-    sections.write("page")

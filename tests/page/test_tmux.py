@@ -1,4 +1,4 @@
-"""The screen in a real tmux, which has a socket of its own: `make evidence-page`."""
+"""The screen in a real tmux, which has a socket of its own: `make experiment NAME=page`."""
 
 import html
 import os

@@ -1,4 +1,4 @@
-"""What a run costs its own machine, by hosts and by hours: `make evidence-scale`."""
+"""What a run costs its own machine, by hosts and by hours: `make experiment NAME=scale`."""
 
 import os
 import subprocess
@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.evidence import sections
 from tests.scale.fleet import cost
 
 
@@ -23,7 +22,6 @@ def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> Non
     (tmp_path / "day").unlink()
     assert day.state_bytes < 1.5 * hour.state_bytes
     record({"costs": [asdict(one) for one in (hour, day, *costs)], "report": report})
-    sections.write("scale")
 
 
 def _reported(journal: Path) -> dict[str, float]:

@@ -1,5 +1,5 @@
 """Whole runs over real sshds and guards, a real etcd and a real API, ended by Ctrl-C:
-`make evidence-hosts`, `make evidence-soak`. No kubelet is there: marked processes on three hosts
+the `hosts` and `soak` experiments. No kubelet is there: marked processes on three hosts
 stand for the pods."""
 
 import os
@@ -30,7 +30,6 @@ from stressor.lifeline import journal_path
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
 from stressor.report.fold import fold
 from stressor.report.read import part
-from tests.evidence import sections
 from tests.lab.bed import wait_for
 from tests.scale.plane import Plane, plane
 
@@ -48,7 +47,6 @@ def test_evidence_hosts(record: Callable[[object], None], tmp_path: Path) -> Non
         # The most first: they are the likeliest to be too many for the machine.
         seen = [trial(api, tmp_path / f"hosts{count}", count, 20) for count in reversed(COUNTS)]
     record(seen[::-1])
-    sections.write("hosts")
 
 
 def test_evidence_soak(record: Callable[[object], None], tmp_path: Path) -> None:
@@ -65,7 +63,6 @@ def test_evidence_soak(record: Callable[[object], None], tmp_path: Path) -> None
     assert late["threads"] <= early["threads"]
     assert seen["journal_bytes"] < seen["foretold_bytes"]
     record(seen)
-    sections.write("soak")
 
 
 def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:

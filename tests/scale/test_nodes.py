@@ -1,5 +1,5 @@
 """Thousands of kwok nodes and as many pods, through a real API and scheduler:
-`make evidence-nodes`. Such a node has no sshd, so the parts of a run are called one by one."""
+the `nodes` experiment. Such a node has no sshd, so the parts of a run are called one by one."""
 
 import json
 import os
@@ -26,7 +26,6 @@ from stressor.engine.startups import CEILING, PODS, Startups
 from stressor.kube.base import Kube
 from stressor.model import Plan
 from tests.engine.test_start import Bench
-from tests.evidence import sections
 from tests.lab.bed import wait_for
 from tests.paths import ROOT
 from tests.scale.plane import Plane, plane
@@ -39,7 +38,6 @@ STAGES = ("node/fast/node-initialize", "pod/fast/pod-ready")
 @pytest.mark.timeout(1500)
 def test_evidence_nodes(record: Callable[[object], None], tmp_path: Path) -> None:
     record([trial(tmp_path / str(count), count) for count in (500, 2000)])
-    sections.write("nodes")
 
 
 def trial(folder: Path, count: int) -> dict[str, float]:

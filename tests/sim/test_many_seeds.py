@@ -1,4 +1,4 @@
-"""`make evidence-sim`: as many seeds as the time gives. The next call goes on after the last one,
+"""The `sim` experiment: as many seeds as the time gives. The next call goes on after the last one,
 if the commit is the same."""
 
 import os
@@ -11,7 +11,6 @@ import pytest
 
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, save_checkpoint
-from tests.evidence import sections
 from tests.mutants import MUTANTS, caught
 from tests.simulations import trial
 
@@ -37,4 +36,3 @@ def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
     mutants = {name: caught(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
     assert all(mutants.values()), mutants
     record({**done, "mutants": mutants})
-    sections.write("sim")

@@ -1,4 +1,4 @@
-"""Two virtual machines swap PSI by GRUB and real reboots (`make evidence-crossover`).
+"""Two virtual machines swap PSI by GRUB and real reboots (`make experiment NAME=crossover`).
 
 Emulation's noise is larger than what PSI costs. So one outcome has a known effect: a probe that
 prints 10 more where it can read the pressure.

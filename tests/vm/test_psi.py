@@ -1,5 +1,5 @@
 """A node of the lab that is a virtual machine with cgroup v2: drained, rebooted with PSI, and
-watched by a real Prometheus (`make evidence-psi`)."""
+watched by a real Prometheus (`make experiment NAME=psi`)."""
 
 import json
 from collections.abc import Callable, Iterator

@@ -65,7 +65,3 @@ def _said(thing: object) -> str:
 def _section(title: str, head: str, rows: Iterable[Row]) -> str:
     lines = "".join(f"| `{name}` | {' | '.join(map(str, rest))} |\n" for name, *rest in rows)
     return f"\n## {title}\n\n| {head} |\n|---|{'---|' * head.count('|')}\n{lines}"
-
-
-if __name__ == "__main__":
-    print(names(), end="")

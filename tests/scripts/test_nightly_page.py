@@ -1,4 +1,4 @@
-"""The nights of `make evidence-nightly`, played: with the product's own store, judgement and
+"""The nights of `make experiment NAME=nightly`, played: with the product's own store, judgement and
 report, and a cluster made of chance."""
 
 import json
@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from scripts.pages import nightly as page
 from stressor.cli import nights_store
 from stressor.core.changepoint import Rules
 from stressor.core.past import PastPhase, PastRun
@@ -16,7 +17,6 @@ from stressor.history.store import open_store
 from stressor.model import Verdict
 from stressor.report import night as report
 from stressor.report.changepoints import Context
-from tests.evidence import nightly_page as page
 from tests.history.runs import figure, run
 from tests.lab.nights import CORES, LEAST_SLOW, QUIET, Night, Plan, figures, kept, planned, trouble
 
@@ -67,7 +67,9 @@ def nights(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[Night], Path]
         found.append(played(store, len(found), plan, vain=len(found) == 4))
         assert trouble(found) == ""
         if found[-1]["figures"]:
-            page.render({"date": "", "revision": "", "figures": figures(found, store)})
+            page.render(
+                {"date": "", "revision": "", "machine": "m", "figures": figures(found, store)}
+            )
     return found, store
 
 
@@ -86,7 +88,7 @@ def test_the_first_nine_nights_judge_nothing(nights: tuple[list[Night], Path]) -
 
 def test_the_page_says_what_was_found_and_what_was_not(nights: tuple[list[Night], Path]) -> None:
     found = figures(*nights)
-    shown = page.render({"date": "2026-12-22", "revision": "abc", "figures": found})
+    shown = page.render({"date": "2026-12-22", "revision": "abc", "machine": "m", "figures": found})
     assert "**1 metrics of the kubelet's own work were confirmed" in shown
     assert "Of the 4 others, which nothing had changed, **0 were suspected for a night" in shown
     row = f"| {LEG} | 3 | 8 | 1 | 2 |"
@@ -97,7 +99,7 @@ def test_the_page_says_what_was_found_and_what_was_not(nights: tuple[list[Night]
     lied = {**found, "nights": [*found["nights"][:5], early, *found["nights"][6:-1], late]}
     (wrong,) = page.wrong(lied)
     assert (wrong.metric, wrong.first, wrong.suspected) == (CALM[0], 5, 6)
-    shown = page.render({"date": "", "revision": "", "figures": lied})
+    shown = page.render({"date": "", "revision": "", "machine": "m", "figures": lied})
     assert f"- **confirmed**: {CALM[0]}, 1 -> 2 from run 6 on. Why: not explained yet." in shown
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from scripts.pages.results import format_provenance
 from stressor.core.tonight import MOVES
 from stressor.report.lines import number
 
@@ -21,12 +22,12 @@ that the page shows."""
 HEAD = """\
 # Nightly: the evidence
 
-Made by `make evidence-nightly` on {date}, from revision {revision}; do not edit. Each call goes on
-where the last one stopped.
+{provenance}
+This page is generated; do not edit. A second call at the same commit resumes.
 
 `stressor nightly phases/smoke.yaml` ran {quiet} times in a row on the [lab](lab.md) with nothing
 changed, and then {slow} times with kubelets that had {cores} of a core each. Nights were minutes
-apart, on two cores that carry three nodes: whatever else these did shows.
+apart, on one machine that carries three nodes, so any other work on it shows.
 
 - **{slower} metrics of the kubelet's own work were confirmed to have become worse.**
 - Of the {others} others, which nothing had changed, **{suspected} were suspected for a night, and
@@ -108,8 +109,7 @@ def render(document: Mapping[str, Any]) -> str:
     slow = [f"{night['cores']:g}" for night in figures["nights"] if night["cores"]]
     false = wrong(figures)
     head = HEAD.format(
-        date=document["date"],
-        revision=document["revision"],
+        provenance=format_provenance("nightly", document),
         quiet=len(figures["nights"]) - len(slow),
         slow=len(slow),
         cores=" or ".join(dict.fromkeys(slow)) or "any part",

@@ -1,8 +1,8 @@
-"""The page of `make evidence-abort`, from figures."""
+"""The page of `make experiment NAME=abort`, from figures."""
 
 import itertools
 
-from tests.evidence.abort_page import render
+from scripts.pages.abort import render
 
 HELD = {
     "case": "etcd-frozen",
@@ -22,7 +22,9 @@ BROKEN = {**HELD, "case": "etcd-stopped", "frozen": False, "problem": "load live
 
 def test_what_did_not_hold_is_said_and_counts_in_no_figure() -> None:
     figures = {"of": 80, "cases": [HELD, BROKEN]}
-    page = render({"date": "2026-12-17", "revision": "abc", "figures": figures}).splitlines()
+    page = render(
+        {"date": "2026-12-17", "revision": "abc", "machine": "m", "figures": figures}
+    ).splitlines()
     assert any("2 of 80" in " ".join(pair) for pair in itertools.pairwise(page))
     assert "| threshold | 2 | 1 | 1.2 s | 1.2 s |" in page
     seen = "6 | 1.2 s | 99 | summary   stopped / every host proven clean |"

@@ -1,15 +1,16 @@
 """docs/recovery-evidence.md, made from docs/evidence/recovery.json."""
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 from statistics import median
 from typing import Any
+
+from scripts.pages.results import format_provenance
 
 HEAD = """\
 # Recovery: the evidence
 
-Made by `make evidence-recovery` on {date}, from revision {revision}; do not edit.
+{provenance}
+This page is generated; do not edit.
 
 Each figure is from real recoveries on the [lab](lab.md): three nodes of Kubernetes, their quorum
 lost, then one `stressor recover --confirm`. The clock runs from that command to the first read that
@@ -23,16 +24,10 @@ stop, end and start host by host. In field report 003 people needed 75 minutes.
 """
 
 
-def write(root: Path) -> None:
-    """Make the page of the evidence in `root` anew."""
-    document = json.loads((root / "docs" / "evidence" / "recovery.json").read_text())
-    (root / "docs" / "recovery-evidence.md").write_text(render(document))
-
-
 def render(document: Mapping[str, Any]) -> str:
     """The page for an evidence document."""
     seen = document["figures"]["recoveries"]
-    head = HEAD.format(date=document["date"], revision=document["revision"])
+    head = HEAD.format(provenance=format_provenance("recovery", document))
     return head + "\n".join(_rows(seen)) + "\n"
 
 

@@ -1,14 +1,14 @@
 """The measured parts of docs/reliability.md and docs/scale.md, from docs/evidence/."""
 
-import json
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from bench.section import placed
+from scripts import ROOT
+from scripts.pages.curves import Curve, drawn
+from scripts.pages.results import format_provenance, load_result
 from stressor.report.markdown import table
-from tests.evidence.curves import Curve, drawn
-from tests.paths import ROOT
 
 
 def _sim(seen: dict[str, Any]) -> Iterator[str]:
@@ -85,7 +85,7 @@ def _cost(
 
 def _page(seen: dict[str, Any]) -> Iterator[str]:
     yield f"An hour of 10 hosts, all signals as noise: {seen['size_bytes'] / 2**20:.2f} MiB,"
-    yield f"first paint in Chromium on two cores after {seen['first_paint_s']:.2f} s,"
+    yield f"first paint in Chromium after {seen['first_paint_s']:.2f} s,"
     yield f"{len(seen['requests'])} requests, {len(seen['violations'])} findings of axe."
 
 
@@ -133,8 +133,8 @@ SECTIONS: Mapping[str, tuple[str, Callable[[Any], Iterator[str]]]] = {
 def page(name: str) -> tuple[Path, str]:
     """The page that shows the evidence `name`, and how it has to read."""
     stem, lines = SECTIONS[name]
-    evidence = _evidence(name)
-    made = f"\nMeasured {evidence['date']} by `make evidence-{name}`.\n"
+    evidence = load_result(name)
+    made = f"\n{format_provenance(name, evidence)}\n"
     if name in PICTURES:
         made = f"\n![Curves of the table above](pictures/cost-{name}.svg)\n{made}"
     path = ROOT / "docs" / f"{stem}.md"
@@ -146,13 +146,4 @@ def page(name: str) -> tuple[Path, str]:
 def picture(name: str) -> tuple[Path, str]:
     """The same of its curves."""
     path = ROOT / "docs" / "pictures" / f"cost-{name}.svg"
-    return path, PICTURES[name](_evidence(name)["figures"])
-
-
-def write(name: str) -> None:
-    for path, text in (page(name), *([picture(name)] if name in PICTURES else [])):
-        path.write_text(text)
-
-
-def _evidence(name: str) -> dict[str, Any]:
-    return dict(json.loads((ROOT / "docs" / "evidence" / f"{name}.json").read_text()))
+    return path, PICTURES[name](load_result(name)["figures"])

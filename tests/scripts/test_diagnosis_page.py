@@ -1,13 +1,13 @@
-"""The page of `make evidence-diagnosis`, from figures; and the load that it is about."""
+"""The page of `make experiment NAME=diagnosis`, from figures; and the load that it is about."""
 
 from collections import Counter
 from random import Random
 
 import pytest
 
+from scripts.pages.diagnosis import render
 from tests.engine.diagnosis_runs import RUNS, SICK, WEDGED_RUNS, Wedge, cases, judged
 from tests.etcd_loads import BOUNDS, Kind, drawn
-from tests.evidence.diagnosis_page import render
 
 WELL = {
     "run": "0: slow fsyncs n1: 1.2 s at most",
@@ -42,7 +42,7 @@ def test_who_was_wrongly_accused_is_named() -> None:
 
 def _document(*runs: object) -> dict[str, object]:
     figures = {"seed": 1, "of": 120, "runs": list(runs)}
-    return {"date": "2026-12-17", "revision": "abc", "figures": figures}
+    return {"date": "2026-12-17", "revision": "abc", "machine": "m", "figures": figures}
 
 
 def test_load_is_the_same_each_time_and_bounded() -> None:

@@ -5,11 +5,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any
 
+from scripts.pages.results import format_provenance
+
 HEAD = """\
 # Diagnosis: the evidence
 
-Made by `make evidence-diagnosis` on {date}, from revision {revision}; do not edit. {played} of {of}
-runs were made, drawn from seed {seed}; each call goes on where the last one stopped. {again} times
+{provenance}
+This page is generated; do not edit. {played} of {of}
+runs were made, drawn from seed {seed}; a second call at the same commit resumes. {again} times
 the machine was too busy for any answer: that is neither right nor wrong, and the next call asks
 again.
 
@@ -30,8 +33,7 @@ def render(document: Mapping[str, Any]) -> str:
     answered = [one for one in runs if one["answered"]]
     healthy = sum(one["wedge"] is None for one in answered)
     head = HEAD.format(
-        date=document["date"],
-        revision=document["revision"],
+        provenance=format_provenance("diagnosis", document),
         seed=document["figures"]["seed"],
         played=len(runs),
         of=document["figures"]["of"],

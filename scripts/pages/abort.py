@@ -4,11 +4,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any
 
+from scripts.pages.results import format_provenance
+
 HEAD = """\
 # Abort: the evidence
 
-Made by `make evidence-abort` on {date}, from revision {revision}; do not edit. {played} of {of}
-cases were played; each call goes on where the last one stopped.
+{provenance}
+This page is generated; do not edit. {played} of {of}
+cases were played; a second call at the same commit resumes.
 
 Each line is a real run on the [lab](lab.md): three nodes of Kubernetes, load on two of them. A part
 of Kubernetes was stopped or frozen on all three nodes in mid-load; the load was seen alive; then it
@@ -26,8 +29,7 @@ def render(document: Mapping[str, Any]) -> str:
     """The page for an evidence document: a summary for each reason, then every case."""
     cases = document["figures"]["cases"]
     head = HEAD.format(
-        date=document["date"],
-        revision=document["revision"],
+        provenance=format_provenance("abort", document),
         played=len(cases),
         of=document["figures"]["of"],
     )

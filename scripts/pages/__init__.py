@@ -1,0 +1,1 @@
+"""Generators of doc pages. `python -m scripts.pages` rewrites all of them."""

@@ -1,0 +1,11 @@
+"""Rewrite the generated pages under docs/."""
+
+from scripts import ROOT
+from scripts.pages.generate import render_result_pages
+from scripts.pages.names import names
+from scripts.pages.reference import reference
+
+(ROOT / "docs" / "cli.md").write_text(reference())
+(ROOT / "docs" / "names.md").write_text(names())
+for path, text in render_result_pages():
+    path.write_text(text)
