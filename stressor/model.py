@@ -398,6 +398,7 @@ class Step:
     "run cluster suite baseline_s steps guarded sources periods_s deadline_s namespace image",
     "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
     "levels",
+    tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
 class Plan:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import fields
 from typing import Any, get_args
 
+from stressor import wire
 from stressor.config import schema, values
 from stressor.core.effects import Effect
 from stressor.core.events import Event
@@ -30,7 +31,7 @@ def names() -> str:
     variables = {"a host": values.HOST_VARIABLES, "the cluster": values.CLUSTER_VARIABLES}
     read = ((name, of, _said(one)) for of, some in variables.items() for name, one in some.items())
     kinds = ((w.KIND, ", ".join(f"`{k}: {v}`" for k, v in w.DEFAULTS.items())) for w in WORKLOADS)
-    records = (*_records(Event, "event."), *_records(Effect, "effect."))
+    records = (*_list_journal_records(Event, "event"), *_list_journal_records(Effect, "effect"))
     signals = ((one.name, f"{one.period_s:g} s", one.meaning) for one in SIGNALS)
     codes = ((int(code), meaning) for code, meaning in MEANINGS.items())
     return HEAD + "".join(
@@ -53,9 +54,15 @@ def _keys() -> Iterator[Row]:
             yield place + key, "yes" if field.is_required() else ""
 
 
-def _records(union: Any, family: str = "") -> Iterator[Row]:
+def _list_journal_records(union: Any, family: str) -> Iterator[Row]:
     for kind in get_args(union):
-        yield family + kind.__name__, ", ".join(f"`{f.name}`" for f in fields(kind)), _said(kind)
+        keys = ", ".join(f"`{field.key}`" for field in wire.get_fields(kind))
+        yield f"{family}.{wire.DECLARATIONS[kind].tag}", keys, _said(kind)
+
+
+def _records(union: Any) -> Iterator[Row]:
+    for kind in get_args(union):
+        yield kind.__name__, ", ".join(f"`{f.name}`" for f in fields(kind)), _said(kind)
 
 
 def _said(thing: object) -> str:
