@@ -30,6 +30,7 @@ from stressor.workloads.gates import slow_fsync_s
 @click.command()
 @click.argument("phasefile", required=False, type=PHASE_FILE)
 @click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
+@click.option("--phases", metavar="NAME,NAME", help="Only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Only this check; may be repeated.")
 @click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
 @click.option("--script", is_flag=True, help="Print what playbooks/host-audit.yml runs, and end.")
@@ -38,6 +39,7 @@ from stressor.workloads.gates import slow_fsync_s
 def preflight(
     phasefile: Path | None,
     inventory: str | None,
+    phases: str | None,
     only: tuple[str, ...],
     election_timeout: float | None,
     script: bool,
@@ -46,7 +48,7 @@ def preflight(
 ) -> None:
     """Ask hosts and API whether load may start, and whether it could be stopped.
 
-    With PHASEFILE (or a plan file) also what only its load needs: storage, quotas, images.
+    With PHASEFILE (or a plan file) also what only its load needs: storage, quotas, images, taints.
     Nothing is started, and nothing changed but the lifeline file and the abort script of this
     machine. Exit 3 with any failure; warnings do not count.
     """
@@ -58,7 +60,7 @@ def preflight(
     if unknown_names:
         known = ", ".join(sorted(NAMES))
         raise ConfigError((f"no check is called {', '.join(unknown_names)}; there are: {known}",))
-    site = _site(phasefile, inventory, election_timeout)
+    site = _site(phasefile, inventory, phases, election_timeout)
     hosts = site.hosts
     for text in site.notes:
         click.echo(f"NOTE  {text}", err=True)
@@ -77,7 +79,8 @@ def preflight(
     named = (*(host.name for host in hosts.hosts), *(f.host for f in findings if f.host))
     names = tuple(dict.fromkeys(named))
     commands = tuple(line for host in hosts.hosts for line in by_hand(host))
-    load = "PHASEFILE" if phasefile is None else shlex.quote(str(phasefile))
+    selection = Asked(phases=phases).words()
+    load = "PHASEFILE" if phasefile is None else shlex.join((str(phasefile), *selection))
     recover = "" if site.plan is None else rule(site.plan.recover_s)
     result = shown.Preflight(hosts.cluster, names, tuple(findings), took_s, load, commands, recover)
     render = {"text": shown.ending, "json": shown.as_json, "junit": shown.as_junit}[output]
@@ -96,12 +99,16 @@ class _Site:
     notes: tuple[str, ...] = ()
 
 
-def _site(path: Path | None, inventory: str | None, election_timeout: float | None) -> _Site:
+def _site(
+    path: Path | None, inventory: str | None, phases: str | None, election_timeout: float | None
+) -> _Site:
     if path is None:
+        if phases is not None:
+            raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
         given = {"election_timeout": election_timeout}
         chosen = settings(os.environ, inventory_flag=inventory, flags=given)
         hosts = open_inventory(chosen.inventory_path)
         return _Site(hosts, chosen.election_timeout_s, notes=chosen.notes)
-    asked = Asked(inventory, election_timeout_s=election_timeout)
+    asked = Asked(inventory, election_timeout_s=election_timeout, phases=phases)
     found = open_source(path, asked, os.environ)
     return _Site(found.inventory, found.election_timeout_s, found.suite, found.plan, found.notes)

@@ -41,7 +41,7 @@ _PULL_THROTTLED = "pull QPS exceeded"
 _NAMESPACE_NOT_READY = re.compile(r"error looking up service account|status unknown for quota")
 
 _FIX_TAINT = (
-    "add the node's taint to `tolerations` in the phase, remove the taint, or use another node "
+    "add the node's taint to `tolerations` in the phase, or use another node "
     "(kubectl describe node lists taints)"
 )
 _FIX_CORDON = "uncordon the node (kubectl uncordon), or use another node"

@@ -110,3 +110,31 @@ def test_a_name_that_is_no_check_is_a_mistake(tmp_path: Path) -> None:
     done = run(*argv, "--only", "clok", state=tmp_path)
     assert done.returncode == 2
     assert "no check is called clok; there are: " in done.stderr
+
+
+@pytest.fixture
+def sshd(tmp_path):
+    with running_sshd(tmp_path / "sshd") as server:
+        yield server
+
+
+@pytest.mark.ssh
+def test_phases_option_leaves_out_a_phase_that_lacks_hosts(tmp_path, sshd):
+    suite = tmp_path / "p.yaml"
+    suite.write_text(
+        "suite: s\nphases:\n"
+        "  - {name: a, kind: cpu, hold: 5s, deadline: 30s, placement: {role: control_plane}}\n"
+        "  - {name: b, kind: cpu, hold: 5s, deadline: 30s, placement: {role: worker}}\n"
+    )
+    path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
+    path.write_text(path.read_text().replace("vars: {", "vars: {stressor_load_image: r.test/i, "))
+
+    def preflight(*args):
+        options = ("--inventory", str(path), "--only", "bystanders", *args)
+        return run(sys.executable, "-m", "stressor", "preflight", *options, state=tmp_path)
+
+    assert "leave the phase out with --phases a" in preflight(str(suite)).stderr
+    result = preflight(str(suite), "--phases", "a")
+    assert result.returncode == 0, result.stderr
+    assert result.stdout.rstrip().endswith("--phases a")
+    assert "--phases needs a phase file" in preflight("--phases", "a").stderr
