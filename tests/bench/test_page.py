@@ -73,3 +73,12 @@ def test_a_section_replaces_only_the_text_between_its_markers():
     assert written.startswith("before\n")
     assert written.endswith("\nafter\n")
     assert placed("no markers", "abort", "new\n") is None
+
+
+def test_the_abort_latency_is_quoted_as_recorded():
+    record = json.loads((results.ROOT / "docs/evidence/abort-latency.json").read_text())
+    median_s, runs_s = record["figures"]["median_s"], record["figures"]["abort_latency_s"]
+    page = results.PAGE.read_text()
+    assert f"| {median_s} s | {min(runs_s)} to {max(runs_s)} s |" in page
+    assert f"| {record['revision']} | {record['date']} |" in page
+    assert f"{median_s:.1f} s from a breach" in (results.ROOT / "README.md").read_text()
