@@ -183,6 +183,7 @@ def prepare(line: str, desk: Path) -> None:
 def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
     prepare(line, desk)
     text = said(line, desk)
+    assert not text.startswith("exit 127\n"), "/tmp is hidden here: use a checkout outside it"
     assert text.startswith("exit 2\n") == (line in HOPELESS), text
     assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
     # Hosts answer in any order, and the ways of a drill end in any.
