@@ -16,7 +16,7 @@ ONLY :=
 SELECT = not evidence$(if $(ONLY), and $(ONLY))
 # These tests mostly wait, so there are more workers than cores.
 SYSTEM_WORKERS := 4
-ETCD_WORKERS := 0
+ISOLATED_WORKER := popen//python=scripts/pid-namespace.sh $(VENV)/python
 
 help: ## This list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 20
@@ -54,13 +54,14 @@ test-fast: ## Tier 1: tests without a marker, on all cores
 	$(PYTEST) -n auto --dist worksteal -m "not (lab or ssh or slow or evidence)"
 
 test-system: ## Tier 2: slow tests and those with a real sshd, in parallel (root)
-	$(PYTEST) -n $(SYSTEM_WORKERS) --dist worksteal -m "(ssh or slow) and not lab and not serial and $(SELECT)"
+	$(PYTEST) --tx '$(SYSTEM_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
+		-m "(ssh or slow) and not lab and not serial and $(SELECT)"
 
 test-serial: ## Tier 3: those of them that need the machine to themselves (root)
 	$(PYTEST) -m "serial and not lab and $(SELECT)"
 
 test-etcd: lab-build ## Tier 4: tests with the lab's etcd and kubectl binaries, without a cluster (root)
-	$(PYTEST) -n $(ETCD_WORKERS) -m "lab and no_cluster and $(SELECT)"
+	$(PYTEST) -m "lab and no_cluster and $(SELECT)"
 
 test-lab: lab-build ## Tier 5: tests on the lab's Kubernetes; takes the lab down, also after a failure (root)
 	trap 'exit 130' INT TERM HUP; trap '$(VENV)/stressor lab down || exit' EXIT; \

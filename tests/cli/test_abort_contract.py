@@ -123,6 +123,8 @@ def test_a_dropped_phone_session_stops_no_abort(state: Path) -> None:
     assert "exit 4" in log_of(state)
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_the_log_is_named_and_holds_what_was_said(state: Path) -> None:
     done = run(*ABORT, "--budget", "1", state=state)
     assert done.returncode == 4
@@ -135,6 +137,8 @@ def test_the_log_is_named_and_holds_what_was_said(state: Path) -> None:
     assert all(len(line) <= 64 and line.isascii() for line in lines)
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_a_disk_that_takes_no_log_is_said_and_stops_nothing(state: Path) -> None:
     (state / "aborts").write_text("in the way")
     done = run(*ABORT, "--budget", "1", state=state)
@@ -180,6 +184,8 @@ def test_a_slow_reader_of_a_non_blocking_pipe_gets_all_of_it() -> None:
         assert sink.failure is None
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_complaint_25_ctrl_c_gives_the_verdict_of_now(state: Path) -> None:
     with subprocess.Popen(
         (*ABORT, "--budget", "60"), env=env(state), stdout=subprocess.PIPE, text=True
@@ -215,6 +221,8 @@ def at_s(said: str, text: str) -> float:
     return float(line.split("s ", 1)[0])
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_a_frozen_run_delays_the_cold_kill_by_its_head_start_only(state: Path) -> None:
     path = socket_path(state / "runs" / RUN / "journal.jsonl")
     with socket.socket(socket.AF_UNIX) as frozen:
@@ -226,6 +234,8 @@ def test_a_frozen_run_delays_the_cold_kill_by_its_head_start_only(state: Path) -
     assert 0.4 < at_s(done.stdout, "new logins to all 1 hosts") < 2.5
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_a_dead_runs_socket_costs_nothing(state: Path) -> None:
     path = socket_path(state / "runs" / RUN / "journal.jsonl")
     with socket.socket(socket.AF_UNIX) as dead:
@@ -235,6 +245,8 @@ def test_a_dead_runs_socket_costs_nothing(state: Path) -> None:
     assert at_s(done.stdout, "new logins to all") < gone + 0.4
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_a_guards_proof_stands_where_no_login_comes_through_and_says_so(state: Path) -> None:
     proof = HostProof("node1", HostState.STOPPED, 5, (), 0.0)
     with playing_run(state) as control:
@@ -277,6 +289,7 @@ def test_print_commands_shows_what_to_paste_and_does_nothing(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
+@pytest.mark.serial
 def test_the_first_line_comes_about_as_soon_as_the_help(state: Path) -> None:
     """150 ms on a quiet machine, as `--help`; here their ratio is compared, best of five each, in
     turns: whoever else is busy meanwhile keeps up both."""

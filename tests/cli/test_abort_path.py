@@ -46,6 +46,7 @@ def test_i6_a_real_abort_imports_nothing_heavy(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.serial
 def test_abort_help_answers_at_once(tmp_path: Path) -> None:
     """Within 150 ms on a machine that is at rest. That is about twice what Python needs there to
     import click, and so it is on a busy one: the ratio is compared, of the middle ones of five, in

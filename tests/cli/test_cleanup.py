@@ -20,6 +20,7 @@ from stressor.workloads.job import namespace_manifests
 from tests.cli.child import run
 from tests.contract.kube.conftest import serve
 
+pytestmark = [pytest.mark.slow, pytest.mark.ci]
 HEAD = ["schema_version", "verdict", "exit_code", "next_command"]
 DEAD_END = Host("node1", (Route("127.0.0.1", 1),))
 CLEAN = Outcome("c", "r1", {"node1": None}, 3, ())
@@ -136,7 +137,6 @@ def test_a_run_that_cleans_up_after_itself_keeps_its_lock(desk: Desk) -> None:
     assert kube.read_lease(deadline_s=5.0) is None
 
 
-@pytest.mark.slow
 def test_complaint_11_a_run_is_kept_on_file_while_its_load_may_live(desk: Desk) -> None:
     desk.knows("node1")
     for words in (("abort", "--budget", "1"), ("cleanup",)):

@@ -47,12 +47,16 @@ def test_abort_warns_of_the_file_it_read_not_of_the_name_in_it(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o400])
+@pytest.mark.slow
+@pytest.mark.ci
 def test_a_private_file_gets_no_warning(tmp_path: Path, mode: int) -> None:
     lifeline.write(tmp_path, Lifeline("c", 1.0, ())).chmod(mode)
     assert "WARNING" not in _stressor("abort", "--budget", "1", state=tmp_path).stdout
     assert "WARNING" not in _run_with_mistakes(tmp_path).stderr
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_run_warns_with_the_path_on_stderr(tmp_path: Path) -> None:
     path = lifeline.write(tmp_path, Lifeline("c", 1.0, ()))
     path.chmod(0o660)

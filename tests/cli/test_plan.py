@@ -9,6 +9,7 @@ import pytest
 from stressor.workloads import disk
 from tests.cli.child import run
 
+pytestmark = [pytest.mark.slow, pytest.mark.ci]
 HERE = Path(__file__).parent
 CPU = """\
 suite: s

@@ -128,12 +128,16 @@ def check_run_and_readers(path, monkeypatch, verdict, code):
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.slow
+@pytest.mark.ci
 def test_readers_agree_with_the_run(ending, path, monkeypatch):
     items, verdict, code = ENDINGS[ending]
     path.write_bytes(journals.raw([RULES, *items]))
     check_run_and_readers(path, monkeypatch, verdict, code)
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_readers_agree_with_a_run_that_passed(path, monkeypatch):
     path.write_bytes(b"".join(read_passed_run()))
     check_run_and_readers(path, monkeypatch, "pass", 0)

@@ -162,6 +162,8 @@ def test_all_that_may_be_fenced_are_and_nobody_else(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["silent"]
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_a_fence_command_that_a_disk_does_not_give_is_not_waited_for(tmp_path: Path) -> None:
     hosts = [host("n1", fence=("true",)), host("n2", fence=(str(tmp_path / "stuck"),))]
     proofs = {one.name: proof(HostState.UNREACHABLE, one.name) for one in hosts}

@@ -17,7 +17,7 @@ from stressor.model import Host, Role
 from stressor.remote.connect import connect
 from tests.sshd import running_sshd
 
-pytestmark = [pytest.mark.ssh, pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.ssh, pytest.mark.slow, pytest.mark.timeout(120), pytest.mark.serial]
 HOSTS = 50
 PER_SSHD = 13
 LIMIT_S = 30.0

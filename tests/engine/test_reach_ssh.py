@@ -98,6 +98,7 @@ def sweep(hosts: Sequence[Host], budget_s: float) -> Iterator[Line]:
     return swept.run(tuple(hosts), "rtest", "test", 0.0)
 
 
+@pytest.mark.serial
 def test_two_frozen_hosts_add_nothing_to_a_cold_sweep(tmp_path: Path, transport: Transport) -> None:
     """Every healthy host is proven before the first word about a frozen one, and about as soon as
     without them."""
@@ -146,6 +147,7 @@ def proofs(fleet: Fleet, events: EventQueue, count: int) -> tuple[list[str], flo
     return found, time.monotonic() - began_s
 
 
+@pytest.mark.serial
 def test_two_frozen_hosts_add_nothing_to_an_armed_kill(
     tmp_path: Path, transport: Transport
 ) -> None:
@@ -160,6 +162,7 @@ def test_two_frozen_hosts_add_nothing_to_an_armed_kill(
         assert healthy_s < 3.0 * all_s + 1.0
 
 
+@pytest.mark.serial
 def test_a_frozen_first_route_costs_less_than_its_deadline(
     tmp_path: Path, transport: Transport
 ) -> None:

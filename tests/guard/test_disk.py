@@ -16,6 +16,7 @@ from tests.sshd import children
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.serial
 def test_i5_what_waits_for_a_dead_disk_is_a_survivor_until_the_disk_answers_complaint_19(
     state: Path, shell: Shell
 ) -> None:

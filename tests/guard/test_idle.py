@@ -98,6 +98,7 @@ def test_a_worker_alone_that_cannot_fork_kills_and_does_not_spin(state: Path, sh
         assert cpu_s(left) - before < 0.6
 
 
+@pytest.mark.serial
 def test_i10_an_idle_guard_costs_at_most_a_hundredth_of_a_core(state: Path) -> None:
     """The shell that AUTO takes; beat and sample once a second, as a run does."""
     run = fresh_run()
@@ -113,6 +114,7 @@ def test_i10_an_idle_guard_costs_at_most_a_hundredth_of_a_core(state: Path) -> N
         assert spent / 6 < 0.01 + 1 / TICKS_PER_S / 6
 
 
+@pytest.mark.serial
 def test_a_line_of_the_client_waits_for_no_look_at_the_watchers(state: Path, shell: Shell) -> None:
     """0.05 to 0.1 ms of main's CPU a line; with the looks it was 1 to 1.6 ms, and an order to kill
     stood behind them."""

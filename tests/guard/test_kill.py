@@ -24,6 +24,7 @@ def comm_of(pid: int) -> str:
         return ""
 
 
+@pytest.mark.serial
 def test_i5_a_marked_tree_is_stopped_with_proof_and_a_second_kill_finds_a_clean_host(
     state: Path, shell: Shell
 ) -> None:

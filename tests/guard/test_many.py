@@ -9,7 +9,7 @@ from stressor.guard.script import Shell, kill_argv
 from tests.guard.client import BOUND, cold_kill
 from tests.guard.trees import FREEZER, cgroup, eventually, fresh_run, tree
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.serial]
 MANY = 'i=0; while [ "$i" -lt 1000 ]; do sleep 50 & i=$((i + 1)); done; wait'
 
 

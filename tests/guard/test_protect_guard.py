@@ -20,7 +20,7 @@ from tests.guard.test_reading import SHELLS, functions
 from tests.guard.trees import cgroup, eventually, fresh_run, tree
 from tests.sshd import running_sshd
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.serial]
 
 CPU_V1 = Path("/sys/fs/cgroup/cpu")
 WEIGHT = CPU_V1 / "stressor-guard"

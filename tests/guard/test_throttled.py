@@ -37,6 +37,7 @@ def throttled(mount: Path) -> Iterator[tuple[Path, Path]]:
 
 
 @pytest.mark.parametrize("by_guard", [True, False], ids=["guard", "cold"])
+@pytest.mark.serial
 def test_load_behind_an_io_limit_dies_at_once(state: Path, shell: Shell, by_guard: bool) -> None:
     run, size = fresh_run(), LIMIT_BPS * OUTSTANDING_S
     with (

@@ -115,6 +115,7 @@ def test_i2_the_deadline_kills_whatever_beats_complaint_21(state: Path, shell: S
         assert client.ask("4 beat") == "4 err beat tripped deadline"
 
 
+@pytest.mark.serial
 def test_i2_lost_beats_kill_complaint_05(state: Path, shell: Shell) -> None:
     with armed_load(state, shell, beat_s=1.5) as (client, run, pids):
         start = time.monotonic()
@@ -271,6 +272,7 @@ def test_a_host_that_cannot_fork_is_scanned_without(state: Path, shell: Shell) -
         assert len(other.pids) == 8
 
 
+@pytest.mark.serial
 def test_i4_a_scan_that_hangs_is_unverified_and_does_not_stop_the_kill(
     state: Path, shell: Shell
 ) -> None:

@@ -66,6 +66,7 @@ def test_i2_beats_do_not_stand_in_for_the_tickers(state: Path, shell: Shell) -> 
 
 
 @at_once()
+@pytest.mark.serial
 def test_i4_only_the_order_that_hangs_is_unanswered(state: Path, shell: Shell) -> None:
     """A scan hangs for ever; an order given 1.4 s later has its own 2 s, and a new worker."""
     run = fresh_run()
@@ -84,6 +85,7 @@ def test_i4_only_the_order_that_hangs_is_unanswered(state: Path, shell: Shell) -
 
 
 @pytest.mark.parametrize("shell", [Shell.BUSYBOX])
+@pytest.mark.serial
 def test_i4_every_order_is_answered_within_its_time_however_many_hang(
     state: Path, shell: Shell
 ) -> None:

@@ -94,6 +94,8 @@ def test_every_turn_has_its_leader_and_the_first_one_gets_it_back() -> None:
 
 
 @pytest.mark.parametrize("first", range(0, 100, 20))
+@pytest.mark.slow
+@pytest.mark.ci
 def test_i3_no_seed_moves_a_leader_under_load_or_after_a_stop(first: int) -> None:
     for seed in range(first, first + 20):
         rng = random.Random(seed)

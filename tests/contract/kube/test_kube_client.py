@@ -91,6 +91,8 @@ def trickling() -> Iterator[tuple[str, list[int]]]:
     yield from peer(trickle)
 
 
+@pytest.mark.slow
+@pytest.mark.ci
 def test_complaint_39_a_silent_server_costs_the_deadline_once(
     silent: tuple[str, list[int]],
 ) -> None:

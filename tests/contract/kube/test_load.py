@@ -81,6 +81,7 @@ def test_any_status_is_an_answer(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.serial
 def test_a_watch_is_timed_until_it_begins_and_read_until_it_ends(tmp_path: Path) -> None:
     def watch(stream: ssl.SSLSocket) -> None:
         stream.sendall(HEAD)

@@ -131,6 +131,7 @@ def test_a_peer_that_does_not_read_blocks_nobody_and_is_gone_at_the_limit(remote
 
 
 @pytest.mark.ssh
+@pytest.mark.serial
 def test_sends_to_a_frozen_session_return_at_once(
     own_sshd: Sshd, transport: Transport, opened: Callable[[Host], Remote]
 ) -> None:
@@ -148,6 +149,7 @@ def test_sends_to_a_frozen_session_return_at_once(
 
 
 @pytest.mark.ssh
+@pytest.mark.serial
 def test_closing_a_channel_to_a_frozen_session_does_not_wait(
     own_sshd: Sshd, transport: Transport, opened: Callable[[Host], Remote]
 ) -> None:
