@@ -13,9 +13,10 @@ import pytest
 from pydantic import TypeAdapter
 
 import stressor
-from stressor import wire
+from stressor import lifeline, wire
 from stressor.core import effects, events, ladder
 from stressor.journal import encode, kind_of
+from tests.compat.workspace import RELEASE
 
 PACKAGE = Path(stressor.__file__).parent
 
@@ -136,6 +137,28 @@ def test_every_event_effect_and_decision_has_its_own_tag(union, declarations):
     tags = {cls: cls in declarations and declarations[cls].tag for cls in typing.get_args(union)}
     assert not [cls for cls, tag in tags.items() if not tag], "add @wire.names(..., tag=...)"
     assert len(set(tags.values())) == len(tags)
+
+
+def test_released_wire_names_are_still_declared(declarations):
+    """Also covers output that tests/compat cannot produce without a cluster."""
+    missing = []
+    for line in (RELEASE / "wire-names.txt").read_text().splitlines():
+        tag, _, keys = line.partition(":")
+        if not any(
+            tag in ("-", current.tag)
+            and [k for k in current.keys if k in keys.split()] == keys.split()
+            for current in declarations.values()
+        ):
+            missing.append(line)
+    assert missing == []
+
+
+def test_released_lifeline_file_is_rewritten_byte_for_byte(tmp_path):
+    released = RELEASE / "state" / "lifeline" / "lab.json"
+    content = lifeline.read(released)
+    assert lifeline.write(tmp_path, content).read_bytes() == released.read_bytes()
+    # As df6fafe computes it. Another digest would invalidate every recorded drill.
+    assert lifeline.access_of(content.hosts[0]) == "63ad685096d9ef98"
 
 
 def test_no_module_derives_a_format_from_python_names(sources):

@@ -1,0 +1,189 @@
+"""Commands whose JSON output is recorded in df6fafe/expected, by the name of the recording.
+
+    python -m tests.compat.cases PATH/TO/RELEASED/bin/stressor
+
+records them with the released program. To add a case, add a line here and record again.
+"""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+from tests.compat.workspace import RELEASE, TIMEOUT_S, open_workspace
+from tests.sshd import free_port
+
+COMMANDS = {
+    "report-passed": "report rc4e96a",
+    "report-breached": "report rac4853",
+    "report-unfinished": "report r0d7e25",
+    "report-killed": "report sf2f285",
+    "report-smoke": "report r85c974",
+    "report-density": "report rf4c44a",
+    "status": "status rac4853",
+    "compare": "compare rd59bf8 rd4803b",
+    "history-list": "history list",
+    "history-show-density": "history show _ --suite density",
+    "history-show-night": "history show _ --suite night",
+    "history-import": "history import --store new.db",
+    "changepoints": "changepoints --suite night",
+    "plan": "plan phases/demo-disk.yaml --inventory inventory.yaml",
+    "profile-diff": "profile diff profiles/before profiles/after",
+    "diagnose-unreachable": "diagnose",
+    "recover-unreachable": "recover",
+    "etcd-status-unreachable": "etcd status",
+    "etcd-defrag-unreachable": "etcd defrag",
+    "abort-unreachable": "abort --run rac4853 --budget 1",
+    "exit-codes": "exit-codes",
+}
+PHASE_FILES = sorted(path.name for path in RELEASE.glob("phases/*.yaml"))
+METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("phases/metrics/*.yaml"))
+STEP_KEYS = ("phase", "kind", "nodes", "params", "warm_up_s", "hold_s", "cool_down_s")
+
+
+def plan_phase_files(workspace):
+    """Return the exit code and the planned steps of every released phase file."""
+    options = ["--inventory", "inventory.yaml", "-o", "json"]
+    results = workspace.run_batch([["plan", f"phases/{name}", *options] for name in PHASE_FILES])
+    return {
+        name: summarize_plan(workspace.parse_output(*result))
+        for name, result in zip(PHASE_FILES, results, strict=True)
+    }
+
+
+def summarize_plan(output):
+    steps = [{key: step[key] for key in STEP_KEYS} for step in output["plan"]["steps"]]
+    return {"exit_code": output["process_exit_code"], "step_count": len(steps), "steps": steps}
+
+
+def query_metrics_profile(workspace, name):
+    """Return what `stressor metrics` reports when every series is constantly 2."""
+    with serve_fake_prometheus() as url:
+        times = ("--start", "2026-09-01T10:00:00Z", "--end", "2026-09-01T10:10:00Z")
+        output = workspace.run_json(
+            "metrics", f"phases/metrics/{name}.yaml", "--prometheus", url, *times
+        )
+    return json.loads(json.dumps(output).replace(url, "$URL"))
+
+
+class FakePrometheus(BaseHTTPRequestHandler):
+    def do_GET(self):
+        query = dict(parse_qsl(urlsplit(self.path).query))
+        if "start" in query:
+            start, end = int(float(query["start"])), int(float(query["end"]))
+            step = int(query["step"].removesuffix("s"))
+            values = [[at_s, "2"] for at_s in range(start, end + 1, step)]
+            data = {"resultType": "matrix", "result": [{"metric": {}, "values": values}]}
+        elif query["query"] == "time()":
+            data = {"resultType": "scalar", "result": [time.time(), str(time.time())]}
+        else:
+            value = [float(query["time"]), "2"]
+            data = {"resultType": "vector", "result": [{"metric": {}, "value": value}]}
+        body = json.dumps({"status": "success", "data": data}).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *args):
+        pass
+
+
+@contextmanager
+def serve_fake_prometheus():
+    with HTTPServer(("127.0.0.1", 0), FakePrometheus) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def write_textfile(workspace):
+    result = workspace.run("exporter", "textfile", "rf4c44a", "--out", "run.prom")
+    assert result.returncode == 0, result.stderr
+    return (workspace.path / "run.prom").read_text()
+
+
+def scrape_exporter(workspace):
+    """Return the exporter's page for a breached run, followed by its page for a run in progress."""
+    runs = workspace.state / "runs"
+    archive = runs.rename(workspace.path / "archive")
+    shutil.copytree(archive / "rac4853", runs / "rac4853")
+    address = f"127.0.0.1:{free_port()}"
+    argv = [workspace.executable, "exporter", "serve", "--listen", address]
+    with subprocess.Popen(
+        argv, env=workspace.build_environment(), stdout=subprocess.DEVNULL
+    ) as exporter:
+        try:
+            breached = fetch_metrics(address, exporter)
+            copy_as_running(archive / "r0d7e25", runs / "r0d7e25")
+            return breached + fetch_metrics(address, exporter)
+        finally:
+            exporter.kill()
+
+
+def copy_as_running(source, target):
+    """Copy a journal, with its clock set so that its last record was written just now."""
+    header, *lines = (source / "journal.jsonl").read_text().splitlines(keepends=True)
+    anchor_s = time.clock_gettime(time.CLOCK_BOOTTIME) - json.loads(lines[-1])["t"]
+    header = json.dumps(json.loads(header) | {"anchor_boot_s": anchor_s})
+    target.mkdir()
+    (target / "journal.jsonl").write_text("".join((header, "\n", *lines)))
+
+
+def fetch_metrics(address, exporter):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            with opener.open(f"http://{address}/metrics", timeout=TIMEOUT_S) as response:
+                return response.read().decode()
+        except OSError:
+            if exporter.poll() is not None or time.monotonic() > deadline:
+                raise
+            time.sleep(0.05)
+
+
+def list_series(page):
+    """Return the label names of each stressor metric of a Prometheus page."""
+    samples = re.findall(r"^(stressor_\w+)(\{.*\})? ", page, re.MULTILINE)
+    return {name: sorted(re.findall(r'[{,](\w+)="', labels)) for name, labels in samples}
+
+
+def collect_series(workspace):
+    return {
+        "textfile": list_series(write_textfile(workspace)),
+        "serve": list_series(scrape_exporter(workspace)),
+    }
+
+
+def collect_outputs(workspace):
+    for name, command in COMMANDS.items():
+        yield name, workspace.run_json(*command.split())
+    yield "phase-files", plan_phase_files(workspace)
+    for name in METRICS_PROFILES:
+        yield f"metrics-{name}", query_metrics_profile(workspace, name)
+    yield "metric-names", collect_series(workspace)
+
+
+def record_outputs(executable):
+    with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable) as workspace:
+        for name, output in collect_outputs(workspace):
+            lines = (f"{json.dumps(key)}: {json.dumps(value)}" for key, value in output.items())
+            (RELEASE / "expected" / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+if __name__ == "__main__":
+    record_outputs(Path(sys.argv[1]).absolute())

@@ -1,0 +1,68 @@
+"""Compares today's JSON output with released output: additions pass, removals and changes fail."""
+
+import json
+import math
+
+from tests.compat.workspace import RELEASE
+
+VOLATILE_KEYS = frozenset(
+    "took_s elapsed_s silent_s version judged_by next_command findings reasons".split()
+)
+"""These must be present. Their values depend on the clock or the version, or are advice."""
+EXACT_KEYS = frozenset({"asked", "source"})
+"""A query and the source of a metric contain spaces, but are not messages."""
+
+
+def find_breaks(released, current, path=""):
+    """Yield a message for each released key or value that `current` lacks."""
+    if isinstance(released, dict) and isinstance(current, dict):
+        for key, value in released.items():
+            if key not in current:
+                yield f"{path}.{key} is missing"
+            elif key in EXACT_KEYS and current[key] != value:
+                yield f"{path}.{key} is {current[key]!r}, was {value!r}"
+            elif key not in VOLATILE_KEYS:
+                yield from find_breaks(value, current[key], f"{path}.{key}")
+            elif key == "findings":
+                yield from _find_missing_keys(value, current[key], f"{path}.{key}")
+    elif isinstance(released, list) and isinstance(current, list):
+        yield from _find_missing_items(released, current, path)
+    elif not _is_same_value(released, current):
+        yield f"{path} is {current!r}, was {released!r}"
+
+
+def assert_compatible(name, current):
+    released = json.loads((RELEASE / "expected" / f"{name}.json").read_text())
+    breaks = list(find_breaks(released, current))
+    assert not breaks, "\n".join(breaks)
+
+
+def _find_missing_items(released, current, path):
+    """Released items keep their order; new items may come between them."""
+    position = 0
+    for index, item in enumerate(released):
+        matches = (
+            n for n in range(position, len(current)) if not any(find_breaks(item, current[n]))
+        )
+        match = next(matches, None)
+        if match is not None:
+            position = match + 1
+        elif len(current) == len(released) and position <= index:
+            yield from find_breaks(item, current[index], f"{path}[{index}]")
+        else:
+            yield f"{path}[{index}] is missing: {json.dumps(item)[:200]}"
+
+
+def _find_missing_keys(released, current, path):
+    released_keys = {key for item in released for key in item}
+    for key in sorted({key for item in current for key in released_keys - item.keys()}):
+        yield f"{path}[].{key} is missing"
+
+
+def _is_same_value(released, current):
+    if isinstance(released, str) and " " in released:
+        # The wording of messages is not part of the interface.
+        return isinstance(current, str) and current != ""
+    if isinstance(released, float) and type(current) in (int, float):
+        return math.isclose(released, current, rel_tol=1e-6)
+    return type(released) is type(current) and released == current

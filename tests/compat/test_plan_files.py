@@ -1,0 +1,50 @@
+"""Released plan files pass the drift check that `plan` and `run` share."""
+
+import json
+
+import pytest
+
+from tests.compat.cases import STEP_KEYS
+from tests.compat.workspace import RELEASE
+
+pytestmark = [pytest.mark.slow, pytest.mark.ci]
+PLAN_FILES = sorted(f"plans/{path.name}" for path in RELEASE.glob("plans/*.json"))
+
+
+def check_drift(workspace, plan_file):
+    """Return the result of `plan` and the differences that it lists, except stressor's version."""
+    result = workspace.run("plan", plan_file, "--inventory", "inventory.yaml", "-o", "json")
+    differences = [
+        line.strip()
+        for line in result.stderr.splitlines()
+        if " -> " in line and "stressor plan" not in line and "stressor_version" not in line
+    ]
+    return result, differences
+
+
+@pytest.mark.parametrize("plan_file", PLAN_FILES)
+def test_plan_file_has_no_false_drift(workspace, plan_file):
+    released = json.loads((workspace.path / plan_file).read_text())["footing"]
+
+    result, differences = check_drift(workspace, plan_file)
+
+    assert differences == []
+    if released["stressor_version"] not in workspace.run("--version").stdout.split():
+        # A plan is bound to the version that wrote it: that difference is real drift.
+        assert (result.returncode, "stressor_version" in result.stderr) == (3, True)
+        return
+    assert result.returncode == 0, result.stderr
+    steps = json.loads(result.stdout)["plan"]["steps"]
+    for key in (*STEP_KEYS, "gates"):
+        assert [step[key] for step in steps] == [step[key] for step in released["steps"]]
+
+
+def test_plan_file_reports_real_drift(workspace):
+    inventory = workspace.path / "inventory.yaml"
+    inventory.write_text(inventory.read_text().replace("host: 10.203.77.13", "host: 127.0.0.13"))
+
+    result, differences = check_drift(workspace, "plans/control-plane.json")
+
+    assert result.returncode == 3
+    assert len(differences) == 1
+    assert "node3 address 10.203.77.13 -> 127.0.0.13" in differences[0]
