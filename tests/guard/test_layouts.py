@@ -27,7 +27,7 @@ from tests.guard.played import (
 )
 from tests.guard.trees import fresh_run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.serial]
 
 CASES = {
     f"{layout.name}-{shell}": (layout, shell) for layout in layouts() for shell in layout.plays()
@@ -146,7 +146,8 @@ def _killed(load: Load, others: Mapping[str, Process], word: LastWord, state: Pa
 def plays(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[dict[str, Future[Played]]]:
-    """The plays of all chosen cases, at the same time."""
+    """Play all selected cases concurrently. The module is `serial` because each xdist worker would
+    play all of them again."""
     chosen = {item.name for item in request.session.items if item.path == request.path}
     folder = tmp_path_factory.mktemp("plays")
     with ThreadPoolExecutor(AT_ONCE) as pool:

@@ -43,7 +43,8 @@ def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(
     run = fresh_run()
     apart = OTHER_WORDS.replace("exec", "exec unshare --mount --propagation private")
     program(tmp_path, "systemd-run", apart)
-    etcdctl = program(tmp_path, "etcdctl", 'case "$*" in *" check perf "*) exec sleep 45 ;; esac')
+    script = 'case "$*" in *" check perf "*) : >"$0.started"; exec sleep 45 ;; esac'
+    etcdctl = program(tmp_path, "etcdctl", script)
     here = locally(tmp_path)
     machine = FakeHost(HOST, {("sh",): here, ("env",): here, ("systemd-run",): here})
     events = queue.SimpleQueue[ev.Event]()
@@ -67,6 +68,8 @@ def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(
         client.arm(run)
         numbers = itertools.count(2)
         loads.start(STEP, "n1", threading.Event(), time.time())
+        # Until then the entry point's short-lived children are counted too.
+        assert eventually((tmp_path / "etcdctl.started").exists, within_s=30)
         assert eventually(lambda: processes(client, next(numbers)) > 1, within_s=30)
         proof = client.kill(next(numbers))
         assert (proof.state, proof.stopped > 1) == (HostState.STOPPED, True)

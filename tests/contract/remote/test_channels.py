@@ -119,6 +119,7 @@ def test_a_line_end_inside_a_line_is_a_mistake_of_the_caller(remote: Remote) -> 
         peer.close()
 
 
+@pytest.mark.serial
 def test_a_peer_that_does_not_read_blocks_nobody_and_is_gone_at_the_limit(remote: Remote) -> None:
     peer = channel(remote, ["sh", "-c", "echo $$; exec sleep 60"])
     pid = int(lines(peer, 1)[0])
