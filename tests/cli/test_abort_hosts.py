@@ -210,6 +210,7 @@ def test_a_host_is_proven_clean_from_a_machine_without_any_file(
 
 
 @pytest.mark.ssh
+@pytest.mark.ci
 def test_i6_an_abort_by_hand_writes_no_file_starts_no_process_and_asks_no_name(
     tmp_path: Path, known_run: str
 ) -> None:

@@ -31,6 +31,7 @@ print(json.dumps({"code": code, "modules": sorted(sys.modules)}))
 
 
 @pytest.mark.ssh
+@pytest.mark.ci
 def test_i6_a_real_abort_imports_nothing_heavy(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         host: Host = sshd.host(Transport.PARAMIKO)

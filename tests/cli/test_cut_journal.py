@@ -55,6 +55,7 @@ def call(state: Path, verb: click.Command, *words: str) -> Result:
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i8_after_every_record_but_the_last_report_and_status_know_of_no_end() -> None:
     whole = parse(b"".join(lines()), "j")
     assert fold(whole).verdict is Verdict.PASS

@@ -116,6 +116,7 @@ def private_run(folder: Path) -> str:
 
 @pytest.mark.ssh
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i1_a_whole_drill_is_dated_and_preflight_takes_it(tmp_path: Path) -> None:
     began_unix_s = time.time()
     with running_sshd(tmp_path / "sshd") as sshd:

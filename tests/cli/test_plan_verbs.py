@@ -194,6 +194,7 @@ def test_what_the_api_says_against_a_plan_refuses_it(served: Desk, api: MemoryAp
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i4_an_api_that_does_not_answer_refuses_the_plan(desk: Desk) -> None:
     done = desk.planned("--dry-run=server", "--out", str(desk.plan), "-o", "json")
     document = json.loads(done.stdout)

@@ -72,6 +72,7 @@ def test_the_script_is_there_for_who_works_by_hand() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i6_recover_imports_nothing_heavy(state: Path) -> None:
     code = f"""
 import sys

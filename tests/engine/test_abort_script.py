@@ -286,6 +286,7 @@ def test_it_is_written_beside_the_lifeline_file_for_its_owner_alone(tmp_path: Pa
 
 @pytest.mark.ssh
 @pytest.mark.parametrize("shell", shells(), ids=lambda words: str(words[0]))
+@pytest.mark.ci
 def test_a_real_host_proves_that_nothing_runs(tmp_path: Path, shell: list[str]) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         host = Host("loop", (sshd.route(port=1), sshd.route()))

@@ -108,6 +108,7 @@ def test_healthy_members_are_healthy_and_nothing_heavy_is_imported(
     assert [name for name in names if name.split(".")[0] in HEAVY] == []
 
 
+@pytest.mark.ci
 def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(
     start: Callable[..., Etcds], sshd: Sshd
 ) -> None:

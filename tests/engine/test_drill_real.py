@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.ssh, pytest.mark.slow, pytest.mark.timeout(180)]
 KILLER = ColdKiller(lambda host, route: connect(host, route=route))
 
 
+@pytest.mark.ci
 def test_every_backstop_of_a_real_host_is_proven_or_is_not_there(tmp_path: Path) -> None:
     name = fresh_run()
     with running_sshd(tmp_path / "sshd") as sshd:

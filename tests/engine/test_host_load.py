@@ -171,6 +171,7 @@ def test_i2_guards_know_its_scope_for_that_run_alone(bench: Bench, run: str, is_
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i2_the_time_limit_of_its_own_ends_it(bench: Bench) -> None:
     """The program would take a minute, the step's deadline is 6 s away."""
     program(bench.folder, "etcdctl", 'case "$*" in *" check perf "*) exec sleep 60 ;; esac')

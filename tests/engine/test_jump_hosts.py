@@ -39,6 +39,7 @@ def findings(
     "become",
     [False, pytest.param(True, marks=pytest.mark.skipif(not which("sudo"), reason="no sudo"))],
 )
+@pytest.mark.ci
 def test_a_host_behind_a_jump_host_is_asked_over_it(
     tmp_path: Path, transport: Transport, become: bool
 ) -> None:

@@ -121,6 +121,7 @@ def killed_after(
 
 
 @pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.ci
 def test_i7_killed_after_any_step_and_run_again(
     sites: list[Site], tmp_path: Path, verb: str
 ) -> None:
@@ -138,6 +139,7 @@ def test_i7_killed_after_any_step_and_run_again(
         assert not [line for line in log[started:] if line.startswith("stop")]
 
 
+@pytest.mark.ci
 def test_i7_killed_and_cut_off_after_the_stop_every_unit_starts_by_itself(
     sites: list[Site], tmp_path: Path
 ) -> None:

@@ -67,6 +67,7 @@ def timers(site: Site) -> list[Path]:
 Do = Callable[[Step], StepEnded]
 
 
+@pytest.mark.ci
 def test_i7_only_the_proven_etcd_and_its_own_shim_are_ended(site: Site, do: Do) -> None:
     """Another etcd with other ports, its shim, and a shell that calls itself etcd survive."""
     stale = site.etcd("deaf")
@@ -81,6 +82,7 @@ def test_i7_only_the_proven_etcd_and_its_own_shim_are_ended(site: Site, do: Do) 
     assert all(map(alive, (twin, parent(twin), named.pid)))
 
 
+@pytest.mark.ci
 def test_i7_a_shim_that_is_not_its_own_is_left_alone(site: Site, do: Do) -> None:
     stale, twin = site.etcd(), site.etcd(db="other", ports=free_ports(2))
     own = site.facts(stale, shim=identity(parent(twin)))
@@ -89,6 +91,7 @@ def test_i7_a_shim_that_is_not_its_own_is_left_alone(site: Site, do: Do) -> None
     assert alive(parent(twin))
 
 
+@pytest.mark.ci
 def test_i7_a_recycled_pid_is_refused(site: Site, do: Do) -> None:
     pid = site.etcd()
     real = identity(pid)
@@ -100,6 +103,7 @@ def test_i7_a_recycled_pid_is_refused(site: Site, do: Do) -> None:
 
 
 @pytest.mark.parametrize("lie", ["exe", "lock", "ports", "not held"])
+@pytest.mark.ci
 def test_i7_what_is_not_proven_on_the_host_is_refused(site: Site, do: Do, lie: str) -> None:
     pid = site.etcd()
     own = site.facts(pid)
@@ -119,6 +123,7 @@ def test_i7_what_is_not_proven_on_the_host_is_refused(site: Site, do: Do, lie: s
 
 
 @pytest.mark.parametrize("sign", [Sign.STOPPED, Sign.DISK_WAIT, Sign.PIPE_WRITE, Sign.QUEUE_GROWS])
+@pytest.mark.ci
 def test_i7_an_etcd_that_goes_on_meanwhile_is_left_alone(site: Site, do: Do, sign: Sign) -> None:
     """Its disk may have come back while the units were stopped."""
     pid = site.etcd()
@@ -156,6 +161,7 @@ def identity_state(pid: int) -> str:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0]
 
 
+@pytest.mark.ci
 def test_i4_a_host_that_can_run_nothing_does_not_say_that_etcd_has_ended(
     site: Site, do: Do
 ) -> None:
@@ -198,6 +204,7 @@ def test_ending_twice_is_ending_once(site: Site, do: Do) -> None:
     assert do(ending(own)).detail == "ended before this step"
 
 
+@pytest.mark.ci
 def test_i7_a_recovery_that_dies_leaves_no_unit_stopped(site: Site, do: Do) -> None:
     site.env["TIMER_S"] = "1"
     own = site.facts(site.etcd())
@@ -326,6 +333,7 @@ def test_a_disk_that_stays_busy_is_refused_in_time(site: Site, do: Do) -> None:
     assert "is busy for more than 3 s" in ended.detail
 
 
+@pytest.mark.ci
 def test_i7_nothing_is_deleted_on_a_host() -> None:
     code = re.sub(r"(?m)^\s*#.*$", "", script().decode())
     assert not re.search(

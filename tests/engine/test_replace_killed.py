@@ -152,6 +152,7 @@ def test_a_member_makes_way_for_a_new_one(hosts: Hosts) -> None:
         *((Distro.SYSTEMD, verb) for verb in ON_PAPERS),
     ],
 )
+@pytest.mark.ci
 def test_i7_a_replacement_killed_after_any_step_and_run_again(hosts: Hosts, verb: str) -> None:
     child = os.fork()
     if child == 0:

@@ -221,23 +221,28 @@ def survives(ended: Ended, group: str, count: int) -> None:
     assert not {who for who in ended.dead if who.startswith(f"{group}/")}
 
 
+@pytest.mark.ci
 def test_i7_another_runs_marks_are_no_marks(ended: Ended) -> None:
     survives(ended, "runs", 7)
 
 
+@pytest.mark.ci
 def test_i7_a_look_alike_without_marks_survives(ended: Ended) -> None:
     survives(ended, "alike", 5)
 
 
+@pytest.mark.ci
 def test_i7_another_tenants_pod_survives_whatever_its_volumes_are_called(ended: Ended) -> None:
     survives(ended, "tenants", 7)
 
 
+@pytest.mark.ci
 def test_i7_the_load_pods_other_containers_survive(ended: Ended) -> None:
     survives(ended, "pod", 3)
 
 
 @at_once()
+@pytest.mark.ci
 def test_i7_a_watched_pod_without_any_mark_survives(state: Path, shell: Shell) -> None:
     """A pod in the load's place that carries nothing is not load, whatever a watch expects: the
     guard says that it sees none, and kills none."""
@@ -258,6 +263,7 @@ def test_i7_a_watched_pod_without_any_mark_survives(state: Path, shell: Shell) -
 
 @pytest.mark.parametrize("view", [View.V1, View.V2])
 @at_once()
+@pytest.mark.ci
 def test_i7_a_recycled_pid_in_a_remembered_cgroup_survives(
     state: Path, shell: Shell, view: View
 ) -> None:
@@ -286,6 +292,7 @@ def test_i7_a_recycled_pid_in_a_remembered_cgroup_survives(
 
 
 @at_once()
+@pytest.mark.ci
 def test_i7_what_a_file_remembers_is_checked_against_start_times(state: Path, shell: Shell) -> None:
     """The one-shot kill reads what an earlier guard noted: a process of that number that started
     at another time is another process."""
@@ -308,6 +315,7 @@ def test_i7_what_a_file_remembers_is_checked_against_start_times(state: Path, sh
 @pytest.mark.parametrize("way", [Way.GUARD, Way.COLD])
 @pytest.mark.parametrize("view", [View.V1, View.V2])
 @at_once()
+@pytest.mark.ci
 def test_i7_a_process_of_another_process_table_survives(
     state: Path, shell: Shell, way: Way, view: View
 ) -> None:

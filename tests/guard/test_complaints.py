@@ -93,6 +93,7 @@ def command(kind: str, run: str, hold_s: float) -> str:
 
 
 @pytest.mark.parametrize("kind", IN_PODS)
+@pytest.mark.ci
 def test_complaint_08_each_kind_of_load_ends_by_itself_and_by_a_kill(
     state: Path, kind: str
 ) -> None:

@@ -76,6 +76,7 @@ ctypes.CDLL(None).syscall(60, 0)
 
 
 @pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX])
+@pytest.mark.ci
 def test_i5_a_thread_that_outlives_its_leader_is_no_zombie(state: Path, shell: Shell) -> None:
     """The leader has exited: ps shows a zombie, while another thread is stuck in a write."""
     run = fresh_run()

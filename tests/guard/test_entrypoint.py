@@ -68,6 +68,7 @@ def test_no_command_is_refused(shell: tuple[str, ...]) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i2_ends_at_the_absolute_deadline_even_what_ignores_sigterm_complaint_17() -> None:
     def ended(shell: tuple[str, ...]) -> tuple[int, float]:
         start = time.monotonic()

@@ -99,6 +99,7 @@ def test_a_worker_alone_that_cannot_fork_kills_and_does_not_spin(state: Path, sh
 
 
 @pytest.mark.serial
+@pytest.mark.ci
 def test_i10_an_idle_guard_costs_at_most_a_hundredth_of_a_core(state: Path) -> None:
     """The shell that AUTO takes; beat and sample once a second, as a run does."""
     run = fresh_run()

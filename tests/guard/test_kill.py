@@ -25,6 +25,7 @@ def comm_of(pid: int) -> str:
 
 
 @pytest.mark.serial
+@pytest.mark.ci
 def test_i5_a_marked_tree_is_stopped_with_proof_and_a_second_kill_finds_a_clean_host(
     state: Path, shell: Shell
 ) -> None:
@@ -104,6 +105,7 @@ def test_complaint_01_workers_that_overwrote_their_environment_show_by_their_vol
         assert not any(alive(p) for p in seen)
 
 
+@pytest.mark.ci
 def test_i7_everybody_else_is_left_alone(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with (
@@ -122,6 +124,7 @@ def test_i7_everybody_else_is_left_alone(state: Path, shell: Shell) -> None:
             assert len(other.pids) == 8
 
 
+@pytest.mark.ci
 def test_i7_a_daemon_that_sees_the_kubelets_own_mounts_is_no_load(
     state: Path, shell: Shell
 ) -> None:
@@ -246,6 +249,7 @@ def test_a_hostile_process_name_harms_neither_the_kill_nor_the_protocol(
         assert load.pids == []
 
 
+@pytest.mark.ci
 def test_cold_kill_proves_leaves_a_tombstone_and_returns(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with (
@@ -299,6 +303,7 @@ def test_complaint_16_all_means_every_run_and_nothing_that_is_no_run(
     assert sorted(line.strip() for line in after) == ["sleep 51", "sleep 52", "sleep 53"]
 
 
+@pytest.mark.ci
 def test_i3_a_tombstone_refuses_the_run_for_ever_and_no_other(state: Path, shell: Shell) -> None:
     run = fresh_run()
     assert cold_kill(state, run, shell)[0] == 0

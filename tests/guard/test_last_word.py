@@ -62,6 +62,7 @@ def test_what_a_hung_child_had_killed_is_counted(state: Path, shell: Shell) -> N
     assert done.returncode == 0
 
 
+@pytest.mark.ci
 def test_i5_a_kill_without_proof_leaves_none_and_takes_an_older_one_back(state: Path) -> None:
     """Without a believable grep, dash cannot tell whose mark another run's process carries."""
     run = fresh_run()
@@ -77,6 +78,7 @@ def test_i5_a_kill_without_proof_leaves_none_and_takes_an_older_one_back(state: 
     assert last_word(state, run) == "UNVERIFIED"
 
 
+@pytest.mark.ci
 def test_i5_a_guard_leaves_the_last_of_its_words(state: Path, shell: Shell) -> None:
     """None while armed; unverified while a scan hangs; proven once the next one has answered."""
     run = fresh_run()

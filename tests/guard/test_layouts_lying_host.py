@@ -60,6 +60,7 @@ def spared(
 @slow
 @pytest.mark.parametrize("path", ["", f"{POD}/c1"])
 @at_once()
+@pytest.mark.ci
 def test_i5_a_guard_whose_kill_does_nothing_says_survivors(
     state: Path, shell: Shell, path: str
 ) -> None:
@@ -82,6 +83,7 @@ def test_i5_a_guard_whose_kill_does_nothing_says_survivors(
 @slow
 @pytest.mark.parametrize("path", ["", f"{POD}/c1"])
 @at_once()
+@pytest.mark.ci
 def test_i5_a_one_shot_kill_that_does_nothing_says_survivors(
     state: Path, shell: Shell, path: str
 ) -> None:
@@ -103,6 +105,7 @@ def test_i5_a_one_shot_kill_that_does_nothing_says_survivors(
 
 @slow
 @at_once()
+@pytest.mark.ci
 def test_i5_load_that_was_frozen_from_above_is_no_dead_load(state: Path, shell: Shell) -> None:
     """On v1 a task that is frozen ignores SIGKILL, and the freeze of the pod's cgroup is not ours
     to undo. Thawed, the load is gone and the next word is proof."""
@@ -134,6 +137,7 @@ def test_i5_load_that_was_frozen_from_above_is_no_dead_load(state: Path, shell: 
 
 @slow
 @at_once()
+@pytest.mark.ci
 def test_i5_hierarchies_that_vanish_are_no_clean_host(state: Path, shell: Shell) -> None:
     """Whether the remembered cgroups are empty cannot be seen any more: that is not emptiness."""
 

@@ -37,6 +37,7 @@ def processes(client: GuardClient, number: int) -> int:
     return report.processes or 0
 
 
+@pytest.mark.ci
 def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(
     state: Path, tmp_path: Path
 ) -> None:

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.slow
         ("! proof 0 state=CLEAN stopped=0 scans=2 took_ms=300 detail=grep", None),
     ],
 )
+@pytest.mark.ci
 def test_i4_only_the_whole_line_says_it(line: str, runs: tuple[str, ...] | None) -> None:
     assert never_armed(("motd", line)) == runs
 

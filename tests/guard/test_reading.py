@@ -87,6 +87,7 @@ QUEUED = "1:prove:21:0:0 2:watch:22:0:0 3:kill:23:0:0 4:prove:24:0:0"
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
+@pytest.mark.ci
 def test_i4_each_answer_goes_to_its_own_order(shell: tuple[str, ...], tmp_path: Path) -> None:
     """Four jobs are done before main looks: the second's file has another's answer by now, and the
     last is cut."""

@@ -71,6 +71,7 @@ def test_a_host_may_take_its_time_to_arm(state: Path, shell: Shell) -> None:
 
 
 @at_once(Shell.BUSYBOX, Shell.BASH)
+@pytest.mark.ci
 def test_i4_a_promised_reader_that_can_no_longer_fork_trips(state: Path, shell: Shell) -> None:
     """A host that full is not one to put load on. (dash's tickers trip before.)"""
     with cgroup(PIDS) as group, etcd() as server, guard(state, shell, into=group) as client:

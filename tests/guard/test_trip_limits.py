@@ -111,6 +111,7 @@ def test_a_disk_whose_flushes_take_long_trips(
         ("", "no-diskstats"),
     ],
 )
+@pytest.mark.ci
 def test_i4_a_limit_that_cannot_be_read_is_refused(
     shell: tuple[str, ...], tmp_path: Path, text: str, why: str
 ) -> None:
@@ -125,6 +126,7 @@ def test_i4_a_limit_that_cannot_be_read_is_refused(
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
+@pytest.mark.ci
 def test_i4_a_promised_limit_that_falls_silent_trips(shell: tuple[str, ...]) -> None:
     blind = ("100", "psi_total() { return 1; }", "200", ":", "250", ":", "300", ":", "400", ":")
     said = looks(shell, "psi_io_full=95:30", *blind, before=PSI)
@@ -233,6 +235,7 @@ def test_a_slow_fsync_of_etcd_trips(state: Path, shell: Shell) -> None:
 
 
 @at_once()
+@pytest.mark.ci
 def test_i4_an_etcd_that_was_promised_and_falls_silent_trips(state: Path, shell: Shell) -> None:
     with etcd() as server, guard(state, shell) as client:
         client.ask(f"1 arm {fresh_run()} 40 30 me etcd_fsync=0.512:3:{server.url}", within_s=15)
@@ -255,6 +258,7 @@ def test_the_end_of_a_promised_reader_trips(state: Path, shell: Shell) -> None:
 
 @pytest.mark.parametrize(("text", "why"), [("nothing\n", "no-answer"), (None, "no-answer")])
 @at_once()
+@pytest.mark.ci
 def test_i4_an_etcd_that_does_not_answer_is_not_promised(
     state: Path, shell: Shell, text: str | None, why: str
 ) -> None:

@@ -105,6 +105,7 @@ def dead(pids: list[int]) -> bool:
     return not any(alive(pid) for pid in pids)
 
 
+@pytest.mark.ci
 def test_i2_the_deadline_kills_whatever_beats_complaint_21(state: Path, shell: Shell) -> None:
     with armed_load(state, shell, left_s=2) as (client, _, pids):
         for _ in range(3):
@@ -116,6 +117,7 @@ def test_i2_the_deadline_kills_whatever_beats_complaint_21(state: Path, shell: S
 
 
 @pytest.mark.serial
+@pytest.mark.ci
 def test_i2_lost_beats_kill_complaint_05(state: Path, shell: Shell) -> None:
     with armed_load(state, shell, beat_s=1.5) as (client, run, pids):
         start = time.monotonic()
@@ -128,6 +130,7 @@ def test_i2_lost_beats_kill_complaint_05(state: Path, shell: Shell) -> None:
         assert client.ask("10 quit").startswith("10 ok quit late_s=")
 
 
+@pytest.mark.ci
 def test_i2_the_end_of_the_channel_kills_complaint_42(state: Path, shell: Shell) -> None:
     with armed_load(state, shell) as (client, run, pids):
         client.hang_up()
@@ -164,6 +167,7 @@ def test_complaint_15_late_comers_die_whoever_looks_for_them(state: Path) -> Non
         assert eventually(lambda: gone.children() == [], within_s=3)
 
 
+@pytest.mark.ci
 def test_i3_a_tombstone_from_elsewhere_trips(state: Path, shell: Shell) -> None:
     with armed_load(state, shell) as (client, run, pids):
         code, _, _ = cold_kill(state, run, shell)
@@ -181,6 +185,7 @@ def helpers(run: str, state: Path) -> tuple[int, list[int]]:
 
 
 @pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX])
+@pytest.mark.ci
 def test_i2_a_helper_that_dies_is_a_trip(state: Path, shell: Shell) -> None:
     """Worker, three tickers, reader: each of them, killed alone, stops the load. Five guards, for
     they mostly wait."""
@@ -199,6 +204,7 @@ def test_i2_a_helper_that_dies_is_a_trip(state: Path, shell: Shell) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=str)
 @at_once()
+@pytest.mark.ci
 def test_i2_load_dies_without_main(state: Path, shell: Shell, number: signal.Signals) -> None:
     with armed_load(state, shell) as (_, run, pids):
         main, _ = helpers(run, state)
@@ -231,6 +237,7 @@ def no_forks(group: Path) -> Iterator[None]:
         (group / "pids.max").write_text("max")
 
 
+@pytest.mark.ci
 def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(
     state: Path, shell: Shell
 ) -> None:

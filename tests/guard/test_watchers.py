@@ -34,6 +34,7 @@ def shells_below(pid: int) -> list[str]:
 
 
 @at_once()
+@pytest.mark.ci
 def test_i2_who_was_told_armed_may_lose_main_at_once(state: Path, shell: Shell) -> None:
     """`ok arm` is said when all watchers run, and the worker goes on killing without main. Main
     stopped, not dead, is the case below."""
@@ -49,6 +50,7 @@ def test_i2_who_was_told_armed_may_lose_main_at_once(state: Path, shell: Shell) 
 
 
 @at_once()
+@pytest.mark.ci
 def test_i2_beats_do_not_stand_in_for_the_tickers(state: Path, shell: Shell) -> None:
     """Main looks at its watchers when a ticker wakes it. Without both, lines of the client do."""
     run = fresh_run()
@@ -67,6 +69,7 @@ def test_i2_beats_do_not_stand_in_for_the_tickers(state: Path, shell: Shell) -> 
 
 @at_once()
 @pytest.mark.serial
+@pytest.mark.ci
 def test_i4_only_the_order_that_hangs_is_unanswered(state: Path, shell: Shell) -> None:
     """A scan hangs for ever; an order given 1.4 s later has its own 2 s, and a new worker."""
     run = fresh_run()
@@ -86,6 +89,7 @@ def test_i4_only_the_order_that_hangs_is_unanswered(state: Path, shell: Shell) -
 
 @pytest.mark.parametrize("shell", [Shell.BUSYBOX])
 @pytest.mark.serial
+@pytest.mark.ci
 def test_i4_every_order_is_answered_within_its_time_however_many_hang(
     state: Path, shell: Shell
 ) -> None:
@@ -118,6 +122,7 @@ def fill(fifo: Path) -> None:
 
 
 @at_once()
+@pytest.mark.ci
 def test_i2_a_worker_that_owes_answers_kills_though_main_hears_nothing(
     state: Path, shell: Shell
 ) -> None:

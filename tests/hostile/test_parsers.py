@@ -207,6 +207,7 @@ def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
     each_seed(trial)
 
 
+@pytest.mark.ci
 def test_i4_a_damaged_number_of_etcd_is_no_zero() -> None:
     assert etcd_api.hash_of(b'{"hash": "x", "hash_revision": "7"}') is None
     assert etcd_api.status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None

@@ -59,6 +59,7 @@ def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
     each_seed(trial)
 
 
+@pytest.mark.ci
 def test_i6_a_damaged_word_of_the_run_costs_an_abort_nothing(tmp_path: Path) -> None:
     proof = HostProof("n1", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "-", 1.5),), 0.5)
     sound = control.encoded({"proof": asdict(proof)}).decode()

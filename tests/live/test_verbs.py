@@ -116,6 +116,7 @@ def test_a_log_gets_lines(tmp_path: Path, env: dict[str, str]) -> None:
         assert "\x1b" not in shown.until("phase=disk step=1/1")
 
 
+@pytest.mark.ci
 def test_i5_a_run_that_is_gone_has_not_passed(tmp_path: Path) -> None:
     path = written(tmp_path, j.loading(), 100.0)
     done = run(*STRESSOR, "watch", str(path), "--exit-code", "-o", "jsonl", state=tmp_path)

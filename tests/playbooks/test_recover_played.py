@@ -85,6 +85,7 @@ def played(folder: Path, path: Path, plan: Plan) -> tuple[int, dict[str, list[st
     return done.returncode, {host: list(one)[1:] for host, one in found.items()}
 
 
+@pytest.mark.ci
 def test_i7_a_played_plan_ends_only_the_proven_etcds(tmp_path: Path) -> None:
     """Another etcd with other ports and its shim survive, and so does who is merely called etcd."""
     with made(tmp_path) as sites:

@@ -99,6 +99,7 @@ def recovered(seed: int) -> list[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i7_no_simulated_cluster_breaks_a_rule() -> None:
     seen: Counter[str] = Counter()
     for seed in range(SEEDS):

@@ -29,6 +29,7 @@ BATCH = 20
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(FIRST, LAST, BATCH))
+@pytest.mark.ci
 def test_no_seed_breaks_an_invariant(first: int) -> None:
     for seed in range(first, min(first + BATCH, LAST)):
         trial(seed)
@@ -136,6 +137,7 @@ def test_each_fault_alone_under_load(fault: Fault) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci
 def test_i5_an_old_proof_stands_for_none_that_is_missing() -> None:
     """The runs that `tests.mutants` adds, without a bug."""
     for seed in range(500, 550):
