@@ -64,7 +64,7 @@ test-etcd: lab-build ## Tier 4: tests with the lab's etcd and kubectl binaries, 
 	$(PYTEST) -m "lab and no_cluster and $(SELECT)"
 
 test-lab: lab-build ## Tier 5: tests on the lab's Kubernetes; takes the lab down, also after a failure (root)
-	trap 'exit 130' INT TERM HUP; trap '$(VENV)/stressor lab down || exit' EXIT; \
+	trap 'exit 130' INT TERM HUP; trap '$(VENV)/stressor lab down || exit 1' EXIT; \
 		$(PYTEST) --durations=40 -m "lab and not no_cluster and $(SELECT)"
 
 demo: setup ## The main job on the lab: load, breach, abort, proof, report
