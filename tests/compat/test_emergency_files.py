@@ -13,7 +13,6 @@ import pytest
 
 from tests.sshd import running_sshd
 
-pytestmark = pytest.mark.ci
 HOSTS = ["node1", "node2", "node3", "bystander"]
 LOOPBACK_INVENTORY = """\
 all:

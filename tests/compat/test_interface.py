@@ -10,7 +10,7 @@ from tests.compat.cases import collect_series
 from tests.compat.compare import assert_compatible
 from tests.compat.workspace import RELEASE
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci]
+pytestmark = pytest.mark.slow
 COMMANDS = json.loads((RELEASE / "commands.json").read_text())
 """By command and option: the number of values that the option takes, or its choices."""
 UNKNOWN_OPTION = "--no-such-option"

@@ -8,7 +8,7 @@ import pytest
 from tests.compat import cases
 from tests.compat.compare import assert_compatible
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", cases.COMMANDS)

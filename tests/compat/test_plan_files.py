@@ -7,7 +7,7 @@ import pytest
 from tests.compat.cases import STEP_KEYS
 from tests.compat.workspace import RELEASE
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci]
+pytestmark = pytest.mark.slow
 PLAN_FILES = sorted(f"plans/{path.name}" for path in RELEASE.glob("plans/*.json"))
 
 
