@@ -14,7 +14,11 @@ from stressor.lab.places import SCRATCH, places
 from stressor.workloads import WORKLOADS
 from tests.lab.bed import Bed
 
-pytestmark = [pytest.mark.lab, pytest.mark.ci, pytest.mark.timeout(600, func_only=True)]
+pytestmark = [
+    pytest.mark.lab(profile="stock"),
+    pytest.mark.ci,
+    pytest.mark.timeout(600, func_only=True),
+]
 
 CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 SMOKE_KINDS = ["cpu", "memory", "network", "density"]
