@@ -51,7 +51,7 @@ lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own
 	PATH=$(CURDIR)/.venv-lint/bin:$$PATH .venv-lint/bin/ansible-lint --offline playbooks
 
 test-fast: ## Tier 1: tests without a marker, on all cores
-	$(PYTEST) -n auto --dist worksteal -m "not (lab or ssh or slow or evidence)"
+	$(PYTEST) -n auto --dist worksteal -m "not (lab or ssh or slow or serial or evidence)"
 
 test-system: ## Tier 2: slow tests and those with a real sshd, in parallel (root)
 	$(PYTEST) --tx '$(SYSTEM_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \

@@ -14,7 +14,7 @@ INVARIANTS = {
     for name, row in re.findall(r"(?m)^\| (I\d+) (.*)", (ROOT / "ARCHITECTURE.md").read_text())
 }
 """The tests that ARCHITECTURE.md names for each invariant."""
-TIER_MARKERS = {"lab", "ssh", "slow", "evidence"}
+TIER_MARKERS = {"lab", "ssh", "slow", "serial", "evidence"}
 
 
 @cache
