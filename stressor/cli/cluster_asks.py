@@ -7,7 +7,7 @@ nothing else matters.
 
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 
 from stressor.checks import (
@@ -183,7 +183,17 @@ class ClusterAsks:
             for one in kube.node_images(deadline_s=API_DEADLINE_S)
             if one.node in hosts
         )
-        return images.judge(image, IMAGE_PULL_POLICY, listed)
+        findings = images.judge(image, IMAGE_PULL_POLICY, listed)
+        workers = {host.name for host in self.inventory.with_role(Role.WORKER)}
+        if self.plan is not None or not workers:
+            return findings
+        # Only some suites place pods on the control plane, so a missing image there is a warning.
+        return tuple(
+            replace(finding, level=Level.WARN)
+            if finding.level is Level.FAIL and finding.host and finding.host not in workers
+            else finding
+            for finding in findings
+        )
 
     def _leftovers(self, kube: Kube) -> tuple[Finding, ...]:
         return leftover_runs.judge(
@@ -227,7 +237,7 @@ class ClusterAsks:
             return quotas.unread(str(error))
 
     def _quotas_of(self, plan: Plan, kube: Kube) -> tuple[Finding, ...]:
-        labels = _labels(demand.manifests(plan, STAND_IN)[0])
+        labels = _labels(demand.manifests(plan, STAND_IN, {})[0])
         found = (
             *kube.quotas(deadline_s=API_DEADLINE_S),
             *kube.cluster_quotas(labels, deadline_s=API_DEADLINE_S),
@@ -272,16 +282,15 @@ class ClusterAsks:
         if self.plan is None:
             text = "no plan: nothing is tried"
             return (Finding(admission.NAME, "", Level.SKIP, text),)
-        tried = demand.manifests(self.plan, STAND_IN)
+        taints = {host: node.taints for host, node in self._load_nodes(kube)}
+        tried = demand.manifests(self.plan, STAND_IN, taints)
         answers = kube.dry_run(tried, deadline_s=API_DEADLINE_S)
         return admission.judge(_labels(tried[0])[ENFORCE_LABEL], tuple(map(_trial, answers)))
 
     def _load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
-        """The nodes that run load pods, by inventory name. Without a plan: the workers, or all
-        nodes if there is no worker."""
-        if self.plan is None:
-            hosts = self.inventory.with_role(Role.WORKER) or self.inventory.hosts
-        else:
+        """The nodes that run load pods, by inventory name. Without a plan: all of them."""
+        hosts = self.inventory.hosts
+        if self.plan is not None:
             names = {name for step in demand.steps_of(self.plan) for name in step.nodes}
             hosts = tuple(host for host in self.inventory.hosts if host.name in names)
         return tuple(nodes_of(hosts, kube.nodes(deadline_s=API_DEADLINE_S)).items())

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from stressor.checks.quotas import PodDemand, StepDemand
 from stressor.core.taints import list_tolerations
-from stressor.model import Plan, Step
+from stressor.model import Plan, Step, Taint
 from stressor.workloads import disk, on_host, pods_of, workload
 from stressor.workloads.job import ephemeral_limit_bytes, job_manifest, namespace_manifests
 from stressor.workloads.needs import Needs
@@ -63,9 +63,11 @@ def probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
     return found
 
 
-def manifests(plan: Plan, namespace: str) -> tuple[dict[str, object], ...]:
+def manifests(
+    plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]
+) -> tuple[dict[str, object], ...]:
     """The run's namespace as it would be, and a Job of each step as it would be in `namespace`,
-    for a dry run: the times in them lie far ahead."""
+    for a dry run: the times in them lie far ahead. `taints` are those of each host's node."""
     needs = [needs_of(step) for step in plan.steps]
     jobs = sum(len(step.nodes) for step in plan.steps if not on_host(step))
     own, *_ = namespace_manifests(
@@ -76,17 +78,20 @@ def manifests(plan: Plan, namespace: str) -> tuple[dict[str, object], ...]:
         host_network=any(one.host_network for one in needs),
         pods=pods_of(plan.steps),
     )
-    return (dict(own), *_jobs(plan, namespace))
+    return (dict(own), *_jobs(plan, namespace, taints))
 
 
-def _jobs(plan: Plan, namespace: str) -> Iterator[dict[str, object]]:
+def _jobs(
+    plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]
+) -> Iterator[dict[str, object]]:
     far_unix_s = 4_000_000_000
     for step in plan.steps:
         if on_host(step):
             continue
         kind = workload(step.kind)
-        # A control-plane node's Job has the most tolerations, which admission may refuse.
-        node = (*step.control_plane_nodes, *step.nodes)[0]
+        # Try the Job with the most tolerations, which admission may refuse.
+        tolerations = {name: list_tolerations(step, name, taints.get(name)) for name in step.nodes}
+        node = max(tolerations, key=lambda name: len(tolerations[name]))
         yield dict(
             job_manifest(
                 run=plan.run,
@@ -99,6 +104,6 @@ def _jobs(plan: Plan, namespace: str) -> Iterator[dict[str, object]]:
                 end_by_unix_s=far_unix_s,
                 deadline_s=step.deadline_s,
                 needs=kind.needs(step.params),
-                tolerations=list_tolerations(step, node),
+                tolerations=tolerations[node],
             )
         )

@@ -54,7 +54,8 @@ def onward(run: str, source: Source) -> str:
     if not source.plan.later:
         return ""
     if not source.fixed:
-        words = options_of(replace(source, phases=()))
+        # --phases stays: the cluster may lack the hosts for the phases that it left out.
+        words = options_of(source)
         return shlex.join(("stressor", "run", source.path, *words, "--resume", run))
     later = tuple(one.name for one in source.plan.later)
     words = options_of(replace(source, phases=later, levels_from=(run,)))

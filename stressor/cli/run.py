@@ -197,6 +197,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
         seats=openstack.seats(plan, hosts.hosts, _say),
         versions={node.name: node.versions for node in nodes},
         setup=notebook.close(hosts, nodes),
+        taints={node.hostname: node.taints for node in nodes},
     )
     return request, source
 

@@ -56,7 +56,7 @@ from stressor.kube.login import Login
 from stressor.kube.readyz import credentials
 from stressor.lifeline import RunEntry, journal_path, record_run, state_dir
 from stressor.log import Log, Screen, Silent
-from stressor.model import Inventory, Plan, Role
+from stressor.model import Inventory, Plan, Role, Taint
 from stressor.remote.connect import connect, connect_any, preload
 from stressor.report.facts import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
@@ -99,6 +99,8 @@ class Request:
     seats: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     setup: Setup = ()
+    taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
+    """Of each node, by its hostname label."""
 
 
 def new_run() -> str:
@@ -258,14 +260,25 @@ def _drive(
         killer.dialling,
     )
     hostname = request.hostnames.__getitem__
-    starter = Starter(plan, clock, events, journal, fleet, request.api.kube, hostname, holder())
-    starter.on_hosts = _on_hosts(request, clock, events, journal)
+    kube, on_hosts = request.api.kube, _on_hosts(request, clock, events, journal)
+    starter = Starter(
+        plan,
+        clock,
+        events,
+        journal,
+        fleet,
+        kube,
+        hostname,
+        holder(),
+        on_hosts=on_hosts,
+        taints=request.taints,
+    )
     fact = _fact_noter(clock, journal)
     requesting = api_loads(plan, request.inventory, request.api.login, clock, events, fact)
     starter.requesting = requesting
     starter.writing = GatewayLoads(plan, clock, events, request.gateways, connect_any, fact)
     aloud = _aloud(note, lambda text: narrator.say(clock.now_s(), text))
-    results = Results(plan, clock, events, request.api.kube, hostname, aloud, fact)
+    results = Results(plan, clock, events, kube, hostname, aloud, fact)
     hosts = {host.name: host for host in request.inventory.hosts}
     ends = (fleet, starter, killer, partial(_cleanup_argv, plan.run), narrator.warn)
     lead = _leadership(request, clock, events, journal, starter)

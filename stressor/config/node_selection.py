@@ -5,6 +5,17 @@ from collections.abc import Sequence
 from stressor.config.schema import PlacementEntry
 from stressor.model import Host, Inventory, Role
 
+ANY_ROLE = "any"
+LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
+"""Where load may be placed. Bystanders carry none: they belong to other clusters."""
+PLACEMENT_ROLES = (*LOAD_ROLES, ANY_ROLE)
+
+
+def list_hosts(role: str, inventory: Inventory) -> tuple[Host, ...]:
+    """The hosts that one of PLACEMENT_ROLES stands for, in inventory order."""
+    roles = LOAD_ROLES if role == ANY_ROLE else (Role(role),)
+    return tuple(host for host in inventory.hosts if host.roles.intersection(roles))
+
 
 def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
     """The names of the hosts that carry the load. A role selects none without an inventory."""
@@ -12,7 +23,7 @@ def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tupl
         return tuple(placement.nodes)
     if inventory is None or placement.role is None:
         return ()
-    hosts = inventory.with_role(Role(placement.role))
+    hosts = list_hosts(placement.role, inventory)
     if placement.avoid_etcd:
         hosts = _prefer_hosts_without_etcd(hosts, placement.count)
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])

@@ -13,7 +13,13 @@ from typing import Protocol
 from pydantic import ValidationError
 
 from stressor.config import turn_rules
-from stressor.config.node_selection import select_control_plane_nodes, select_nodes
+from stressor.config.node_selection import (
+    LOAD_ROLES,
+    PLACEMENT_ROLES,
+    list_hosts,
+    select_control_plane_nodes,
+    select_nodes,
+)
 from stressor.config.recover_rules import not_allowed, recover_s
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
@@ -54,10 +60,6 @@ from stressor.model import (
 )
 from stressor.probes import SIGNALS
 from stressor.workloads import COMING_S, WORKLOADS
-
-LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
-"""Where load may be placed. Bystanders carry none: they belong to other clusters."""
-_GROUPS = {Role.CONTROL_PLANE: "control_plane", Role.WORKER: "workers"}
 
 
 class Workload(Protocol):
@@ -310,16 +312,19 @@ class _Check:
                 )
 
     def _role(self, place: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
-        if role not in LOAD_ROLES:
-            hint = did_you_mean(role, LOAD_ROLES) or f": use one of {', '.join(LOAD_ROLES)}"
+        if role not in PLACEMENT_ROLES:
+            known = ", ".join(PLACEMENT_ROLES)
+            hint = did_you_mean(role, PLACEMENT_ROLES) or f": use one of {known}"
             yield self._at((*place, "role"), f"no load is placed on role `{role}`{hint}")
         elif self.inventory is not None:
-            there = len(self.inventory.with_role(Role(role)))
-            if there < (count if isinstance(count, int) else 1):
-                message = f"{there} nodes have role `{role}`, {count or 'at least 1'} wanted"
-                remedies = [f"add hosts to the inventory's `{_GROUPS[Role(role)]}` group"]
-                if there:
-                    remedies.append("lower `count`")
+            available = len(list_hosts(role, self.inventory))
+            needed = count if isinstance(count, int) else 1
+            if available < needed:
+                message = (
+                    f"the phase needs {needed} of role `{role}`, the inventory has {available}"
+                )
+                group = "control_plane" if role == Role.CONTROL_PLANE else "workers"
+                remedies = [f"add hosts to the inventory's `{group}` group"]
                 if others := self._list_other_phases(name):
                     remedies.append(f"leave the phase out with --phases {','.join(others)}")
                 yield self._at((*place, "count"), f"{message}: {', or '.join(remedies)}")
@@ -410,7 +415,7 @@ class _Check:
             entry = PlacementEntry.model_validate({k: placement[k] for k in keys if k in placement})
         except ValidationError:
             return ()  # Reported when the whole file is validated.
-        return select_nodes(entry, self.inventory) if entry.role in LOAD_ROLES else ()
+        return select_nodes(entry, self.inventory) if entry.role in PLACEMENT_ROLES else ()
 
     def _gate(self, place: Place, gate: dict[str, object]) -> Iterator[Mistake]:
         signal = gate.get("signal")

@@ -22,9 +22,18 @@ CONTROL_PLANE_TOLERATIONS = tuple(
 """For any value and effect, because these differ between distributions and installations."""
 
 
-def list_tolerations(step: Step, host: str) -> tuple[Toleration, ...]:
-    """The tolerations of the step's Job on the inventory host `host`."""
+def list_tolerations(
+    step: Step, host: str, node_taints: Sequence[Taint] | None = None
+) -> tuple[Toleration, ...]:
+    """The tolerations of the step's Job on the inventory host `host`.
+
+    Where the node's taints are known, it gets only the control-plane tolerations that it needs:
+    admission policies often forbid them, also on clusters without such taints.
+    """
     automatic = CONTROL_PLANE_TOLERATIONS if host in step.control_plane_nodes else ()
+    if node_taints is not None:
+        keys = {taint.key for taint in node_taints}
+        automatic = tuple(toleration for toleration in automatic if toleration.key in keys)
     return tuple(dict.fromkeys((*automatic, *step.tolerations)))
 
 

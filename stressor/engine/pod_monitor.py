@@ -164,14 +164,19 @@ class PodMonitor:
             return
         step, nodes, ordered_s = awaited
         jobs = {job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
-        causes = [self._excuse(c, step, pods) for c in self.inspector.diagnose(jobs, pods).values()]
+        causes = [
+            self._allow_capacity_wait(c, step, pods)
+            for c in self.inspector.diagnose(jobs, pods).values()
+        ]
         now_s = self.clock.now_s()
         pending = tuple(c for c in causes if c.blocked or now_s - ordered_s >= SLOW_START_S)
         if pending or self._has_reported:
             self.events.put(ev.PodsPending(now_s, step.index, pending))
         self._has_reported = bool(pending)
 
-    def _excuse(self, cause: ev.PendingPod, step: Step, pods: Sequence[PodFacts]) -> ev.PendingPod:
+    def _allow_capacity_wait(
+        self, cause: ev.PendingPod, step: Step, pods: Sequence[PodFacts]
+    ) -> ev.PendingPod:
         """A full node does not block a step that fills it on purpose, nor one that waits for the
         pods of an earlier step to release their resources."""
         if not pod_causes.is_capacity_shortage(cause):

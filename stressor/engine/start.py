@@ -26,7 +26,7 @@ from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused, PodFacts
 from stressor.kube.survey import NO_DRY_RUN
-from stressor.model import Plan, Step
+from stressor.model import Plan, Step, Taint
 from stressor.workloads import on_host, pods_of, workload
 from stressor.workloads.job import (
     Manifest,
@@ -97,6 +97,8 @@ class Starter:
     on_hosts: OnHosts | None = None
     requesting: Requesting | None = None
     writing: Requesting | None = None
+    taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
+    """Of each node, by its hostname label."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
 
@@ -251,7 +253,7 @@ class Starter:
             end_by_unix_s=end_by,
             deadline_s=_job_deadline_s(step, needs),
             needs=needs,
-            tolerations=list_tolerations(step, node),
+            tolerations=list_tolerations(step, node, self.taints.get(self.hostname(node))),
         )
 
     def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:

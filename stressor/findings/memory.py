@@ -18,8 +18,8 @@ from stressor.findings.order import step_reasons, worst_first
 from stressor.model import Verdict
 
 SIGNAL = "apiserver_readyz_s"
-LIMIT_WITHOUT_LATENCY = "no victims"
-LIMIT = f"{LIMIT_WITHOUT_LATENCY}, API below {SLO_RATIO:g}x"
+LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
+LIMIT = f"no victims, API below {SLO_RATIO:g}x"
 _SEED = 7
 _SETUP = ("severity", "reason", "fix")
 _LEVELS = {"serious": Verdict.FAIL, "unknown": Verdict.UNKNOWN}

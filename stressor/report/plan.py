@@ -208,7 +208,7 @@ def _render_tolerations(step: Step) -> Iterator[str]:
         yield from item(f"tolerates: {', '.join(map(format_toleration, step.tolerations))}")
     if step.control_plane_nodes:
         keys = ", ".join(toleration.key for toleration in CONTROL_PLANE_TOLERATIONS)
-        yield from item(f"tolerates on {', '.join(step.control_plane_nodes)}: {keys}")
+        yield from item(f"tolerates on {', '.join(step.control_plane_nodes)}, if set: {keys}")
 
 
 def _pod(needs: Needs, touches_storage: bool) -> Iterator[str]:

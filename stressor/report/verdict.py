@@ -58,7 +58,7 @@ def evaluate_run(
     result = finish
     if finish.exit_code == ExitCode.PASS or rules_version >= RULES_VERSION:
         result = _worsen(result, (phase.verdict for phase in phases), _describe_phases(phases))
-        result = _worsen(result, evidence, "a step or a host has no passing record")
+        result = _worsen(result, evidence, "a step has no passing result or a host is unverified")
     if continued is not None:
         before = [phase.verdict for phase in earlier(continued, phases)]
         result = _worsen(result, before, f"before, in run {continued.run}: {merge(before)}")

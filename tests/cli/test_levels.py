@@ -88,6 +88,8 @@ def test_a_run_ends_before_a_soak_that_waits_for_its_phases(tmp_path: Path, key:
     assert [step.phase for step in source.plan.steps] == ["ramp", "held"]
     assert "LATER not in this run: soak; --resume goes on when ramp, held can" in shown(source)
     assert onward("r1", source).endswith("inventory.yaml --resume r1")
+    chosen = narrowed(source, ("ramp", "soak"))
+    assert onward("r1", chosen).endswith("--phases ramp,soak --resume r1")
     alone = narrowed(source, ("soak",))
     assert (len(alone.plan.steps), alone.plan.later, onward("r1", alone)) == (1, (), "")
 

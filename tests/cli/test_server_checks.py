@@ -117,7 +117,7 @@ def test_a_taint_keeps_no_load_off_that_is_no_pod() -> None:
     plan = make_plan(suite, INVENTORY, run="planned", image=None, election_timeout_s=1.0)
     assert bad(kube, plan, pinned(kube)) == []
     assert steps_of(plan) == ()
-    assert len(manifests(plan, "trial")) == 1, "the namespace alone"
+    assert len(manifests(plan, "trial", {})) == 1, "the namespace alone"
 
 
 def test_more_load_than_the_node_has_is_a_warning() -> None:

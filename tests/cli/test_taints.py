@@ -10,7 +10,7 @@ from stressor.cli.demand import manifests
 from stressor.cli.planning import make_plan
 from stressor.cli.server_checks import cluster_footing, server_findings
 from stressor.config.phases import load_suite
-from stressor.model import Host, Inventory, Role, Route
+from stressor.model import Host, Inventory, Role, Route, Taint
 from stressor.testing.kube import FakeKube
 
 IMAGE = "localhost/load:1"
@@ -149,8 +149,12 @@ def test_load_without_pods_needs_no_toleration_and_no_image(plan_phase):
 
 def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
     checks = ("nodes", "placement", "images")
-    assert run_preflight(make_cluster(), None, checks=checks) == []
-    (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks)
+    # The image is missing on the control plane, which only some suites load.
+    findings = run_preflight(make_cluster(), None, checks=checks)
+    assert {(f.check, f.level, ROLES[f.host]) for f in findings} == {
+        ("images", Level.WARN, Role.CONTROL_PLANE)
+    }
+    (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks[:2])
     assert (warning.level, warning.host) == (Level.WARN, "w2")
     assert warning.remedy.endswith('tolerations: [{key: "k", value: "v", effect: NoSchedule}]')
 
@@ -163,9 +167,15 @@ def test_advice_to_taint_a_worker_says_to_remove_it_from_the_workers_first():
 
 
 def test_admission_dry_run_uses_the_job_with_the_control_plane_tolerations(plan_phase):
-    _, job = manifests(plan_phase("nodes: [w1, cp1]"), "default")
+    taints = {"w1": (), "cp1": (Taint("node-role.kubernetes.io/etcd", "NoExecute"),)}
+    _, job = manifests(plan_phase("nodes: [w1, cp1]"), "default", taints)
     tolerations = job["spec"]["template"]["spec"]["tolerations"]
-    assert {"key": "node-role.kubernetes.io/etcd", "operator": "Exists"} in tolerations
+    assert tolerations == [{"key": "node-role.kubernetes.io/etcd", "operator": "Exists"}]
+
+
+def test_job_on_an_untainted_control_plane_node_has_no_tolerations(plan_phase):
+    _, job = manifests(plan_phase("role: control_plane"), "default", dict.fromkeys(ROLES, ()))
+    assert "tolerations" not in job["spec"]["template"]["spec"]
 
 
 def test_plan_files_store_taints_as_version_1_did():

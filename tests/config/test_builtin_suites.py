@@ -85,6 +85,36 @@ def test_only_cpu_and_control_plane_phases_load_etcd_hosts(name, inventory_path)
         assert set(phase.nodes) <= set(allowed), phase.name
 
 
+def rewrite_groups(inventory_path, control_plane_count, worker_count):
+    groups = yaml.safe_load(inventory_path.read_text())
+    member = groups["control_plane"]["hosts"][CONTROL_PLANE[0]]
+    groups["control_plane"]["hosts"] = {
+        f"m{i}": {**member, "ansible_host": f"192.0.2.{11 + i}"} for i in range(control_plane_count)
+    }
+    groups["workers"]["hosts"] = {
+        f"w{i}": {"ansible_host": f"192.0.2.{21 + i}"} for i in range(worker_count)
+    }
+    inventory_path.write_text(yaml.safe_dump(groups))
+
+
+@pytest.mark.parametrize(
+    ("control_plane_count", "worker_count", "pair", "tolerating"),
+    [(1, 1, ("w0", "m0"), ("m0",)), (3, 0, ("m0", "m1"), ("m0", "m1")), (5, 9, ("w0", "w1"), ())],
+)
+def test_smoke_fits_small_and_large_clusters(
+    control_plane_count, worker_count, pair, tolerating, inventory_path
+):
+    rewrite_groups(inventory_path, control_plane_count, worker_count)
+    assert plan("smoke", inventory_path).exit_code == 0
+    (phase,) = (phase for phase in load_phases("smoke", inventory_path) if phase.kind == "network")
+    assert (phase.nodes, phase.control_plane_nodes) == (pair, tolerating)
+
+
+def test_cpu_placement_loads_each_of_five_members_because_any_may_be_the_leader(inventory_path):
+    rewrite_groups(inventory_path, 5, 2)
+    assert len(load_phases("cpu-placement", inventory_path)[0].nodes) == 5
+
+
 def list_missing_evidence(phase, baseline_s):
     """Why the phase could not reach a verdict even on a quiet cluster, at one sample a second."""
     steps = [{**phase.params, **step} for step in phase.steps]

@@ -164,7 +164,7 @@ phases:
         ("{nodes: [node1, node2]}", "{}", "6: `placement` needs either `nodes` or `role`"),
         ("{nodes: [node1, node2]}", "{role: wrker}", "6: no load is placed on role `wrker` (did y"),
         ("{nodes: [node1, node2]}", "{role: bystander}", "6: no load is placed on role `bystander"),
-        ("{nodes: [node1, node2]}", "{role: worker, count: 3}", "6: 2 nodes have role `worker`, 3"),
+        ("{nodes: [node1, node2]}", "{role: worker, count: 3}", "6: the phase needs 3 of role"),
         ("{nodes: [node1, node2]}", "*here", "6: "),
     ],
 )

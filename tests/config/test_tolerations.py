@@ -129,6 +129,6 @@ def test_plan_shows_the_tolerations(tmp_path):
     outlook = Outlook(source.plan, source.inventory, source.path, (), storage=False)
     (host,) = source.plan.steps[0].nodes
     assert "tolerates: k=v:*" in as_text(outlook)
-    assert f"tolerates on {host}: node-role.kubernetes.io/control-plane" in as_text(outlook)
+    assert f"tolerates on {host}, if set: node-role.kubernetes.io/control-plane" in as_text(outlook)
     tolerations = json.loads(as_json(outlook))["steps"][0]["tolerations"][host]
     assert tolerations[-1] == {"key": "k", "operator": "Equal", "value": "v", "effect": ""}

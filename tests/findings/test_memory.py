@@ -257,7 +257,8 @@ def without_latency(facts=FACTS):
 def test_latency_is_left_out_of_the_verdict_when_the_phase_opts_out():
     assert judge(seen(FACTS, api(during_s=0.3, after_s=0.3))).verdict is Verdict.FAIL
     result = judge(without_latency())
-    assert (result.verdict, result.limit, result.reasons) == (Verdict.PASS, "no victims", ())
+    assert (result.verdict, result.reasons) == (Verdict.PASS, ())
+    assert "API" not in result.limit
     assert [finding.severity for finding in result.findings] == [Verdict.UNKNOWN]
 
 
