@@ -15,6 +15,7 @@ from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Route, Transport
 from tests.cli.child import run
 from tests.disks import frozen_disk
+from tests.paths import ROOT
 from tests.sshd import running_sshd
 
 HEAVY = ("kubernetes", "ansible", "ansible_runner", "rich", "pydantic", "sqlalchemy", "jinja2")
@@ -127,8 +128,12 @@ def test_an_abort_needs_no_disk_of_this_machine(transport: Transport) -> None:
         host, now_s, state = sshd.host(transport), time.time(), Path(name) / "disk" / "state"
         entry = RunEntry("t0000000", now_s, now_s, "/j", "n", None, (host.name,))
         lifeline.write(state, Lifeline("loop", 1.0, (host,), (entry,)))
+        # A checkout below /tmp must stay visible when the frozen disk is mounted over it.
+        checkout = state.parent / (ROOT.relative_to("/tmp") if ROOT.is_relative_to("/tmp") else "x")
+        checkout.mkdir(parents=True)
         freeze()
-        hang = 'mount --bind "$0" /tmp && unset TMPDIR && exec "$@"'
-        argv = ("sh", "-c", hang, str(state.parent), sys.executable, "-m", "stressor", "abort")
+        hang = 'mount --bind "$1" "$2" && mount --rbind "$0" /tmp && shift 2 && unset TMPDIR'
+        mounts = ("sh", "-c", f'{hang} && exec "$@"', *map(str, (state.parent, ROOT, checkout)))
+        argv = (*mounts, sys.executable, "-m", "stressor", "abort")
         done = run("unshare", "--mount", *argv, state=state)
     assert done.returncode == 0, done.stdout + done.stderr
