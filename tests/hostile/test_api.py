@@ -18,7 +18,12 @@ from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import SEEDS, each_seed
 from tests.paths import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(60 + len(SEEDS)),
+    # The encoder checks values here. Classes that are never stored need no wire names.
+    pytest.mark.filterwarnings("ignore::stressor.wire.MissingNameWarning"),
+]
 RECORDED = {
     "node": "/api/v1/nodes",
     "limitrange": "/api/v1/namespaces/default/limitranges",

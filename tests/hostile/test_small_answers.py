@@ -41,7 +41,12 @@ from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import PROBES, SEEDS, each_seed, lines, recorded, refusing
 from tests.probes.test_played import LOOK, PLACE, SITE, asked
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(60 + len(SEEDS)),
+    # The encoder checks values here. Classes that are never stored need no wire names.
+    pytest.mark.filterwarnings("ignore::stressor.wire.MissingNameWarning"),
+]
 BOOT = framed(
     "boot",
     "boot_id=0f8fad5b-d9cb-469f-a165-70867728950e",
