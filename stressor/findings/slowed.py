@@ -86,5 +86,5 @@ def _finding(found: _Pair) -> Finding:
         Verdict.UNKNOWN,
         f"the fsyncs of the etcd on {found.host} took {found.slowdown:.1f} times as long during "
         f"step {found.step.index} ({spans}): it shares the load's disk, or other work was on",
-        "phases/isolation.yaml tells them apart; until then, no storage load beside this etcd",
+        "the `isolation` suite tells them apart; until then, no storage load beside this etcd",
     )

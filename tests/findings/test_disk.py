@@ -116,7 +116,7 @@ def test_that_an_etcd_slowed_down_is_told_and_whose_doing_it_was_is_not() -> Non
         "the fsyncs of the etcd on far1 took 6.0 times as long during step 0 (2 ms in the quiet, "
         "12 ms then): it shares the load's disk, or other work was on"
     )
-    assert "phases/isolation.yaml" in far.advice
+    assert "`isolation` suite" in far.advice
 
 
 def test_a_slowdown_is_told_of_a_step_that_it_stopped() -> None:
