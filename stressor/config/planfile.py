@@ -20,7 +20,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from stressor import wire
 from stressor.config.guard_rules import BEAT_MAX_S, BEAT_MIN_S
-from stressor.config.phases import LOAD_ROLES
+from stressor.config.node_selection import LOAD_ROLES
 from stressor.config.recover_rules import LEAST_S, MOST_S, not_allowed
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.toleration_rules import validate_toleration
