@@ -19,6 +19,7 @@ LOOK_S = 1.5
 """What our own look at two hosts by new connections may cost on two busy cores."""
 
 
+@pytest.mark.ci
 def test_i2_sigkill_of_the_run_ends_the_load_within_the_beat_time_out(
     bed: Bed, launch: Launch
 ) -> None:

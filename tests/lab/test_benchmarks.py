@@ -62,6 +62,7 @@ def test_i5_what_a_benchmark_leaves_is_killed_and_it_can_be_armed_again(
 
 
 @pytest.mark.parametrize(("by", "code"), [("signal", 130), ("another machine", 99)])
+@pytest.mark.ci
 def test_i3_a_stop_kills_a_benchmark_and_no_next_one_begins(
     bed: Bed, guarded: Guarded, by: str, code: int
 ) -> None:

@@ -66,6 +66,7 @@ def lives_s(bed: Bed, job: Any) -> float:
 
 
 @pytest.mark.usefixtures("namespace")
+@pytest.mark.ci
 def test_i2_the_entry_points_end_alone(bed: Bed) -> None:
     assert SOON_S - 3 < lives_s(bed, built(bed, end_s=SOON_S)) < SOON_S + 5
 
