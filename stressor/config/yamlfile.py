@@ -12,13 +12,10 @@ from pathlib import Path
 
 import yaml
 
+from stressor import userfile
 from stressor.errors import ConfigError
 
 Place = tuple[str | int, ...]
-LARGEST_BYTES = 16 * 2**20
-"""Five times an inventory of 5,000 hosts, each with an RSA key."""
-DEEPEST = 100
-"""Levels. PyYAML takes the square of their number in time."""
 _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null"))
 _TEXT_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "timestamp", "value"))
 
@@ -112,13 +109,15 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 def read_yaml(path: Path) -> Document:
     """The file as data with lines. Raises ConfigError when it is missing, not YAML, or empty."""
-    return parse_yaml(str(path), _text(path))
+    return parse_yaml(str(path), userfile.load_text(path))
 
 
 def parse_yaml(shown: str, text: str) -> Document:
     """The text of the file that messages call `shown`, as `read_yaml`."""
+    userfile.check_yaml(shown, text)
     try:
-        _refuse_aliases(shown, text)
+        if "*" in text:
+            _refuse_aliases(shown, text)
         root = yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.YAMLError as error:
         raise ConfigError((_syntax_mistake(shown, text, error),)) from error
@@ -129,38 +128,15 @@ def parse_yaml(shown: str, text: str) -> Document:
     return Document(shown, data, reading.lines, tuple(reading.mistakes))
 
 
-def _text(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            raw = file.read(LARGEST_BYTES + 1)
-        if len(raw) > LARGEST_BYTES:
-            raise ConfigError((f"{path}:1: is larger than {LARGEST_BYTES >> 20} MiB",))
-        return raw.decode("utf-8")
-    except OSError as error:
-        raise ConfigError((f"{path}:1: cannot be read: {error.strerror}",)) from error
-    except UnicodeDecodeError as error:
-        raise ConfigError((f"{path}:1: is not UTF-8 text (byte {error.start})",)) from error
-
-
 def _refuse_aliases(path: str, text: str) -> None:
     refuse(
         path,
         (
             Mistake(_line(event.start_mark), f"alias `*{event.anchor}`: write the value out")
-            for event in _events(path, text)
+            for event in yaml.parse(text, Loader=yaml.SafeLoader)
             if isinstance(event, yaml.AliasEvent)
         ),
     )
-
-
-def _events(path: str, text: str) -> Iterator[yaml.Event]:
-    depth = 0
-    for event in yaml.parse(text, Loader=yaml.SafeLoader):
-        depth += isinstance(event, yaml.CollectionStartEvent)
-        depth -= isinstance(event, yaml.CollectionEndEvent)
-        if depth > DEEPEST:
-            raise ConfigError((f"{path}:1: nested too deeply to be read",))
-        yield event
 
 
 def _line(mark: object) -> int:
