@@ -6,19 +6,25 @@ any one signal, is never enough. What is not known is not excluded: then the sta
 "wedged, not yet proven". Why each row reads as it does: docs/diagnosis.md.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from types import MappingProxyType
 
 from stressor.core import symptoms as s
+from stressor.core.causes import find_causes
 from stressor.core.member import (
+    Cause,
+    CauseKind,
     ClusterState,
     Diagnosis,
-    ListedMember,
     MemberFacts,
     MemberFinding,
     MemberState,
 )
-from stressor.core.rows import ROWS, Found, Look, unknown, utc
+from stressor.core.member_ids import format_member_id
+from stressor.core.membership import check_pause
+from stressor.core.peer_paths import find_down_paths
+from stressor.core.rows import ROWS, Found, Look, unknown
 
 WEDGED = frozenset(
     {
@@ -40,6 +46,16 @@ SERVING = frozenset(
     }
 )
 """These count for the quorum: they replicate, whatever else is wrong with them."""
+_RESTARTABLE = WEDGED | {MemberState.DOWN, MemberState.LEFTOVER_TWIN, MemberState.WEDGED_UNPROVEN}
+_WAITING_FOR_PEERS = frozenset(
+    {MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED}
+)
+_PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN}
+"""The next step of a member in one of these states comes after that of any other."""
+_NEEDS_OWN_STEP = frozenset(
+    {MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW}
+)
+"""No cause replaces the next step of these states."""
 
 
 def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
@@ -49,30 +65,70 @@ def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
     odd = s.odd_hashes(facts)
     skews = _skews(facts)
     split = len(s.clusters(facts)) > 1 or s.disjoint(facts)
+    down_paths = {} if split else find_down_paths(facts)
     findings = []
     for own in facts:
         peers = tuple(one for one in facts if one is not own)
         hash_text = f"{odd[own.host].hash} at {odd[own.host].revision}" if own.host in odd else ""
-        look = Look(own, peers, now_unix_s, hash_text, skews.get(own.host))
+        look = Look(own, peers, now_unix_s, hash_text, skews.get(own.host), tuple(down_paths))
         findings.append(_finding(look, split=split))
     members = s.listed(facts)
-    causes = tuple(dict.fromkeys(_causes(facts, members, findings, now_unix_s)))
+    states = {finding.host: finding.state for finding in findings}
+    causes = find_causes(facts, states, down_paths, now_unix_s)
     voters = None if members is None else sum(not one.is_learner for one in members)
-    state = _cluster(findings, facts, voters, split=split)
-    return Diagnosis(state, tuple(findings), voters, causes, _next(state, findings))
+    diagnosis = Diagnosis(
+        _cluster(findings, facts, voters, causes, split=split),
+        tuple(findings),
+        voters,
+        tuple(cause.message for cause in causes),
+        "",
+        causes,
+        tuple(check_pause(facts, member.host, tuple(down_paths)) for member in facts),
+    )
+    return _add_next_steps(diagnosis)
 
 
-def _next(state: ClusterState, findings: Sequence[MemberFinding]) -> str:
-    """What to type first: for the cluster as a whole, else what its most urgent member needs."""
-    if state in _NEXT_OF_CLUSTER:
-        return _NEXT_OF_CLUSTER[state]
-    urgent = sorted(findings, key=lambda one: _URGENT.index(one.state))
-    return next((one.next_command for one in urgent if one.next_command), "")
+def _add_next_steps(diagnosis: Diagnosis) -> Diagnosis:
+    """Choose the next step for each member and for the cluster, now that the causes are known."""
+    findings = tuple(
+        replace(finding, next_command=_choose_member_step(finding, diagnosis))
+        for finding in diagnosis.members
+    )
+    by_urgency = sorted(
+        findings,
+        key=lambda finding: (
+            # What a recovery can repair comes before what needs manual work.
+            finding.state in _RESTARTABLE and not diagnosis.can_restart_help(finding.host),
+            _URGENT.index(finding.state),
+        ),
+    )
+    steps = [finding.next_command for finding in by_urgency if finding.state not in _PASSIVE]
+    steps += [finding.next_command for finding in by_urgency]
+    steps += [cause.next_step for cause in diagnosis.cause_details]
+    step = _NEXT_OF_CLUSTER.get(diagnosis.cluster, next(filter(None, steps), ""))
+    return replace(diagnosis, members=findings, next_command=step)
+
+
+def _choose_member_step(finding: MemberFinding, diagnosis: Diagnosis) -> str:
+    if finding.state in _NEEDS_OWN_STEP:
+        return finding.next_command
+    blockers = diagnosis.get_restart_blockers(finding.host)
+    if not blockers and finding.state in _WAITING_FOR_PEERS:
+        can_recover = any(
+            peer.state in _RESTARTABLE and diagnosis.can_restart_help(peer.host)
+            for peer in diagnosis.members
+        )
+        faults = tuple(cause for cause in diagnosis.cause_details if cause.is_fault)
+        is_waiting = diagnosis.cluster is ClusterState.NO_QUORUM and not can_recover
+        blockers = faults if is_waiting else ()
+    return next((cause.next_step for cause in blockers if cause.next_step), finding.next_command)
 
 
 def _finding(look: Look, *, split: bool) -> MemberFinding:
     if split and look.own.status:
-        named = f"cluster {look.own.status[-1].cluster_id}: the members do not agree"
+        named = (
+            f"cluster {format_member_id(look.own.status[-1].cluster_id)}: the members do not agree"
+        )
         found = Found(MemberState.SPLIT, (named,))
     else:
         found = next((hit for row in ROWS if (hit := row(look)) is not None), unknown(look))
@@ -101,60 +157,29 @@ def _cluster(
     findings: Sequence[MemberFinding],
     facts: Sequence[MemberFacts],
     voters: int | None,
+    causes: Sequence[Cause],
     *,
     split: bool,
 ) -> ClusterState:
     states = [one.state for one in findings]
+    kinds = {cause.kind for cause in causes}
     if split:
         return ClusterState.SPLIT
-    if MemberState.CORRUPT in states:
+    if MemberState.CORRUPT in states or CauseKind.CORRUPT_ALARM in kinds:
         return ClusterState.CORRUPT
     if any(s.linearizable_answers(one) for one in facts):
         if MemberState.NOSPACE in states:
             return ClusterState.READ_ONLY
-        if any(state is not MemberState.HEALTHY for state in states):
+        has_fault = any(cause.is_fault for cause in causes)
+        if has_fault or any(state is not MemberState.HEALTHY for state in states):
             return ClusterState.DEGRADED
-        asked = voters is not None and voters <= len(findings)
+        asked = voters is not None and CauseKind.VOTER_NOT_QUERIED not in kinds
         return ClusterState.HEALTHY if asked else ClusterState.UNKNOWN
-    if MemberState.NO_LEADER in states:
+    if MemberState.NO_LEADER in states or CauseKind.MEMBER_ADD_TOOK_QUORUM in kinds:
         return ClusterState.NO_QUORUM
     total = len(findings) if voters is None else voters
     lost = sum(state not in SERVING and state is not MemberState.UNKNOWN for state in states)
     return ClusterState.NO_QUORUM if 2 * (total - lost) <= total and lost else ClusterState.UNKNOWN
-
-
-def _causes(
-    facts: Sequence[MemberFacts],
-    members: Sequence[ListedMember] | None,
-    findings: Sequence[MemberFinding],
-    now_unix_s: float,
-) -> Iterator[str]:
-    """Causes that no restart can help, and who was not asked."""
-    unasked = sum(not one.is_learner and bool(one.name) for one in members or ()) - len(facts)
-    if unasked > 0:
-        yield f"{unasked} more voters are listed, and were not asked"
-    for one in members or ():
-        if not one.name and not one.is_learner:
-            urls = ", ".join(one.peer_urls) or "no address"
-            took = ", and took the quorum" if _takes_quorum(members or (), findings) else ""
-            yield f"member {one.member_id} ({urls}) counts as a voter and never started{took}"
-        if one.is_learner:
-            yield f"member {one.member_id} ({one.name or '?'}) is a learner: no vote"
-    for own in facts:
-        for cert in own.certificates:
-            if cert.ends_unix_s <= now_unix_s:
-                yield f"{own.host}: {cert.where} ended {utc(cert.ends_unix_s)}: rotate it"
-    if any(finding.state is MemberState.NOSPACE for finding in findings):
-        yield "the quota is full: compact, defragment, disarm"
-
-
-def _takes_quorum(members: Sequence[ListedMember], findings: Sequence[MemberFinding]) -> bool:
-    """Would those that live be a majority without the voters that never started? So it is after a
-    member was added with a mistyped address."""
-    voters = [one for one in members if not one.is_learner]
-    started = sum(bool(one.name) for one in voters)
-    alive = sum(one.state in SERVING or one.state is MemberState.NO_LEADER for one in findings)
-    return 2 * alive > started and 2 * alive <= len(voters)
 
 
 _NEXT: Mapping[MemberState, str] = MappingProxyType(
@@ -162,6 +187,8 @@ _NEXT: Mapping[MemberState, str] = MappingProxyType(
         MemberState.HEALTHY: "",
         MemberState.DOWN: "stressor recover",
         MemberState.STARTING: "wait, and start its peers: stressor recover",
+        MemberState.BLOCKED: "stop the process that holds the db lock on {host}",
+        MemberState.PARTITIONED: "check the network between the members; no restart helps",
         MemberState.WEDGED: "stressor recover --prove",
         MemberState.WEDGED_STOPPED: "stressor recover",
         MemberState.WEDGED_LOG_PIPE: "stressor recover",
@@ -201,6 +228,8 @@ _URGENT = (
     MemberState.WEDGED,
     MemberState.LEFTOVER_TWIN,
     MemberState.DOWN,
+    MemberState.BLOCKED,
+    MemberState.PARTITIONED,
     MemberState.NOSPACE,
     MemberState.BAD_RAFT_LOG,
     MemberState.UNSTARTED,

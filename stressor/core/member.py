@@ -62,10 +62,20 @@ class Executable:
     argv: tuple[str, ...] = ()
 
 
+@wire.names("member_id is_active send_failures")
+@dataclass(frozen=True, slots=True)
+class PeerLink:
+    """A member's connection to one peer, from its `etcd_network_*` metrics. The id is decimal."""
+
+    member_id: str
+    is_active: bool | None = None
+    send_failures: int | None = None
+
+
 @wire.names(
     "at_s fsync_count fsync_sum_s fsync_buckets applied_index has_leader is_leader is_learner",
     "process_start_unix_s slow_apply_count heartbeat_failures_count db_size_bytes db_in_use_bytes",
-    "quota_bytes",
+    "quota_bytes peers?",
 )
 @dataclass(frozen=True, slots=True)
 class Counters:
@@ -85,6 +95,7 @@ class Counters:
     db_size_bytes: int | None = None
     db_in_use_bytes: int | None = None
     quota_bytes: int | None = None
+    peers: tuple[PeerLink, ...] = ()
 
 
 @wire.names(
@@ -229,6 +240,7 @@ class Gateway:
     "livez readyz serializable linearizable status members alarms hashes certificates log_tail",
     "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
     "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
+    "has_db? lock_owner_name?",
 )
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
@@ -299,6 +311,10 @@ class MemberFacts:
     kill_mode: str | None = None
     replacing: Seat | None = None
     """Whose place a new member here is about to take: a replacement was begun, and not finished."""
+    has_db: bool | None = None
+    """Whether `member/snap/db` exists in the data directory."""
+    lock_owner_name: str | None = None
+    """The command name of `lock_owner`."""
 
     @property
     def process(self) -> Executable | None:
@@ -331,6 +347,8 @@ class MemberState(StrEnum):
     HEALTHY = "healthy"
     DOWN = "down"
     STARTING = "starting"
+    BLOCKED = "blocked: db is locked"
+    PARTITIONED = "partitioned"
     WEDGED_STOPPED = "wedged: stopped"
     WEDGED_LOG_PIPE = "wedged: log pipe"
     LATENT_LOG_PIPE = "log pipe full, not yet wedged"
@@ -388,12 +406,100 @@ class ClusterState(StrEnum):
     UNKNOWN = "unknown"
 
 
+class CauseKind(StrEnum):
+    """The kinds of cause in docs/diagnosis.md. The values appear in JSON output."""
+
+    MEMBER_ADD_TOOK_QUORUM = "member_add_took_quorum"
+    UNSTARTED_VOTER = "unstarted_voter"
+    MEMBER_REMOVED = "member_removed"
+    REPLACEMENT_INTERRUPTED = "replacement_interrupted"
+    DUPLICATE_MEMBER_ID = "duplicate_member_id"
+    EMPTY_DATA_DIR = "empty_data_dir"
+    DB_LOCKED = "db_locked"
+    DISK_FULL = "disk_full"
+    DAMAGED_DATA = "damaged_data"
+    CANNOT_JOIN = "cannot_join"
+    BAD_CONFIGURATION = "bad_configuration"
+    PEER_PATH_DOWN = "peer_path_down"
+    CERTIFICATE_EXPIRED = "certificate_expired"
+    QUOTA_FULL = "quota_full"
+    CORRUPT_ALARM = "corrupt_alarm"
+    VOTER_NOT_QUERIED = "voter_not_queried"
+    LEARNER = "learner"
+    CERTIFICATE_FILE_EXPIRED = "certificate_file_expired"
+    CLIENT_REJECTED = "client_rejected"
+
+
+_NOTICES = frozenset(
+    {
+        CauseKind.VOTER_NOT_QUERIED,
+        CauseKind.LEARNER,
+        CauseKind.CERTIFICATE_FILE_EXPIRED,
+        CauseKind.CLIENT_REJECTED,
+    }
+)
+
+
+@wire.names("kind message hosts member_id next_step pid")
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """One cause, with the hosts that it concerns (none: the cluster) and what the operator does.
+
+    `member_id` is decimal. `pid` is the process that holds the db lock, for `DB_LOCKED`.
+    """
+
+    kind: CauseKind
+    message: str
+    hosts: tuple[str, ...] = ()
+    member_id: str | None = None
+    next_step: str = ""
+    pid: int | None = None
+
+    @property
+    def is_fault(self) -> bool:
+        """Whether the cluster is unhealthy because of it. No restart of `hosts` removes a fault."""
+        return self.kind not in _NOTICES
+
+
+@dataclass(frozen=True, slots=True)
+class PauseCheck:
+    """Whether the quorum survives while the member on `host` is stopped, rebooted or defragmented.
+
+    `is_cluster_too_small`: every voter serves, but with one or two voters none can ever be spared.
+    """
+
+    host: str
+    is_safe: bool
+    reason: str
+    is_cluster_too_small: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """All members, the verdict on top, and causes that no restart can help."""
+    """The state of the cluster and of each member. `causes` are the messages of `cause_details`."""
 
     cluster: ClusterState
     members: tuple[MemberFinding, ...]
     voters: int | None
     causes: tuple[str, ...]
     next_command: str
+    cause_details: tuple[Cause, ...] = ()
+    pause_checks: tuple[PauseCheck, ...] = ()
+
+    def get_restart_blockers(self, host: str) -> tuple[Cause, ...]:
+        """Return the faults that make a start or restart of the member on `host` useless."""
+        return tuple(
+            cause
+            for cause in self.cause_details
+            if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM
+            or (cause.is_fault and host in cause.hosts)
+        )
+
+    def can_restart_help(self, host: str) -> bool:
+        """Return False if a known cause would outlast a restart of the member on `host`."""
+        return not self.get_restart_blockers(host)
+
+    def get_pause_check(self, host: str) -> PauseCheck:
+        """Return whether the member on `host` may be paused. An unknown host may not."""
+        missing = PauseCheck(host, False, "its member was not diagnosed")
+        return next((check for check in self.pause_checks if check.host == host), missing)

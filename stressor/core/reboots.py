@@ -8,13 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.member import ClusterState, Diagnosis, MemberFacts
+from stressor.core.member import ClusterState, Diagnosis
 from stressor.core.nodes import is_node, nodes_of
 from stressor.core.quorum import etcd_hosts
 from stressor.model import Host, Role
-
-LEAST_VOTERS = 3
-"""The fewest of which a majority is left while one is away."""
 
 
 class Loader(StrEnum):
@@ -58,14 +55,12 @@ class Node:
 @dataclass(frozen=True, slots=True)
 class Cluster:
     """One look at everything but the host itself. `hosts` are all of the inventory; `nodes` all of
-    the API, or why it named none. `here` is the boot id of the machine that asks. `unheard`:
-    see `unheard_voters`."""
+    the API, or why it named none. `here` is the boot id of the machine that asks."""
 
     hosts: tuple[Host, ...]
     nodes: tuple[Node, ...] | str
     etcd: Diagnosis
     here: str = ""
-    unheard: tuple[str, ...] = ()
 
     def node_of(self, boot: Boot) -> Node | None:
         """The node whose kubelet runs in this very boot. Names and addresses only suggest which
@@ -84,14 +79,6 @@ def in_turn(hosts: Sequence[Host]) -> tuple[Host, ...]:
     return tuple(sorted(hosts, key=lambda host: Role.CONTROL_PLANE in host.roles))
 
 
-def unheard_voters(facts: Sequence[MemberFacts]) -> tuple[str, ...]:
-    """Those whom some member lists, and who did not answer themselves. To count healthy hosts is
-    not enough: one may be a learner, or another name of the same member."""
-    heard = {own.status[-1].member_id for own in facts if own.status}
-    listed = (one for own in facts for one in own.members or () if not one.is_learner)
-    return (*sorted({one.name or one.member_id for one in listed if one.member_id not in heard}),)
-
-
 def ills(cluster: Cluster) -> Iterator[str]:
     """Why the cluster can spare nobody now. Of nodes, those of the inventory and of the control
     plane count: among thousands of others some is always away."""
@@ -103,8 +90,7 @@ def ills(cluster: Cluster) -> Iterator[str]:
             yield f"node {node.name} is not Ready"
     if cluster.etcd.cluster is not ClusterState.HEALTHY:
         yield f"etcd is not healthy ({cluster.etcd.cluster}): stressor diagnose"
-    elif cluster.unheard:
-        yield f"etcd has voters that no host of the inventory is: {', '.join(cluster.unheard)}"
+        yield from (f"etcd: {cause}" for cause in cluster.etcd.causes)
 
 
 def unfit(boots: Mapping[Host, Boot | str], loader: Loader) -> Iterator[str]:
@@ -168,6 +154,6 @@ def _as_member(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
     member = host in etcd_hosts(cluster.hosts)
     if boot.etcds > member:
         yield "an etcd runs there whose quorum nobody here can see; if it is a pod, drain it first"
-    voters = cluster.etcd.voters
-    if member and (voters is None or voters < LEAST_VOTERS):
-        yield f"etcd may lose its quorum without it (voters: {voters or 'unknown'})"
+    pause = cluster.etcd.get_pause_check(host.name)
+    if member and not pause.is_safe:
+        yield f"etcd may lose its quorum: {pause.reason}"

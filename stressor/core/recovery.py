@@ -154,9 +154,11 @@ def _one_by_one(scene: Scene) -> Decision | None:
     if not scene.holds:
         return None
     broken = [one for one in scene.broken() if not scene.tried(Rung.RESTART_ONE, one.host)]
-    safe = scene.answering() >= scene.needed
+    has_majority = scene.answering() >= scene.needed
+    checks = scene.diagnosis.pause_checks
+    safe = {check.host for check in checks if check.is_safe and has_majority}
     turns = sorted(
-        (one for one in broken if (not _on_its_way(scene, one) if one.down else safe)),
+        (one for one in broken if (not _on_its_way(scene, one) if one.down else one.host in safe)),
         key=lambda one: (not one.down, one.claims_to_lead, one.host),
     )
     return climbs.restart_one(scene, turns[0]) if turns else None

@@ -6,14 +6,25 @@ docs/diagnosis.md.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from stressor.core import etcd_log
 from stressor.core import symptoms as s
 from stressor.core.member import Alarm, MemberFacts, MemberState, Sign
 
 SILENCES = 3
 """Linearizable tries without an answer that prove a wedge, while peers progress."""
+_MORE_URGENT_THAN_TWIN = frozenset(
+    {
+        MemberState.BAD_RAFT_LOG,
+        MemberState.CORRUPT,
+        MemberState.NOSPACE,
+        MemberState.PARTITIONED,
+        MemberState.SLOW,
+        MemberState.WEDGED,
+    }
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +47,7 @@ class Look:
     now_unix_s: float
     odd_hash: str = ""
     skew_s: float | None = None
+    down_paths: tuple[tuple[str, str], ...] = ()
 
     @property
     def peers_progress(self) -> bool:
@@ -107,7 +119,37 @@ def _twin(look: Look) -> Found | None:
         return None
     several = f"{count} etcd processes" if count > 1 else ""
     holds = f"pid {owner} holds the lock on the db"
-    return Found(MemberState.LEFTOVER_TWIN, (*_lines(line), *_lines(several), holds))
+    evidence = (*_lines(line), *_lines(several), holds)
+    underlying = next(filter(None, (row(look) for row in ROWS[ROWS.index(_twin) + 1 :])), None)
+    if underlying is None or underlying.state is MemberState.HEALTHY:
+        return Found(MemberState.LEFTOVER_TWIN, evidence)
+    if underlying.state in _MORE_URGENT_THAN_TWIN:
+        return replace(underlying, evidence=(*underlying.evidence, *evidence))
+    also = f"also {underlying.state}: {'; '.join(underlying.evidence)}"
+    return Found(MemberState.LEFTOVER_TWIN, (*evidence, also))
+
+
+def _check_db_lock(look: Look) -> Found | None:
+    """Detect a db lock held by a process that is not etcd, such as a backup sidecar."""
+    member = look.own
+    if member.lock_owner is None or member.processes is None or s.linearizable_answers(member):
+        return None
+    is_etcd = member.lock_owner in {process.pid for process in member.processes}
+    # An etcd that has just exited, or one whose executable has another name.
+    may_be_etcd = member.lock_owner_name in ("etcd", "k3s", "k3s-server") or (
+        not member.processes and s.listens(member)
+    )
+    if is_etcd or may_be_etcd or member.status:
+        return None
+    line = s.logged(member, "file lock") or s.logged(member, "flocked by another")
+    evidence = (describe_lock_owner(member), *_lines(line), *_restarts(member))
+    return Found(MemberState.BLOCKED, evidence, excluded=("wedged: etcd waits for the lock",))
+
+
+def describe_lock_owner(member: MemberFacts) -> str:
+    """Name the foreign process that holds the lock on the member's db."""
+    name = f" ({member.lock_owner_name})" if member.lock_owner_name else ""
+    return f"pid {member.lock_owner}{name}, which is not etcd, holds the lock on the db"
 
 
 def _raft_log(look: Look) -> Found | None:
@@ -122,7 +164,9 @@ def _down(look: Look) -> Found | None:
         return None
     known = look.own.unit is not None and look.own.unit_state is not None
     unit = f"unit {look.own.unit} is {look.own.unit_state}" if known else ""
-    lines = ("no listener on its ports", "no etcd process", *_lines(unit))
+    reason = etcd_log.find_exit_reason(look.own)
+    history = (*_restarts(look.own), *_lines(reason and f"log: {reason}"))
+    lines = ("no listener on its ports", "no etcd process", *_lines(unit), *history)
     return Found(MemberState.DOWN, lines, excluded=("wedged: there is no process",))
 
 
@@ -187,6 +231,7 @@ def _starting(look: Look) -> Found | None:
         return None
     lines = [f"its process is {age_s:.0f} s old", "it listens, and serves nothing yet"]
     lines += [f"{away} of {len(look.peers)} peers are away or not known"] if away else []
+    lines += _restarts(look.own)
     return Found(MemberState.STARTING, tuple(lines), excluded=("wedged: it may be waiting",))
 
 
@@ -234,11 +279,39 @@ def _corrupt(look: Look) -> Found | None:
 
 
 def _no_space(look: Look) -> Found | None:
-    if not _alarmed(look.own, Alarm.NOSPACE):
+    # An alarm outlives the member that raised it, and still blocks all writes.
+    peer_ids = {status.member_id for peer in look.peers for status in peer.status}
+    raised_by = {member_id for member_id, alarm in look.own.alarms or () if alarm is Alarm.NOSPACE}
+    if not _alarmed(look.own, Alarm.NOSPACE) and raised_by <= peer_ids:
         return None
     size = [one for one in look.own.counters if one.db_size_bytes is not None]
     used = f"db {size[-1].db_size_bytes} of {size[-1].quota_bytes} bytes" if size else ""
     return Found(MemberState.NOSPACE, ("NOSPACE alarm: writes are refused", *_lines(used)))
+
+
+def _check_partition(look: Look) -> Found | None:
+    """Detect a member that serves no reads because of a broken peer path.
+
+    That includes a member with working paths whose leader keeps being deposed by the cut-off one.
+    """
+    member = look.own
+    if not look.down_paths or s.linearizable_answers(member) or s.has_slow_disk(member):
+        return None
+    peers = [b if a == member.host else a for a, b in look.down_paths if member.host in (a, b)]
+    has_leader = s.has_leader(member)
+    is_learner = bool(member.status) and member.status[-1].is_learner
+    has_failed_read = s.refusal(member) is not None and not is_learner
+    is_cut_off = bool(peers) and (has_leader is False or has_failed_read)
+    is_disrupted = has_failed_read and not any(map(s.linearizable_answers, look.peers))
+    if not is_cut_off and not is_disrupted:
+        return None
+    evidence = [f"its peer path to {peer} is down" for peer in peers]
+    evidence = evidence or ["a peer path between other members is down"]
+    evidence += ["it has no leader"] if has_leader is False else []
+    evidence += [_unread(member)] if has_failed_read else []
+    mean_s = s.fsync_mean_s(member.counters)
+    excluded = () if mean_s is None else (f"slow: an fsync takes {mean_s:.3f} s on average",)
+    return Found(MemberState.PARTITIONED, tuple(evidence), excluded=excluded)
 
 
 def _no_leader(look: Look) -> Found | None:
@@ -338,6 +411,7 @@ ROWS: tuple[Row, ...] = (
     _misplaced,
     _unreadable,
     _certificate,
+    _check_db_lock,
     _twin,
     _raft_log,
     _clock_and_certificates,
@@ -350,6 +424,7 @@ ROWS: tuple[Row, ...] = (
     _proven,
     _corrupt,
     _no_space,
+    _check_partition,
     _no_leader,
     _slow,
     _unproven,

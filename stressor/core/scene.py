@@ -19,7 +19,7 @@ from stressor.core.member import (
     MemberState,
 )
 
-WAITING = frozenset({MemberState.NO_LEADER, MemberState.STARTING})
+WAITING = frozenset({MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED})
 """They serve again as soon as enough peers do; nobody ends them."""
 IDLE = frozenset({"inactive", "failed"})
 """ActiveState of a unit that does not come back by itself (systemctl(1))."""

@@ -247,6 +247,11 @@ def fsync_mean_s(counters: Sequence[Counters]) -> float | None:
     return None if sum_s is None or not count or count < 0 else sum_s / count
 
 
+def has_slow_disk(facts: MemberFacts) -> bool:
+    """Return whether its WAL fsyncs took longer than SLOW_FSYNC_S on average."""
+    return (fsync_mean_s(facts.counters) or 0.0) > SLOW_FSYNC_S
+
+
 def _difference(first: float | None, last: float | None) -> float | None:
     return None if first is None or last is None else last - first
 

@@ -43,6 +43,7 @@ _GIVES = (
     MemberState.NOSPACE,
     MemberState.SLOW,
     MemberState.NO_LEADER,
+    MemberState.PARTITIONED,
     MemberState.UNKNOWN,
 )
 """Members in these states are asked for a snapshot, the best first: whether what comes is whole is
@@ -62,7 +63,7 @@ def plan(
     """What comes next; `options.tried` are the members that have had their turn. Everything is
     refused unless every member is healthy and no run may have load on the cluster."""
     scene = look(facts, diagnosis, options)
-    gates = (*_GATES, _cramped) if chore is Chore.DEFRAG else _GATES
+    gates = (*_GATES, _check_pauses, _cramped) if chore is Chore.DEFRAG else _GATES
     refusals = (gate(scene) for gate in gates)
     refusal = next((one for one in refusals if one is not None), None)
     if refusal is not None:
@@ -162,6 +163,18 @@ def _unasked(scene: Scene) -> Refusal | None:
     return Refusal((f"not known which certificate etcd accepts on {names}",))
 
 
+def _check_pauses(scene: Scene) -> Refusal | None:
+    """Refuse if a pause would cost the quorum. With one or two voters every pause does, so there
+    the plan warns instead."""
+    checks = (scene.diagnosis.get_pause_check(member.host) for member in scene.members)
+    reasons = tuple(
+        f"{check.host} may not be paused: {check.reason}"
+        for check in checks
+        if not check.is_safe and not check.is_cluster_too_small
+    )
+    return Refusal(reasons, "stressor diagnose") if reasons else None
+
+
 def _cramped(scene: Scene) -> Refusal | None:
     """A defragmentation writes all that is in use anew, beside the old file (etcd, backend.go)."""
     lines = []
@@ -202,7 +215,10 @@ def _defrag(scene: Scene, one: Member, files: ClientFiles) -> Plan:
     hand = Hand(scene.options, Rung.REPAIR)
     alone = Stage(f"defragment {one.host} alone", (hand.defrag(one.own, files),))
     after = serving(hand, scene.members, Until.SERVING, SETTLE_S)
-    notes = ("it answers nobody meanwhile",)
+    notes: tuple[str, ...] = ("it answers nobody meanwhile",)
+    pause = scene.diagnosis.get_pause_check(one.host)
+    if not pause.is_safe:
+        notes += (f"the cluster is unavailable meanwhile: {pause.reason}",)
     return _plan(scene, one, (alone, after), notes)
 
 

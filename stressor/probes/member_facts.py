@@ -142,6 +142,7 @@ def facts(host: str, told: Answers) -> MemberFacts:
         client_files=told.client_files,
         kill_mode=None if unit is None else unit.kill_mode,
         replacing=None if told.place is None else told.place.replacing,
+        has_db=None if told.place is None else told.place.has_db,
     )
 
 

@@ -25,6 +25,7 @@ class Place:
     storage: Storage
     db: tuple[int, int] | None = None
     replacing: Seat | None = None
+    has_db: bool | None = None
 
 
 def parse_papers(text: str, paths: Sequence[str]) -> dict[str, str]:
@@ -80,6 +81,8 @@ def parse_place(text: str) -> Place | None:
         Storage(None if free_kib is None else free_kib * 1024, free_inodes, device),
         None if on is None or inode is None else (on, inode),
         _seat(facts.one("replacing")),
+        # On a hung file system stat prints nothing either, but then neither does df.
+        True if inode is not None else None if free_kib is None else False,
     )
 
 

@@ -38,7 +38,8 @@ def exit_code(found: Diagnosis) -> ExitCode:
     if found.cluster is ClusterState.HEALTHY:
         return ExitCode.PASS
     known = states - {MemberState.HEALTHY, MemberState.UNKNOWN}
-    return ExitCode.FAILED if known else ExitCode.INCONCLUSIVE
+    has_fault = any(cause.is_fault for cause in found.cause_details)
+    return ExitCode.FAILED if known or has_fault else ExitCode.INCONCLUSIVE
 
 
 def next_command(found: Diagnosis, cluster: str | None) -> str:

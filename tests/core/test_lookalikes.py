@@ -214,7 +214,7 @@ def test_a_learner_that_follows_is_well() -> None:
 def test_voters_that_nobody_asked_are_not_healthy() -> None:
     found = cluster(member("n1"), member("n2"))
     assert found.cluster is ClusterState.UNKNOWN
-    assert found.causes == ("1 more voters are listed, and were not asked",)
+    assert found.causes == ("member 21 (n3) is a voter and was not queried",)
 
 
 ENDED = Certificate("/etc/kubernetes/pki/x.crt", 0.0, NOW_UNIX_S - 60.0)

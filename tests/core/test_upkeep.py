@@ -70,7 +70,7 @@ def test_nothing_is_done_while_a_run_may_have_load() -> None:
 
 
 def test_members_that_nobody_asked_are_not_taken_for_healthy() -> None:
-    assert "1 more voters are listed" in refused(*WELL[:2]).reasons[0]
+    assert "(n3) is a voter and was not queried" in refused(*WELL[:2]).reasons[0]
 
 
 def test_a_full_quota_is_a_matter_of_recovery() -> None:

@@ -5,11 +5,13 @@ from typing import Any
 
 import pytest
 
-from stressor.core.member import ClusterState, ListedMember, MemberFacts, Status
-from stressor.core.reboots import Loader, Node, ills, obstacles, unheard_voters
+from stressor.core.diagnosis import diagnose
+from stressor.core.member import ClusterState, ListedMember
+from stressor.core.reboots import Loader, Node, ills, obstacles
 from stressor.engine.maintenance.course import Halted
 from stressor.engine.maintenance.rolling import Rolling, survey
 from stressor.errors import Refused
+from tests.core.members import IDS, LIST, NOW_UNIX_S, member, status
 from tests.maintenance.world import C1, HOSTS, W1, World, a_boot
 
 TURN = ("drain", "set", "reboot", "uncordon")
@@ -137,7 +139,10 @@ def test_one_unfit_host_refuses_all(otherwise: dict[str, Any], why: str) -> None
 @pytest.mark.parametrize("voters", [None, 1, 2])
 def test_no_member_of_an_etcd_that_needs_all(voters: int | None) -> None:
     well = World().cluster()
-    small = replace(well, etcd=replace(well.etcd, voters=voters))
+    listed = LIST[:voters] if voters else None
+    facts = [replace(member(name, members=listed), host=f"c{name[1]}") for name in IDS][:voters]
+    small = replace(well, etcd=diagnose(facts, now_unix_s=NOW_UNIX_S))
+    assert C1.name == "c1"
     assert "may lose its quorum" in "".join(obstacles(C1, a_boot(C1), small))
     assert [*obstacles(W1, a_boot(W1), small)] == []
 
@@ -163,7 +168,8 @@ def test_a_node_is_known_by_its_boot_and_not_by_its_name() -> None:
 
 
 def test_a_healthy_learner_is_no_stand_in_for_a_dead_voter() -> None:
-    listed = tuple(ListedMember(n, f"etcd-{n}", (), is_learner=n == "4") for n in "1234")
-    facts = [MemberFacts(n, status=(Status("c", n, "1", 1, 1, 1),), members=listed) for n in "1243"]
-    assert unheard_voters([*facts[:2], facts[3]]) == ()
-    assert "etcd-3" in "".join(ills(replace(World().cluster(), unheard=unheard_voters(facts[:3]))))
+    listed = (*LIST, ListedMember("99", "n4", (), is_learner=True))
+    facts = [member(name, members=listed) for name in ("n1", "n2")]
+    facts.append(member("n4", members=listed, status=(status("n4", is_learner=True),)))
+    cluster = replace(World().cluster(), etcd=diagnose(facts, now_unix_s=NOW_UNIX_S))
+    assert "(n3) is a voter and was not queried" in "".join(ills(cluster))

@@ -4,7 +4,7 @@ for. It fails the test by itself when a host is rebooted that it cannot spare.""
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.core.member import ClusterState, Diagnosis
+from stressor.core.member import ClusterState, Diagnosis, PauseCheck
 from stressor.core.reboots import Boot, Cluster, Loader, Node
 from stressor.engine.maintenance.course import Halted
 from stressor.engine.maintenance.rolling import Rolling
@@ -85,7 +85,9 @@ class World:
 
     def cluster(self) -> Cluster:
         away = "etcd" in self.failing or any(self._within(h.name, ETCD_S) for h in HOSTS[:3])
-        etcd = Diagnosis(ClusterState.DEGRADED if away else ClusterState.HEALTHY, (), 3, (), "")
+        state = ClusterState.DEGRADED if away else ClusterState.HEALTHY
+        pauses = tuple(PauseCheck(host.name, True, "") for host in HOSTS[:3])
+        etcd = Diagnosis(state, (), 3, (), "", pause_checks=pauses)
         return Cluster(HOSTS, tuple(map(self._node, HOSTS)), etcd, "here")
 
     def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:

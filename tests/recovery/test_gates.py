@@ -1,6 +1,7 @@
 """What a recovery refuses, what it waits for, and in which order it goes."""
 
 from dataclasses import fields, replace
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -121,7 +122,7 @@ def test_a_voter_that_never_started_is_named_and_nothing_is_stopped_for_it() -> 
     grown = (LIST[0], ListedMember("44", "", ("https://10.0.0.99:2380",)))
     decisions = c.decided(c.leaderless("n1", members=grown))
     assert rungs(decisions) == [Rung.WAIT]
-    assert "member 44 (https://10.0.0.99:2380) counts as a voter and never started" in str(
+    assert "member 2c (https://10.0.0.99:2380) counts as a voter and never started" in str(
         decisions[-1]
     )
 
@@ -133,6 +134,15 @@ def test_one_member_at_a_time_while_the_quorum_holds_and_who_claims_to_lead_last
     }
     leader = c.stopped("n1", **wedged)
     facts = (leader, c.stopped("n2"), *(c.healthy(name) for name in ("n3", "n4", "n5")))
+    listed = tuple(ListedMember(f"{n}{n}", f"n{n}", ()) for n in range(1, 6))
+    facts = tuple(
+        replace(
+            member,
+            members=member.members and listed,
+            status=tuple(replace(status, member_id=entry.member_id) for status in member.status),
+        )
+        for member, entry in zip(facts, listed, strict=True)
+    )
     decisions = c.decided(*facts)
     assert rungs(decisions) == [Rung.REVIVE, Rung.RESTART_ONE, Rung.RESTART_ONE]
     plans = [one for one in decisions if isinstance(one, Plan)]

@@ -11,7 +11,7 @@ from typing import Protocol, TypeVar
 
 from stressor.core.member import Diagnosis, MemberFacts
 from stressor.core.quorum import etcd_hosts
-from stressor.core.reboots import Boot, Cluster, Node, unheard_voters
+from stressor.core.reboots import Boot, Cluster, Node
 from stressor.engine.played import Stagehand, told
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
@@ -101,8 +101,8 @@ class RealSite:
             nodes = tuple(map(_node, self.kube.nodes(deadline_s=LOOK_S)))
         except KubeError as error:
             nodes = str(error)
-        etcd, facts = self.diagnose(etcd_hosts(self.hosts))
-        return Cluster(self.hosts, nodes, etcd, self.here, unheard_voters(facts))
+        etcd, _ = self.diagnose(etcd_hosts(self.hosts))
+        return Cluster(self.hosts, nodes, etcd, self.here)
 
     def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
         with closing(self.remote(host)) as remote:

@@ -1,0 +1,112 @@
+"""Which host runs which etcd member, and whether a member may be paused.
+
+Quorum is counted by member id. A count of hosts is not enough: a host can run a learner, a removed
+member, or the same member as another host.
+"""
+
+from collections.abc import Mapping, Sequence
+from itertools import combinations
+from urllib.parse import urlsplit
+
+from stressor.core import symptoms
+from stressor.core.member import ListedMember, MemberFacts, PauseCheck
+
+HostPair = tuple[str, str]
+
+
+def get_reported_id(member: MemberFacts) -> str | None:
+    """Return the id that the member reports for itself, or None if it returned no status."""
+    return member.status[-1].member_id if member.status else None
+
+
+def match_members(facts: Sequence[MemberFacts]) -> dict[str, ListedMember]:
+    """Map each host to its entry in the newest member list. No entry is used twice.
+
+    A member that reports its id is matched by that id only. Any other is matched by its `--name`,
+    then by an address of its host, then by its host's name. Hosts without a match are left out.
+    """
+    unmatched = list(symptoms.listed(facts) or ())
+    matches: dict[str, ListedMember] = {}
+    for has_match in (_has_same_id, _has_same_name, _has_same_address, _has_host_name):
+        for member in facts:
+            if member.host in matches or (member.status and has_match is not _has_same_id):
+                continue
+            entries = [entry for entry in unmatched if has_match(member, entry)]
+            if len(entries) == 1:
+                matches[member.host] = entries[0]
+                unmatched.remove(entries[0])
+    return matches
+
+
+def _has_same_id(member: MemberFacts, entry: ListedMember) -> bool:
+    return get_reported_id(member) == entry.member_id
+
+
+def _has_same_name(member: MemberFacts, entry: ListedMember) -> bool:
+    return member.member_name == entry.name
+
+
+def _has_same_address(member: MemberFacts, entry: ListedMember) -> bool:
+    addresses = {_parse_hostname(url) for url in (*entry.peer_urls, *entry.client_urls)}
+    return bool(addresses & set(member.addresses))
+
+
+def _has_host_name(member: MemberFacts, entry: ListedMember) -> bool:
+    return member.host == entry.name
+
+
+def _parse_hostname(url: str) -> str | None:
+    try:
+        return urlsplit(url).hostname
+    except ValueError:
+        return None
+
+
+def check_pause(
+    facts: Sequence[MemberFacts], host: str, down_paths: Sequence[HostPair] = ()
+) -> PauseCheck:
+    """Decide whether the quorum survives while the member on `host` is stopped or busy.
+
+    The other voters must be a majority, must each have served a linearizable read, and must reach
+    each other. Callers read the result from `Diagnosis.get_pause_check`.
+    """
+    serving = [member.host for member in facts if _is_serving_as_voter(member)]
+    if symptoms.listed(facts) is None:
+        if host in serving:
+            return PauseCheck(host, False, "the member list could not be read")
+        # Recovery must be able to end a wedged member where only /health answers.
+        voter_count = len(facts)
+    else:
+        matches = match_members(facts)
+        serving = [name for name in serving if name in matches and not matches[name].is_learner]
+        voter_count = _count_voters(facts, matches)
+    quorum = voter_count // 2 + 1
+    remaining = _count_connected([name for name in serving if name != host], down_paths)
+    reason = f"without it {remaining} of {voter_count} voters serve together; quorum is {quorum}"
+    is_too_small = len(serving) == voter_count == quorum
+    return PauseCheck(host, remaining >= quorum, reason, is_too_small)
+
+
+def _is_serving_as_voter(member: MemberFacts) -> bool:
+    is_learner = bool(member.status) and member.status[-1].is_learner
+    return symptoms.linearizable_answers(member) and not is_learner
+
+
+def _count_voters(facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]) -> int:
+    """Count every voter that an up-to-date member lists: membership may be changing right now."""
+    lists = [symptoms.listed(facts) or ()]
+    lists += [
+        member.members or ()
+        for member in facts
+        if member.host in matches and symptoms.linearizable_answers(member)
+    ]
+    return len({entry.member_id for entries in lists for entry in entries if not entry.is_learner})
+
+
+def _count_connected(hosts: Sequence[str], down_paths: Sequence[HostPair]) -> int:
+    """Return the size of the largest group of `hosts` with no broken path inside it."""
+    for size in range(len(hosts), 0, -1):
+        for group in combinations(hosts, size):
+            if not any(set(path) <= set(group) for path in down_paths):
+                return size
+    return 0
