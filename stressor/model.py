@@ -466,7 +466,7 @@ class Survivor:
     age_s: float
 
 
-@wire.names("host state stopped survivors took_s detail cause late_s instead")
+@wire.names("host state stopped survivors took_s detail cause late_s instead uptime_s?")
 @dataclass(frozen=True, slots=True)
 class HostProof:
     """The evidence of one host after a kill: `stopped` processes were killed there by it.
@@ -475,7 +475,8 @@ class HostProof:
     run had been killed there before this kill; empty where it had not, or nobody said so. `late_s`:
     for how long after its last word the host goes on killing load that starts late; 0: not at all,
     None: it did not say. `instead`: the runs that have a guard there, by the word of a host on
-    which this one never had any; None: it had, or the host did not say.
+    which this one never had any; None: it had, or the host did not say. `uptime_s`: the host's
+    uptime when it scanned for load; None if it was not reported.
     """
 
     host: str
@@ -487,6 +488,7 @@ class HostProof:
     cause: str = ""
     late_s: float | None = None
     instead: tuple[str, ...] | None = None
+    uptime_s: float | None = None
 
 
 class StopReason(StrEnum):

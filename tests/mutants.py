@@ -34,6 +34,11 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
     ),
     "a gate fires a sample late": ("thresholds", "held >= watch", "held > watch"),
     "an old proof counts": ("state", "ORDER_SLACK_S = 0.01", "ORDER_SLACK_S = 1e9"),
+    "a delayed proof replaces survivors": (
+        "state",
+        "and not all(map(scan.is_after, survivors))",
+        "and False",
+    ),
     "any answer is a proof": ("state", " or self.proofs[h].state not in PROVEN", ""),
     "late pods are not waited for": ("stopping", "at_s >= state.arrivals_until_s", "True"),
     "no cold kill": ("stopping", "if _needs_cold(state, h, at_s)", "if False"),

@@ -6,7 +6,7 @@ the others because an acknowledgement is no proof, and because a run that is fro
 cost nothing. What the host says on our own connection decides. A proof that the run passes on
 counts where the cold way brought no word of the host at all (a starved sshd, say, where the guard
 still answers): it is the host's own proof line of this run, ordered after our request; and it is
-named as passed on.
+named as passed on. Survivors, from either source, stand until the host has scanned clean later.
 """
 
 import queue
@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
 
+from stressor.core.proof_order import ScanTime, has_survivors
 from stressor.engine.control import (
     HEAD_START_S,
     Accepted,
@@ -75,6 +76,10 @@ class Race:
     left: bool = field(default=False, init=False)
     _queue: "queue.SimpleQueue[_Item]" = field(default_factory=queue.SimpleQueue, init=False)
     _over: set[str] = field(default_factory=set, init=False)
+    _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
+    _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(
+        default_factory=dict, init=False
+    )
     _gone: int = field(default=0, init=False)
 
     def run(self, hosts: tuple[Host, ...]) -> Iterator[Told]:
@@ -104,10 +109,28 @@ class Race:
 
     def proofs(self, known: Mapping[str, HostProof]) -> dict[str, HostProof]:
         """The evidence of each host of `known`, where that is what is believed without any."""
-        return {
-            host: weighed(self.own.get(host), self.passed_on.get(host)) or nothing
-            for host, nothing in known.items()
-        }
+        return {host: self._select_proof(host) or nothing for host, nothing in known.items()}
+
+    def _select_proof(self, host: str) -> HostProof | None:
+        proof = weighed(self.own.get(host), self.passed_on.get(host))
+        if proof is None or proof.state in PROVEN:
+            return self._find_survivors(host) or proof
+        return proof
+
+    def _find_survivors(self, host: str) -> HostProof | None:
+        """The last report of survivors that no later clean scan has replaced (I11)."""
+        clean_scans = self._clean_scans.get(host, ())
+        for scan, proof in reversed(self._survivors.get(host, ())):
+            if not any(clean.is_after(scan) for clean in clean_scans):
+                return proof
+        return None
+
+    def _record_scan(self, proof: HostProof, requested_s: float, received_s: float) -> None:
+        scan = ScanTime(requested_s, received_s, proof.uptime_s)
+        if has_survivors(proof):
+            self._survivors.setdefault(proof.host, []).append((scan, proof))
+        elif proof.state in PROVEN:
+            self._clean_scans.setdefault(proof.host, []).append(scan)
 
     def _head_start(self, hosts: tuple[Host, ...]) -> Iterator[Told]:
         names = {host.name for host in hosts}
@@ -144,7 +167,7 @@ class Race:
         own, passed_on = self.own.get(host), self.passed_on.get(host)
         if own is None or passed_on is None:
             return False
-        return _wordless(own) and passed_on.state in PROVEN
+        return _wordless(own) and passed_on.state in PROVEN and not self._find_survivors(host)
 
     def _next(self, end_s: float) -> _Item | None:
         try:
@@ -160,6 +183,7 @@ class Race:
                 return
             case Line():
                 self.own[item.proof.host] = item.proof
+                self._record_scan(item.proof, item.started_s, item.at_s)
                 if item.proof.late_s is not None:
                     self.late_until_s[item.proof.host] = item.at_s + item.proof.late_s
                 if item.last:
@@ -169,13 +193,21 @@ class Race:
             case Acknowledged():
                 self.acknowledged.add(item.host)
             case Proven():
-                if self.counts:
-                    self.passed_on[item.proof.host] = item.proof
+                self._note_passed_on(item.proof)
             case Gone():
                 self._gone += 1
             case _:
                 assert_never(item)
         yield item
+
+    def _note_passed_on(self, proof: HostProof) -> None:
+        """The run's process may have been paused, so the request is dated to the abort's start.
+        Survivors count even where the proofs of one run do not cover the abort."""
+        if self.counts:
+            self.passed_on[proof.host] = proof
+        if self.counts or has_survivors(proof):
+            now_s = self.now_s()
+            self._record_scan(proof, min(0.0, now_s - (proof.took_s or 0.0)), now_s)
 
 
 def weighed(own: HostProof | None, passed_on: HostProof | None) -> HostProof | None:

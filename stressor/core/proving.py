@@ -9,6 +9,7 @@ from dataclasses import replace
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.needs import pass_over
+from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage
 from stressor.core.stopping import PROOF_AFTER_S, Decision, stop
 from stressor.core.verdict import merge
@@ -58,11 +59,11 @@ def seen(state: RunState, event: ev.LoadSeen) -> Decision:
 def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
     """A host's word; with the last one the step is over."""
     quiet = state.stage in (Stage.COOLING, Stage.MOVING)
-    if quiet and proof.state is HostState.SURVIVORS:
+    if quiet and has_survivors(proof):
         why = f"load was found on {proof.host} after its proof of death"
         return stop(state, at_s, StopReason.LEFTOVERS, why)
     overdue = state.stage is Stage.PROVING and at_s >= _deadline_s(state)
-    if overdue and proof.state is HostState.SURVIVORS:
+    if overdue and has_survivors(proof):
         why = f"load runs on {proof.host} beyond its deadline, though the API has called it ended"
         return stop(state, at_s, StopReason.LEFTOVERS, why)
     asked = state.stage is Stage.PROVING and state.arrivals_until_s is None

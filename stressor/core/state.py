@@ -1,18 +1,17 @@
 """The run as one value, and the small questions that the decider asks of it."""
 
-import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from stressor.core.events import PendingPod
 from stressor.core.leadership import Lead
+from stressor.core.proof_order import ScanTime, has_survivors
 from stressor.core.thresholds import Watch, watches
 from stressor.model import (
     PROVEN,
     Gate,
     HostProof,
-    HostState,
     LoadResult,
     Plan,
     Step,
@@ -39,9 +38,6 @@ class Stage(StrEnum):
 
 ORDER_SLACK_S = 0.01
 """Rounding of `took_s` in reports; far below any two orders to one host."""
-SAME_ORDER_S = 0.25
-"""Words of a host whose orders seem less apart answer the same one: two orders to one host are at
-least half a second apart (`stopping.COLD_AFTER_S`)."""
 
 STOPPED = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
@@ -69,8 +65,8 @@ class RunState:
     `seen` are all of its nodes from its start on, and `granted` is how many requests each of their
     servers was to get by now. `lead` is what became of etcd's leadership. `cold_s` is when each
     host was last ordered a cold kill, `cold_open` those whose answer is still to come; `cleaned`:
-    the last clean-up of the API side has ended. `survived_s`: by host, when the last order was
-    given that found survivors there. `pending_pods` is the API's last report on pods of the
+    the last clean-up of the API side has ended. `survivor_scans`: by host, the scans that found
+    survivors since its last clean proof. `pending_pods` is the API's last report on pods of the
     current step that have not started; `blocked_since_s` is when each node was first blocked.
     """
 
@@ -90,7 +86,7 @@ class RunState:
     verdicts: tuple[Verdict, ...] = ()
     proofs: Mapping[str, HostProof] = field(default_factory=dict)
     proofs_since_s: float = 0.0
-    survived_s: Mapping[str, float] = field(default_factory=dict)
+    survivor_scans: Mapping[str, tuple[ScanTime, ...]] = field(default_factory=dict)
     arrivals_until_s: float | None = None
     pods: int = 1
     pending_pods: tuple[PendingPod, ...] = ()
@@ -139,22 +135,22 @@ class RunState:
         if proof.took_s is None:
             return False
         fresh = at_s - proof.took_s >= self.proofs_since_s - ORDER_SLACK_S
-        return fresh and not self.overtaken(proof, at_s)
+        return fresh and not self.is_outdated(proof, at_s)
 
-    def overtaken(self, proof: HostProof, at_s: float) -> bool:
-        """Whether it is good news of a host that is not proven since a later order found survivors
-        there: words come by several ways."""
-        survived_s = self.survived_s.get(proof.host, -math.inf)
-        older = at_s - (proof.took_s or 0.0) < survived_s - SAME_ORDER_S
-        return older and proof.state in PROVEN and bool(self.unproven((proof.host,)))
+    def is_outdated(self, proof: HostProof, at_s: float) -> bool:
+        """Whether a clean proof may have been observed before a report of survivors (I11)."""
+        scan, survivors = ScanTime.from_proof(proof, at_s), self.survivor_scans.get(proof.host, ())
+        return proof.state in PROVEN and not all(map(scan.is_after, survivors))
 
     def noting(self, proof: HostProof, at_s: float) -> "RunState":
         """The same run with `proof`, which arrived at `at_s`, as the word of its host."""
-        noted = replace(self, proofs={**self.proofs, proof.host: proof})
-        if proof.state is not HostState.SURVIVORS:
-            return noted
-        ordered_s = max(at_s - (proof.took_s or 0.0), self.survived_s.get(proof.host, 0.0))
-        return replace(noted, survived_s={**self.survived_s, proof.host: ordered_s})
+        scans = () if proof.state in PROVEN else self.survivor_scans.get(proof.host, ())
+        if has_survivors(proof):
+            scans = (*scans, ScanTime.from_proof(proof, at_s))
+        proofs = {**self.proofs, proof.host: proof}
+        return replace(
+            self, proofs=proofs, survivor_scans={**self.survivor_scans, proof.host: scans}
+        )
 
     def unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
         """Those of `hosts` without proof that their load is dead (I5)."""

@@ -10,10 +10,11 @@ from dataclasses import replace
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
+from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage, Stop
 from stressor.core.verdict import exit_code, merge, refusal_code, stop_code
 from stressor.errors import ExitCode
-from stressor.model import PROVEN, Breach, HostProof, HostState, StopReason, Verdict
+from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
 
 Decision = tuple[RunState, tuple[fx.Effect, ...]]
 
@@ -92,7 +93,7 @@ def step(state: RunState, event: ev.Event) -> Decision:
         case ev.GuardAcknowledged(verb="kill"):
             state = replace(state, kill_acked=state.kill_acked | {event.host})
         case ev.HostProven():
-            if state.overtaken(event.proof, event.at_s):
+            if state.is_outdated(event.proof, event.at_s):
                 # It may be true all the same, and the next cold kill is seconds away.
                 again = (fx.ProveClean((event.proof.host,)),)
             state = _note(state, event.proof, event.at_s)
@@ -161,7 +162,7 @@ def _note(state: RunState, proof: HostProof, at_s: float) -> RunState:
         return state
     old = state.proofs.get(proof.host)
     if old is not None and old.state in PROVEN:
-        silent = proof.state in (HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED)
+        silent = proof.state not in PROVEN and not has_survivors(proof)
         again = proof.state in PROVEN and proof.stopped == 0
         if silent or again:
             return state

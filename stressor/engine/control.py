@@ -17,7 +17,7 @@ import os
 import socket
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor import wire
@@ -56,8 +56,8 @@ class Acknowledged:
 
 @dataclass(frozen=True, slots=True)
 class Proven:
-    """A host's own proof of this run, ordered after the request, in its guard's or a new login's
-    words."""
+    """A host's own proof of this run, from its guard or a new login. A clean one was ordered after
+    the request."""
 
     proof: HostProof
 
@@ -130,7 +130,9 @@ def _proof(data: Mapping[str, object]) -> HostProof | None:
     contradicts = survivors and state in (HostState.CLEAN, HostState.STOPPED)
     if not good or state not in PROOF_STATES or contradicts:
         return None
-    return HostProof(str(host), state, int(str(stopped)), survivors, float(str(took_s)))
+    proof = HostProof(str(host), state, int(str(stopped)), survivors, float(str(took_s)))
+    uptime_s = data.get("uptime_s")
+    return replace(proof, uptime_s=float(str(uptime_s))) if _is_span(uptime_s) else proof
 
 
 def _is_sound(one: Survivor) -> bool:

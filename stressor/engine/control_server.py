@@ -14,6 +14,7 @@ from pathlib import Path
 from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
+from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState
 from stressor.engine.clock import Clock
 from stressor.engine.control import Request, decoded, encoded, lines_of, short, trusted
@@ -145,13 +146,14 @@ class Control:
 
 def _told(event: ev.Event, asked_s: float) -> Mapping[str, object] | None:
     """What a caller who asked at `asked_s` is told of an event. Proofs count from orders after its
-    own: an older one says nothing of what it saw."""
+    own: an older one says nothing of what it saw. Survivors are always passed on."""
     match event:
         case ev.GuardAcknowledged(verb="kill"):
             return {"acknowledged": event.host}
         case ev.HostProven():
             took_s = event.proof.took_s
-            if took_s is not None and event.at_s - took_s >= asked_s:
+            fresh = took_s is not None and event.at_s - took_s >= asked_s
+            if fresh or (took_s is not None and has_survivors(event.proof)):
                 return {"proof": wire.to_dict(event.proof)}
             return None
         case _:

@@ -18,12 +18,14 @@ SHORT_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One thing that happened at one host; `last` when nothing more will come from it."""
+    """One thing that happened at one host; `last` when nothing more will come from it. The attempt
+    began at `started_s`."""
 
     at_s: float
     proof: HostProof
     attempt: int
     last: bool
+    started_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +107,10 @@ class Sweep:
         left_s: float | None,
         say: Callable[[_Said], None],
     ) -> None:
+        started_s = self.now_s()
         killed = self.killer.try_kill(one.host, run, reason, left_s, one.attempt)
         now_s = self.now_s()
         due_s = now_s + retry_after_s(killed.reasons, one.attempt, self.chance())
         last = killed.proof.state in PROVEN or killed.final or due_s > self.budget_s
         again = None if last else _Try(one.host, one.attempt + 1, due_s)
-        say((Line(now_s, killed.proof, one.attempt, last), again))
+        say((Line(now_s, killed.proof, one.attempt, last, started_s), again))

@@ -137,10 +137,13 @@ describe_left() {
 }
 
 # prove KILL UNTIL: two whole-host scans at least 250 ms apart that find nothing, or what is left at
-# UNTIL, by boot time in centiseconds. KILL yes strikes at what each scan finds. -> QUIET yes|no
+# UNTIL, by boot time in centiseconds. KILL yes strikes at what each scan finds. -> QUIET yes|no, and
+# SCANNED, when the last scan began
 prove() {
     pr_quiet='' QUIET=no
     while :; do
+        now
+        SCANNED=$NOW
         scan
         known_left
         now
@@ -196,8 +199,12 @@ report() {
         done
         [ "$BLIND" = no ] || re_detail=$HOW,cgroups-gone
     fi
-    printf 'proof state=%s stopped=%s scans=2 took_ms=%s detail=%s\n' "$re_state" "$re_killed" \
-        "$(((NOW - $1) * 10))" "$re_detail"
+    # A clean scan covers what existed when it began; survivors were alive until now.
+    re_at=$NOW
+    [ "$QUIET" = no ] || re_at=$SCANNED
+    printf 'proof state=%s stopped=%s scans=2 took_ms=%s uptime_s=%s.%s%s detail=%s\n' "$re_state" \
+        "$re_killed" "$(((NOW - $1) * 10))" "$((re_at / 100))" "$((re_at / 10 % 10))" "$((re_at % 10))" \
+        "$re_detail"
 }
 
 # watch_report: what runs now, and remember where.

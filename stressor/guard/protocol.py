@@ -81,13 +81,15 @@ class SurvivorLine:
 
 @dataclass(frozen=True, slots=True)
 class ProofLine:
-    """What the guard can prove. `took_s` is from the order to this word, by the host's clock."""
+    """What the guard can prove. `took_s` is from the order to this word, by the host's clock.
+    `uptime_s` is the host's uptime at its last scan; None if the line has none."""
 
     sequence: int
     state: HostState
     stopped: int
     took_s: float
     detail: str
+    uptime_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +205,7 @@ def host_proof(host: str, line: ProofLine, survivors: tuple[Survivor, ...]) -> H
     """A proof line and the survivors named before it, as the model has them. A host that names
     survivors beside good news contradicts itself: that is no proof."""
     proof = HostProof(host, line.state, line.stopped, survivors, line.took_s, line.detail)
+    proof = replace(proof, uptime_s=line.uptime_s)
     return _contradicted(proof, survivors) if survivors else proof
 
 
@@ -263,8 +266,9 @@ def _proof(sequence: int, facts: Mapping[str, str]) -> Message | None:
         return None
     if state in PROVEN and (_count(facts.get("scans")) or 0) < _SCANS:
         return None
-    detail = facts.get("detail", "-")
-    return ProofLine(sequence, state, stopped, took_ms / 1000, "" if detail == "-" else detail)
+    detail, uptime_s = facts.get("detail", "-"), _seconds(facts.get("uptime_s"))
+    detail = "" if detail == "-" else detail
+    return ProofLine(sequence, state, stopped, took_ms / 1000, detail, uptime_s)
 
 
 def _facts(text: str) -> Mapping[str, str]:

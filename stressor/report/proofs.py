@@ -4,22 +4,28 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from stressor.core.state import ORDER_SLACK_S, SAME_ORDER_S
+from stressor.core.proof_order import ScanTime
+from stressor.core.state import ORDER_SLACK_S
 from stressor.journal import Record
 from stressor.model import HostState
 from stressor.report import read
 from stressor.report.facts import ProofFact
 
 _SILENT = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
+_SAME_REQUEST_S = 0.25
+"""Journals of release 0.1.0 have no host uptimes. That release ordered reports by the time of their
+request, and took requests less than this apart for the same one."""
 
 
 @dataclass(slots=True)
 class Proofs:
     """Those since the last start or stop. `asked_s`: by host, when an order was given to which
-    no proof has come yet; `survived_s`: when the last one was that found survivors."""
+    no proof has come yet; `survivor_scans`: the scans that found survivors since the host's last
+    clean proof. `survived_s`: the last request that found survivors and has no host uptime."""
 
     words: dict[str, ProofFact] = field(default_factory=dict)
     asked_s: dict[str, float] = field(default_factory=dict)
+    survivor_scans: dict[str, list[ScanTime]] = field(default_factory=dict)
     survived_s: dict[str, float] = field(default_factory=dict)
 
     def ask(self, hosts: Iterable[str], at_s: float) -> None:
@@ -27,23 +33,40 @@ class Proofs:
         self.asked_s |= dict.fromkeys(hosts, at_s)
 
     def take(self, record: Record) -> ProofFact:
-        """The proof in the record; the word that stands where it answers an earlier order than a
-        word of survivors. Silence never replaces proof, nor does "nothing here" replace what the
+        """The proof in the record; the host's current report if the proof is older than a
+        report of survivors. Silence never replaces proof, nor does "nothing here" replace what the
         first kill counted."""
         data = read.part(record.data, "proof")
         proof = read.proof(data, record.t, cold=record.data.get("cold") is True)
         ordered_s = record.t - (read.number(data, "took_s") or 0.0)
-        survived_s = self.survived_s.get(proof.host, -math.inf)
-        if proof.proven and ordered_s < survived_s - SAME_ORDER_S:
+        scan = ScanTime(ordered_s, record.t, read.number(data, "uptime_s"))
+        if proof.proven and self._is_outdated(proof.host, scan):
             return self.words[proof.host]
-        if proof.state is HostState.SURVIVORS:
-            self.survived_s[proof.host] = max(survived_s, ordered_s)
+        has_survivors = self._track_survivors(proof, scan)
         old, again = self.words.get(proof.host), proof.proven and proof.stopped == 0
-        if old is None or not old.proven or not (again or proof.state in _SILENT):
+        silent = proof.state in _SILENT and not has_survivors
+        if old is None or not old.proven or not (again or silent):
             self.words[proof.host] = proof
         if proof.proven and ordered_s >= self.asked_s.get(proof.host, 0.0) - ORDER_SLACK_S:
             self.asked_s.pop(proof.host, None)
         return proof
+
+    def _is_outdated(self, host: str, scan: ScanTime) -> bool:
+        if scan.requested_s < self.survived_s.get(host, -math.inf) - _SAME_REQUEST_S:
+            return True
+        return not all(map(scan.is_after, self.survivor_scans.get(host, ())))
+
+    def _track_survivors(self, proof: ProofFact, scan: ScanTime) -> bool:
+        """Update the host's reports of survivors; return whether `proof` is one."""
+        host, reported = proof.host, proof.state is HostState.SURVIVORS
+        if proof.proven:
+            self.survivor_scans.pop(host, None)
+        elif scan.uptime_s is not None and (reported or proof.survivors):
+            self.survivor_scans.setdefault(host, []).append(scan)
+            return True
+        elif reported:
+            self.survived_s[host] = max(self.survived_s.get(host, -math.inf), scan.requested_s)
+        return reported
 
     def final(self, guarded: Iterable[str], *, accepted: bool) -> tuple[ProofFact, ...]:
         """One for each host. `accepted`: the decider has ended with all of them as fresh, and it

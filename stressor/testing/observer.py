@@ -28,7 +28,8 @@ SLACK_S = 0.01
 class Observer:
     """Of one run. `cause`: why it has to stop; empty: it need not. `doubt_s`: proofs that were
     ordered before then say nothing. `unseen`: load that was ordered and that no guard saw.
-    `waiting`: for how many ticks since the stop a host has had neither a proof nor a cold kill."""
+    `waiting`: for how many ticks since the stop a host has had neither a proof nor a cold kill.
+    `survivors`: by host, when its last report of survivors arrived, and its uptime in it."""
 
     plan: Plan
     step: Step | None = None
@@ -39,6 +40,7 @@ class Observer:
     gone_cold: set[str] = field(default_factory=set)
     waiting: dict[str, int] = field(default_factory=dict)
     unseen: set[tuple[int, str]] = field(default_factory=set)
+    survivors: dict[str, tuple[float, float]] = field(default_factory=dict)
     starts: int = 0
     doubt_s: float = 0.0
     verdict_by_s: float = math.inf
@@ -117,6 +119,11 @@ class Observer:
 
     def _proof(self, proof: HostProof, at_s: float) -> None:
         fresh = proof.took_s is not None and at_s - proof.took_s >= self.doubt_s - SLACK_S
+        arrived_s, uptime_s = self.survivors.get(proof.host, (0.0, 0.0))
+        requested_later = at_s - (proof.took_s or 0.0) >= arrived_s - SLACK_S
+        fresh = fresh and (requested_later or (proof.uptime_s or 0.0) >= uptime_s)
+        if proof.state is HostState.SURVIVORS:
+            self.survivors[proof.host] = at_s, proof.uptime_s or 0.0
         if proof.state in (HostState.CLEAN, HostState.STOPPED) and fresh:
             self.proven.add(proof.host)
             self.waiting.pop(proof.host, None)

@@ -73,6 +73,7 @@ class SimCluster:
     _resume_s: float = 0.0
     _api_suspended: bool = False
     _lame: str = HOSTS[0]
+    _stalled_until_s: float = 0.0
 
     @classmethod
     def seeded(cls, seed: int) -> "SimCluster":
@@ -232,21 +233,36 @@ class SimCluster:
 
     def _order(self, name: str, *, kill: bool, cold: bool = False) -> None:
         host, sent_s = self._hosts[name], self.at_s
+        # The guard gets its order late, and the answer of the new connection is held up longer.
+        reordered = kill and name == self._lame and self._broken(Fault.PROOFS_REORDERED)
 
         def arrive() -> None:
             if host.frozen(self.at_s) or not (cold or host.reachable(self.at_s)):
                 return
             if kill and not cold:
                 self._tell(ev.GuardAcknowledged(self.at_s, name, "kill", self.at_s - sent_s))
+            delay_s = 0.6 + host.proof_delay_s
+            if reordered and cold:
+                delay_s += 4.0
+                self._stalled_until_s = self.at_s + delay_s
+            elif reordered:
+                self._start_straggler(host, self.at_s + delay_s)
             answer = partial(answered, host.proof(self.at_s, kill=kill, cold=cold))
-            self._later(0.6 + host.proof_delay_s, answer)
+            self._later(delay_s, answer)
             if self._broken(Fault.PROOF_REPEATED):
                 self._later(self.rng.uniform(1.0, 20.0), answer)
 
         def answered(proof: HostProof) -> None:
             self._tell(ev.HostProven(self.at_s, replace(proof, took_s=self.at_s - sent_s), cold))
 
-        self._later(1.0 if cold else 0.02, arrive)
+        self._later(1.0 if cold else 2.5 if reordered else 0.02, arrive)
+
+    def _start_straggler(self, host: SimHost, reported_s: float) -> None:
+        """Start an unkillable process after a clean scan whose answer is still on its way. Only
+        where the guard's report arrives before that answer: otherwise no controller could know."""
+        is_first = reported_s < self._stalled_until_s and host.name not in self._observer.proven
+        if is_first and self._running() and not host.cuts_proofs:
+            host.load_until_s = host.stuck_until_s = self.at_s + self.rng.uniform(5.0, 60.0)
 
     def _look(self, name: str) -> None:
         host = self._hosts[name]

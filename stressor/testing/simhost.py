@@ -1,7 +1,7 @@
 """The machines of a simulated cluster, and what may go wrong with them. Times are absolute."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from stressor.core import events as ev
@@ -45,6 +45,7 @@ class Fault(StrEnum):
     API_HALF_OPEN = "api_half_open"
     API_NONSENSE = "api_nonsense"
     POD_BLOCKED = "pod_blocked"
+    PROOFS_REORDERED = "proofs_reordered"
 
 
 @dataclass(slots=True)
@@ -69,6 +70,7 @@ class SimHost:
     proof_delay_s: float = 0.0
     cuts_proofs: bool = False
     clock_ahead_s: float = 0.0
+    booted_s: float = -86400.0
 
     def suffer(self, fault: Fault, at_s: float, rng: random.Random) -> None:
         """Those faults of which nobody is told."""
@@ -90,6 +92,7 @@ class SimHost:
                 # Guard, tombstone and timer were in memory. A pod that had not begun may yet.
                 self.armed = self.tombstone = False
                 self.load_until_s, self.frozen_until_s = None, at_s + rng.uniform(10.0, 200.0)
+                self.booted_s = at_s
             case _:
                 pass
 
@@ -119,6 +122,9 @@ class SimHost:
 
     def proof(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
         """Its answer to an order; how long that took is not said."""
+        return replace(self._scan(at_s, kill=kill, cold=cold), uptime_s=at_s - self.booted_s)
+
+    def _scan(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
         had = kill and self.kill(at_s)
         if self.cuts_proofs and not cold:
             return HostProof(self.name, HostState.UNVERIFIED, detail="half a line")

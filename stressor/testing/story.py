@@ -113,9 +113,14 @@ class Story:
         return self.tell(*(ev.LoadFinished(self.at_s, index, r) for r in results))
 
     def proven(
-        self, *hosts: str, state: HostState = HostState.CLEAN, took_s: float | None = 0.0
+        self,
+        *hosts: str,
+        state: HostState = HostState.CLEAN,
+        took_s: float | None = 0.0,
+        uptime_s: float | None = None,
     ) -> "Story":
-        proofs = (HostProof(h, state, took_s=took_s) for h in hosts or self.plan.guarded)
+        names = hosts or self.plan.guarded
+        proofs = (HostProof(name, state, took_s=took_s, uptime_s=uptime_s) for name in names)
         return self.tell(*(ev.HostProven(self.at_s, p) for p in proofs))
 
     def stop(self, reason: StopReason = StopReason.OPERATOR) -> "Story":

@@ -61,8 +61,9 @@ def test_a_host_whose_proof_was_overtaken_is_asked_again_at_once() -> None:
 
 def test_survivors_that_die_of_the_same_kill_are_proven_dead_by_it() -> None:
     story = Story().to_loading().tick(0.25).stop().proven("cp", "n2").tick(0.25)
-    story.proven("n1", state=HostState.SURVIVORS, took_s=0.2).tick(0.75)
-    assert story.proven("n1", took_s=1.0).cleaned().exit_code == ExitCode.INTERRUPTED
+    story.proven("n1", state=HostState.SURVIVORS, took_s=0.2, uptime_s=900.2).tick(0.75)
+    story.proven("n1", took_s=1.0, uptime_s=900.9)
+    assert story.cleaned().exit_code == ExitCode.INTERRUPTED
 
 
 def test_i5_nor_does_such_a_proof_let_the_next_step_begin() -> None:

@@ -103,6 +103,15 @@ def test_i5_a_proof_ordered_before_the_request_is_not_passed_on(
     assert ear.next() == Acknowledged("end")
 
 
+def test_i11_survivors_of_an_earlier_order_reach_the_abort_with_their_uptime(run, clock, tmp_path):
+    clock.advance(10.0)
+    ear = Ear(tmp_path / "control.sock")
+    assert ear.next() == Accepted()
+    survivors = HostProof("node1", HostState.SURVIVORS, took_s=5.0, uptime_s=900.25)
+    happen(run, ev.HostProven(10.3, survivors))
+    assert ear.next() == Proven(survivors)
+
+
 def test_the_end_of_the_run_is_said(run: Control, tmp_path: Path) -> None:
     ear = Ear(tmp_path / "control.sock")
     assert ear.next() == Accepted()

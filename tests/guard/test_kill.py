@@ -4,11 +4,12 @@ import os
 import shlex
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
-from stressor.guard.protocol import ProofLine, WatchReport, parse
+from stressor.guard.protocol import ProofLine, WatchReport, parse, proof_of
 from stressor.guard.script import Shell, kill_argv, script_text
 from stressor.model import HostState
 from tests.guard.client import BOUND, cold_kill, guard
@@ -54,6 +55,18 @@ def test_i5_a_marked_tree_is_stopped_with_proof_and_a_second_kill_finds_a_clean_
             assert client.ask("8 quit").startswith("8 ok quit late_s=")
             assert client.process.wait(timeout=5) == 0
         assert (state / run / "tombstone").exists()
+
+
+def test_i11_guard_and_cold_kill_date_their_scans_by_the_same_clock(state, shell):
+    run = fresh_run()
+    with tree(env_run=run), guard(state, shell) as client:
+        client.arm(run)
+        before_s = time.clock_gettime(time.CLOCK_BOOTTIME) - 0.01
+        client.ask("2 prove")
+        survivors = client.proof(2)
+        clean = proof_of("host", cold_kill(state, run, shell)[1])
+    assert (survivors.state, clean.state) == (HostState.SURVIVORS, HostState.STOPPED)
+    assert before_s < survivors.uptime_s < clean.uptime_s < time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["watched", "unseen"])

@@ -108,6 +108,13 @@ def test_blocked_pod_stops_the_run_within_15_s_unless_it_recovers() -> None:
     assert codes == {ExitCode.PASS, ExitCode.BREACH}
 
 
+def test_i11_delayed_clean_proof_does_not_end_a_run_with_survivors() -> None:
+    """The simulation fails a run that ends with any code but 98 while load is alive."""
+    faults = {Fault.PROOFS_REORDERED: 0.0, Fault.OPERATOR_STOPS: 12.0}
+    codes = {played(seed, faults).exit_code for seed in range(6)}
+    assert codes == {ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED}
+
+
 def test_same_seed_same_run() -> None:
     one, other = SimCluster.seeded(11), SimCluster.seeded(11)
     assert (one.run(), one.history) == (other.run(), other.history)
