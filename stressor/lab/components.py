@@ -59,7 +59,9 @@ class Site:
         if unit := self.unit(component):
             self._unit("stop", unit)
             return
-        self._move(self._manifests, _ASIDE, component)
+        self._move(self._get_manifest_source(component), _ASIDE, component)
+        installed = f"{self._manifests}/{EXECUTABLES[component]}.yaml"
+        (self.places.root(self.host) / installed).unlink(missing_ok=True)
         for process in self.processes(component):
             signal_process(process, signal.SIGKILL)
 
@@ -72,7 +74,7 @@ class Site:
         if unit := self.unit(component):
             self._unit("start", unit)
             return
-        self._move(_ASIDE, self._manifests, component)
+        self._move(_ASIDE, self._get_manifest_source(component), component)
         if component is Component.ETCD:
             for process in self.processes(Component.APISERVER):
                 signal_process(process, signal.SIGKILL)
@@ -91,6 +93,11 @@ class Site:
     @property
     def _manifests(self) -> str:
         return self.ledger.layout.manifests.lstrip("/")
+
+    def _get_manifest_source(self, component: Component) -> str:
+        """The directory from which the static pod comes back after a restart of the unit."""
+        templates = self.ledger.layout.apiserver_template_dir.lstrip("/")
+        return templates if templates and component is Component.APISERVER else self._manifests
 
     def _unit(self, verb: str, unit: str) -> None:
         """Not waited for where ready means that the whole node serves: its quorum may be gone."""

@@ -1,8 +1,8 @@
 """Where each kind of Kubernetes keeps what belongs to etcd, and which unit starts what.
 
-`rke2` is not RKE2 itself, which is no package: it is the lab's Kubernetes in RKE2's places, under
-one unit that behaves like `rke2-server.service` (KillMode=process, its runtime and kubelet die with
-it, the containers do not).  Source: that unit, and the folders in RKE2's documentation.
+`rke2` is an imitation of RKE2: the lab's Kubernetes with RKE2's paths and static pods (see
+`stressor.lab.rke2`), under one unit that behaves like `rke2-server.service`. It has
+KillMode=process, so a stop ends containerd and the kubelet and leaves the containers running.
 """
 
 from __future__ import annotations
@@ -42,6 +42,10 @@ class Layout:
     kubelet_unit: str = "kubelet.service"
     etcd_unit: str = ""
     waits: bool = False
+    gateway_port: int = 2379
+    """The port of etcd's JSON gateway."""
+    apiserver_template_dir: str = ""
+    """Where the supervisor takes the API server's manifest from; empty without a supervisor."""
     etcd_flags: Mapping[str, str] = field(default_factory=dict)
     paper_names: Mapping[str, str] = field(default_factory=dict)
     """Further names of certificates and keys in the folder `etcd` of `pki`, each with its file."""
@@ -71,12 +75,19 @@ _LAYOUTS: Mapping[Flavour, Layout] = MappingProxyType(
             runtime_unit="rke2-server.service",
             kubelet_unit="rke2-server.service",
             waits=True,
+            gateway_port=2382,
+            apiserver_template_dir="/usr/local/lib/stressor-lab/templates",
             # What k3s' and RKE2's etcd run with (k3s, pkg/etcd).
             etcd_flags={"heartbeat-interval": "500", "election-timeout": "5000"},
             paper_names={
                 "server-ca.crt": "ca.crt",
-                "server-client.crt": "healthcheck-client.crt",
-                "server-client.key": "healthcheck-client.key",
+                "server-client.crt": "server.crt",
+                "server-client.key": "server.key",
+                "peer-ca.crt": "ca.crt",
+                "peer-server-client.crt": "peer.crt",
+                "peer-server-client.key": "peer.key",
+                "client.crt": "healthcheck-client.crt",
+                "client.key": "healthcheck-client.key",
             },
         ),
         Flavour.SYSTEMD: Layout(etcd_unit="etcd.service"),

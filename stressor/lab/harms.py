@@ -128,7 +128,7 @@ def _no_space(site: Site) -> None:
     pki = f"{site.ledger.layout.pki}/etcd"
     client = f"{pki}/healthcheck-client"
     tls = ("--cacert", f"{pki}/ca.crt", "--cert", f"{client}.crt", "--key", f"{client}.key")
-    url = "https://127.0.0.1:2379/v3/maintenance/alarm"
+    url = f"https://127.0.0.1:{site.ledger.layout.gateway_port}/v3/maintenance/alarm"
     _inside(site, "curl", "-sSf", "-m", "10", *tls, "-d", alarm, url)
 
 

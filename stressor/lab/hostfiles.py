@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from dataclasses import dataclass
 
 from stressor.lab import places as p
@@ -127,13 +128,22 @@ ExecStart=/usr/local/lib/stressor-lab/supervisor
 WantedBy=multi-user.target
 """
 
-# Ready is the unit when the node's API server answers, as with k3s and RKE2: where the quorum is
-# gone, `systemctl start` waits for ever.
+# As in RKE2, each start deletes the API server's manifest and writes it again once etcd answers,
+# which is tested every 5 s. The unit is ready when the API server is, so `systemctl start` blocks
+# for as long as there is no quorum. Workers have no template.
 _SUPERVISOR = f"""\
 #!/bin/sh
 set -u
 own="setpriv --pdeathsig KILL"
-ready="curl -skf -m 2 -o /dev/null https://{{api_address}}:{p.API_PORT}/readyz"
+template={{template_dir}}/kube-apiserver.yaml
+manifest={{manifests}}/kube-apiserver.yaml
+if [ -f $template ]; then
+    rm -f $manifest
+    $own sh -c "until {{etcdctl}} --command-timeout=2s endpoint health; do sleep 5; done
+        cp $template {{manifests}}/.new && mv {{manifests}}/.new $manifest" &
+fi
+login="--cert /var/lib/kubelet/pki/kubelet-client-current.pem"
+ready="curl -skf -m 2 -o /dev/null $login https://{{api_address}}:{p.API_PORT}/readyz"
 $own sh -c "until $ready; do sleep 1; done; systemd-notify --ready" &
 $own containerd &
 until ctr --address {{socket}} version >/dev/null 2>&1 && [ -f /var/lib/kubelet/config.yaml ]; do
@@ -299,7 +309,13 @@ def _node(
         files.append(HostFile(f"usr/lib/cni/{_SLOW_BRIDGE}", plugin, 0o755))
     if layout.waits:
         api_address = hosts[0].address if host.worker_only else "127.0.0.1"
-        script = _SUPERVISOR.format(socket=layout.runtime_socket, api_address=api_address)
+        script = _SUPERVISOR.format(
+            socket=layout.runtime_socket,
+            api_address=api_address,
+            template_dir=layout.apiserver_template_dir,
+            manifests=layout.manifests,
+            etcdctl=shlex.join(layout.etcdctl),
+        )
         files += [
             HostFile(f"etc/systemd/system/{layout.kubelet_unit}", _SUPERVISOR_UNIT),
             HostFile("usr/local/lib/stressor-lab/supervisor", script, 0o755),

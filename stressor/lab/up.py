@@ -13,9 +13,20 @@ from typing import Any
 
 from stressor import known_clusters
 from stressor.lab import build as building
-from stressor.lab import cluster, images, inventory, keys, kubeadm, network, requirements, spindle
+from stressor.lab import (
+    cluster,
+    images,
+    inventory,
+    keys,
+    kubeadm,
+    network,
+    requirements,
+    rke2,
+    spindle,
+)
 from stressor.lab import host as hosting
 from stressor.lab import places as p
+from stressor.lab.components import Site
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabSick
 from stressor.lab.flavours import Flavour
@@ -135,6 +146,10 @@ def _start(
     if workers := tuple(node for node in nodes if node.worker_only):
         say(f"kubeadm join of {len(workers)} workers: usually 3 s")
         _all(lambda worker: cluster.join(ledger, places, nodes[0], worker), workers)
+    if ledger.record.flavour == Flavour.RKE2:
+        say("restarting the control plane as an imitation of RKE2: usually 45 s")
+        control_plane = p.select_control_plane(nodes)
+        rke2.convert_control_plane([Site(ledger, places, node) for node in control_plane])
     say("waiting until all nodes are Ready and all etcd members healthy")
     cluster.wait_healthy(ledger, places, kit.programs["kubectl"], hosts)
     # Not earlier: on a slow disk a join would take minutes.
