@@ -22,6 +22,7 @@ stop, end and start host by host. In field report 003 people needed 75 minutes.
 | Kubernetes | Lost by | Rungs | Times | Quorum after, median | Slowest | Own | One by one |
 |---|---|---|---|---|---|---|---|
 """
+_NAMES = {"rke2": "RKE2 imitation"}
 
 
 def render(document: Mapping[str, Any]) -> str:
@@ -39,8 +40,9 @@ def _rows(seen: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         own_s = max(one["own_s"] for one in ours)
         rungs = ", ".join(sorted({rung for one in ours for rung in one["rungs"]}))
         others = [_serial(one["quorum_s"]) for one in mine if one["by"] != "recover"]
+        name = _NAMES.get(flavour, flavour)
         yield (
-            f"| {flavour} | {loss} | {rungs} | {len(ours)} | {median(times_s):.0f} s "
+            f"| {name} | {loss} | {rungs} | {len(ours)} | {median(times_s):.0f} s "
             f"| {max(times_s):.0f} s | {own_s:.0f} s | {', '.join(others) or '-'} |"
         )
 
