@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
 from stressor.framing import counted
 from stressor.model import Host, Role
+from stressor.probes.host_scripts import shipped
 
 NAME = "snapshot"
 FRESH_S = 24 * 3600.0
@@ -23,21 +24,23 @@ _FOLDERS = (
     "/backup/etcd",
 )
 """RKE2's and k3s' defaults, RKE's, and where how-tos put `etcdctl snapshot save`. kubeadm makes
-none by itself."""
+none by itself. The script adds kubespray's /var/backups/etcd-DATE/snapshot.db."""
 _SCRIPT = """\
 [ "$#" -eq 0 ] && echo skip=yes
-[ "$#" -gt 0 ] && for file in /etc/rancher/rke2/config.yaml /etc/rancher/k3s/config.yaml; do
-    [ -r "$file" ] && while read -r key value; do
-        value=${value#[\\"\\']}
-        [ "$key" = etcd-snapshot-dir: ] && set -- "$@" "${value%[\\"\\']}"
-    done <"$file"
-done
+list_locations() {
+    [ "$#" -gt 0 ] || return 0
+    printf '%s\\n' "$@" /var/backups/etcd-*/snapshot.db
+    for distro in rke2 k3s; do
+        print_server_settings "$distro" 'etcd-snapshot-dir|data-dir' |
+            sed -e 's,^data-dir=.*,&/server/db/snapshots,' -e 's/^[^=]*=//'
+    done
+}
 echo "now=$(date +%s </dev/null)"
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 5'
-for folder; do
-    [ -d "$folder" ] || continue
-    $limit find "$folder" -maxdepth 2 -type f -size +19k 2>/dev/null </dev/null |
+list_locations "$@" | grep '^/' | sort -u | while IFS= read -r location; do
+    [ -e "$location" ] || continue
+    $limit find "$location" -maxdepth 2 -type f -size +19k 2>/dev/null </dev/null |
         while IFS= read -r file; do
             at=$(stat -c %Y -- "$file" 2>/dev/null </dev/null) && echo "at=$at"
         done
@@ -52,7 +55,8 @@ def argv(host: Host) -> tuple[str, ...]:
     told to put them. An empty database makes one of 20 KiB: smaller files are something else."""
     named = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
     has_etcd = named and Role.CONTROL_PLANE in host.roles
-    return script_argv(NAME, _SCRIPT, *(_FOLDERS if has_etcd else ()))
+    folders = _FOLDERS if has_etcd else ()
+    return script_argv(NAME, shipped("server_config") + "\n" + _SCRIPT, *folders)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:

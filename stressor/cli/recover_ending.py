@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.ladder import Decision, NotNeeded, Options, Plan, Refusal, Stage
+from stressor.core.ladder import Action, Decision, NotNeeded, Options, Plan, Refusal, Stage
 from stressor.core.member import Diagnosis
 from stressor.core.scene import quorum
 from stressor.engine.recover import Climbed, Performed
@@ -17,6 +17,8 @@ from stressor.journal import encode
 from stressor.report.recovery import TITLES, WIDTH, exit_code, next_command, text
 
 SCHEMA_VERSION = 1
+_HEALTHY = "healthy, nothing was done"
+_PROBLEMS = {Action.READY: "the API server is not ready", Action.START: "the unit is not active"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,12 +39,8 @@ def ending_of(climbed: Climbed, watched: Watched | None) -> Ending:
     if watched is not None and watched.unseen_s:
         told = f"it was back; for the last {watched.unseen_s:.0f} s nobody could be asked"
         return Ending(ExitCode.UNVERIFIED_HOSTS, told)
-    if watched is not None and watched.unready and isinstance(climbed.decision, NotNeeded):
-        names = ", ".join(one.host for one in watched.unready)
-        told = f"etcd is recovered, the API server is not ready on {names}"
-        return Ending(ExitCode.UNVERIFIED_HOSTS, told)
     if isinstance(climbed.decision, NotNeeded):
-        return Ending(ExitCode.PASS, "recovered" if did else "healthy, nothing was done")
+        return _judge_control_plane(watched) if did else Ending(ExitCode.PASS, _HEALTHY)
     if not did:
         return Ending(ExitCode.REFUSED, "refused, nothing was done")
     if serves:
@@ -50,6 +48,21 @@ def ending_of(climbed: Climbed, watched: Watched | None) -> Ending:
     if serves is None:
         return Ending(ExitCode.UNVERIFIED_HOSTS, "not known whether there is a quorum")
     return Ending(ExitCode.FAILED, "no quorum")
+
+
+def _judge_control_plane(watched: Watched | None) -> Ending:
+    """The verdict once etcd is healthy again. Plain "recovered" needs an API server's answer."""
+    if watched is None or not watched.servers:
+        verdict = "etcd is recovered; these hosts run no API server, so none was checked"
+        return Ending(ExitCode.PASS, verdict)
+    problems = [
+        f"{problem} on {', '.join(hosts)}"
+        for action, problem in _PROBLEMS.items()
+        if (hosts := [result.host for result in watched.unready if result.action is action])
+    ]
+    if watched.unready:
+        return Ending(ExitCode.UNVERIFIED_HOSTS, ", ".join(("etcd is recovered", *problems)))
+    return Ending(ExitCode.PASS, "recovered")
 
 
 def plan_as_text(decisions: Sequence[Decision], options: Options) -> str:
@@ -77,7 +90,7 @@ def _shown(decision: Decision) -> str:
         case Refusal():
             return "refused, nothing was done"
         case NotNeeded():
-            return "healthy, nothing was done"
+            return _HEALTHY
 
 
 def progress(stage: Stage, ended: Sequence[StepEnded]) -> Iterator[str]:
@@ -99,8 +112,8 @@ def as_text(climbed: Climbed, watched: Watched | None, options: Options) -> str:
         lines.append(f"watched for {watched.held_s:.0f} s")
         lines += [part for told in watched.complaints for part in _wrapped("    ", told)]
         for one in watched.servers:
-            told = f"API server of {one.host}: {one.detail}"
-            lines += _wrapped("    ", told)
+            subject = "API server" if one.action is Action.READY else "unit"
+            lines += _wrapped("    ", f"{subject} of {one.host}: {one.detail}")
     if not isinstance(climbed.decision, NotNeeded):
         lines += ["", text((climbed.decision,))]
     lines += _wrapped("VERDICT  ", ending_of(climbed, watched).verdict)
@@ -116,6 +129,8 @@ def _following(climbed: Climbed, watched: Watched | None, options: Options) -> s
         return following
     if watched.complaints or watched.unseen_s:
         return next_command(Refusal((), "stressor diagnose"), options)
+    if not watched.servers:
+        return "kubectl get --raw /readyz"
     units = {own.host: own.unit for own in climbed.facts}
     hosts = [one.host for one in watched.unready]
     return f"on {hosts[0]}: journalctl -n 200 -u {units.get(hosts[0])}" if hosts else ""

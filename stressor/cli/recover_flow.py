@@ -243,11 +243,18 @@ def _watched(task: Task, climbed: Climbed, crew: Workers) -> Watched | None:
         if told:
             return Watched(0.0, told)
     narrate(f"the quorum is back; it is watched for {task.hold_s:.0f} s")
-    found = watch(before, lambda: task.observe(True), task.hold_s)
+    history = [*climbed.before, *climbed.facts]
+
+    def observe() -> tuple[MemberFacts, ...]:
+        facts = task.observe(True)
+        history.extend(facts)
+        return facts
+
+    found = watch(before, observe, task.hold_s)
     if found.complaints:
         return found
     gone = given_up(climbed.facts, task.options.without).hosts
-    asked = [own for own in (*climbed.before, *climbed.facts) if own.host not in gone]
+    asked = [own for own in history if own.host not in gone]
     ready = Hand(task.options, Rung.RESTART_ALL).ready
     said = servers(asked, lambda: task.observe(False), ready, lambda steps: crew.work(steps, 10.0))
     return replace(found, servers=said)

@@ -211,7 +211,7 @@ class RuntimeSocket:
     served: bool | None = None
 
 
-@wire.names("ca cert key")
+@wire.names("ca cert key root?")
 @dataclass(frozen=True, slots=True)
 class ClientFiles:
     """Where on the host the certificate lies that its etcd accepts, with key and authority."""
@@ -219,6 +219,8 @@ class ClientFiles:
     ca: str
     cert: str
     key: str
+    root: str = ""
+    """/proc/PID/root of etcd, for paths that exist only in its container."""
 
 
 @wire.names("address port")
@@ -241,6 +243,7 @@ class Gateway:
     "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
     "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
     "has_db? lock_owner_name?",
+    "api_port?",
 )
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
@@ -315,6 +318,8 @@ class MemberFacts:
     """Whether `member/snap/db` exists in the data directory."""
     lock_owner_name: str | None = None
     """The command name of `lock_owner`."""
+    api_port: int | None = None
+    """`https-listen-port` of k3s, if it is set."""
 
     @property
     def process(self) -> Executable | None:

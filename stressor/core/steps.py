@@ -156,7 +156,7 @@ def _api_server(own: MemberFacts) -> tuple[str, ...] | None:
     if own.distro is Distro.K3S and own.processes and own.data_dir is not None:
         papers = f"{own.data_dir.rstrip('/').removesuffix('/db/etcd')}/tls"
         files = ("server-ca.crt", "client-admin.crt", "client-admin.key")
-        return ("127.0.0.1:6443", *(f"{papers}/{name}" for name in files))
+        return (f"127.0.0.1:{own.api_port or 6443}", *(f"{papers}/{name}" for name in files))
     if own.apiserver is None:
         return None
     flags = dict(word.lstrip("-").partition("=")[::2] for word in own.apiserver.argv)

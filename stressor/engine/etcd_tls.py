@@ -2,7 +2,7 @@
 
 import ssl
 
-from stressor.core.member import ClientFiles
+from stressor.core.member import ClientFiles, Distro
 from stressor.probes.host_scripts import papers_argv
 from stressor.probes.papers import parse_papers
 from stressor.remote.base import Remote, TimedOut, Unreachable
@@ -11,10 +11,17 @@ from stressor.remote.tls import TlsError, context
 LOGIN_S = 14.0
 
 
+def resolve_host_paths(files: ClientFiles, distro: Distro | None) -> tuple[str, str, str]:
+    """CA, certificate and key for a command that runs on the host. OpenShift mounts them into the
+    container under another path, so there they are reached through the process's root."""
+    root = files.root if distro is Distro.OPENSHIFT else ""
+    return root + files.ca, root + files.cert, root + files.key
+
+
 def client_tls(remote: Remote, files: ClientFiles) -> ssl.SSLContext | str:
     """The certificate that etcd accepts, read from the host; a text where there is none."""
     paths = (files.ca, files.cert, files.key)
-    outcome = remote.run(papers_argv("", paths), deadline_s=LOGIN_S)
+    outcome = remote.run(papers_argv(files.root, paths), deadline_s=LOGIN_S)
     if isinstance(outcome, Unreachable):
         return f"{outcome.reason}: {outcome.detail}"
     if isinstance(outcome, TimedOut):

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
+from stressor.engine.etcd_tls import resolve_host_paths
 from stressor.framing import host_port, parse_facts, script_argv
 from stressor.model import Host
 from stressor.probes import etcdctl
@@ -111,7 +112,8 @@ def locate(remote: Remote, own: MemberFacts, *, loads: bool = True) -> Etcdctl |
         remedy = f"systemd 244 or newer{_OWN_CLIENT}"
         return Lack(own.host, f"no scope with a time limit: {scope}", remedy)
     url = f"https://{host_port(gateway.address, port)}"
-    papers = (f"--cacert={files.ca}", f"--cert={files.cert}", f"--key={files.key}")
+    ca, cert, key = resolve_host_paths(files, own.distro)
+    papers = (f"--cacert={ca}", f"--cert={cert}", f"--key={key}")
     lent = ("sh", "-c", _AS_IT_LIES, "etcdctl", *etcd) if path.startswith("/proc/") else ()
     ctl = Etcdctl(remote.host, (*lent, path, f"--endpoints={url}", *papers))
     if not sizes(remote, ctl, ()):

@@ -17,7 +17,7 @@ from urllib.parse import quote
 from stressor.core.quorum import etcd_hosts
 from stressor.engine.api_page import Api, page
 from stressor.engine.diagnose import Diagnoser
-from stressor.engine.etcd_tls import client_tls
+from stressor.engine.etcd_tls import client_tls, resolve_host_paths
 from stressor.errors import KubeError, RemoteError
 from stressor.framing import host_port
 from stressor.model import Host, Role
@@ -185,7 +185,7 @@ class Recorder:
             tls = client_tls(remote, files)
             if isinstance(tls, str):
                 raise _NoProfile(Problem(tls))
-            papers = Files(files.ca, files.cert, files.key)
+            papers = Files(*resolve_host_paths(files, own.distro))
             at = Endpoint(gateway.address, gateway.port, tls, papers)
             found = ask(remote, at, self._asked, deadline_s=self._limit_s)
         if isinstance(found, NoPage):

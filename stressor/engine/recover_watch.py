@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.core.aftermath import complaints, elections
 from stressor.core.ladder import Action, Step
-from stressor.core.member import MemberFacts
+from stressor.core.member import Distro, MemberFacts
 from stressor.core.scene import quorum
 from stressor.engine.recover_crew import StepEnded, StepState
 
@@ -25,8 +25,8 @@ Look = Callable[[], Sequence[MemberFacts]]
 @dataclass(frozen=True, slots=True)
 class Watched:
     """How long it was watched, and what spoke against it; nothing, when it stayed. `unseen_s`: for
-    so long, at the end, nobody could say whether the quorum holds. `servers`: the last word of each
-    host's API server; hosts without one are not among them."""
+    so long, at the end, nobody could say whether the quorum holds. `servers`: for each host, the
+    last answer of its API server (action `ready`), or that its unit is not active (`start`)."""
 
     held_s: float
     complaints: tuple[str, ...]
@@ -35,7 +35,7 @@ class Watched:
 
     @property
     def unready(self) -> tuple[StepEnded, ...]:
-        """API servers that did not say that they are ready."""
+        """Hosts whose API server is not ready, or whose unit is not active."""
         return tuple(one for one in self.servers if one.state is not StepState.DONE)
 
 
@@ -74,18 +74,48 @@ def servers(
     now_s: Callable[[], float] = time.monotonic,
     pause: Callable[[float], None] = time.sleep,
 ) -> tuple[StepEnded, ...]:
-    """What the API server of each host that is to have one says, asked by the step that `asking`
-    makes, until all are ready or READY_S are over. None runs where no step could be made."""
-    hosts, end_s = {own.host for own in before if own.serves_api}, now_s() + READY_S
-    while hosts:
-        steps = [step for own in observe() if own.host in hosts and (step := asking(own))]
-        ended = {one.host: one for one in work(steps)} if steps else {}
-        absent = "no API server runs there"
-        found = tuple(
-            ended.get(host) or StepEnded(host, Action.READY, StepState.FAILED, absent)
-            for host in sorted(hosts)
-        )
-        if all(one.state is StepState.DONE for one in found) or now_s() >= end_s:
-            return found
+    """Check the control plane of each host until all pass or READY_S is over.
+
+    `asking` builds the step that requests /readyz. A host's API server is checked unless the
+    observations, `before` included, agree that it has none. Its unit must be active as well.
+    """
+    history, end_s = list(before), now_s() + READY_S
+    hosts = sorted({facts.host for facts in before})
+    while True:
+        latest = {facts.host: facts for facts in observe() if facts.host in hosts}
+        history += latest.values()
+        expected = [host for host in hosts if _expects_api_server(host, history)]
+        steps = [step for host in expected if host in latest and (step := asking(latest[host]))]
+        answers = {answer.host: answer for answer in work(steps)} if steps else {}
+        results = []
+        for host in hosts:
+            facts = latest.get(host, MemberFacts(host))
+            result = answers.get(host, _report_missing_server(facts)) if host in expected else None
+            if result is None or result.state is StepState.DONE:
+                result = _check_unit(facts) or result
+            if result is not None:
+                results.append(result)
+        if all(result.state is StepState.DONE for result in results) or now_s() >= end_s:
+            return tuple(results)
         pause(PERIOD_S)
-    return ()
+
+
+def _expects_api_server(host: str, history: Sequence[MemberFacts]) -> bool:
+    values = {facts.serves_api for facts in history if facts.host == host}
+    return True in values or False not in values
+
+
+def _report_missing_server(facts: MemberFacts) -> StepEnded:
+    unknown = f"could not be checked: {facts.problem or 'the host did not answer'}"
+    detail = unknown if facts.serves_api is None else "no API server runs there"
+    return StepEnded(facts.host, Action.READY, StepState.FAILED, detail)
+
+
+def _check_unit(facts: MemberFacts) -> StepEnded | None:
+    """A failure if the unit is not active. RKE2 and k3s stay `activating` while their start-up is
+    stuck, even with an old API server still answering, so their state must be known."""
+    required = facts.distro in (Distro.RKE2, Distro.K3S)
+    if facts.unit_state == "active" or (facts.unit_state is None and not required):
+        return None
+    detail = f"{facts.unit} is {facts.unit_state or 'in an unknown state'}, expected active"
+    return StepEnded(facts.host, Action.START, StepState.FAILED, detail)

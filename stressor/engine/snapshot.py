@@ -19,7 +19,7 @@ from typing import BinaryIO
 from stressor import wire
 from stressor.core.member import ClientFiles, MemberFacts
 from stressor.core.room import SPARE_RATIO
-from stressor.engine.etcd_tls import client_tls
+from stressor.engine.etcd_tls import client_tls, resolve_host_paths
 from stressor.engine.recover_crew import HERE
 from stressor.errors import NoSnapshot, Refused, RemoteError
 from stressor.model import Host
@@ -213,7 +213,8 @@ def _by_hand(own: MemberFacts) -> str:
     """What does the same on the host itself, for where sshd forbids to forward."""
     files = own.client_files
     assert files is not None
+    ca, cert, key = resolve_host_paths(files, own.distro)
     return (
         f"\n  by hand, on {own.host}: etcdctl --endpoints https://{own.gateway}"
-        f" --cacert {files.ca} --cert {files.cert} --key {files.key} snapshot save FILE"
+        f" --cacert {ca} --cert {cert} --key {key} snapshot save FILE"
     )

@@ -28,7 +28,7 @@ def look_argv() -> tuple[str, ...]:
 
 def site_argv(units: Sequence[str] = ()) -> tuple[str, ...]:
     """Distribution, manifest, units, and the sockets of container runtimes."""
-    return script_argv("site", shipped("site"), *units)
+    return script_argv("site", shipped("server_config", "site"), *units)
 
 
 def place_argv(data_dir: str, root: str) -> tuple[str, ...]:

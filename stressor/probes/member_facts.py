@@ -7,7 +7,7 @@ only counts together with the first one, of the same process.
 import os
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.core.member import (
     Alarm,
@@ -23,12 +23,16 @@ from stressor.core.member import (
     Status,
     Try,
 )
+from stressor.framing import whole
 from stressor.probes import etcd_api
-from stressor.probes.etcd_flags import EtcdFlags
+from stressor.probes.etcd_flags import EtcdFlags, of_words
 from stressor.probes.identity import Identity, gateway, identify, listeners
 from stressor.probes.papers import Log, Place
 from stressor.probes.processes import Look, Seen, ticks
 from stressor.probes.site import API_MANIFESTS, UNITS, Site, distro_of, service_of
+
+_TRUE = ("true", "t", "1", "yes", "on")
+"""Spellings of true in Go flags and in YAML."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +95,7 @@ def facts(host: str, told: Answers) -> MemberFacts:
     distro, evidence = told.distro
     unit = site.units.get(told.unit or "")
     again = _same(told.look_again, main)
+    files = None if told.client_files is None else replace(told.client_files, root=found.root)
     return MemberFacts(
         host,
         problem="; ".join(dict.fromkeys((*told.problems, *_ambiguous(told, found)))),
@@ -138,8 +143,9 @@ def facts(host: str, told: Answers) -> MemberFacts:
         shim=None if main is None else main.shim,
         apiserver=None if told.look is None else told.look.apiserver,
         serves_api=_serves_api(told),
+        api_port=whole(site.get_server_setting(distro, "https-listen-port")),
         runtime_socket=site.runtime(_shims_socket(None if main is None else main.shim)),
-        client_files=told.client_files,
+        client_files=files,
         kill_mode=None if unit is None else unit.kill_mode,
         replacing=None if told.place is None else told.place.replacing,
         has_db=None if told.place is None else told.place.has_db,
@@ -147,13 +153,18 @@ def facts(host: str, told: Answers) -> MemberFacts:
 
 
 def _serves_api(told: Answers) -> bool | None:
-    """By its process or its manifest; k3s has it inside of itself. An etcd may have hosts of its
-    own."""
-    main = told.identity.main
-    if told.distro[0] is Distro.K3S and main is not None:
-        return "--disable-apiserver" not in main.run.argv
+    """Whether this host should run an API server.
+
+    An RKE2 or k3s server does unless its configuration disables it. The manifest proves nothing
+    there: RKE2 deletes it at each start. Elsewhere the process or the manifest decides.
+    """
     if told.look is not None and told.look.apiserver is not None:
         return True
+    main, distro = told.identity.main, told.distro[0]
+    if distro in (Distro.RKE2, Distro.K3S):
+        setting = (told.site or Site()).get_server_setting(distro, "disable-apiserver")
+        flag = of_words(() if main is None else main.run.argv).get("disable-apiserver")
+        return (flag or setting).lower() not in _TRUE
     return (
         None if told.site is None or told.look is None else bool(API_MANIFESTS & told.site.places)
     )

@@ -54,6 +54,12 @@ class Site:
     units: Mapping[str, Unit] = field(default_factory=dict)
     sockets: tuple[str, ...] = ()
     served: frozenset[str] | None = None
+    server_settings: Mapping[str, str] = field(default_factory=dict)
+    """Settings of RKE2 and k3s, by "DISTRIBUTION KEY"."""
+
+    def get_server_setting(self, distro: Distro | None, key: str) -> str:
+        """The effective value in config.yaml and config.yaml.d; empty if it is not set."""
+        return self.server_settings.get(f"{distro} {key}", "")
 
     def runtime(self, named: str | None) -> RuntimeSocket | None:
         """The socket of the container runtime: the one that etcd's shim names, else the first."""
@@ -78,6 +84,7 @@ def parse(text: str) -> Site | None:
         _units(facts.all("unit")),
         facts.all("socket"),
         frozenset(path for flags, path in _bound(facts.all("unix")) if flags & _ACCEPTS),
+        dict(line.partition("=")[::2] for line in facts.all("setting")),
     )
 
 
@@ -150,6 +157,10 @@ def _signs(
             (exe.rpartition("/")[2].startswith("k3s"), f"etcd runs inside {exe}"),
             (data_dir.startswith(_K3S), f"its data is in {data_dir}"),
             (idle and f"{_K3S}/server/db/etcd" in site.places, f"{_K3S}/server/db/etcd is there"),
+            (
+                idle and UNITS[Distro.K3S] in site.units and data_dir.endswith("/server/db/etcd"),
+                "there is a unit k3s",
+            ),
         ),
     )
     yield (

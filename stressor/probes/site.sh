@@ -16,6 +16,9 @@ for manifest in /var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml \
 done
 grep -hEs '^ETCD_[A-Z_]+=' /etc/etcd.env /etc/default/etcd /etc/etcd/etcd.conf </dev/null |
     grep -Ev 'TOKEN|PASSWORD|SECRET' | sed 's/^/env=/'
+for distro in rke2 k3s; do
+    print_server_settings "$distro" 'disable-apiserver|https-listen-port' | sed "s/^/setting=$distro /"
+done
 $limit systemctl show --no-pager -p Id,LoadState,ActiveState,SubState,KillMode,NRestarts -- \
     rke2-server.service k3s.service kubelet.service etcd.service "$@" 2>/dev/null </dev/null |
     sed 's/^/unit=/'

@@ -81,6 +81,7 @@ OTHERS = {
     "resolver": "getent hosts 192.0.2.1",
     "patience": "-s KILL 3",
     "rancher": "/etc/rancher",
+    "backups": "/var/backups",
     "own_name": 'getent hosts "$name"',
 }
 
@@ -119,3 +120,25 @@ def test_snapshots_are_found_where_rke2_was_told_to_put_them(
     (place / "etcd-1.db").write_bytes(bytes(20480))
     (place / "note").write_bytes(b"x")
     assert len(facts(shell, snapshot.NAME, rancher=str(tmp_path))["at"]) == 1
+
+
+@pytest.mark.parametrize(
+    ("config", "text", "saved"),
+    [
+        ("rke2/config.yaml.d/50-rancher.yaml", '{\n "etcd-snapshot-dir": "TMP/s",\n}', "s/a"),
+        ("k3s/config.yaml", "data-dir: TMP/k # moved\r\n", "k/server/db/snapshots/a"),
+        ("k3s/config.yaml", "", "etcd-2026-01-02_03:04:05/snapshot.db"),
+    ],
+)
+def test_snapshots_are_found_under_rancher_and_kubespray(
+    config: str, text: str, saved: str, tmp_path: Path
+) -> None:
+    files = {
+        config: text.replace("TMP", str(tmp_path)).encode(),
+        saved: bytes(20480),
+        "etcd-certificates/all.tar": bytes(20480),
+    }
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_bytes(content)
+    assert len(facts("sh", snapshot.NAME, rancher=str(tmp_path), backups=str(tmp_path))["at"]) == 1

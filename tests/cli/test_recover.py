@@ -193,6 +193,21 @@ def test_an_api_server_that_is_silent_is_named_with_what_to_look_at() -> None:
     assert shown.endswith("next     on n2: journalctl -n 200 -u kubelet.service\n")
 
 
+def test_i11_the_verdict_says_when_no_api_server_was_checked() -> None:
+    ended = climbed(NotNeeded("well"), WELL)
+    ready = Watched(300.0, (), servers=(replace(SILENT, state=StepState.DONE),))
+    assert ending_of(ended, ready).verdict == "recovered"
+    for unchecked in (Watched(300.0, ()), None):
+        assert "none was checked" in ending_of(ended, unchecked).verdict
+
+
+def test_a_unit_that_is_not_active_is_named_in_the_verdict() -> None:
+    activating = StepEnded("n3", Action.START, StepState.FAILED, "k3s.service is activating")
+    ending = ending_of(climbed(NotNeeded("well"), WELL), Watched(9.0, (), servers=(activating,)))
+    assert ending.code is ExitCode.UNVERIFIED_HOSTS
+    assert ending.verdict == "etcd is recovered, the unit is not active on n3"
+
+
 def test_progress_names_who_did_not_do_it() -> None:
     step = c.decided(*ILL)[0].stages[0].steps[0]  # type: ignore[union-attr]
     ends = (
@@ -252,7 +267,7 @@ def test_without_a_plan_nothing_is_written(tmp_path: Path) -> None:
 def test_a_recovery_goes_where_it_is_told_to(tmp_path: Path) -> None:
     hands = Hands(ILL, WELL)
     assert flow.run(task(tmp_path, hands), True) is ExitCode.PASS
-    assert hands.did == [Action.CONTINUE, Action.CONTINUE]
+    assert hands.did == [Action.CONTINUE, Action.CONTINUE, *[Action.READY] * 3]
 
 
 def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success(
@@ -270,7 +285,7 @@ def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success
         asked = replace(task(tmp_path / code.name, hands), options=replace(c.OPTIONS, **c.ASKED))
         assert flow.run(asked, True) is code
         assert hands.did[0] is Action.SNAPSHOT
-        assert hands.did[-1] is Action.RELEASE
+        assert [action for action in hands.did if action is not Action.READY][-1] is Action.RELEASE
 
 
 @pytest.mark.parametrize(
@@ -313,7 +328,7 @@ def test_a_bad_disk_here_keeps_no_etcd_without_its_quorum(
         os.mkfifo(folder / "prod" / "lock")
     hands = Hands(ILL, WELL)
     assert flow.run(task(tmp_path, hands), True) is ExitCode.PASS
-    assert hands.did == [Action.CONTINUE, Action.CONTINUE]
+    assert hands.did == [Action.CONTINUE, Action.CONTINUE, *[Action.READY] * 3]
     told = capsys.readouterr().err
     assert told.count("CANNOT BE RESUMED") == 1
     assert {"full": "Not a directory", "hangs": "its disk gives no answer"}[trouble] in told

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import ClientFiles
+from stressor.core.member import ClientFiles, Distro
 from stressor.engine.snapshot import Taker, proven
 from stressor.errors import NoSnapshot, Refused
 from stressor.model import Host, Transport
@@ -29,8 +29,8 @@ class Closed(LocalRemote):
         return Unreachable("n2", UnreachableReason.FORBIDDEN, f"{port} within {deadline_s:.0f} s")
 
 
-def take(folder: Path, files: ClientFiles) -> None:
-    own = c.healthy("n2", client_files=files)
+def take(folder: Path, files: ClientFiles, distro: Distro = Distro.KUBEADM) -> None:
+    own = c.healthy("n2", distro, client_files=files)
     Taker(lambda host, _: Closed(host), lambda done, total: None).take(HOST, own, folder / "a.db")
 
 
@@ -42,6 +42,15 @@ def test_where_nothing_is_forwarded_the_hosts_own_command_is_named(tmp_path: Pat
     with pytest.raises(NoSnapshot, match=f"forbidden(.|\n)*--cert {paper.cert} (.*) snapshot save"):
         take(tmp_path / "out", files)
     assert list((tmp_path / "out").iterdir()) == []
+
+
+def test_openshift_certificates_are_read_through_the_process_root(tmp_path: Path) -> None:
+    ca = authority(tmp_path)
+    client = issued(tmp_path, "client", ca)
+    inside = [f"/{path.relative_to(tmp_path)}" for path in (ca.cert, client.cert, client.key)]
+    files = ClientFiles(*inside, root=str(tmp_path))
+    with pytest.raises(NoSnapshot, match=f"forbidden(.|\n)*--cert {client.cert} "):
+        take(tmp_path, files, Distro.OPENSHIFT)
 
 
 def test_a_certificate_that_is_missing_or_none_is_named(tmp_path: Path) -> None:

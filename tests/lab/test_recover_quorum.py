@@ -1,12 +1,15 @@
 """A quorum that is lost on real Kubernetes comes back by one command, and nothing is lost."""
 
+import json
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from stressor.lab.components import Component
 from stressor.lab.flavours import Flavour
 from tests.lab.bed import Bed
 from tests.lab.recovery import (
@@ -17,6 +20,7 @@ from tests.lab.recovery import (
     incident,
     lab,
     played,
+    sites,
 )
 from tests.paths import ROOT
 
@@ -55,6 +59,29 @@ def _become(before: Bed, flavour: Flavour) -> Bed:
     bed = Bed.of_lab()
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     return bed
+
+
+def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: Bed) -> None:
+    bed = _become(any_lab, Flavour.RKE2)
+    nodes = sites()
+    (etcd,) = nodes[0].processes(Component.ETCD)
+    assert b"--config-file=" in Path(f"/proc/{etcd.pid}/cmdline").read_bytes()
+    anonymous = ("curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}")
+    assert bed.ssh("node1", *anonymous, "https://127.0.0.1:6443/readyz") == "401"
+    diagnosis = bed.stressor("diagnose", "--cluster", "lab")
+    assert diagnosis.returncode == 0, diagnosis.stdout
+
+    assert played(bed, all_dead, by_recover, "kept").rungs == ("R4",)
+
+    # No process and no manifest: what RKE2 leaves behind when its start-up is stuck.
+    lab(bed, "break", "apiserver", "all")
+    all_dead(bed)
+    words = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
+    result = json.loads(bed.stressor(*words, timeout_s=RECOVER_LIMIT_S).stdout)
+    assert (result["exit_code"], result["verdict"]) == (
+        4,
+        "etcd is recovered, the API server is not ready on node1, node2, node3",
+    )
 
 
 @pytest.mark.evidence

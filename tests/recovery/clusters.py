@@ -70,8 +70,12 @@ CHANGES: dict[Distro, dict[str, Any]] = {
 
 
 def healthy(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    versioned = (status(host, version="3.6.5"),)
-    return member(host, **{"distro": distro, "status": versioned, **CHANGES[distro], **changes})
+    defaults = {
+        "distro": distro,
+        "status": (status(host, version="3.6.5"),),
+        "serves_api": distro is not Distro.SYSTEMD,
+    }
+    return member(host, **{**defaults, **CHANGES[distro], **changes})
 
 
 def silent(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:

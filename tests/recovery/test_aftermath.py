@@ -121,7 +121,31 @@ def test_the_api_server_of_each_host_that_has_one_is_asked() -> None:
     assert asked(own, says=StepState.FAILED) == [("n1", "word"), ("n2", "word")]
     gone = [c.healthy("n1", serves_api=True, apiserver=None), *own[1:]]
     assert asked(gone, says=StepState.DONE)[0] == ("n1", "no API server runs there")
-    assert asked([c.healthy(host) for host in c.HOSTS], says=StepState.DONE) == []
+    assert asked([c.healthy(host, Distro.SYSTEMD) for host in c.HOSTS], says=StepState.DONE) == []
+
+
+def test_i11_a_host_that_may_have_an_api_server_is_not_skipped() -> None:
+    assert asked([c.away("n1")], says=StepState.DONE) == [
+        ("n1", "could not be checked: no route to host")
+    ]
+    history = [c.healthy("n1"), c.healthy("n1", serves_api=False, apiserver=None)]
+    assert asked(history, says=StepState.DONE) == [("n1", "no API server runs there")]
+
+
+@pytest.mark.parametrize("serves_api", [True, False])
+@pytest.mark.parametrize("state", ["activating", "failed", None])
+def test_i11_rke2_is_not_recovered_until_its_unit_is_active(
+    state: str | None, serves_api: bool
+) -> None:
+    stuck = c.healthy("n1", Distro.RKE2, unit_state=state, serves_api=serves_api)
+    detail = f"rke2-server.service is {state or 'in an unknown state'}, expected active"
+    assert asked([stuck], says=StepState.DONE) == [("n1", detail)]
+
+
+def test_k3s_is_asked_on_its_configured_port() -> None:
+    step = Hand(c.OPTIONS, Rung.RESTART_ALL).ready(c.healthy("n1", Distro.K3S, api_port=7443))
+    assert step is not None
+    assert step.argv[4] == "127.0.0.1:7443"
 
 
 def test_where_each_distribution_has_its_api_server() -> None:
