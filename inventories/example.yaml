@@ -46,6 +46,11 @@ control_plane:
     cp2: {ansible_host: 192.0.2.12, apiserver_url: "https://192.0.2.12:6443"}
     cp3: {ansible_host: 192.0.2.13, apiserver_url: "https://192.0.2.13:6443"}
 
+# Only if this cluster's etcd runs on hosts that are not nodes. Move the two etcd variables here.
+# etcd:
+#   hosts:
+#     etcd1: {ansible_host: 192.0.2.31}
+
 workers:
   vars:
     scratch_dir: /var/lib/stressor-scratch
@@ -62,9 +67,13 @@ workers:
       stressor_transport: openssh
 
 # Hosts of other clusters that may share storage, hypervisors or network with this one. They carry
-# no load; their etcd and pressure are watched with the same gates.
+# no load. Each needs etcd_metrics_url, so that the gates watch its etcd, or stressor_etcd_none.
 bystanders:
   hosts:
     mgmt1:
       ansible_host: 198.51.100.11
       etcd_metrics_url: http://127.0.0.1:2381/metrics
+      etcd_data_dir: /var/lib/rancher/rke2/server/db/etcd
+    # mgmt-worker1:
+    #   ansible_host: 198.51.100.12
+    #   stressor_etcd_none: "a worker node; its etcd is on mgmt1"

@@ -8,7 +8,7 @@
 # With -e stressor_answers=/PATH/FILE the answers go to that file, to be judged anywhere.
 
 - name: Look at the members of the etcd
-  hosts: control_plane
+  hosts: "control_plane{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"
   gather_facts: false
   ignore_unreachable: true
   vars:
@@ -22,6 +22,9 @@
         stressor_member:
           etcd_data_dir: "{{ etcd_data_dir | default('') }}"
           etcd_metrics_url: "{{ etcd_metrics_url | default('') }}"
+          etcd_role: >-
+            {{ 'etcd' if 'etcd' in group_names and groups['etcd'] | difference(groups['control_plane'])
+               | difference(groups['bystanders'] | default([])) else '' }}
 
     - name: Ask one question after the other
       ansible.builtin.include_tasks:

@@ -11,7 +11,7 @@
 # again (`stressor recover`): the next rung stands on new facts. Hosts need sh and systemd, no Python.
 
 - name: Perform one rung of a recovery of etcd
-  hosts: control_plane
+  hosts: "control_plane{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"
   gather_facts: false
   strategy: linear
   # With any_errors_fatal here, a host that is lost half-way would end the play, and leave units stopped.

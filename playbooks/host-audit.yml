@@ -19,7 +19,7 @@
         stressor_scripts: "{{ lookup('ansible.builtin.pipe', stressor_command ~ ' preflight --script') | from_json }}"
 
 - name: Read what a run needs of its hosts
-  hosts: control_plane:workers:bystanders
+  hosts: "control_plane:workers:bystanders{{ ':etcd' if 'etcd' in groups else '' }}"
   gather_facts: false
   ignore_unreachable: true
   vars:
@@ -54,7 +54,7 @@
       timeout: 30
       when:
         - stressor_checks.rc is defined
-        - inventory_hostname in groups['control_plane']
+        - inventory_hostname in groups['control_plane'] or 'etcd' in group_names
 
     - name: Put the answers together
       ansible.builtin.set_fact:

@@ -4,7 +4,7 @@
 # that it is meant for, and does nothing in any other. With --check nothing is done.
 
 - name: Carry one change to one host
-  hosts: control_plane:workers
+  hosts: "control_plane:workers{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"
   gather_facts: false
   ignore_unreachable: true
   vars:

@@ -11,7 +11,7 @@
 # Without any of them it changes nothing. It needs Python on the hosts; without it, make the same files by hand.
 
 - name: Prepare hosts for a run
-  hosts: control_plane:workers:bystanders
+  hosts: "control_plane:workers:bystanders{{ ':etcd' if 'etcd' in groups else '' }}"
   gather_facts: false
   vars:
     stressor_sudoers_file: /etc/sudoers.d/stressor

@@ -189,7 +189,8 @@ def write(state: Path, lifeline: Lifeline) -> Path:
     except ValueError as error:
         raise ConfigError((f"{path}: {error}",)) from error
     kept = replace(lifeline, runs=lifeline.runs[-RUNS_KEPT:])
-    text = json.dumps({"schema": SCHEMA, **wire.to_dict(kept)}, indent=1, default=_plain)
+    document = {"schema": SCHEMA, **wire.to_dict(kept), "hosts": [*map(_encode_host, kept.hosts)]}
+    text = json.dumps(document, indent=1, default=_plain)
     try:
         replace_file(path, text.encode("ascii") + b"\n")
     except OSError as error:
@@ -322,6 +323,13 @@ def replace_file(path: Path, data: bytes) -> None:
         os.close(folder)
 
 
+def _encode_host(host: Host) -> dict[str, Any]:
+    """The etcd role has a key of its own. Older releases refuse an unknown role but ignore an
+    unknown key, so their `abort` can still read the file."""
+    data = wire.to_dict(replace(host, roles=host.roles - {Role.ETCD}))
+    return {**data, "etcd_role": True} if Role.ETCD in host.roles else data
+
+
 def _plain(value: object) -> object:
     if isinstance(value, frozenset):
         return sorted(value)
@@ -355,12 +363,13 @@ def _lifeline(data: dict[str, object]) -> Lifeline:
 
 def _host(data: dict[str, object]) -> Host:
     kept = _known(Host, data, "name")
+    etcd_role = {Role.ETCD} if data.get("etcd_role") is True else set()
     host = wire.from_dict(
         Host,
         {
             **kept,
             "routes": tuple(_route(route) for route in _list(kept["routes"])),
-            "roles": frozenset(Role(role) for role in _list(kept["roles"])),
+            "roles": frozenset(Role(role) for role in _list(kept["roles"])) | etcd_role,
             "transport": Transport(kept["transport"]),
             "fence": tuple(str(word) for word in _list(kept.get("fence", []))),
             "fence_check": tuple(str(word) for word in _list(kept.get("fence_check", []))),

@@ -15,11 +15,15 @@ ParamValue = str | int | float | bool
 
 
 class Role(StrEnum):
-    """What a host is to a run. One host may have several roles."""
+    """What a host is to a run. One host may have several roles.
+
+    `ETCD` marks the members of the cluster's etcd when some of them run outside the control plane.
+    """
 
     CONTROL_PLANE = "control_plane"
     WORKER = "worker"
     BYSTANDER = "bystander"
+    ETCD = "etcd"
 
 
 class Transport(StrEnum):
@@ -51,6 +55,7 @@ class Route:
 @wire.names(
     "name routes roles become transport etcd_metrics_url etcd_data_dir scratch_dir apiserver_url",
     "fence hypervisor fence_check ceph_pools openstack_server openstack_cloud protected",
+    "no_etcd_reason?",
 )
 @dataclass(frozen=True, slots=True)
 class Host:
@@ -62,6 +67,7 @@ class Host:
     `ceph_pools` are all that its disks are in, by the same word. `openstack_server` is its id in
     `openstack_cloud`, an entry of the operator's clouds.yaml. `protected`: its inventory forbids
     changes; said by each host, because hosts are all that an emergency knows of an inventory.
+    `no_etcd_reason` is the operator's statement that the host runs no etcd; preflight verifies it.
     """
 
     name: str
@@ -80,6 +86,7 @@ class Host:
     openstack_server: str | None = None
     openstack_cloud: str | None = None
     protected: bool = False
+    no_etcd_reason: str | None = None
 
 
 @wire.names(

@@ -4,8 +4,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.checks.base import Finding, Level, unknown
+from stressor.core.etcd_coverage import is_watched, suggest_variables
 from stressor.core.nodes import is_node
-from stressor.model import Inventory, Role
+from stressor.model import Host, Inventory, Role
 
 NODES = "nodes"
 API = "api"
@@ -14,7 +15,7 @@ BYSTANDERS = "bystanders"
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A node of the cluster. `ready` None: its own word is missing."""
+    """A node of the cluster. `control_plane` includes etcd-only nodes. `ready` None: unknown."""
 
     name: str
     addresses: tuple[str, ...]
@@ -47,7 +48,8 @@ def _missing(inventory: Inventory, members: Sequence[Member]) -> Iterator[Findin
     for member in members:
         hosts = [host for host in inventory.hosts if is_node(host, member.name, member.addresses)]
         if member.control_plane and not any(Role.CONTROL_PLANE in h.roles for h in hosts):
-            text = f"control-plane node {member.name} is not in the inventory"
+            where = "the group control_plane" if hosts else "the inventory"
+            text = f"control-plane node {member.name} is not in {where}"
             remedy = f"add {member.name} to the group control_plane"
             yield Finding(NODES, "", Level.FAIL, text, remedy)
         elif not hosts:
@@ -60,7 +62,7 @@ def _strangers(inventory: Inventory, members: Sequence[Member]) -> Iterator[Find
         claims = host.roles & {Role.CONTROL_PLANE, Role.WORKER}
         if claims and not any(is_node(host, m.name, m.addresses) for m in members):
             text = "no node of this cluster has its name or address"
-            remedy = "another cluster's? then: group bystanders"
+            remedy = "move it to the group bystanders (another cluster's host) or etcd (not a node)"
             yield Finding(NODES, host.name, Level.FAIL, text, remedy)
 
 
@@ -95,8 +97,7 @@ def judge_bystanders(inventory: Inventory, *, needed: bool = False) -> tuple[Fin
     `needed`: the load goes on for hours, and nobody may start it without that."""
     named = inventory.with_role(Role.BYSTANDER)
     if named:
-        text = f"watched: {', '.join(host.name for host in named)}"
-        return (Finding(BYSTANDERS, "", Level.PASS, text),)
+        return tuple(_evaluate_listed_bystanders(named))
     if inventory.bystanders_none_reason:
         text = f"none: {inventory.bystanders_none_reason}"
         return (Finding(BYSTANDERS, "", Level.PASS, text),)
@@ -104,3 +105,17 @@ def judge_bystanders(inventory: Inventory, *, needed: bool = False) -> tuple[Fin
     remedy = "group bystanders, or stressor_bystanders_none: WHY"
     level = Level.FAIL if needed else Level.WARN
     return (Finding(BYSTANDERS, "", level, text, remedy),)
+
+
+def _evaluate_listed_bystanders(bystanders: Sequence[Host]) -> Iterator[Finding]:
+    """Report the inventory's view. The `etcd-metrics` check compares it with each host."""
+    watched = [host.name for host in bystanders if is_watched(host)]
+    if watched:
+        yield Finding(BYSTANDERS, "", Level.PASS, f"watched: {', '.join(watched)}")
+    for host in bystanders:
+        if host.no_etcd_reason is not None:
+            text = f"{host.name} is declared to have no etcd: {host.no_etcd_reason}"
+            yield Finding(BYSTANDERS, "", Level.PASS, text)
+        elif not is_watched(host):
+            text = f"no gate reads the etcd of {host.name}: it has no usable etcd_metrics_url"
+            yield Finding(BYSTANDERS, "", Level.FAIL, text, suggest_variables(host))

@@ -54,7 +54,7 @@ def argv(host: Host) -> tuple[str, ...]:
     """The times of all snapshots in the folders where they usually are, and where RKE2 or k3s are
     told to put them. An empty database makes one of 20 KiB: smaller files are something else."""
     named = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
-    has_etcd = named and Role.CONTROL_PLANE in host.roles
+    has_etcd = Role.ETCD in host.roles or (named and Role.CONTROL_PLANE in host.roles)
     folders = _FOLDERS if has_etcd else ()
     return script_argv(NAME, shipped("server_config") + "\n" + _SCRIPT, *folders)
 

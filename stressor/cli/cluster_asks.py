@@ -30,6 +30,7 @@ from stressor.cli.server_checks import list_pod_placements
 from stressor.cli.setups import Notebook
 from stressor.core.api_load import asks_api_servers
 from stressor.core.nodes import nodes_of
+from stressor.core.quorum import etcd_hosts
 from stressor.engine.startups import free
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import calico
@@ -122,7 +123,9 @@ class ClusterAsks:
 
     def _nodes(self, kube: Kube) -> tuple[Finding, ...]:
         nodes = kube.nodes(deadline_s=API_DEADLINE_S)
-        members = (cluster.Member(n.name, n.addresses, n.control_plane, n.ready) for n in nodes)
+        members = (
+            cluster.Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes
+        )
         return cluster.judge_nodes(self.inventory, tuple(members))
 
     def _check_scheduling(self, kube: Kube) -> tuple[Finding, ...]:
@@ -169,7 +172,10 @@ class ClusterAsks:
             for node in all_nodes
             if node.control_plane
         )
-        return failure_domain.judge(self.inventory.with_role(Role.CONTROL_PLANE), nodes)
+        is_external = bool(self.inventory.with_role(Role.ETCD))
+        control_plane = self.inventory.with_role(Role.CONTROL_PLANE)
+        voters = etcd_hosts(self.inventory.hosts) if is_external else control_plane
+        return failure_domain.judge(voters, nodes)
 
     def _images(self, kube: Kube) -> tuple[Finding, ...]:
         image = self.inventory.load_image if self.plan is None else self.plan.image

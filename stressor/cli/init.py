@@ -28,7 +28,7 @@ from stressor.cli.init_facts import (
 )
 from stressor.cli.output import output_option
 from stressor.config.ansible_inventory import Ask
-from stressor.config.distros import LAYOUTS
+from stressor.config.distros import DISTROS_BY_NAME, LAYOUTS
 from stressor.config.draft import (
     INVENTORY_NAME,
     SETTINGS_NAME,
@@ -75,8 +75,8 @@ class Drafted:
 @click.option("--cluster", help="The cluster's name. Default: the kubeconfig's name for it.")
 @click.option(
     "--distro",
-    type=click.Choice([str(one) for one in LAYOUTS]),
-    help="Default: by the kubelets' versions.",
+    type=click.Choice(list(DISTROS_BY_NAME)),
+    help="Default: detected from the nodes and the inventory.",
 )
 @click.option(
     "--out", type=click.Path(path_type=Path), default=".", help="A folder. Default: here."
@@ -202,7 +202,9 @@ def _draft(
 ) -> tuple[Draft, tuple[str, ...]]:
     """Everything that is known, and notes on how hosts and nodes fit."""
     described = source.hosts if source.hosts is not None else described_nodes(api.nodes or ())
-    distro, distro_reason = distro_of_nodes(asked.distro, api.nodes)
+    distro, distro_reason = distro_of_nodes(
+        asked.distro, api.nodes, is_kubespray=source.is_kubespray
+    )
     joined = join(described, api.nodes, distro, keep_all=source.keep_all)
     files = tuple(known_hosts(env))
     hosts = tuple(with_trust(host, files) for host in joined.hosts)
@@ -254,6 +256,12 @@ def _left_to_do(draft: Draft, api: Api) -> Iterator[str]:
         yield f"several kubeconfigs are in use ({paths}): write stressor_kubeconfig, one file"
     if draft.distro is None and any(host.etcd for host in draft.hosts):
         yield f"{draft.distro_reason}: --distro, or write etcd_metrics_url and etcd_data_dir"
+    guesses_url = any(h.etcd and "etcd_metrics_url" not in h.variables for h in draft.hosts)
+    if draft.distro is not None and guesses_url and LAYOUTS[draft.distro].caveat:
+        yield LAYOUTS[draft.distro].caveat
+    if draft.unwatched_bystanders:
+        names = ", ".join(host.name for host in draft.unwatched_bystanders)
+        yield f"no gate would read the etcd of {names}: set etcd_metrics_url or stressor_etcd_none"
     if draft.untrusted:
         names = ", ".join(host.name for host in draft.untrusted)
         yield f"nothing vouches for the keys of {names}: compare each at the host's console:"

@@ -13,7 +13,7 @@ from stressor.config.adoption import Chosen, adopt
 from stressor.config.ansible import Groups, read_groups
 from stressor.config.ansible_inventory import INSTALL, Ask, ansible_groups
 from stressor.config.ansible_needs import ansible_needs
-from stressor.config.distros import API_PORT, distro_of
+from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_node_os, distro_of
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_trust import KnownHosts
 from stressor.config.draft_values import readable
@@ -67,6 +67,7 @@ class Source:
     notes: tuple[str, ...] = ()
     shown: tuple[str, ...] = ()
     keep_all: bool = True
+    is_kubespray: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,15 +161,19 @@ def pin_of(source: Source, api: Api) -> tuple[str | None, str]:
 
 
 def distro_of_nodes(
-    asked: str | None, nodes: Sequence[NodeFacts] | None
+    asked: str | None, nodes: Sequence[NodeFacts] | None, *, is_kubespray: bool = False
 ) -> tuple[Distro | None, str]:
     """The distribution, or None; and who says so."""
     if asked is not None:
-        return Distro(asked), "--distro"
+        return DISTROS_BY_NAME[asked], "--distro"
+    if by_os := detect_node_os(nodes or ()):
+        return by_os
+    found = distro_of(node.kubelet_version for node in nodes or ())
+    if is_kubespray and (not nodes or found is Distro.KUBEADM):
+        return DISTROS_BY_NAME["kubespray"], "the inventory has kubespray's groups"
     if not nodes:
         return None, "no node was seen, and nobody said which distribution this is"
     versions = ", ".join(sorted({node.kubelet_version or "unknown" for node in nodes}))
-    found = distro_of(node.kubelet_version for node in nodes)
     if found is None:
         return None, f"the kubelets' versions ({versions}) do not say which distribution this is"
     return found, f"kubelet {versions}"
@@ -204,7 +209,14 @@ def _lab(env: Mapping[str, str]) -> Path:
 
 def _adopted(path: Path, ask: Ask | None, chosen: Chosen) -> Source:
     found = adopt(path, _groups(path, ask), chosen)
-    return Source(found.hosts, found.cluster, found.notes, (str(path),), keep_all=False)
+    return Source(
+        found.hosts,
+        found.cluster,
+        found.notes,
+        (str(path),),
+        keep_all=False,
+        is_kubespray=found.is_kubespray,
+    )
 
 
 def _groups(path: Path, ask: Ask | None) -> Groups:

@@ -18,6 +18,7 @@ from stressor.checks import (
     blast_radius,
     cluster,
     drill,
+    etcd_metrics,
     etcd_room,
     free_disk,
     guard_trip,
@@ -41,11 +42,13 @@ from stressor.cli.readers import scrape_of
 from stressor.cli.setups import Notebook
 from stressor.core.node_config import Kubelet
 from stressor.core.placement import touches_storage
+from stressor.core.quorum import etcd_hosts
 from stressor.core.room import Room, room_of
 from stressor.core.schedule import trip_limits
 from stressor.core.setups import Topic
 from stressor.engine.baseline import Baseline
 from stressor.engine.drill_dates import expected
+from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.engine.keys import lives
 from stressor.engine.node_config import NodeCheck, Note, live_kubelets
 from stressor.engine.orchestrator import free_bytes, own
@@ -65,6 +68,7 @@ API_DEADLINE_S = 5.0
 AT_ONCE = 16
 OF_HOSTS = (
     *(check.NAME for check in CHECKS),
+    etcd_metrics.NAME,
     guard_trip.NAME,
     login.NAME,
     memory_room.NAME,
@@ -133,11 +137,15 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
         room = memory_room.MemoryRoom(demand.held_bytes(inspection.plan))
         inspector = Inspector(
             lambda host, route: connect(host, route=route),
-            inspection.only,
+            _select_host_checks(inspection),
             machine,
             inspection.inventory.disposable,
             inspection.limits(),
-            (NodeCheck(partial(_own_word, kubelets), inspection.note), room),
+            (
+                NodeCheck(partial(_own_word, kubelets), inspection.note),
+                room,
+                EtcdMetricsCheck(inspection.inventory),
+            ),
         )
         asked = [
             pool.submit(ask) for name, ask in _asks(inspection).items() if inspection.wants(name)
@@ -152,6 +160,13 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
             on_hosts += findings
             yield host.name, findings
         yield "", (*_answers(asked), *_snapshot(inspection, on_hosts))
+
+
+def _select_host_checks(inspection: Inspection) -> frozenset[str]:
+    """`--only bystanders` includes the host check that verifies `stressor_etcd_none`."""
+    if cluster.BYSTANDERS in inspection.only and inspection.inventory.with_role(Role.BYSTANDER):
+        return inspection.only | {etcd_metrics.NAME}
+    return inspection.only
 
 
 def _answers(asked: Iterable[Future[tuple[Finding, ...]]]) -> Iterator[Finding]:
@@ -310,7 +325,7 @@ def _baseline(inspection: Inspection) -> tuple[Finding, ...]:
 
 def _room(hosts: Inventory, note: Note | None) -> tuple[Finding, ...]:
     """The db of each member of this cluster that names its metrics, all at once."""
-    members = [host for host in hosts.with_role(Role.CONTROL_PLANE) if host.etcd_metrics_url]
+    members = [host for host in etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
     if not members:
         return (Finding(etcd_room.NAME, "", Level.SKIP, "no host names its etcd's metrics"),)
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:

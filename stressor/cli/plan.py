@@ -18,6 +18,7 @@ from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.planfile import PlanFile, write_plan
 from stressor.core import placement, schedule
 from stressor.core.drift import ClusterFooting, cluster_drift
+from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
 from stressor.known_clusters import first_uid
@@ -102,7 +103,15 @@ def _outlook(
     moved = cluster_drift(source.agreed, cluster) if cluster is not None else ()
     planned_load = (source.plan, source.inventory)
     hosted = (*host_load.flaws(*planned_load), *api_load.flaws(*planned_load))
-    flaws = (*schedule.flaws(source.plan), *hosted, *source.late, *unanswered, *map(str, moved))
+    gaps = list_coverage_gaps(source.inventory)
+    flaws = (
+        *schedule.flaws(source.plan),
+        *gaps,
+        *hosted,
+        *source.late,
+        *unanswered,
+        *map(str, moved),
+    )
     return planned.Outlook(
         plan=source.plan,
         inventory=source.inventory,

@@ -21,6 +21,7 @@ from stressor.cli.psi_options import Aim, Crossed
 from stressor.cli.wiring_ssh import cold_killer
 from stressor.config.experiment import parse_experiment
 from stressor.core.crossover import Experiment
+from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.core.periods import Period, blocks_needed, dealt
 from stressor.core.reboots import Boot
 from stressor.core.schedule import guarded_hosts, trip_limits
@@ -45,11 +46,13 @@ _NAME = re.compile(r"[a-z][a-z0-9_]{0,59}")
 
 def crossover(aim: Aim, asked: Crossed) -> Ending:
     """Raises ConfigError, Refused and LockHeld before anything is done."""
-    ground = ground_of(aim, spared=frozenset({Role.CONTROL_PLANE}))
+    ground = ground_of(aim, spared=frozenset({Role.CONTROL_PLANE, Role.ETCD}))
     seed = secrets.randbelow(10**6) if asked.seed is None else asked.seed
     design = design_of([host.name for host in ground.hosts], asked, seed)
     if design.benchmarks:
         _refuse_undrilled(ground)
+        if gaps := tuple(list_coverage_gaps(ground.inventory)):
+            raise Refused("\n".join(gaps))
     boots = ground.survey(on=None)
     plan = [
         *row("MEASURES", ", ".join(design.outcomes)),

@@ -9,6 +9,7 @@ from stressor.engine.sampler import ApiMetricsReader, ApiReader, EtcdReader, Sam
 from stressor.errors import RemoteError
 from stressor.kube.metrics import metrics
 from stressor.kube.readyz import Credentials, readyz
+from stressor.metrics_url import find_url_problem
 from stressor.model import Host
 from stressor.probes import api_requests, apiserver_metrics
 from stressor.remote import scrape
@@ -42,9 +43,12 @@ def scrape_of(host: Host) -> Callable[[float], bytes]:
     """Reads the metrics of this host's etcd, by whatever way works: a call takes a deadline in
     seconds, gives the page, and raises RemoteError."""
     assert host.etcd_metrics_url is not None
-    scraper = scrape.Scraper(connect_any(host), host.etcd_metrics_url)
+    problem = find_url_problem(host.etcd_metrics_url)
+    scraper = None if problem else scrape.Scraper(connect_any(host), host.etcd_metrics_url)
 
     def fetch(deadline_s: float) -> bytes:
+        if scraper is None:
+            raise RemoteError(f"{host.etcd_metrics_url} cannot be read: {problem}")
         fetched = scraper.fetch(deadline_s=deadline_s)
         if isinstance(fetched, scrape.Page) and fetched.status == 200:
             return fetched.body

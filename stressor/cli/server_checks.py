@@ -66,7 +66,7 @@ def _nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Finding]:
     except KubeError as error:
         yield unknown(PLACEMENT, "", Level.FAIL, str(error), "kubectl get nodes")
         return
-    members = (Member(n.name, n.addresses, n.control_plane, n.ready) for n in nodes)
+    members = (Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
     yield from judge_nodes(inventory, tuple(members))
     for host, node, steps in list_pod_placements(plan, inventory, nodes):
         yield from _placed(host, node, steps)

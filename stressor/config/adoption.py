@@ -14,7 +14,7 @@ from types import MappingProxyType
 from stressor.config.ansible import Groups, Variable
 from stressor.config.hostlist import Described
 from stressor.config.routes import HOST_VARIABLES
-from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, Reader, plain
+from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, Reader, plain, port
 from stressor.config.yamlfile import did_you_mean, refuse
 from stressor.errors import ConfigError
 from stressor.model import Role
@@ -39,6 +39,7 @@ KNOWN_GROUPS: Mapping[Role, tuple[str, ...]] = MappingProxyType(
 """Group names of kubespray, k3s-ansible, the RKE2 roles of lablabs and Rancher, openshift-ansible;
 `-` counts as `_`."""
 _ETCD = ("etcd", "etcd_nodes")
+_KUBESPRAY_CONTROL_PLANE = ("kube_control_plane", "kube_master")
 _ALL_MEMBERS = "nodes"
 """In openshift-ansible this group also holds the masters, which carry no ordinary pods."""
 _PATHS = (
@@ -59,6 +60,7 @@ class Adopted:
     hosts: tuple[Described, ...]
     cluster: Mapping[str, object] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
+    is_kubespray: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,12 +79,14 @@ def adopt(path: Path, groups: Groups, chosen: Chosen) -> Adopted:
     if wrong:
         raise ConfigError(wrong)
     reading = _Reading(path, groups, chosen)
-    roles = {role: tuple(reading.named(role)) for role in Role}
+    roles = {role: tuple(reading.named(role)) for role in KNOWN_GROUPS}
     hosts = tuple(reading.host(name, roles) for name in groups.host_lines)
     everywhere = groups.groups["all"].vars if "all" in groups.groups else {}
     cluster = dict(reading.values("the cluster", everywhere, CLUSTER_VARIABLES))
     notes = (*_mapped(path, roles, reading.etcd_groups()), *reading.notes())
-    return Adopted(hosts, cluster, notes)
+    names = {name.replace("-", "_") for name in groups.groups}
+    is_kubespray = {"etcd", "kube_node"} <= names and not names.isdisjoint(_KUBESPRAY_CONTROL_PLANE)
+    return Adopted(hosts, cluster, notes, is_kubespray)
 
 
 def _unknown_groups(path: Path, groups: Groups, chosen: Chosen) -> Iterator[str]:
@@ -140,12 +144,20 @@ class _Reading:
         told = variables.get("ansible_host", Variable(name, 0)).value
         self._left_out(name, variables)
         own = dict(self.values(name, variables, HOST_VARIABLES))
+        has_etcd = self._in(name, self.etcd_groups())
+        if has_etcd:
+            self._adopt_metrics_port(name, variables, own)
+        elif roles - {Role.BYSTANDER} and any(map(self.groups.members, self.etcd_groups())):
+            # kubespray sets etcd_data_dir for all hosts.
+            data_dir = own.pop("etcd_data_dir", None)
+            if data_dir is not None:
+                self._leave_out("etcd_data_dir", "not in the group etcd", name)
         address = own.pop("ansible_host", None) if "ansible_host" in variables else _address(name)
         return Described(
             name=name,
             address=None if address is None else str(address),
             roles=roles,
-            etcd=self._in(name, self.etcd_groups()),
+            etcd=has_etcd,
             variables=own,
             origin=self._origin(name),
             told_address="" if address is not None else str(told),
@@ -169,6 +181,13 @@ class _Reading:
             kept = value if isinstance(known, tuple) else known
             kept = str(kept) if isinstance(kept, str) else kept
             yield name, self._moved(name, kept)
+
+    def _adopt_metrics_port(
+        self, host: str, variables: Mapping[str, Variable], adopted: dict[str, object]
+    ) -> None:
+        """Derive the metrics URL from kubespray's `etcd_metrics_port`."""
+        for _, number in self.values(host, variables, {"etcd_metrics_port": port}):
+            adopted.setdefault("etcd_metrics_url", f"http://127.0.0.1:{number}/metrics")
 
     def _roles(self, name: str, groups: Mapping[Role, tuple[str, ...]]) -> frozenset[Role]:
         roles = frozenset(role for role, names in groups.items() if self._in(name, names))

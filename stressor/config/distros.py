@@ -2,7 +2,8 @@
 
 Sources: kubeadm's etcd manifest (listen-metrics-urls, data-dir); the documentation and sources of
 RKE2 and k3s, whose embedded etcd listens for metrics on loopback and has an election time-out of
-5 s (k3s, pkg/etcd); etcd's own default is 1 s.
+5 s (k3s, pkg/etcd); kubespray's role etcd_defaults; the pod template of OpenShift's
+cluster-etcd-operator; Talos's documentation. etcd's own default time-out is 1 s.
 """
 
 import re
@@ -11,34 +12,80 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor.core.member import Distro
+from stressor.kube.base import NodeFacts
+from stressor.metrics_url import DEFAULT_URL
 
 API_PORT = 6443
 """Of kube-apiserver: the default of kubeadm, RKE2 and k3s alike."""
 
+_OPENSHIFT_IMAGES = ("Red Hat Enterprise Linux CoreOS", "CentOS Stream CoreOS")
+_OPENSHIFT_LABEL = "node.openshift.io/os_id"
 _PLAIN = re.compile(r"v\d+\.\d+\.\d+")
 _BUILT = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where a control-plane host keeps its etcd, and etcd's election time-out in seconds."""
+    """Where a control-plane host keeps its etcd, and etcd's election time-out in seconds.
 
+    `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
+    """
+
+    name: str
     etcd_metrics_url: str
     etcd_data_dir: str
     election_timeout_s: float
+    caveat: str = ""
 
 
 LAYOUTS: Mapping[Distro, Layout] = MappingProxyType(
     {
-        Distro.KUBEADM: Layout("http://127.0.0.1:2381/metrics", "/var/lib/etcd", 1.0),
-        Distro.RKE2: Layout(
-            "http://127.0.0.1:2381/metrics", "/var/lib/rancher/rke2/server/db/etcd", 5.0
+        Distro.KUBEADM: Layout("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
+        Distro.RKE2: Layout("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
+        Distro.K3S: Layout("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
+        Distro.SYSTEMD: Layout(
+            "kubespray",
+            DEFAULT_URL,
+            "/var/lib/etcd",
+            5.0,
+            "kubespray's etcd has no metrics port by default: set etcd_metrics_port: 2381 in "
+            "kubespray and apply it, which restarts etcd",
         ),
-        Distro.K3S: Layout(
-            "http://127.0.0.1:2381/metrics", "/var/lib/rancher/k3s/server/db/etcd", 5.0
+        Distro.OPENSHIFT: Layout(
+            "openshift",
+            "https://127.0.0.1:9978/metrics",
+            "/var/lib/etcd",
+            1.0,
+            "OpenShift serves etcd's metrics only over TLS, which the gates cannot read: "
+            "`run` will be refused; `diagnose` does not need them",
+        ),
+        Distro.TALOS: Layout(
+            "talos",
+            DEFAULT_URL,
+            "/var/lib/etcd",
+            1.0,
+            "Talos has no SSH: no command that logs in to a host works, including `run`",
         ),
     }
 )
+DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
+    {layout.name: distro for distro, layout in LAYOUTS.items()}
+)
+
+
+def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
+    """Return OpenShift or Talos with the evidence; their kubelet versions look like kubeadm's.
+
+    One node is enough: OpenShift's workers may run RHEL.
+    """
+    for node in nodes:
+        if node.os_image.startswith("Talos"):
+            return Distro.TALOS, f"node {node.name} runs {node.os_image}"
+        if node.os_image.startswith(_OPENSHIFT_IMAGES):
+            return Distro.OPENSHIFT, f"node {node.name} runs {node.os_image}"
+        if _OPENSHIFT_LABEL in node.labels:
+            return Distro.OPENSHIFT, f"node {node.name} has the label {_OPENSHIFT_LABEL}"
+    return None
 
 
 def distro_of(kubelet_versions: Iterable[str]) -> Distro | None:

@@ -19,6 +19,7 @@ from stressor.config.layers import ELECTION_TIMEOUT_S, PROJECT_FILE
 from stressor.config.routes import HOST_VARIABLES
 from stressor.config.yamlfile import parse_yaml
 from stressor.core.member import Distro
+from stressor.metrics_url import DEFAULT_URL
 from stressor.model import Inventory, Role
 
 INVENTORY_NAME = "inventory.yaml"
@@ -73,10 +74,15 @@ class Draft:
         return tuple(host for host in self.hosts if not is_trusted(host))
 
     @property
+    def unwatched_bystanders(self) -> tuple[DraftHost, ...]:
+        """The bystanders that have neither a metrics URL nor a reason why they run no etcd."""
+        answers = {"etcd_metrics_url", "stressor_etcd_none"}
+        return tuple(h for h in self.with_role(Role.BYSTANDER) if answers.isdisjoint(h.variables))
+
+    @property
     def bystanders_asked(self) -> bool:
-        """Whether the question about bystanders stands unanswered. A host of the cluster's own
-        etcd in that group answers nothing."""
-        named = any(not host.etcd for host in self.with_role(Role.BYSTANDER))
+        """Whether the question about bystanders is still unanswered."""
+        named = self.with_role(Role.BYSTANDER)
         return not named and "stressor_bystanders_none" not in self.carried
 
 
@@ -104,7 +110,7 @@ def settings_text(draft: Draft) -> str:
         *entry(0, "inventory", INVENTORY_NAME),
         *comment("The load image. It wins over stressor_load_image of the inventory."),
         example(0, "image: registry.example/stressor-load:1"),
-        *comment("etcd's election time-out: 1s unless it was changed, 5s on RKE2 and k3s."),
+        *comment("etcd's election time-out: 1s unless it was changed, 5s on RKE2, k3s, kubespray."),
         example(0, f"election_timeout: {timeout_s:g}s"),
         *comment("The log of what stressor does; the record of a run is its journal."),
         example(0, "log_file: stressor.log"),
@@ -131,6 +137,7 @@ def inventory_text(draft: Draft) -> str:
         *_etcd_guesses(draft),
         *_hosts(draft, Role.CONTROL_PLANE, _whole(draft)),
         "",
+        *_render_etcd_group(draft),
         "workers:",
         *_workers(draft),
         "",
@@ -281,8 +288,9 @@ def _etcd_guesses(draft: Draft) -> Iterator[str]:
 
 
 def _guess(draft: Draft) -> str:
+    name = LAYOUTS[draft.distro].name if draft.distro else "the distribution"
     return (
-        f"Guesses: where {draft.distro} keeps an etcd ({draft.distro_reason}). "
+        f"Guesses: where {name} keeps an etcd ({draft.distro_reason}). "
         "As the host itself sees it. Preflight verifies them."
     )
 
@@ -298,6 +306,19 @@ def _wants(host: DraftHost, name: str) -> bool:
 
 def _whole_group(draft: Draft, name: str) -> bool:
     return all(_wants(host, name) for host in draft.with_role(Role.CONTROL_PLANE))
+
+
+def _render_etcd_group(draft: Draft) -> Iterator[str]:
+    """Yield the group `etcd`, if any member of the cluster's etcd is not a node."""
+    if not draft.with_role(Role.ETCD):
+        return
+    yield from comment("Members of this cluster's etcd. Hosts that are not nodes carry no load.")
+    yield "etcd:"
+    yield from _hosts(draft, Role.ETCD, _whole(draft))
+    yield from (
+        f"    {scalar(h.name)}: {{}}" for h in draft.with_role(Role.CONTROL_PLANE) if h.etcd
+    )
+    yield ""
 
 
 def _workers(draft: Draft) -> Iterator[str]:
@@ -317,14 +338,20 @@ def _workers(draft: Draft) -> Iterator[str]:
 def _bystanders(draft: Draft) -> Iterator[str]:
     yield from comment(
         "Hosts of other clusters that may share storage, hypervisors or network "
-        "with this one. They carry no load; their etcd and pressure are watched "
-        "with the same gates."
+        "with this one. They carry no load. Each needs etcd_metrics_url, so that the gates watch "
+        'its etcd, or stressor_etcd_none: "REASON". Preflight reports the URL and the data '
+        "directory that it finds on a host without them."
     )
     yield "bystanders:"
     yield from _hosts(draft, Role.BYSTANDER, _whole(draft))
     if draft.bystanders_asked:
         yield from comment("Empty: nobody has answered the question yet.", 4)
-        yield example(4, "mgmt1: {ansible_host: 198.51.100.11, etcd_data_dir: /var/lib/etcd}")
+        yield from comment("This example is an RKE2 server, such as one of Rancher's.", 4)
+        rke2 = LAYOUTS[Distro.RKE2]
+        variables = (
+            f'etcd_metrics_url: "{rke2.etcd_metrics_url}", etcd_data_dir: {rke2.etcd_data_dir}'
+        )
+        yield example(4, f"mgmt1: {{ansible_host: 198.51.100.11, {variables}}}")
 
 
 def _hosts(draft: Draft, role: Role, block: Callable[[DraftHost], Iterator[str]]) -> Iterator[str]:
@@ -350,6 +377,10 @@ def _whole(draft: Draft) -> Callable[[DraftHost], Iterator[str]]:
             if name in host.variables and name not in common:
                 yield from entry(6, name, host.variables[name])
         yield from _own_guesses(draft, host)
+        if host in draft.unwatched_bystanders:
+            yield from comment("Preflight fails until one of these is set:", 6)
+            yield example(6, f"etcd_metrics_url: {DEFAULT_URL}")
+            yield example(6, 'stressor_etcd_none: "a worker node; its etcd is on other hosts"')
         if not is_trusted(host):
             yield from comment("Nothing vouches for its key yet: read it at its console.", 6)
             yield example(6, "stressor_host_key: SHA256:THE-FINGERPRINT-THAT-YOU-READ")

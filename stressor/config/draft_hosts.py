@@ -15,8 +15,6 @@ from stressor.errors import ConfigError
 from stressor.kube.base import NodeFacts
 from stressor.model import Role
 
-_CONTROL_PLANE_ROLES = frozenset({"etcd", "master", "controlplane"})
-"""Other node-role.kubernetes.io/ labels of such nodes: RKE2's, older kubeadm's and RKE's."""
 _EMBEDDED = (Distro.RKE2, Distro.K3S)
 """Distributions that label each node that carries an etcd."""
 
@@ -85,7 +83,7 @@ def join(
 def roles_of(node: NodeFacts) -> frozenset[Role]:
     """What a node is to a run. One that carries an etcd is watched like a control plane; one of the
     control plane carries load, too, when no taint keeps ordinary pods off."""
-    if not (node.control_plane or _CONTROL_PLANE_ROLES.intersection(node.roles)):
+    if not node.is_control_plane_or_etcd:
         return frozenset({Role.WORKER})
     if find_blocking_taints(node.taints, ()):
         return frozenset({Role.CONTROL_PLANE})
@@ -93,7 +91,7 @@ def roles_of(node: NodeFacts) -> frozenset[Role]:
 
 
 def _external_etcd(described: Iterable[Described]) -> bool:
-    return any(one.etcd for one in described)
+    return any(host.etcd and Role.BYSTANDER not in host.roles for host in described)
 
 
 @dataclass(slots=True)
@@ -158,7 +156,7 @@ class _Joining:
         known = ", ".join(f"{node.name} {'/'.join(node.internal_ips)}" for node in self.nodes)
         return (
             f"no node of the cluster has its name or address (nodes: {known or 'none'}): correct "
-            "it, or write group=bystanders when it is another cluster's"
+            "it, or write group=bystanders (another cluster's host) or group=etcd (external etcd)"
         )
 
     def _node(self, one: Described) -> NodeFacts | None:
@@ -190,10 +188,12 @@ class _Joining:
             found = roles_of(node)
             roles = (roles or found) | (found & {Role.CONTROL_PLANE})
         if one.etcd and Role.CONTROL_PLANE not in roles:
-            roles |= {Role.CONTROL_PLANE} if node or roles else {Role.BYSTANDER}
+            roles |= {Role.CONTROL_PLANE} if node or roles else {Role.ETCD}
         return roles
 
     def _etcd(self, one: Described, node: NodeFacts | None, roles: frozenset[Role]) -> bool:
+        if Role.BYSTANDER in roles:
+            return False
         if self.etcd_told:
             return one.etcd
         if node is not None and self.distro in _EMBEDDED:
@@ -219,14 +219,7 @@ class _Joining:
             yield f"Of the control plane by the API's word; {one.origin} does not say so."
 
     def _said_of_stranger(self, one: Described, roles: frozenset[Role]) -> Iterator[str]:
-        if roles == {Role.BYSTANDER} and one.etcd and not one.roles:
-            self.notes.append(
-                f"{one.name} carries an etcd of this cluster and is no node: it stands in "
-                "bystanders, to be watched and never loaded; this answers no question about "
-                "neighbours"
-            )
-            yield "An etcd of this cluster on a host that is no node: watched, never loaded."
-        elif self.asked and Role.BYSTANDER not in roles:
+        if self.asked and roles.isdisjoint({Role.BYSTANDER, Role.ETCD}):
             told = "no node of the cluster has its name or address: preflight will refuse it"
             self.notes.append(f"{one.name}: {told}")
             yield f"{told.capitalize()}."

@@ -28,7 +28,7 @@ _END = re.compile(
 _GROUP = "group"
 _NAME_LENGTH = 253
 """Of a DNS name (RFC 1035); YAML takes no key beyond 1024."""
-_USED = frozenset({"all", "ungrouped", *ROLES})
+_USED = frozenset({"all", "ungrouped", *ROLES}) - {"etcd"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +137,8 @@ def _host(words: tuple[str, ...], origin: str) -> Described:
     if told:
         raise _Wrong(*told)
     assert isinstance(roles, frozenset)
-    return Described(name, end.address, roles, variables=variables, origin=origin)
+    has_etcd = Role.ETCD in roles
+    return Described(name, end.address, roles - {Role.ETCD}, has_etcd, variables, origin)
 
 
 def _beginning(words: list[str], told: list[str]) -> tuple[str, _End, list[str]]:

@@ -21,9 +21,12 @@ ROLES: Mapping[str, Role] = {
     "control_plane": Role.CONTROL_PLANE,
     "workers": Role.WORKER,
     "bystanders": Role.BYSTANDER,
+    "etcd": Role.ETCD,
 }
 """The groups that mean something here; a host is in one through its child groups, too."""
 
+_SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
+"""Groups such as `etcd1` or `etcds` are common, and are no misspelling of `etcd`."""
 _READ = (*HOST_VARIABLES, *CLUSTER_VARIABLES)
 _BESIDE = ("group_vars", "host_vars")
 
@@ -99,7 +102,7 @@ class _Reading:
         return Host(
             name=name,
             routes=self._routes(found),
-            roles=frozenset(r for g, r in ROLES.items() if name in self.groups.members(g)),
+            roles=self._resolve_roles(name),
             become=found.get("ansible_become") is True,
             transport=transport if isinstance(transport, Transport) else Transport.PARAMIKO,
             etcd_metrics_url=_text(found.get("etcd_metrics_url")),
@@ -112,7 +115,18 @@ class _Reading:
             ceph_pools=pools if isinstance(pools, tuple) else (),
             openstack_server=_text(found.get("stressor_openstack_server")),
             openstack_cloud=_text(found.get("stressor_openstack_cloud")),
+            no_etcd_reason=_text(found.get("stressor_etcd_none")),
         )
+
+    def _resolve_roles(self, name: str) -> frozenset[Role]:
+        """The group `etcd` gives no role to a bystander, whose etcd is another cluster's, and none
+        at all when every member is a control-plane host (stacked etcd)."""
+        members = self.groups.members
+        roles = frozenset(role for group, role in ROLES.items() if name in members(group))
+        if Role.ETCD not in roles:
+            return roles
+        external = members("etcd") - members("control_plane") - members("bystanders")
+        return roles if external and Role.BYSTANDER not in roles else roles - {Role.ETCD}
 
     def path_of(self, value: object) -> str | None:
         """A path on this machine, absolute from here on: abort may run in another folder."""
@@ -222,12 +236,16 @@ def _whole(
             groups.top_line, "no host is in group `control_plane`: nothing would be watched"
         )
     for name in groups.groups:
-        if name not in ROLES and get_close_matches(name, tuple(ROLES), n=1, cutoff=0.8):
+        if name not in ROLES and get_close_matches(name, _SPELL_CHECKED_GROUPS, n=1, cutoff=0.8):
             hint = did_you_mean(name, ROLES)
             yield Mistake(groups.group_lines[name], f"group `{name}` means nothing{hint}")
     for host in hosts:
         if Role.BYSTANDER in host.roles and len(host.roles) > 1:
             message = f"host `{host.name}` is a bystander and part of the cluster: choose one"
+            yield Mistake(groups.host_lines[host.name], message)
+        if host.no_etcd_reason and (host.etcd_metrics_url or Role.ETCD in host.roles):
+            conflict = "has `etcd_metrics_url`" if host.etcd_metrics_url else "is in group `etcd`"
+            message = f"host `{host.name}` has `stressor_etcd_none` and {conflict}: keep one"
             yield Mistake(groups.host_lines[host.name], message)
     if any(Role.BYSTANDER in h.roles for h in hosts) and "stressor_bystanders_none" in cluster:
         line = groups.groups["all"].vars["stressor_bystanders_none"].line

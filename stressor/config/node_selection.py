@@ -50,4 +50,5 @@ def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tupl
 
 def _may_run_etcd(host: Host) -> bool:
     """Wider than `core.quorum.etcd_hosts`: when in doubt, keep load away from the host."""
-    return Role.CONTROL_PLANE in host.roles or bool(host.etcd_data_dir or host.etcd_metrics_url)
+    roles = host.roles & {Role.CONTROL_PLANE, Role.ETCD}
+    return bool(roles or host.etcd_data_dir or host.etcd_metrics_url)

@@ -28,13 +28,14 @@ from stressor.config.turn_rules import flaws as turn_flaws
 from stressor.core.drift import Footing
 from stressor.core.quorum import may_recover
 from stressor.errors import ConfigError
-from stressor.model import Host, Inventory, Phase
+from stressor.model import Host, Inventory, Phase, Role
 from stressor.probes import SIGNALS
 from stressor.system import exists
 from stressor.workloads import WORKLOADS
 
-SCHEMAS = (1, 2)
-"""Version 2 adds tolerations. A plan without any is still written as version 1."""
+SCHEMAS = (1, 2, 3)
+"""Version 2 adds tolerations; version 3 adds the etcd role and `no_etcd_reason`. A plan is written
+with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _BEGINNING = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -82,7 +83,7 @@ def read_plan(path: Path) -> PlanFile:
         raise _damaged(path, "not JSON, or cut off")
     schema = document.pop(MARKER, None)
     if schema not in SCHEMAS or isinstance(schema, bool):
-        known = " and ".join(map(str, SCHEMAS))
+        known = f"{SCHEMAS[0]} to {SCHEMAS[-1]}"
         message = f"{path}: plan format {schema!r}, this program knows {known}: {_REMEDY}"
         raise ConfigError((message,))
     digest = document.pop(_DIGEST, None)
@@ -110,6 +111,8 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
+    if any(Role.ETCD in host.roles or host.no_etcd_reason for host in plan.footing.inventory.hosts):
+        return 3
     phases = plan.footing.suite.phases
     return 2 if any(phase.tolerations or phase.control_plane_nodes for phase in phases) else 1
 

@@ -165,6 +165,7 @@ HOST_VARIABLES: Mapping[str, Reader] = {
     "stressor_transport": transport,
     "etcd_metrics_url": url,
     "etcd_data_dir": host_path,
+    "stressor_etcd_none": text,
     "scratch_dir": host_path,
     "apiserver_url": url,
     "stressor_hypervisor": text,

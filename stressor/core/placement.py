@@ -115,14 +115,18 @@ def proven_apart(note: str) -> bool:
 
 
 def etcd_places(inventory: Inventory) -> tuple[Place, ...]:
-    """Where each etcd that may share storage keeps its data: on every host of the control plane,
-    on every bystander, and wherever the inventory names one. A missing path is not a missing
-    etcd: it is an unknown."""
-    roles = {Role.CONTROL_PLANE, Role.BYSTANDER}
+    """Return the data directory of each etcd that may share storage. A missing path is unknown.
+
+    Hosts with `stressor_etcd_none`, and the control plane of a cluster with external etcd, count
+    only if they have an etcd variable. Preflight fails if an etcd runs on one of the others.
+    """
+    roles = {Role.BYSTANDER, Role.ETCD if inventory.with_role(Role.ETCD) else Role.CONTROL_PLANE}
     return tuple(
         Place(host.name, host.etcd_data_dir)
         for host in inventory.hosts
-        if host.roles & roles or host.etcd_data_dir or host.etcd_metrics_url
+        if (host.roles & roles and not host.no_etcd_reason)
+        or host.etcd_data_dir
+        or host.etcd_metrics_url
     )
 
 

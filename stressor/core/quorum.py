@@ -36,10 +36,20 @@ class Sight:
 
 
 def etcd_hosts(hosts: Iterable[Host]) -> tuple[Host, ...]:
-    """Those with a member of this cluster's etcd: the hosts of the control plane of which the
-    inventory says where their etcd is; all of the control plane, where it says so of none."""
-    plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
-    named = [host for host in plane if host.etcd_data_dir or host.etcd_metrics_url]
+    """Return the hosts that run a member of this cluster's etcd.
+
+    With external etcd, these are the hosts with the etcd role and the control-plane hosts with a
+    metrics URL; a data directory does not count, because kubespray sets it for all hosts. With
+    stacked etcd, they are the control-plane hosts that have either variable, or else all of them.
+    """
+    plane = [host for host in hosts if host.roles & {Role.CONTROL_PLANE, Role.ETCD}]
+    if any(Role.ETCD in host.roles for host in plane):
+        return tuple(host for host in plane if Role.ETCD in host.roles or host.etcd_metrics_url)
+    named = [
+        host
+        for host in plane
+        if host.etcd_metrics_url or (host.etcd_data_dir and not host.no_etcd_reason)
+    ]
     return tuple(named or plane)
 
 

@@ -76,7 +76,7 @@ class Cluster:
 
 def in_turn(hosts: Sequence[Host]) -> tuple[Host, ...]:
     """Workers first: that a host does not come back is better found out on one of them."""
-    return tuple(sorted(hosts, key=lambda host: Role.CONTROL_PLANE in host.roles))
+    return tuple(sorted(hosts, key=lambda host: bool(host.roles & {Role.CONTROL_PLANE, Role.ETCD})))
 
 
 def ills(cluster: Cluster) -> Iterator[str]:

@@ -95,9 +95,9 @@ def trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripL
 
 
 def guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str, ...]:
-    """Control plane, bystanders and load hosts, in inventory order (I1)."""
+    """Control plane, etcd hosts, bystanders and load hosts, in inventory order (I1)."""
     wanted = set(load_nodes)
-    for role in (Role.CONTROL_PLANE, Role.BYSTANDER):
+    for role in (Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER):
         wanted |= {host.name for host in inventory.with_role(role)}
     return tuple(host.name for host in inventory.hosts if host.name in wanted)
 

@@ -8,13 +8,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from threading import Event
-from urllib.parse import urlsplit
 
 from stressor.core.diagnosis import diagnose
 from stressor.core.member import Diagnosis, MemberFacts
 from stressor.engine.etcd_asks import HASH_MOST_BYTES, LEAST_S
 from stressor.engine.examine import Examination
 from stressor.engine.sheet import Sheet
+from stressor.metrics_url import parse_port
 from stressor.model import Host
 from stressor.probes.member_facts import Answers, facts
 from stressor.remote.base import Remote
@@ -59,7 +59,7 @@ class Diagnoser:
 
     def _visit(self, host: Host, deadline: Deadline) -> Examination:
         addresses = tuple(route.address for route in host.routes)
-        port = urlsplit(host.etcd_metrics_url or "").port
+        port = parse_port(host.etcd_metrics_url)
         told = Answers(host.etcd_data_dir, addresses=addresses, metrics_port=port)
         sheet = Sheet(told, deadline)
         tries = TRIES if self.prove else 1

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from stressor.core.member import Certificate, Try
 from stressor.core.symptoms import SILENCE_MARGIN_S, disk_in_doubt
 from stressor.engine.sheet import Sheet
+from stressor.metrics_url import parse_port
 from stressor.probes import counters, etcd_api
 from stressor.probes.identity import best_url
 from stressor.probes.member_facts import facts
@@ -182,8 +183,8 @@ class EtcdAsks:
         """Where /metrics and the health pages are: a port of their own mostly, without TLS."""
         flags = self.sheet.told.identity.flags
         url = urlsplit(self.metrics_url or "")
-        if not flags and url.scheme == "http" and url.port is not None:
-            return Endpoint(url.hostname or "", url.port)
+        if not flags and url.scheme == "http" and (port := parse_port(self.metrics_url)):
+            return Endpoint(url.hostname or "", port)
         return (
             self._endpoint("listen-metrics-urls")
             if flags.urls("listen-metrics-urls")

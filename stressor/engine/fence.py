@@ -91,10 +91,11 @@ def quorum_at_stake(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> f
     """The members of etcd among `hosts` that must keep their power, because more are away than its
     quorum can lose: (members - 1) / 2 (etcd's FAQ, "What is failure tolerance?"). One that no login
     reaches may still vote. Whether a control-plane host is a member is not always known: they count
-    as one group, and the hosts that name their etcd as another."""
+    as one group, the hosts that name their etcd as a second, and the etcd hosts as a third."""
     groups = (
         [host for host in hosts if Role.CONTROL_PLANE in host.roles],
         [host for host in hosts if host.etcd_data_dir or host.etcd_metrics_url],
+        [host for host in hosts if Role.ETCD in host.roles],
     )
     at_stake: set[str] = set()
     for group in groups:

@@ -135,8 +135,10 @@ def members(text: str, data_dirs: Mapping[str, str | None]) -> tuple[MemberFacts
 
 
 def _named(hosts: Mapping[str, Mapping[str, str]]) -> dict[str, str | None]:
-    """Those of which the inventory says where their etcd is, else all: as with a lifeline file."""
-    known = {host: one for host, one in hosts.items() if any(one.values())}
+    """Return the members' data directories. Members are selected as in `core.quorum.etcd_hosts`."""
+    is_external = any(variables.get("etcd_role") for variables in hosts.values())
+    keys = ("etcd_role" if is_external else "etcd_data_dir", "etcd_metrics_url")
+    known = {host: variables for host, variables in hosts.items() if any(map(variables.get, keys))}
     return {host: one.get("etcd_data_dir") or None for host, one in (known or hosts).items()}
 
 

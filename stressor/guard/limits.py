@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from stressor.metrics_url import find_url_problem
 from stressor.model import Trip, TripLimit
 
 FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))
@@ -9,7 +10,7 @@ FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))
 
 
 def limit_words(limits: Iterable[TripLimit], etcd_metrics_url: str | None) -> tuple[str, ...]:
-    """The words for one host. A limit on etcd's fsyncs is for hosts with plain HTTP metrics, and
+    """The words for one host. A limit on etcd's fsyncs is for hosts with a readable URL, and
     stands at the next bucket's bound: only above it an fsync was certainly slower."""
     return tuple(word for limit in limits for word in _words(limit, etcd_metrics_url))
 
@@ -21,7 +22,7 @@ def _words(limit: TripLimit, url: str | None) -> Iterator[str]:
         yield f"flush={limit.above * 1000:.0f}:{limit.window_s:g}"
     elif limit.trip is not Trip.ETCD_FSYNC:
         yield f"{limit.trip}={limit.above * 100:.0f}:{limit.window_s:g}"
-    elif url is not None and url.startswith("http://"):
+    elif url is not None and find_url_problem(url) is None:
         bound = next((one for one in FSYNC_BUCKETS_S if one >= limit.above), None)
         if bound is not None:
             yield f"etcd_fsync={bound:g}:{limit.window_s:g}:{url}"

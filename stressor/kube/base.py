@@ -61,6 +61,11 @@ class NodeFacts:
     boot_id: str = ""
 
     @property
+    def is_control_plane_or_etcd(self) -> bool:
+        """Also true for the role labels of RKE2 and k3s (etcd), older kubeadm (master) and RKE."""
+        return self.control_plane or not {"etcd", "master", "controlplane"}.isdisjoint(self.roles)
+
+    @property
     def versions(self) -> dict[str, str]:
         """What the node runs, by component; without what the API did not say."""
         told = {

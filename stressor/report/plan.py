@@ -321,6 +321,8 @@ def _guards(outlook: Outlook) -> Iterator[str]:
         roles = ", ".join((*host.roles, "carries load")) if host.load else ", ".join(host.roles)
         yield from item(f"{host.name} ({host.login}): {roles}")
         yield from item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
+        if reason := outlook.inventory.host(host.name).no_etcd_reason:
+            yield from item(f"no etcd, which preflight verifies: {reason}", 6)
 
 
 def _objects(outlook: Outlook) -> Iterator[str]:

@@ -93,5 +93,5 @@ def test_the_question_of_bystanders_wants_an_answer() -> None:
     assert [one.level for one in judge_bystanders(Inventory("c", (CP,)))] == [Level.WARN]
     hours = judge_bystanders(Inventory("c", (CP,)), needed=True)
     assert [one.level for one in hours] == [Level.FAIL]
-    assert said(judge_bystanders(Inventory("c", (beside,)))) == [(Level.PASS, "", "watched: b-1")]
+    assert [one.level for one in judge_bystanders(Inventory("c", (beside,)))] == [Level.FAIL]
     assert said(judge_bystanders(reason)) == [(Level.PASS, "", "none: own disks")]

@@ -193,6 +193,18 @@ def test_load_on_a_disk_without_an_answer_about_bystanders_is_refused(
     assert "NEXT      stressor plan " in said
 
 
+@pytest.mark.slow
+def test_i11_a_plan_with_an_unwatched_bystander_is_refused(tmp_path):
+    bystander = "bystanders: {hosts: {mgmt1: {ansible_host: 198.51.100.11%s}}}\n"
+    code, output = planned(tmp_path, CPU, inventory=INVENTORY + bystander % "")
+    assert code == 3
+    assert "REFUSED   mgmt1: the bystander has no etcd_metrics_url" in output
+    reason = ", stressor_etcd_none: a worker"
+    code, output = planned(tmp_path, CPU, inventory=INVENTORY + bystander % reason)
+    assert code == 0
+    assert "no etcd, which preflight verifies: a worker" in output
+
+
 def test_a_soak_without_an_answer_about_bystanders_is_refused(tmp_path: Path) -> None:
     """Though it writes to no disk: hypervisors may be shared, and it goes on for hours."""
     code, said = planned(tmp_path, CPU.replace("kind: cpu", "kind: soak"))

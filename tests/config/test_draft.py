@@ -131,8 +131,8 @@ def test_who_may_recover_unattended_is_not_forgotten() -> None:
     assert read(draft(carried={"stressor_recover_unattended": True})).recover_unattended
 
 
-def test_an_etcd_of_the_cluster_among_the_bystanders_answers_no_question() -> None:
-    outside = DraftHost("etcd1", "192.0.2.9", frozenset({Role.BYSTANDER}), etcd=True)
+def test_an_external_etcd_host_does_not_answer_the_bystander_question() -> None:
+    outside = DraftHost("etcd1", "192.0.2.9", frozenset({Role.ETCD}), etcd=True)
     one = draft(replace(cp(), etcd=False), outside, distro=Distro.KUBEADM)
     assert one.bystanders_asked
     assert read(one).host("etcd1").etcd_data_dir == "/var/lib/etcd"

@@ -193,10 +193,9 @@ def test_an_etcd_outside_of_the_cluster_is_watched_and_never_loaded() -> None:
     joined = join((listed("cp1", "10.0.0.1", Role.CONTROL_PLANE), etcd), (CP1,))
     assert [(h.roles, h.etcd) for h in joined.hosts] == [
         (CP, False),
-        (frozenset({Role.BYSTANDER}), True),
+        (frozenset({Role.ETCD}), True),
     ]
-    (note,) = joined.notes
-    assert "answers no question about neighbours" in note
+    assert joined.notes == ()
 
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="

@@ -110,7 +110,7 @@ cp9 192.0.2.9 ops ansible_user=ops group=workers,bystanders
         "hosts.txt:7: `extra` is one word too many: name, address, user, port, key=value",
         "hosts.txt:8: `ansible_port`: `99999` is no port: use 1 to 65535",
         "hosts.txt:8: unknown group `control-plane` (did you mean `control_plane`?): "
-        "use control_plane, workers, bystanders",
+        "use control_plane, workers, bystanders, etcd",
         "hosts.txt:9: `ansible_password` passwords are not read: log in with a key, and let "
         "`sudo -n` work",
         "hosts.txt:9: unknown key `ansible_usr` (did you mean `ansible_user`?)",

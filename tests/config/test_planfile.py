@@ -49,6 +49,15 @@ def refused(path: Path) -> str:
     return line
 
 
+@pytest.mark.parametrize("fields", [{"roles": frozenset({Role.ETCD})}, {"no_etcd_reason": "none"}])
+def test_the_etcd_role_and_a_no_etcd_reason_need_version_3(tmp_path, fields):
+    hosts = (*INVENTORY.hosts, Host("extra", (Route("192.0.2.99"),), **fields))
+    plan = replace(PLAN, footing=replace(FOOTING, inventory=replace(INVENTORY, hosts=hosts)))
+    path = written(tmp_path, plan)
+    assert json.loads(path.read_text())["stressor_plan"] == 3
+    assert read_plan(path) == plan
+
+
 def test_what_was_written_comes_back(tmp_path: Path) -> None:
     path = written(tmp_path)
     assert is_plan_file(path)
@@ -136,9 +145,9 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
     assert "does not match its sha256" in refused(path)
 
 
-@pytest.mark.parametrize("schema", [0, 3, "1", None, True])
+@pytest.mark.parametrize("schema", [0, 4, "1", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "this program knows 1 and 2" in refused(edited(tmp_path, {"stressor_plan": schema}))
+    assert "this program knows 1 to 3" in refused(edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(

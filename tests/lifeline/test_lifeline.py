@@ -39,6 +39,7 @@ FULL_HOST = Host(
     openstack_server="0a1b2c3d",
     openstack_cloud="staging",
     protected=True,
+    no_etcd_reason="a worker",
 )
 ENTRY = RunEntry(
     "7f3a",

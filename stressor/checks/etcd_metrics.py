@@ -1,0 +1,80 @@
+"""Preflight check: every etcd on a control-plane host, etcd host or bystander has a metrics URL.
+
+Whether a valid URL answers is the subject of `baseline`.
+"""
+
+import re
+from collections.abc import Sequence
+
+from stressor.checks.base import Finding, Level, unknown
+from stressor.core.etcd_coverage import (
+    EtcdProcess,
+    find_coverage_gap,
+    is_watched,
+    suggest_variables,
+)
+from stressor.model import Host, Inventory, Role
+
+NAME = "etcd-metrics"
+_REACHABLE_LISTENER = re.compile(r"http://(?:127\.0\.0\.1|localhost|0\.0\.0\.0|\[::\]):(\d{1,5})/?")
+_ENABLE_METRICS = (
+    "add http://127.0.0.1:2381 to etcd's --listen-metrics-urls (kubespray: etcd_metrics_port: 2381)"
+)
+
+
+def is_discovery_needed(host: Host) -> bool:
+    """Whether the result depends on the processes that run on `host`."""
+    may_run_etcd = host.roles & {Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER}
+    return not is_watched(host) and bool(may_run_etcd or host.etcd_metrics_url)
+
+
+def evaluate_host(
+    host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None
+) -> Finding:
+    """Return the finding for one host. `processes` is None if they could not be listed."""
+    if is_watched(host):
+        return Finding(NAME, host.name, Level.PASS, f"gates read {host.etcd_metrics_url}")
+    if not is_discovery_needed(host):
+        return Finding(NAME, host.name, Level.SKIP, "not a control-plane, etcd or bystander host")
+    gap = find_coverage_gap(host, inventory)
+    # An etcd in a pod's network on one of this cluster's nodes is a workload, not its datastore.
+    servers = [p for p in processes or () if p.in_host_network or Role.BYSTANDER in host.roles]
+    if servers:
+        server = min(servers, key=lambda process: not process.in_host_network)
+        text = gap or _describe_unexpected_etcd(host, server)
+        return Finding(NAME, host.name, Level.FAIL, text, _suggest_discovered(host, server))
+    if gap is not None:
+        text = gap if processes is None else f"{gap}; no etcd process runs there now"
+        return Finding(NAME, host.name, Level.FAIL, text, suggest_variables(host))
+    if processes is None:
+        reason = "whether an etcd runs there: not all processes are visible"
+        return unknown(NAME, host.name, Level.FAIL, reason, "log in as root, or set ansible_become")
+    suffix = f": {host.no_etcd_reason}" if host.no_etcd_reason else ""
+    return Finding(NAME, host.name, Level.PASS, f"no etcd runs there{suffix}")
+
+
+def _describe_unexpected_etcd(host: Host, server: EtcdProcess) -> str:
+    if host.no_etcd_reason is not None:
+        return f"stressor_etcd_none is set, but etcd runs there (pid {server.pid})"
+    return f"etcd runs there (pid {server.pid}), but the host has no etcd_metrics_url"
+
+
+def _suggest_discovered(host: Host, server: EtcdProcess) -> str:
+    """Return the inventory variables for `server`, and what must change before they work."""
+    ports = [
+        match[1] for url in server.metrics_urls if (match := _REACHABLE_LISTENER.fullmatch(url))
+    ]
+    steps = []
+    if not server.in_host_network:
+        steps.append("this etcd runs in a pod network: publish its metrics on 127.0.0.1:2381")
+        ports = []
+    elif not ports:
+        listeners = ", ".join(server.metrics_urls)
+        seen = f"etcd serves metrics on {listeners}" if listeners else "no metrics listener found"
+        steps.append(f"{seen}: {_ENABLE_METRICS}")
+    if host.no_etcd_reason is not None:
+        steps.append("remove stressor_etcd_none")
+    variables = f"set etcd_metrics_url: http://127.0.0.1:{ports[0] if ports else 2381}/metrics"
+    if server.in_host_network and server.data_dir.startswith("/"):
+        variables += f" and etcd_data_dir: {server.data_dir}"
+    return "; ".join((*steps, variables))

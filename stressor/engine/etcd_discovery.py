@@ -1,0 +1,27 @@
+"""Connects the etcd discovery probe to the `etcd-metrics` preflight check."""
+
+from dataclasses import dataclass
+
+from stressor.checks import etcd_metrics
+from stressor.checks.base import Finding, Reading, script_argv
+from stressor.model import Host, Inventory
+from stressor.probes.etcd_discovery import parse_processes
+from stressor.probes.host_scripts import shipped
+
+
+@dataclass(slots=True)
+class EtcdMetricsCheck:
+    """A host check (`checks.base.Check`) that also needs the inventory."""
+
+    inventory: Inventory
+    NAME: str = etcd_metrics.NAME
+
+    def argv(self, host: Host) -> tuple[str, ...]:
+        """Return the discovery script, or an empty one if the inventory alone decides."""
+        is_needed = etcd_metrics.is_discovery_needed(host)
+        return script_argv(self.NAME, shipped("processes", "etcd_discovery") if is_needed else ":")
+
+    def judge(self, reading: Reading) -> tuple[Finding, ...]:
+        """Return the host's finding."""
+        host = self.inventory.host(reading.host)
+        return (etcd_metrics.evaluate_host(host, self.inventory, parse_processes(reading.facts)),)

@@ -1,0 +1,35 @@
+"""Parses the output of etcd_discovery.sh: the etcd servers that run on a host."""
+
+from stressor.core.etcd_coverage import EtcdProcess
+from stressor.framing import Facts, counted
+from stressor.probes.etcd_flags import EtcdFlags, of_file, of_words
+
+_FLAGS = ("data-dir", "listen-metrics-urls")
+
+
+def parse_processes(facts: Facts) -> tuple[EtcdProcess, ...] | None:
+    """Return the etcd servers. None: none was seen, but the process list was incomplete."""
+    pids = [counted(word) for word in facts.all("pid")]
+    servers = tuple(
+        _parse_process(facts, pid)
+        for pid in pids
+        if pid is not None and facts.one(f"other:{pid}") is None
+    )
+    is_complete = facts.one("complete") is not None and None not in pids
+    return servers if servers or is_complete else None
+
+
+def _parse_process(facts: Facts, pid: int) -> EtcdProcess:
+    flags = _parse_flags(facts, pid)
+    urls = (url.strip() for url in flags.get("listen-metrics-urls").split(","))
+    network, host_network = facts.one(f"net:{pid}"), facts.one("net")
+    in_host_network = network is None or host_network is None or network == host_network
+    return EtcdProcess(pid, flags.get("data-dir"), tuple(filter(None, urls)), in_host_network)
+
+
+def _parse_flags(facts: Facts, pid: int) -> EtcdFlags:
+    """etcd ignores its flags and environment when it has a configuration file."""
+    if facts.one(f"config-file:{pid}") is not None:
+        return of_file("\n".join(facts.all(f"config:{pid}")))
+    argv = [f"--{name}={value}" for name in _FLAGS if (value := facts.one(f"{name}:{pid}"))]
+    return of_words(argv, filter(None, facts.all(f"env:{pid}")))

@@ -1,0 +1,182 @@
+"""Every etcd that load may harm is read by a gate, or preflight fails."""
+
+import shutil
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from stressor.checks import cluster, etcd_metrics
+from stressor.checks.base import Answer, Level, judge, parse_facts
+from stressor.cli.inspection import ACCEPTABLE, ASKED_BY_RUN, Inspection, refuse_unfit
+from stressor.cli.readers import scrape_of
+from stressor.core.etcd_coverage import EtcdProcess, list_coverage_gaps
+from stressor.core.placement import etcd_places
+from stressor.engine.etcd_discovery import EtcdMetricsCheck
+from stressor.errors import Refused, RemoteError
+from stressor.guard.limits import limit_words
+from stressor.lifeline import Lifeline
+from stressor.metrics_url import DEFAULT_URL, parse_port
+from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
+from stressor.probes.etcd_discovery import parse_processes
+
+CP = Host("cp1", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=DEFAULT_URL)
+BYSTANDER = Host("mgmt1", (), frozenset({Role.BYSTANDER}))
+WITHOUT_ETCD = replace(BYSTANDER, no_etcd_reason="a worker")
+SECOND_CP = Host("cp2", (), CP.roles)
+RKE2 = EtcdProcess(41, "/var/lib/rancher/rke2/server/db/etcd", ("http://127.0.0.1:2381",))
+UNUSABLE_URLS = {
+    "https://127.0.0.1:9978/metrics": "only http://",
+    "http://[::1]:2381/metrics": "only the address 127.0.0.1",
+    "http://192.0.2.11:2381/metrics": "only the address 127.0.0.1",
+    "http://127.0.0.1:99999/metrics": "needs a port",
+    "http://127.0.0.1:port/metrics": "needs a port",
+    "http://127.0.0.1/metrics": "needs a port",
+    "http://127.0.0.1:2381": "needs a path",
+    "http://127.0.0.1:2381/a b": "may contain only",
+}
+
+
+def evaluate(host, processes):
+    return etcd_metrics.evaluate_host(host, Inventory("c", (CP, host)), processes)
+
+
+def test_i11_a_bystander_without_a_metrics_url_is_not_called_watched():
+    watched = replace(BYSTANDER, name="mgmt2", etcd_metrics_url=DEFAULT_URL)
+    inventory = Inventory("c", (CP, BYSTANDER, watched))
+    passed, failed = cluster.judge_bystanders(inventory)
+    assert (passed.level, passed.text) == (Level.PASS, "watched: mgmt2")
+    assert (failed.level, "mgmt1" in failed.text) == (Level.FAIL, True)
+    (gap,) = list_coverage_gaps(inventory)
+    assert gap.startswith("mgmt1: the bystander has no etcd_metrics_url")
+
+
+@pytest.mark.parametrize(
+    ("host", "processes", "level"),
+    [
+        (BYSTANDER, (), Level.FAIL),
+        (BYSTANDER, None, Level.FAIL),
+        (WITHOUT_ETCD, (), Level.PASS),
+        (WITHOUT_ETCD, None, Level.FAIL),
+        (WITHOUT_ETCD, (RKE2,), Level.FAIL),
+        (WITHOUT_ETCD, (replace(RKE2, in_host_network=False),), Level.FAIL),
+        (Host("e1", (), frozenset({Role.ETCD})), (), Level.FAIL),
+        (replace(SECOND_CP, etcd_data_dir="/var/lib/etcd"), (), Level.FAIL),
+        (SECOND_CP, (RKE2,), Level.FAIL),
+        (SECOND_CP, None, Level.FAIL),
+        (SECOND_CP, (), Level.PASS),
+        (SECOND_CP, (replace(RKE2, in_host_network=False),), Level.PASS),
+        (Host("w1", (), frozenset({Role.WORKER})), None, Level.SKIP),
+    ],
+)
+def test_i11_a_host_without_a_url_passes_only_if_it_is_seen_to_run_no_etcd(host, processes, level):
+    assert evaluate(host, processes).level is level
+
+
+def test_the_remedy_gives_the_url_and_data_directory_found_on_the_host():
+    server = replace(RKE2, metrics_urls=("http://192.0.2.9:2390", "http://0.0.0.0:2391"))
+    assert evaluate(WITHOUT_ETCD, (server,)).remedy == (
+        "remove stressor_etcd_none; set etcd_metrics_url: http://127.0.0.1:2391/metrics"
+        " and etcd_data_dir: /var/lib/rancher/rke2/server/db/etcd"
+    )
+    assert "etcd_metrics_port: 2381" in evaluate(BYSTANDER, (EtcdProcess(7),)).remedy
+
+
+@pytest.mark.parametrize(("url", "problem"), UNUSABLE_URLS.items())
+def test_i11_an_unusable_url_is_a_clear_failure(url, problem):
+    host = replace(BYSTANDER, etcd_metrics_url=url)
+    finding = evaluate(host, ())
+    assert (finding.level, problem in finding.text) == (Level.FAIL, True)
+    assert [f.level for f in cluster.judge_bystanders(Inventory("c", (host,)))] == [Level.FAIL]
+    assert limit_words((TripLimit(Trip.ETCD_FSYNC, 0.5, 5.0),), url) == ()
+    with pytest.raises(RemoteError, match=problem):
+        scrape_of(host)(1.0)
+
+
+def test_an_invalid_port_is_unknown():
+    assert parse_port("http://127.0.0.1:99999/metrics") is None
+    assert parse_port(DEFAULT_URL) == 2381
+
+
+def test_only_a_bystander_with_a_reason_is_left_out_of_the_storage_comparison():
+    assert [place.host for place in etcd_places(Inventory("c", (BYSTANDER,)))] == ["mgmt1"]
+    assert etcd_places(Inventory("c", (WITHOUT_ETCD,))) == ()
+
+
+@pytest.mark.parametrize("output", [None, "", "stressor-facts etcd-metrics\nend etcd-metrics\n"])
+def test_i11_a_missing_process_list_does_not_confirm_the_reason(output):
+    check = EtcdMetricsCheck(Inventory("c", (CP, WITHOUT_ETCD)))
+    (finding,) = judge(check, Answer("mgmt1", output, 0.0, 0.0))
+    assert (finding.level, finding.unknown) == (Level.FAIL, True)
+
+
+def test_i11_run_makes_the_check_and_it_cannot_be_accepted():
+    assert {etcd_metrics.NAME, cluster.BYSTANDERS}.isdisjoint({*ACCEPTABLE, *ASKED_BY_RUN})
+
+
+@pytest.fixture
+def start_imitation(tmp_path):
+    """Start a copy of sh that has etcd's or k3s's name and arguments, and waits."""
+    processes = []
+
+    def start(path, command, *arguments, **variables):
+        program = tmp_path / path
+        program.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy("/bin/sh", program)
+        (tmp_path / command).write_text("echo ready; read -r line\n")
+        process = subprocess.Popen(
+            [program, command, *arguments],
+            cwd=tmp_path,
+            env=variables,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
+        processes.append(process)
+        assert process.stdout.readline() == b"ready\n"
+        return process.pid
+
+    yield start
+    for process in processes:
+        process.communicate(timeout=5)
+
+
+def discover():
+    argv = EtcdMetricsCheck(Inventory("c", ())).argv(BYSTANDER)
+    output = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=True).stdout
+    processes = parse_processes(parse_facts(etcd_metrics.NAME, output))
+    return {process.pid: (process.data_dir, process.metrics_urls) for process in processes}
+
+
+@pytest.mark.slow
+def test_discovery_reads_flags_variables_and_configuration_files(start_imitation, tmp_path):
+    url = "http://127.0.0.1:2390"
+    config = tmp_path / "k3s/server/db/etcd/config"
+    config.parent.mkdir(parents=True)
+    config.write_text(f"data-dir: /file\nlisten-metrics-urls: {url}\n")
+    (tmp_path / "sqlite/server/db").mkdir(parents=True)
+    start = start_imitation
+    expected = {
+        start("a/etcd", "x", "--data-dir", "/flag", f"--listen-metrics-urls={url}"): "/flag",
+        start("b/etcd", "x", ETCD_DATA_DIR="/env", ETCD_LISTEN_METRICS_URLS=url): "/env",
+        start("c/etcd", "x", f"--config-file={config}", ETCD_DATA_DIR="/env"): "/file",
+        start("k3s/data/1/bin/k3s", "server"): "/file",
+    }
+    others = {
+        start("d/etcd", "grpc-proxy", "start"),
+        start("k3s/data/2/bin/k3s", "agent"),
+        start("sqlite/data/1/bin/k3s", "server"),
+    }
+    servers = discover()
+    assert {pid: servers[pid] for pid in expected} == {p: (d, (url,)) for p, d in expected.items()}
+    assert others.isdisjoint(servers)
+
+
+@pytest.mark.slow
+def test_i11_a_running_etcd_overrides_the_written_reason(start_imitation, tmp_path, monkeypatch):
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    start_imitation("etcd", "x")
+    host = replace(WITHOUT_ETCD, routes=(Route("127.0.0.1"),), transport=Transport.LOCAL)
+    only = frozenset({cluster.BYSTANDERS})
+    inspection = Inspection(Inventory("c", (host,)), Lifeline("c", 1.0, (host,)), 0.5, only)
+    with pytest.raises(Refused, match="stressor_etcd_none is set, but etcd runs"):
+        refuse_unfit(inspection, {}, lambda text: None)
