@@ -69,7 +69,12 @@ def typed(command: F) -> F:
 @click.command()
 @click.option("--cluster", help="The cluster; needed only when several are known.")
 @click.option("--confirm", metavar="CLUSTER", help="Do it. Without this, only the plan is shown.")
-@click.option("--without", multiple=True, metavar="HOST", help="Go on without it; repeat it.")
+@click.option(
+    "--without",
+    multiple=True,
+    metavar="HOST",
+    help="Go on without this host or member (name, hex or decimal id); repeatable.",
+)
 @click.option(
     "--yes", is_flag=True, help="Also what touches data: compact, defragment, replace a member."
 )

@@ -9,12 +9,10 @@ first that has something to say decides. What each gate stands on: docs/recovery
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from stressor.core import climbs, replacing, silence
+from stressor.core import climbs, refusals, replacing, silence
 from stressor.core.diagnosis import SERVING
 from stressor.core.given_up import given_up
-from stressor.core.killable import allowed, target
 from stressor.core.ladder import (
-    ByHand,
     Decision,
     NotNeeded,
     Options,
@@ -24,21 +22,19 @@ from stressor.core.ladder import (
     gone,
 )
 from stressor.core.member import (
+    CauseKind,
     ClusterState,
     Diagnosis,
     MemberFacts,
     MemberState,
     Sign,
 )
-from stressor.core.places import RESTORE, VENDOR
+from stressor.core.places import VENDOR
 from stressor.core.scene import WAITING, Member, Scene
 
 _FRAGILE = frozenset({"3.5.0", "3.5.1", "3.5.2"})
 """Members of these may differ for ever after a SIGKILL under load (etcd #13766)."""
 _OUTLOOK = 8
-_PROVE = "stressor diagnose --prove"
-_ASKS = ("stressor diagnose", "stressor recover", "wait, and start its peers")
-"""Next commands that bring nothing new of a silent member."""
 
 Gate = Callable[[Scene], Decision | None]
 
@@ -50,7 +46,7 @@ def plan(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -
         decision = gate(scene)
         if decision is not None:
             return decision
-    return _at_a_loss(scene)
+    return refusals.refuse_exhausted(scene)
 
 
 def outlook(
@@ -92,8 +88,20 @@ def _vendors(scene: Scene) -> Decision | None:
     for one in scene.members:
         distro = one.own.distro
         if distro is not None and distro in VENDOR:
-            told = f"{one.host} runs {distro}: its makers' commands, by hand"
-            return Refusal((told,), by_hand=VENDOR[distro])
+            return refusals.refuse_vendor_managed(scene, distro)
+    return None
+
+
+def _refuse_unstarted_voter(scene: Scene) -> Decision | None:
+    """Only the added member, or a reset, brings the quorum back. Wait if that one is starting."""
+    for cause in scene.diagnosis.cause_details:
+        if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM and not scene.holds:
+            states = [
+                member.finding.state for member in scene.present() if member.host in cause.hosts
+            ]
+            if MemberState.STARTING in states and not scene.tried(Rung.WAIT):
+                return climbs.wait(scene)
+            return refusals.refuse_unstarted_voter(scene, cause)
     return None
 
 
@@ -119,7 +127,7 @@ def _well(scene: Scene) -> Decision | None:
     orphans = any(one.orphaned for one in scene.present())
     if scene.diagnosis.cluster is not ClusterState.HEALTHY or orphans:
         return None
-    return NotNeeded("every member is healthy")
+    return NotNeeded("; ".join(("every member is healthy", *scene.diagnosis.causes)))
 
 
 def _load(scene: Scene) -> Decision | None:
@@ -173,6 +181,12 @@ def _no_space(scene: Scene) -> Decision | None:
         told = "the quota is full: compact, defragment and disarm rewrite the db"
         return Refusal((told,), "stressor recover --yes")
     serving = [one for one in scene.present() if one.finding.state in SERVING]
+    for member in serving:
+        check = scene.diagnosis.get_pause_check(member.host)
+        if not check.is_safe and not check.is_cluster_too_small:
+            reason = f"the quota is full, but {member.host} cannot be paused to defragment it"
+            reasons = (f"{reason}: {check.reason}", *refusals.list_obstacles(scene))
+            return Refusal(reasons, refusals.choose_next_step(scene))
     files = [(one, one.own.client_files) for one in serving if one.own.gateway]
     able = [(one, own) for one, own in files if own is not None]
     missing = [one.host for one, own in files if own is None]
@@ -187,7 +201,7 @@ def _too_few(scene: Scene) -> Decision | None:
     if scene.holds or left >= scene.needed:
         return None
     told = f"{left} of {scene.voters} members are left, {scene.needed} are needed"
-    return _restore(scene, (told,))
+    return refusals.refuse_lost_majority(scene, (told,))
 
 
 def _late(scene: Scene) -> Decision | None:
@@ -198,7 +212,8 @@ def _late(scene: Scene) -> Decision | None:
 
 def _on_its_way(scene: Scene, one: Member) -> bool:
     starting = one.finding.state in WAITING or (one.down and not one.idle)
-    return starting and not scene.tried(Rung.WAIT, one.host)
+    can_start = scene.diagnosis.can_restart_help(one.host)
+    return starting and can_start and not scene.tried(Rung.WAIT, one.host)
 
 
 def _transient(scene: Scene) -> Decision | None:
@@ -212,14 +227,14 @@ def _transient(scene: Scene) -> Decision | None:
 
 def _unreached(scene: Scene) -> Decision | None:
     """A member that nobody can ask may be half of another quorum."""
-    away = [one for one in scene.present() if one.away]
+    away = [one for one in scene.present_voters() if one.away]
     if scene.holds or not away:
         return None
     told = tuple(f"{one.host} cannot be asked: {one.own.problem or 'no answer'}" for one in away)
     left = scene.voters - scene.given_up - len(away)
     if left < scene.needed:
         few = f"without them {left} of {scene.voters} members are left: no majority"
-        return _restore(scene, (*told, few))
+        return refusals.refuse_lost_majority(scene, (*told, few))
     names = " ".join(f"--without {one.host}" for one in away)
     return Refusal(told, f"stressor recover {names}")
 
@@ -230,8 +245,8 @@ def _unattainable(scene: Scene) -> Decision | None:
         return None
     able = f"{scene.attainable()} of {scene.voters} members can be brought to serve"
     told = f"{able}, {scene.needed} are needed"
-    reasons = (told, *scene.diagnosis.causes, *_unproven(scene), *silence.lines(scene))
-    return _restore(scene, reasons)
+    reasons = (told, *refusals.list_obstacles(scene))
+    return refusals.refuse_lost_majority(scene, reasons)
 
 
 def _all_at_once(scene: Scene) -> Decision | None:
@@ -244,12 +259,13 @@ def _all_at_once(scene: Scene) -> Decision | None:
 GATES: tuple[Gate, ...] = (
     _misnamed,
     _misplaced,
-    _vendors,
     _split,
     _expired,
     replacing.continued,
     _well,
     _load,
+    _vendors,
+    _refuse_unstarted_voter,
     _too_few,
     _revivable,
     _fragile,
@@ -265,34 +281,6 @@ GATES: tuple[Gate, ...] = (
 """First come, first served: what forbids everything, then the ladder from its mildest rung."""
 
 
-def _at_a_loss(scene: Scene) -> Refusal:
-    """All rungs that fit have been gone, or none fits: what is left is for people."""
-    ill = [one for one in scene.members if one.finding.state is not MemberState.HEALTHY]
-    told = tuple(": ".join((one.host, one.finding.state, *one.finding.evidence[:1])) for one in ill)
-    nexts = [one.finding.next_command for one in ill if one.finding.next_command]
-    others = [text for text in nexts if text != "stressor recover"]
-    reasons = (*told, *scene.diagnosis.causes, *_unproven(scene), *silence.lines(scene))
-    next_command = _proving(scene, (others or [_PROVE])[0])
-    return Refusal(reasons or ("nothing is left to try",), next_command, silence.by_hand(scene))
-
-
-def _proving(scene: Scene, command: str) -> str:
-    """Only a recovery that asks for as long as a proof takes ends a member that is merely silent:
-    it does not take a diagnosis's word for it. Who has asked for so long does not ask again."""
-    if not silence.silent(scene) or not command.startswith(_ASKS):
-        return command
-    return "stressor diagnose" if scene.options.prove else silence.PROVE
-
-
-def _unproven(scene: Scene) -> tuple[str, ...]:
-    """Why members that may be ended by their state are not: what the proof lacks."""
-    return tuple(
-        f"{one.host} is not ended: {lacks}"
-        for one in scene.present()
-        if allowed(one.own, one.finding) and isinstance(lacks := target(one.own), str)
-    )
-
-
 def _named(scene: Scene, states: set[MemberState], told: str) -> Refusal:
     lines = tuple(
         f"{one.host}: {'; '.join(one.finding.evidence[:2])}"
@@ -300,18 +288,4 @@ def _named(scene: Scene, states: set[MemberState], told: str) -> Refusal:
         if one.finding.state in states
     )
     nexts = [one.finding.next_command for one in scene.members if one.finding.state in states]
-    return Refusal((told, *lines), (nexts or [scene.diagnosis.next_command])[0])
-
-
-def _restore(scene: Scene, reasons: tuple[str, ...]) -> Refusal:
-    """R6 is shown, never done, and only to somebody who has typed the cluster's name and said that
-    the majority is gone for good: it forgets what was written after the snapshot."""
-    options = scene.options
-    open_ = options.majority_gone and options.typed_cluster == options.cluster
-    distro = next((one.own.distro for one in scene.members if one.own.distro in RESTORE), None)
-    if not open_ or distro is None:
-        command = _proving(scene, scene.diagnosis.next_command or _PROVE)
-        return Refusal(reasons, command, silence.by_hand(scene))
-    steps = (line.partition("   (") for line in RESTORE[distro])
-    hands = (ByHand(f"{distro}, {where.rstrip(')')}", command) for command, _, where in steps)
-    return Refusal(reasons, by_hand=tuple(hands))
+    return Refusal((told, *lines), nexts[0] if nexts else refusals.choose_next_step(scene))

@@ -15,8 +15,18 @@ from stressor.core import climbs
 from stressor.core import symptoms as s
 from stressor.core.killable import place_of
 from stressor.core.ladder import ByHand, Decision, Plan, Refusal, Rung, Stage, Until
-from stressor.core.member import ClientFiles, ListedMember, MemberFacts, MemberState, Seat
+from stressor.core.member import (
+    CauseKind,
+    ClientFiles,
+    ListedMember,
+    MemberFacts,
+    MemberState,
+    Seat,
+)
+from stressor.core.member_ids import format_member_id
+from stressor.core.membership import match_members
 from stressor.core.replace_steps import Papers, Replacer, papers_of
+from stressor.core.restore import format_join_setting
 from stressor.core.room import SPARE_RATIO, room_of
 from stressor.core.scene import Member, Scene
 
@@ -261,30 +271,44 @@ def shortfalls(before: Sequence[MemberFacts], after: Sequence[MemberFacts]) -> t
     return tuple(told)
 
 
-def by_hand(scene: Scene, one: Member) -> tuple[ByHand, ...]:
-    """The commands, for a person to judge."""
-    rows = _rows(scene, one) or one.own.members or ()
-    ident = next((row.member_id for row in rows if row.name == one.host), "ID")
-    unit, data = one.own.unit or "UNIT", one.own.data_dir or "DATA"
-    return (
-        ByHand(one.host, shlex.join(("systemctl", "stop", unit))),
-        ByHand("a healthy member", f"etcdctl member remove {ident}"),
-        ByHand(one.host, shlex.join(("mv", data, f"{data}.aside"))),
-        *_rejoining(one),
-        ByHand(one.host, shlex.join(("systemctl", "start", "--no-block", unit))),
-    )
+def by_hand(scene: Scene, member: Member) -> tuple[ByHand, ...]:
+    """The commands that replace a member manually. A removed member only has to join again."""
+    facts = member.own
+    entry = match_members([other.own for other in scene.members]).get(member.host)
+    unit, data = facts.unit or "UNIT", (facts.data_dir or "DATA").rstrip("/")
+    steps = [ByHand(member.host, shlex.join(("systemctl", "stop", unit)))]
+    if CauseKind.MEMBER_REMOVED not in scene.get_blocker_kinds(member):
+        where = "a healthy member" + ("" if entry else "; `etcdctl member list` shows the ID")
+        member_id = format_member_id(entry.member_id) if entry else "ID"
+        steps.append(ByHand(where, shlex.join(("etcdctl", "member", "remove", member_id))))
+    if facts.has_db is not False:
+        aside = f"{data}.stressor-{scene.options.recovery}"
+        where = f"{member.host}, once no etcd process runs there"
+        steps.append(ByHand(where, shlex.join(("mv", data, aside))))
+    steps += _build_join_steps(scene, member, entry)
+    return (*steps, ByHand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
 
 
-def _rejoining(one: Member) -> tuple[ByHand, ...]:
-    """What keeps a member without data from starting a new cluster of its own, silently (kubespray
-    #13261, k3k #836)."""
-    place = place_of(one.own)
+def _build_join_steps(scene: Scene, member: Member, entry: ListedMember | None) -> list[ByHand]:
+    """Keep a member without data from starting a cluster of its own (kubespray #13261)."""
+    facts, place = member.own, place_of(member.own)
     if place is not None and place.own_runtime:
-        where = f"{one.host}, in config.yaml: else it starts a new cluster"
-        return (ByHand(where, "server: https://A_HEALTHY_HOST:PORT"),)
+        addresses = (
+            address
+            for other in scene.members
+            if other is not member and other.finding.state is MemberState.HEALTHY
+            for address in other.own.addresses
+        )
+        where = (
+            f"{member.host}, in /etc/rancher/{facts.distro}/config.yaml or config.yaml.d, with the "
+            "cluster's `token:`; else it starts a new cluster"
+        )
+        return [ByHand(where, format_join_setting(facts, next(addresses, "A_HEALTHY_HOST")))]
+    name = facts.member_name or (entry.name if entry else "") or member.host
+    urls = ",".join(entry.peer_urls) if entry else "URL"
+    add = shlex.join(("etcdctl", "member", "add", name, f"--peer-urls={urls}"))
     flags = "--initial-cluster-state=existing --initial-cluster=AS_MEMBER_ADD_SAYS"
-    add = shlex.join(("etcdctl", "member", "add", one.host, "--peer-urls=URL"))
-    return (
+    return [
         ByHand("a healthy member", add),
-        ByHand(f"{one.host}, in etcd's flags: else it starts a new cluster", flags),
-    )
+        ByHand(f"{member.host}, in etcd's flags: else it starts a new cluster", flags),
+    ]

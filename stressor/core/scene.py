@@ -12,6 +12,7 @@ from stressor.core.given_up import GivenUp
 from stressor.core.killable import PROGRAMS, Target, allowed, known, place_of, target, unit_of
 from stressor.core.ladder import Options, Rung
 from stressor.core.member import (
+    CauseKind,
     Diagnosis,
     Executable,
     MemberFacts,
@@ -130,7 +131,14 @@ class Scene:
     def voters(self) -> int:
         """By the member list or by the hosts, whichever are more: a quorum is never counted from
         too few."""
-        return max(self.diagnosis.voters or 0, len(self.members))
+        return max(self.diagnosis.voters or 0, len(self.members) - len(self.non_voters))
+
+    @property
+    def non_voters(self) -> frozenset[str]:
+        """Hosts that run a learner or a removed member. They count for no quorum."""
+        kinds = (CauseKind.LEARNER, CauseKind.MEMBER_REMOVED)
+        causes = (cause for cause in self.diagnosis.cause_details if cause.kind in kinds)
+        return frozenset(host for cause in causes for host in cause.hosts)
 
     @property
     def needed(self) -> int:
@@ -138,24 +146,36 @@ class Scene:
 
     @property
     def given_up(self) -> int:
-        """How many the operator goes without."""
-        return self.without.count
+        """How many voters the operator goes without."""
+        return self.without.count - len(self.without.hosts & self.non_voters)
 
     def present(self) -> Iterator[Member]:
         """Those that the operator does not go without."""
         return (one for one in self.members if one.host not in self.without.hosts)
 
+    def present_voters(self) -> Iterator[Member]:
+        return (member for member in self.present() if member.host not in self.non_voters)
+
+    def get_blocker_kinds(self, member: Member) -> frozenset[CauseKind]:
+        """The kinds of cause that would outlast a restart of this member."""
+        return frozenset(cause.kind for cause in self.diagnosis.get_restart_blockers(member.host))
+
     def serving(self) -> int:
-        return sum(one.finding.state in SERVING for one in self.present())
+        return sum(one.finding.state in SERVING for one in self.present_voters())
 
     def answering(self) -> int:
         """Voters that have served a linearizable read: the quorum is known to hold with them. One
         that is merely slow, or whose clock is wrong, may have no part in it."""
-        return sum(s.linearizable_answers(one.own) for one in self.present())
+        return sum(s.linearizable_answers(one.own) for one in self.present_voters())
 
     def broken(self) -> tuple[Member, ...]:
-        """Those that R4 ends, or starts because they are down."""
-        return tuple(one for one in self.present() if one.target is not None or one.down)
+        """Members that are wedged or down, and that a restart can help."""
+        return tuple(
+            member
+            for member in self.present()
+            if (member.target is not None or member.down)
+            and self.diagnosis.can_restart_help(member.host)
+        )
 
     def startable(self) -> tuple[Member, ...]:
         """Those of them that R4 can be for: not where the storage gave no answer to it."""
@@ -166,13 +186,22 @@ class Scene:
 
     def attainable(self) -> int:
         """How many members there can be once all that can be started was."""
-        waiting = sum(one.finding.state in WAITING for one in self.present())
-        return self.serving() + waiting + len(self.startable())
+        waiting = sum(member.finding.state in WAITING for member in self.present_voters())
+        startable = sum(member.host not in self.non_voters for member in self.startable())
+        return self.serving() + waiting + startable
 
     def lost_for_good(self) -> int:
-        """Members that do not come back by themselves, however long one waits: the kernel says so
-        of a wedged one, systemd of a stopped unit, the operator of the rest."""
-        stuck = sum(one.target is not None or (one.down and one.idle) for one in self.broken())
+        """Voters that waiting does not bring back: wedged, with a stopped unit, kept from starting
+        by a known cause, or given up by the operator."""
+        stuck = sum(
+            member.target is not None
+            or (member.down and member.idle)
+            or (
+                member.finding.state not in SERVING | WAITING
+                and not self.diagnosis.can_restart_help(member.host)
+            )
+            for member in self.present_voters()
+        )
         return stuck + self.given_up
 
     def tried(self, rung: Rung, host: str = "") -> bool:

@@ -44,11 +44,14 @@ def by_hand(scene: Scene) -> tuple[ByHand, ...]:
     if not scene.options.prove:
         return ()
     members = silent(scene)
-    looks = tuple(ByHand(f"{one.host}: why is it silent?", _log(one)) for one in members)
+    looks = tuple(
+        ByHand(f"{one.host}: why is it silent?", format_log_command(one)) for one in members
+    )
     return (*looks, *(hand for one in members for hand in _restart(one)))
 
 
-def _log(one: Member) -> str:
+def format_log_command(one: Member) -> str:
+    """The command that shows the end of this member's log on its host."""
     place = place_of(one.own)
     if place is not None and place.contained:
         return "tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log"

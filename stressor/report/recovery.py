@@ -87,7 +87,7 @@ def decision_lines(one: Decision) -> Iterator[str]:
                 yield from _wrapped("    ", reason)
             yield from _by_hand(by_hand)
         case NotNeeded(why=why):
-            yield f"Nothing to do: {why}"
+            yield from _wrapped("", f"Nothing to do: {why}")
 
 
 def _plan(plan: Plan) -> Iterator[str]:

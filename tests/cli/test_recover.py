@@ -99,7 +99,7 @@ def test_what_is_to_be_typed_by_hand_is_whole_too() -> None:
     shown = text((found,))
     assert max(map(len, shown.splitlines())) <= WIDTH
     lines = [line for line in shown.replace("\\\n", "").splitlines() if "etcdutl" in line]
-    assert [shlex.split(line) for line in lines] == [shlex.split(found.by_hand[2].command)]
+    assert [shlex.split(line) for line in lines] == [shlex.split(found.by_hand[-2].command)]
     assert not any("(" in one.command for one in found.by_hand)
 
 

@@ -175,9 +175,10 @@ def test_who_writes_the_flags_anew_at_each_start_is_replaced_by_hand(distro: Dis
     assert "writes etcd's flags anew at each start" in last.reasons[1]
     assert [one.command for one in last.by_hand][:2] == [
         f"systemctl stop {c.CHANGES[distro]['unit']}",
-        "etcdctl member remove 22",
+        "etcdctl member remove 16",
     ]
-    assert last.by_hand[-2].command == "server: https://A_HEALTHY_HOST:PORT"
+    port = 9345 if distro is Distro.RKE2 else 6443
+    assert last.by_hand[-2].command == f"server: https://A_HEALTHY_HOST:{port}"
 
 
 def test_the_new_member_joins_with_the_list_that_there_will_be() -> None:

@@ -31,6 +31,10 @@ MEMBERS = (c.healthy, c.healthy, c.stopped, c.piped, c.down, c.leaderless, c.sil
 
 def a_cluster(chance: random.Random) -> tuple[MemberFacts, ...]:
     distro = chance.choice(ACTED_UPON)
+    if chance.random() < 0.03:
+        # R5 needs every voter to serve, which the draws below almost never give.
+        alarms = (("11", Alarm.NOSPACE),)
+        return tuple(_lied(c.known(host, distro, alarms=alarms), chance) for host in c.HOSTS)
     hosts = [f"n{number}" for number in range(1, chance.choice((3, 5, 7)) + 1)]
     facts = []
     for host in hosts:

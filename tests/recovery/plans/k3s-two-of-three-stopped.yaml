@@ -64,5 +64,5 @@ Refusal:
   - 'n1: wedged: stopped'
   - 'n2: wedged: stopped'
   - 'n3: no leader'
-  next_command: stressor diagnose --prove
+  next_command: 'read etcd''s log on n1: journalctl -n 50 -u k3s.service'
   by_hand: []

@@ -57,5 +57,5 @@ Refusal:
   - 'n1: down'
   - 'n2: down'
   - 'n3: down'
-  next_command: stressor diagnose --prove
+  next_command: 'read etcd''s log on n1: tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log'
   by_hand: []

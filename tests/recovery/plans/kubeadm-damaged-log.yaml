@@ -87,8 +87,8 @@ Refusal:
   next_command: stressor recover --yes
   by_hand:
   - 'n2: systemctl stop kubelet.service'
-  - 'a healthy member: etcdctl member remove 22'
-  - 'n2: mv /var/lib/etcd /var/lib/etcd.aside'
-  - 'a healthy member: etcdctl member add n2 --peer-urls=URL'
+  - 'a healthy member: etcdctl member remove 16'
+  - 'n2, once no etcd process runs there: mv /var/lib/etcd /var/lib/etcd.stressor-r1'
+  - 'a healthy member: etcdctl member add n2 --peer-urls=https://10.0.0.2:2380'
   - 'n2, in etcd''s flags: else it starts a new cluster: --initial-cluster-state=existing --initial-cluster=AS_MEMBER_ADD_SAYS'
   - 'n2: systemctl start --no-block kubelet.service'

@@ -50,5 +50,5 @@ R3:
 Refusal:
   reasons:
   - 'n1: wedged: stopped'
-  next_command: stressor diagnose --prove
+  next_command: 'read etcd''s log on n1: tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log'
   by_hand: []

@@ -53,5 +53,5 @@ Refusal:
   reasons:
   - 'n2: no space: quota reached'
   - 'the quota is full: compact, defragment, disarm'
-  next_command: stressor diagnose --prove
+  next_command: 'read etcd''s log on n2: tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log'
   by_hand: []

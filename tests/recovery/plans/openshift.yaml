@@ -1,9 +1,12 @@
 ---
 Refusal:
   reasons:
-  - 'n1 runs openshift: its makers'' commands, by hand'
-  next_command: ''
+  - openshift manages this etcd, so stressor changes nothing
+  - 'n1: wedged: stopped'
+  - 'n2: wedged: stopped'
+  - 'n3: wedged: stopped'
+  - if the majority is permanently lost, --majority-gone --confirm prod prints the restore procedure
+  next_command: oc get etcd cluster -o yaml
   by_hand:
   - 'any machine with oc: oc get etcd cluster -o yaml'
-  - 'one control-plane host: sudo -E /usr/local/bin/quorum-restore.sh'
-  - 'the same, when that fails; first copy /var/lib/etcd-backup: it is overwritten: sudo -E /usr/local/bin/cluster-restore.sh BACKUP'
+  - 'each control-plane host: sudo crictl ps -a --name etcd'

@@ -87,5 +87,5 @@ Refusal:
   - 'n1: wedged: log pipe'
   - 'n2: wedged: log pipe'
   - 'n3: no leader'
-  next_command: stressor diagnose --prove
+  next_command: 'read etcd''s log on n1: tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log'
   by_hand: []

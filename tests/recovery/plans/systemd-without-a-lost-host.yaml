@@ -50,5 +50,5 @@ Refusal:
   - 'n1: wedged: stopped'
   - 'n2: no leader'
   - 'n3: unknown'
-  next_command: 'see why n3 does not tell, then: stressor diagnose'
+  next_command: 'read etcd''s log on n1: journalctl -n 50 -u etcd.service'
   by_hand: []

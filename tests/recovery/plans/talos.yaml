@@ -1,9 +1,12 @@
 ---
 Refusal:
   reasons:
-  - 'n1 runs talos: its makers'' commands, by hand'
-  next_command: ''
+  - talos manages this etcd, so stressor changes nothing
+  - 'n1: wedged: stopped'
+  - 'n2: wedged: stopped'
+  - 'n3: wedged: stopped'
+  - if the majority is permanently lost, --majority-gone --confirm prod prints the restore procedure
+  next_command: talosctl -n IP,IP,IP service etcd
   by_hand:
   - 'any machine with talosctl: talosctl -n IP,IP,IP service etcd'
   - 'any machine with talosctl: talosctl -n IP,IP,IP etcd status'
-  - 'one node, majority gone: talosctl -n IP bootstrap --recover-from=./db'

@@ -1,0 +1,162 @@
+"""Refusals of the recovery planner: why nothing is done, and what the operator does next."""
+
+import re
+import shlex
+from collections.abc import Iterator
+
+from stressor.core import replacing, restore, silence, symptoms
+from stressor.core.killable import allowed, target
+from stressor.core.ladder import ByHand, Refusal
+from stressor.core.member import Cause, CauseKind, Distro, MemberState
+from stressor.core.member_ids import format_member_id
+from stressor.core.places import VENDOR
+from stressor.core.scene import Scene
+
+_RECOVER = re.compile(r"stressor recover.*")
+_DIAGNOSE = "stressor diagnose"
+_NEEDS_NEW_MEMBER = frozenset(
+    {CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA}
+)
+
+
+def choose_next_step(scene: Scene) -> str:
+    """The next step after a refusal. It is never the command that has just refused.
+
+    The diagnosis sends many states to `stressor recover`. Those steps are skipped here.
+    """
+    diagnosis = scene.diagnosis
+    steps = [
+        diagnosis.next_command,
+        *(cause.next_step for cause in diagnosis.cause_details),
+        *(member.finding.next_command for member in scene.present()),
+    ]
+    manual = (step for step in steps if step and not step.startswith(("stressor recover", "wait")))
+    step = _RECOVER.sub(_DIAGNOSE, next(manual, ""))
+    if silence.silent(scene) and (not step or step.startswith(_DIAGNOSE)):
+        # Only a recovery that has made the long observation itself may kill a silent member.
+        return _DIAGNOSE if scene.options.prove else silence.PROVE
+    unhealthy = [
+        member for member in scene.present() if member.finding.state is not MemberState.HEALTHY
+    ]
+    if step or not unhealthy:
+        return step or _DIAGNOSE
+    member = min(unhealthy, key=lambda member: member.finding.state is MemberState.NO_LEADER)
+    return f"read etcd's log on {member.host}: {silence.format_log_command(member)}"
+
+
+def refuse_exhausted(scene: Scene) -> Refusal:
+    """No automatic step fits, or all that fit have been tried."""
+    reasons = (*_describe_unhealthy_members(scene), *list_obstacles(scene))
+    steps = (*silence.by_hand(scene), *_build_rejoin_steps(scene))
+    return Refusal(reasons or ("nothing is left to try",), choose_next_step(scene), steps)
+
+
+def list_obstacles(scene: Scene) -> tuple[str, ...]:
+    """The known causes, and what is missing before a member may be restarted."""
+    return (*scene.diagnosis.causes, *_explain_no_restart(scene), *silence.lines(scene))
+
+
+def _describe_unhealthy_members(scene: Scene) -> Iterator[str]:
+    for member in scene.members:
+        if member.finding.state is not MemberState.HEALTHY:
+            yield ": ".join((member.host, member.finding.state, *member.finding.evidence[:1]))
+
+
+def _explain_no_restart(scene: Scene) -> Iterator[str]:
+    for member in scene.present():
+        check = scene.diagnosis.get_pause_check(member.host)
+        if not scene.diagnosis.can_restart_help(member.host):
+            yield f"{member.host} is not restarted: a restart cannot help"
+        elif allowed(member.own, member.finding) and isinstance(missing := target(member.own), str):
+            yield f"{member.host} is not ended: {missing}"
+        elif member.target is not None and scene.holds and not check.is_safe:
+            yield f"{member.host} is not restarted: {check.reason}"
+
+
+def _build_rejoin_steps(scene: Scene) -> tuple[ByHand, ...]:
+    """How to join one host as a new member, if the others keep the quorum meanwhile."""
+    for member in scene.present():
+        kinds = scene.get_blocker_kinds(member)
+        is_safe = scene.holds and scene.diagnosis.get_pause_check(member.host).is_safe
+        if kinds and kinds <= _NEEDS_NEW_MEMBER and is_safe and member.own.distro not in VENDOR:
+            return replacing.by_hand(scene, member)
+    return ()
+
+
+def refuse_lost_majority(scene: Scene, reasons: tuple[str, ...]) -> Refusal:
+    """Print the restore (R6) only if it is needed and the operator has asked for it.
+
+    It is needed when there is no quorum and too few voters are left for one. The operator asks with
+    `--majority-gone` and the cluster's name.
+    """
+    options, survivor = scene.options, restore.choose_survivor(scene)
+    steps = restore.build_restore_steps(scene, survivor)
+    is_requested = options.majority_gone and options.typed_cluster == options.cluster
+    viable = restore.list_viable_voters(scene)
+    if scene.holds:
+        reasons += ("the quorum holds: do not restore or reset etcd",)
+    elif len(viable) >= scene.needed:
+        repair = f"{', '.join(viable)} can form a quorum: do not restore or reset etcd"
+        reasons += (repair,) if is_requested else ()
+    elif steps and is_requested:
+        return Refusal((*reasons, restore.describe_survivor(survivor)), by_hand=steps)
+    elif steps:
+        flags = f"--majority-gone --confirm {options.cluster}"
+        reasons += (f"if the majority is permanently lost, {flags} prints the restore procedure",)
+    return Refusal(reasons, choose_next_step(scene), silence.by_hand(scene))
+
+
+def refuse_vendor_managed(scene: Scene, distro: Distro) -> Refusal:
+    """OpenShift and Talos: read-only commands, and the restore under the usual conditions."""
+    reasons = (
+        f"{distro} manages this etcd, so stressor changes nothing",
+        *_describe_unhealthy_members(scene),
+        *scene.diagnosis.causes,
+    )
+    refusal = refuse_lost_majority(scene, reasons)
+    if not refusal.next_command:
+        return Refusal(refusal.reasons, by_hand=(*VENDOR[distro], *refusal.by_hand))
+    return Refusal(refusal.reasons, VENDOR[distro][0].command, VENDOR[distro])
+
+
+def refuse_unstarted_voter(scene: Scene, cause: Cause) -> Refusal:
+    """`member add` has raised the quorum above the number of members that ever ran."""
+    member_id, survivor = format_member_id(cause.member_id or ""), restore.choose_survivor(scene)
+    reasons = (
+        *scene.diagnosis.causes,
+        "no restart can help, and `etcdctl member remove` needs the quorum that is missing",
+        f"option 1, no data at risk: start member {member_id} at its listed peer URL. If that "
+        "address was a mistake, assign it to a host temporarily, and remove the member once the "
+        "quorum is back",
+        f"option 2: reset {survivor.host if survivor else 'a surviving member'} to a cluster of "
+        "one. It keeps its data and drops all other members",
+    )
+    start = _describe_first_start(scene, cause)
+    reset = (
+        restore.build_restore_steps(scene, survivor, snapshot_fallback=False) if survivor else ()
+    )
+    steps = (
+        ByHand(f"option 1, {start.where}", start.command),
+        *(ByHand(f"option 2, {step.where}", step.command) for step in reset),
+    )
+    return Refusal(reasons, cause.next_step, steps)
+
+
+def _describe_first_start(scene: Scene, cause: Cause) -> ByHand:
+    """The flags with which etcd joins as the member that was added."""
+    entries = symptoms.listed(member.own for member in scene.members) or ()
+    added = next(entry for entry in entries if entry.member_id == cause.member_id)
+    cluster = ",".join(
+        f"{entry.name or f'new-{format_member_id(entry.member_id)}'}={url}"
+        for entry in entries
+        for url in entry.peer_urls
+    )
+    flags = (
+        f"--name=new-{format_member_id(added.member_id)}",
+        f"--initial-advertise-peer-urls={','.join(added.peer_urls)}",
+        f"--initial-cluster={cluster}",
+        "--initial-cluster-state=existing",
+    )
+    host = ", ".join(cause.hosts) or "the host with that address"
+    where = f"{host}: start etcd with an empty data directory, peer certificates and these flags"
+    return ByHand(where, shlex.join(flags))

@@ -1,0 +1,100 @@
+"""When a restore procedure is printed, and what it says."""
+
+import pytest
+
+from stressor.core.ladder import NotNeeded, Rung
+from stressor.core.member import Distro, Storage
+from stressor.report.recovery import WIDTH, text
+from tests.core.members import status
+from tests.recovery import clusters as c
+
+REQUESTED = {"typed_cluster": "prod", "majority_gone": True}
+DESTRUCTIVE = ("restore.sh", "--recover-from", "--cluster-reset", "force-new-cluster", "etcdutl")
+LOST = (c.away("n2"), c.away("n3"))
+
+
+def is_destructive(decisions):
+    return any(word in str(decisions) for word in DESTRUCTIVE)
+
+
+def get_commands(*facts):
+    return [step.command for step in c.decided(*facts, **REQUESTED)[-1].by_hand]
+
+
+@pytest.mark.parametrize("distro", Distro)
+def test_i11_a_healthy_cluster_needs_nothing_whatever_is_requested(distro):
+    facts = [c.healthy(host, distro) for host in c.HOSTS]
+    assert c.decided(*facts, **REQUESTED) == (NotNeeded("every member is healthy"),)
+
+
+@pytest.mark.parametrize("distro", Distro)
+def test_i11_no_restore_is_printed_while_a_quorum_holds_or_can_form(distro):
+    degraded = (c.healthy("n1", distro), c.healthy("n2", distro), c.down("n3", distro))
+    electing = [c.leaderless(host, distro) for host in c.HOSTS]
+    unread = [c.healthy(host, distro, linearizable=(), health=None) for host in c.HOSTS]
+    full = {"log_tail": ("no space left on device",), "storage": Storage(0)}
+    disks_full = [c.down(host, distro, **full) for host in c.HOSTS]
+    for facts in (degraded, electing, unread, disks_full):
+        assert not is_destructive(c.decided(*facts, **REQUESTED))
+
+
+@pytest.mark.parametrize("distro", Distro)
+def test_the_restore_needs_both_flags_and_deletes_nothing(distro):
+    facts = (c.leaderless("n1", distro), *LOST)
+    for options in ({}, {"majority_gone": True}, {"typed_cluster": "prod"}):
+        decisions = c.decided(*facts, **options)
+        assert not is_destructive(decisions)
+        assert "--majority-gone --confirm prod" in decisions[-1].reasons[-1]
+    decisions = c.decided(*facts, **REQUESTED)
+    assert is_destructive(decisions)
+    assert not any("rm" in command.split() for command in get_commands(*facts))
+    assert max(map(len, text(decisions).splitlines())) <= WIDTH
+
+
+@pytest.mark.parametrize("distro", [Distro.OPENSHIFT, Distro.TALOS])
+def test_load_is_stopped_before_vendor_commands_are_printed(distro):
+    facts = (c.leaderless("n1", distro), *LOST)
+    assert c.decided(*facts, abort=("stressor", "abort"), **REQUESTED)[0].rung is Rung.ABORT
+
+
+def test_rke2_is_reset_on_the_survivor_before_any_snapshot():
+    facts = (c.away("n1"), c.leaderless("n2", Distro.RKE2, addresses=("10.0.0.2",)), c.away("n3"))
+    steps = c.decided(*facts, **REQUESTED)[-1].by_hand
+    db, config = "/var/lib/rancher/rke2/server/db", "/etc/rancher/rke2/config.yaml"
+    assert [step.command for step in steps] == [
+        f"ls {config}.d/50-rancher.yaml",
+        "systemctl stop rke2-server.service",
+        "rke2-killall.sh",
+        f"cp -a {db} {db}.stressor-r1",
+        rf"grep -rlsE '(^|[{{,])\W*server\W*:' {config} {config}.d",
+        "rke2 server --cluster-reset",
+        "rke2 server --cluster-reset --cluster-reset-restore-path=SNAPSHOT --etcd-s3=false",
+        "systemctl start rke2-server.service",
+        "server: https://10.0.0.2:9345",
+        f"mv {db} {db}.stressor-r1",
+        "systemctl start rke2-server.service",
+    ]
+    assert all(step.where.startswith("n2: ") for step in steps[3:8])
+
+
+def test_k3s_is_reset_in_its_own_data_directory():
+    survivor = c.leaderless("n1", Distro.K3S, data_dir="/opt/k/server/db/etcd", api_port=7443)
+    commands = get_commands(survivor, *LOST)
+    assert "k3s server --cluster-reset --data-dir=/opt/k" in commands
+    assert "server: https://n1:7443" in commands
+
+
+def test_the_survivor_with_the_newest_data_is_chosen():
+    behind = c.leaderless("n1", Distro.RKE2, status=(status("n1", leader=None, raft_term=99),))
+    ahead = c.leaderless("n2", Distro.RKE2, status=(status("n2", leader=None, raft_index=7000),))
+    refusal = c.decided(behind, ahead, *map(c.away, ("n3", "n4", "n5")), **REQUESTED)[-1]
+    assert refusal.reasons[-1].startswith("n2 has the newest data")
+
+
+def test_a_stopped_member_with_data_is_a_survivor_and_one_without_is_not():
+    reset = "rke2 server --cluster-reset"
+    assert reset in get_commands(c.down("n1", Distro.RKE2), *LOST)
+    for unusable in (c.down("n1", Distro.RKE2, has_db=False), c.damaged("n1", Distro.RKE2)):
+        commands = get_commands(unusable, *LOST)
+        assert reset not in commands
+        assert f"{reset} --cluster-reset-restore-path=SNAPSHOT --etcd-s3=false" in commands
