@@ -16,8 +16,8 @@ queries:
   - name: etcd_down_count
     query: sum(1 - up{job=~$etcd_job})
 
-  # Reads of one object or namespace, and writes: what streams, or lists a whole cluster, takes as long as
-  # it is.
+  # Reads of one object or namespace, and writes of one object. Streams, cluster-wide lists and deletions
+  # of collections (DELETE with the scope namespace or cluster) are left out: their size sets their duration.
   - name: apiserver_read_p99_s
     query: >-
       histogram_quantile(0.99, sum by (le) (rate(apiserver_request_duration_seconds_bucket{
@@ -26,8 +26,10 @@ queries:
   - name: apiserver_write_p99_s
     query: >-
       histogram_quantile(0.99, sum by (le) (rate(apiserver_request_duration_seconds_bucket{
-      job=~$apiserver_job, verb=~"POST|PUT|PATCH|APPLY|DELETE",
-      subresource!~"exec|attach|portforward|proxy"}[$rate])))
+      job=~$apiserver_job, verb=~"POST|PUT|PATCH|APPLY",
+      subresource!~"exec|attach|portforward|proxy"}[$rate])
+      or rate(apiserver_request_duration_seconds_bucket{
+      job=~$apiserver_job, verb="DELETE", scope="resource", subresource!="proxy"}[$rate])))
   - name: apiserver_requests_per_s
     query: sum(rate(apiserver_request_total{job=~$apiserver_job}[$rate]))
   # A code that was never answered has no series. That is a zero only where others have some.

@@ -5,14 +5,15 @@ what they ask of the server:
 
 - reads: GET of one object and LIST of one namespace. A LIST of the whole cluster takes as long as
   its answer is (upstream allows it 30 s, and one object 1 s), so it says nothing of the server.
-- writes: POST, PUT, PATCH, APPLY and DELETE of one object. DELETECOLLECTION takes as long as there
-  are objects. Reviews of access and tokens are POSTs that store nothing, like dry runs.
+- writes: POST, PUT, PATCH, APPLY and DELETE of one object. Deleting a collection takes longer the
+  more objects it has; servers label it DELETE with the scope `namespace` or `cluster` (old ones:
+  DELETECOLLECTION). Reviews of access and tokens are POSTs that store nothing, like dry runs.
 
 What lasts as long as its client likes (WATCH, CONNECT, logs, exec…) is left out, and so are health
 pages, /metrics itself and all else that is no resource: it has no scope.
 
 Beside these signals requests are kept by verb and scope, with LISTs of the whole cluster and
-DELETECOLLECTION, which disturb nothing there.
+deletions of collections, which disturb nothing there.
 """
 
 import math
@@ -233,7 +234,8 @@ def _counted_as(labels: bytes) -> tuple[str, ...]:
     own = (verb + b"_" + scope).decode().lower()
     if verb in _READS and scope != b"cluster":
         return Figure.READ, own
-    return (Figure.WRITE, own) if verb in _WRITES else (own,)
+    deletes_collection = verb == b"DELETE" and scope != b"resource"
+    return (Figure.WRITE, own) if verb in _WRITES and not deletes_collection else (own,)
 
 
 def _is_throttled(labels: bytes) -> bool:

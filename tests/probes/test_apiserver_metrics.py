@@ -4,10 +4,12 @@ Those are cut from the pages of kube-apiserver v1.34.4 with one etcd v3.6.16. Be
 ConfigMaps were created, read and deleted, and 120 requests came from a login without any rights.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
+import yaml
 
 from stressor.model import Sample
 from stressor.probes.apiserver_metrics import SIGNALS, ApiScrape, difference, parse, unanswered
@@ -111,6 +113,8 @@ def test_resources_are_put_together() -> None:
         ('verb="PATCH",scope="resource",resource="pods",subresource="status"', 0, 1),
         ('verb="APPLY",scope="resource",resource="pods"', 0, 1),
         ('verb="DELETE",scope="resource",resource="pods"', 0, 1),
+        ('verb="DELETE",scope="namespace",resource="events"', 0, 0),
+        ('verb="DELETE",scope="cluster",resource="resourceslices"', 0, 0),
         ('verb="DELETECOLLECTION",scope="namespace",resource="pods"', 0, 0),
         ('verb="POST",scope="resource",dry_run="All",resource="pods"', 0, 0),
         ('verb="POST",scope="resource",group="authorization.k8s.io"', 0, 0),
@@ -219,3 +223,25 @@ def test_a_page_of_something_else_says_nothing() -> None:
     found = parse([b"<html>", b"</html>"])
     assert isinstance(found, ApiScrape)
     assert {one.value for one in signals(found, found).values()} == {None}
+
+
+@pytest.mark.parametrize(
+    ("verb", "scope", "selected"),
+    [
+        ("DELETE", "resource", 1),
+        ("DELETE", "namespace", 0),
+        ("DELETE", "cluster", 0),
+        ("POST", "namespace", 1),
+        ("PUT", "resource", 1),
+    ],
+)
+def test_the_shipped_write_query_leaves_out_deletions_of_collections(verb, scope, selected):
+    path = Path(__file__).parents[2] / "phases" / "metrics" / "control-plane.yaml"
+    queries = {item["name"]: item["query"] for item in yaml.safe_load(path.read_text())["queries"]}
+    labels = {"verb": verb, "scope": scope}
+    selectors = [
+        re.findall(r'(verb|scope)=~?"(.*?)"', selector)
+        for selector in re.findall(r"\{(.*?)\}", queries["apiserver_write_p99_s"])
+    ]
+    matches = [all(re.fullmatch(text, labels[name]) for name, text in s) for s in selectors]
+    assert sum(matches) == selected
