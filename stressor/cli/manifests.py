@@ -160,7 +160,7 @@ def timer(on_calendar: str) -> None:
 @click.option(
     "--missing-after",
     type=click.IntRange(1),
-    default=26,
+    default=alerts.MISSING_AFTER_H,
     show_default=True,
     metavar="HOURS",
     help="A run is missed when none has ended for so long.",

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from stressor.manifests.rbac import Manifest
 
 DAY_HOURS = 24
+MISSING_AFTER_H = 26
+"""A nightly run counts as missing after a day and two hours, by default."""
 MEMORY_DAYS = 7
 """For so long a night is missed after its file, or the machine with it, is gone."""
 _BY = "max by (cluster, suite)"

@@ -4,6 +4,8 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from stressor.errors import ExitCode
+from stressor.manifests.alerts import MISSING_AFTER_H
 from stressor.manifests.rbac import Manifest
 
 UID = "stressor"
@@ -16,19 +18,39 @@ _OF = 'cluster=~"$cluster", suite=~"$suite"'
 _OF_PHASE = f'{_OF}, phase=~"$phase"'
 _BY = "max by (cluster, suite)"
 _WHO = "{{cluster}} {{suite}}"
-_CODES = {
-    0: ("pass", "green"),
-    6: ("inconclusive", "yellow"),
-    7: ("failed", "orange"),
-    98: ("LOAD MAY BE ALIVE", "red"),
-    99: ("breach, stopped", "orange"),
+_CODES: Mapping[int, tuple[str, str]] = {
+    ExitCode.PASS: ("pass", "green"),
+    ExitCode.INTERNAL: ("internal error", "red"),
+    ExitCode.USAGE: ("configuration error", "orange"),
+    ExitCode.REFUSED: ("refused", "orange"),
+    ExitCode.UNVERIFIED_HOSTS: ("hosts not verified", "red"),
+    ExitCode.LOCK_HELD: ("lock held", "orange"),
+    ExitCode.INCONCLUSIVE: ("inconclusive", "yellow"),
+    ExitCode.FAILED: ("failed", "orange"),
+    ExitCode.REGRESSION: ("regression", "orange"),
+    ExitCode.NOT_PROVEN_DEAD: ("LOAD MAY BE ALIVE", "red"),
+    ExitCode.BREACH: ("breach, stopped", "orange"),
+    ExitCode.BUDGET: ("timed out", "red"),
+    ExitCode.INTERRUPTED: ("interrupted", "yellow"),
+    ExitCode.TERMINATED: ("terminated", "yellow"),
 }
+"""Red marks the exit codes after which the load is not proven dead."""
+_NEUTRAL = "blue"
+_ANNOTATIONS = {
+    "name": "stressor runs and phases",
+    "datasource": {"type": "grafana", "uid": "-- Grafana --"},
+    "enable": True,
+    "iconColor": _NEUTRAL,
+    "target": {"type": "tags", "tags": ["stressor"], "matchAny": False, "limit": 1000},
+}
+"""The query for the regions that `nightly --notify` writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Panel:
     """`kind` and `unit` are Grafana's own words. `legend` names a series of `query`; of a table it
-    is empty, as its labels are columns. `meanings`: text and colour for a value."""
+    is empty, as its labels are columns. `meanings`: text and colour for a value. Any other value
+    has `color`, or the colour of the highest of `thresholds` that it reaches."""
 
     title: str
     kind: str
@@ -38,6 +60,8 @@ class Panel:
     height: int = 8
     unit: str = "none"
     meanings: Mapping[int, tuple[str, str]] = field(default_factory=dict)
+    color: str = _NEUTRAL
+    thresholds: Sequence[tuple[float, str]] = ()
 
 
 def _measured(start: str, ends: str, labels: str) -> str:
@@ -61,6 +85,7 @@ PANELS: Sequence[Panel] = (
         width=6,
         height=5,
         meanings=_CODES,
+        color="red",
     ),
     Panel(
         "Since the last run ended",
@@ -70,6 +95,8 @@ PANELS: Sequence[Panel] = (
         width=6,
         height=5,
         unit="s",
+        color="green",
+        thresholds=((MISSING_AFTER_H * 3600, "red"),),
     ),
     Panel(
         "Figures of the last run",
@@ -135,6 +162,8 @@ PANELS: Sequence[Panel] = (
         width=6,
         height=5,
         unit="s",
+        color="red",
+        thresholds=((0, "green"),),
     ),
     Panel(
         "Guards armed",
@@ -143,6 +172,8 @@ PANELS: Sequence[Panel] = (
         _WHO,
         width=6,
         height=5,
+        color="red",
+        thresholds=((1, _NEUTRAL),),
     ),
     Panel(
         "Warnings",
@@ -151,6 +182,8 @@ PANELS: Sequence[Panel] = (
         _WHO,
         width=6,
         height=5,
+        color="green",
+        thresholds=((1, "yellow"),),
     ),
     Panel(
         "Signals: times",
@@ -184,7 +217,7 @@ def dashboard() -> str:
         "editable": True,
         "refresh": "30s",
         "time": {"from": "now-30d", "to": "now"},
-        "annotations": {"list": []},
+        "annotations": {"list": [_ANNOTATIONS]},
         "templating": {"list": variables},
         "panels": list(_placed(PANELS)),
     }
@@ -247,11 +280,21 @@ def _panel(number: int, panel: Panel, place: Manifest) -> Manifest:
 
 
 def _defaults(panel: Panel) -> Manifest:
-    told = {
-        str(value): {"text": f"{value}: {text}", "color": color}
+    """Every panel sets its thresholds: Grafana's default is green, and red from 80 on."""
+    options = {
+        f"{value:d}": {"text": f"{value:d}: {text}", "color": color}
         for value, (text, color) in panel.meanings.items()
     }
-    return {"unit": panel.unit, "mappings": [{"type": "value", "options": told}] if told else []}
+    steps = [
+        {"value": value, "color": color}
+        for value, color in ((None, panel.color), *panel.thresholds)
+    ]
+    return {
+        "unit": panel.unit,
+        "mappings": [{"type": "value", "options": options}] if options else [],
+        "color": {"mode": "palette-classic" if panel.kind == "timeseries" else "thresholds"},
+        "thresholds": {"mode": "absolute", "steps": steps},
+    }
 
 
 def _options(panel: Panel) -> Manifest:

@@ -4,12 +4,15 @@ import json
 import re
 from typing import Any
 
+import pytest
 import yaml
 from click.testing import CliRunner
 
 from stressor.cli.manifests import manifests
+from stressor.errors import ExitCode
 from stressor.main import VERBS
-from stressor.report.exposition import FIGURE, HELP, SIGNAL
+from stressor.report.exposition import FIGURE, HELP, SIGNAL, load_unproven
+from stressor.report.regions import MARK
 
 _LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict"}
 
@@ -73,3 +76,47 @@ def test_a_dashboard_has_a_place_for_each_panel_and_a_value_for_each_variable() 
     assert len(taken) == len(set(taken))
     assert max(x for x, _ in taken) == 23
     assert len({panel["id"] for panel in found["panels"]}) == len(found["panels"])
+
+
+def field_defaults(title):
+    (panel,) = [panel for panel in board()["panels"] if panel["title"] == title]
+    return panel["fieldConfig"]["defaults"]
+
+
+def color_of(defaults, value):
+    """A value mapping wins; otherwise the highest threshold that the value reaches."""
+    for mapping in defaults["mappings"]:
+        if str(value) in mapping["options"]:
+            return mapping["options"][str(value)]["color"]
+    steps = defaults["thresholds"]["steps"]
+    return [step["color"] for step in steps if step["value"] is None or step["value"] <= value][-1]
+
+
+def test_only_exit_code_zero_is_green_and_unproven_load_is_red():
+    defaults = field_defaults("Last exit code")
+    assert set(defaults["mappings"][0]["options"]) == {str(code.value) for code in ExitCode}
+    for code in range(256):
+        assert (color_of(defaults, code) == "green") is (code == 0)
+        assert (color_of(defaults, code) == "red") is load_unproven(code, is_open=True)
+
+
+@pytest.mark.parametrize(
+    ("title", "colors"),
+    [
+        ("Since the last run ended", {81: "green", 24 * 3600: "green", 48 * 3600: "red"}),
+        ("Until its deadline", {600: "green", -1: "red"}),
+        ("Guards armed", {0: "red", 3: "blue", 100: "blue"}),
+        ("Warnings", {0: "green", 1: "yellow"}),
+        ("Figures of the last run", {0: "blue", 500: "blue"}),
+        ("Metrics beside the nights before", {1: "blue", 500: "blue"}),
+    ],
+)
+def test_stat_colors_follow_the_meaning_of_the_value(title, colors):
+    defaults = field_defaults(title)
+    assert {value: color_of(defaults, value) for value in colors} == colors
+
+
+def test_dashboard_queries_the_annotations_that_nightly_writes():
+    (query,) = board()["annotations"]["list"]
+    assert query["enable"]
+    assert (query["target"]["type"], query["target"]["tags"]) == ("tags", [MARK])
