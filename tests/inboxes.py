@@ -17,6 +17,7 @@ class Received:
     path: str
     login: str | None
     body: bytes
+    user_agent: str | None = None
 
     @property
     def json(self) -> Any:
@@ -46,7 +47,9 @@ def inbox(say: Callable[[Inbox, Received], bytes] | None = None) -> Iterator[Inb
         def _take(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             login = self.headers.get("Authorization")
-            received = Received(self.command, self.path, login, body)
+            received = Received(
+                self.command, self.path, login, body, self.headers.get("User-Agent")
+            )
             box.got.append(received)
             self.wfile.write(say(box, received) if say else answer(200))
             self.close_connection = True

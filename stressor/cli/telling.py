@@ -5,7 +5,7 @@ All of it comes after the run, or beside it: nothing here can stop, delay or fai
 
 import os
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,7 +16,7 @@ import click
 from stressor.cli.ci import job
 from stressor.cli.night_run import warn
 from stressor.config.notify import Format, Notify, load_notify
-from stressor.engine.posting import Letter, post_all
+from stressor.engine.posting import PAUSE_S, Letter, post_all
 from stressor.engine.silences import Alerts, silencing
 from stressor.journal import read
 from stressor.lifeline import journal_path, runs_dir, state_dir
@@ -74,8 +74,11 @@ class Others:
         hooks = self.notify.webhooks
         found = notices.notices(night, asked, job(os.environ).build_url) if hooks else ()
         for hook in hooks if found else ():
-            bodies = [_WRITERS[hook.format](night, one) for one in found]
-            yield Letter(hook.web, "", partial(tuple, bodies))
+            if hook.format is Format.SLACK:
+                bodies, interval_s = notices.render_slack_messages(night, found), PAUSE_S
+            else:
+                bodies, interval_s = [notices.as_json(night, notice) for notice in found], 0.0
+            yield Letter(hook.web, "", partial(tuple, bodies), interval_s)
 
 
 def _marks(path: Path) -> Sequence[bytes]:
@@ -83,12 +86,6 @@ def _marks(path: Path) -> Sequence[bytes]:
     journal = read(path)
     cluster = journal.header.cluster if journal.header else ""
     return [annotation(one, cluster) for one in regions(journal)]
-
-
-_WRITERS: dict[Format, Callable[[Night, notices.Notice], bytes]] = {
-    Format.SLACK: notices.as_slack,
-    Format.JSON: notices.as_json,
-}
 
 
 def say(text: str) -> None:

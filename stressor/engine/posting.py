@@ -4,10 +4,14 @@ Nobody's exit code waits for longer than that, and nothing that goes wrong is ra
 the server that it happened to.
 """
 
+import re
 import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import UTC
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 
 from stressor.errors import RemoteError, StressorError
 from stressor.remote.deadline import Deadline
@@ -15,20 +19,21 @@ from stressor.remote.web import Web
 
 REQUEST_S = 5.0
 """For one message."""
-BUSY = 429
 PAUSE_S = 1.0
-"""Slack takes one message a second (docs.slack.dev, "Rate limits")."""
+"""The shortest wait before a retry, and between two chat messages: Slack accepts one message a
+second (docs.slack.dev, "Rate limits")."""
 
 
 @dataclass(frozen=True, slots=True)
 class Letter:
     """What one server is told: each of the bodies that `write` gives is posted to `path`, in their
     order. `write` may read a journal, which is why it is called within the budget, too; it raises
-    StressorError where there is nothing to tell."""
+    StressorError where there is nothing to tell. `interval_s` is the pause between two bodies."""
 
     web: Web
     path: str
     write: Callable[[], Sequence[bytes]]
+    interval_s: float = 0.0
 
 
 def post_all(letters: Sequence[Letter], budget_s: float) -> tuple[str, ...]:
@@ -70,7 +75,9 @@ class _Post:
             bodies = self._letter.write()
             for at, body in enumerate(bodies):
                 self._left = len(bodies) - at
-                self._problem = self._posted(body)
+                if at:
+                    time.sleep(min(self._letter.interval_s, self._deadline.remaining_s()))
+                self._problem = self._send(body)
                 if self._problem:
                     return
             self._left = 0
@@ -79,21 +86,42 @@ class _Post:
         except Exception as error:  # noqa: BLE001  its text or trace could show a secret address
             self._problem = type(error).__name__
 
-    def _posted(self, body: bytes) -> str:
-        """Why a message has not arrived; empty: it has."""
+    def _send(self, body: bytes) -> str:
+        """Post one message and return why it failed, or an empty string. A 429 is retried while
+        the budget allows, a 5xx once."""
         web = self._letter.web
+        has_retried_server_error = False
         while (left_s := self._deadline.remaining_s()) > 0:
             try:
-                status = web.post(self._letter.path, body, min(REQUEST_S, left_s)).status
+                response = web.post(self._letter.path, body, min(REQUEST_S, left_s))
             except RemoteError as error:
                 return str(error).removeprefix(web.name).lstrip(": ")
-            if status != BUSY:
-                return _refusal(status)
-            time.sleep(min(PAUSE_S, self._deadline.remaining_s()))
+            problem = _describe_status(response.status)
+            if response.status >= 500 and not has_retried_server_error:
+                has_retried_server_error = True
+            elif response.status != HTTPStatus.TOO_MANY_REQUESTS:
+                return problem
+            wait_s = max(PAUSE_S, parse_retry_after(response.retry_after, time.time()))
+            left_s = self._deadline.remaining_s()
+            if wait_s >= left_s:
+                return f"{problem}; a retry must wait {wait_s:.0f} s, and {left_s:.1f} s are left"
+            time.sleep(wait_s)
         return "the time is over"
 
 
-def _refusal(status: int) -> str:
+def parse_retry_after(header: str, now_unix_s: float) -> float:
+    """Return the seconds that a Retry-After header asks for, as a number or as a date (RFC 9110,
+    10.2.3). A missing or malformed header gives 0."""
+    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", header.strip()):
+        return float(header)
+    try:
+        date = parsedate_to_datetime(header)
+        return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now_unix_s)
+    except (ValueError, OverflowError):
+        return 0.0
+
+
+def _describe_status(status: int) -> str:
     if 200 <= status < 300:
         return ""
     if 300 <= status < 400:

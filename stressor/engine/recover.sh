@@ -415,7 +415,7 @@ ask() {
         -d "$7" "https://$2$6" 2>/dev/null)
     # There is no curl.
     if [ "$?" -ge 126 ]; then
-        ANSWER=$(printf 'POST %s HTTP/1.0\r\nContent-Length: %s\r\n\r\n%s' "$6" "${#7}" "$7" |
+        ANSWER=$(printf 'POST %s HTTP/1.0\r\nUser-Agent: stressor\r\nContent-Length: %s\r\n\r\n%s' "$6" "${#7}" "$7" |
             timeout "$1" openssl s_client -quiet -verify_return_error -CAfile "$3" -cert "$4" -key "$5" \
                 -connect "$2" 2>/dev/null)
     fi
@@ -439,7 +439,7 @@ do_ready() {
         ${2:+--cacert "$2"} ${3:+--cert "$3" --key "$4"} "https://kubernetes:${1##*:}/readyz" 2>&1)
     # There is no curl.
     if [ "$?" -ge 126 ]; then
-        ry_said=$(printf 'GET /readyz HTTP/1.0\r\nHost: kubernetes\r\n\r\n' |
+        ry_said=$(printf 'GET /readyz HTTP/1.0\r\nUser-Agent: stressor\r\nHost: kubernetes\r\n\r\n' |
             timeout 5 openssl s_client -quiet -partial_chain -verify_return_error ${2:+-CAfile "$2"} \
                 ${3:+-cert "$3" -key "$4"} -connect "$1" 2>/dev/null)
     fi

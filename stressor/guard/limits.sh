@@ -157,7 +157,7 @@ etcd_counts() {
     case $ETCD_TOOL in
     bash)
         # shellcheck disable=SC2016
-        $et_limit bash -c 'exec 3<>"/dev/tcp/$1/$2" && printf "GET %s HTTP/1.0\r\nHost: %s:%s\r\n\r\n" \
+        $et_limit bash -c 'exec 3<>"/dev/tcp/$1/$2" && printf "GET %s HTTP/1.0\r\nUser-Agent: stressor\r\nHost: %s:%s\r\n\r\n" \
             "$3" "$1" "$2" >&3 && exec grep -F -m 2 -e "$4" -e "$5" <&3' \
             counts "$et_host" "$et_port" "$et_path" "$1" "$2"
         return

@@ -19,6 +19,7 @@ from urllib.parse import urlencode
 import urllib3
 from urllib3.exceptions import HTTPError
 
+from stressor import USER_AGENT
 from stressor.errors import KubeError
 from stressor.kube.base import Kube
 from stressor.kube.login import Login
@@ -115,7 +116,12 @@ class PoolTransport:
         """One name may come several times: Impersonate-Group does."""
         authorization = _authorization(self._client.configuration)
         headers = urllib3.HTTPHeaderDict(
-            {"Accept": "application/json", **_type(request), **authorization}
+            {
+                "Accept": "application/json",
+                "User-Agent": USER_AGENT,
+                **_type(request),
+                **authorization,
+            }
         )
         for name, value in self._headers:
             headers.add(name, value)

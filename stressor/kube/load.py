@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, assert_never
 from urllib.parse import urlencode, urlsplit
 
+from stressor import USER_AGENT
 from stressor.errors import KubeError
 from stressor.kube.paths import collection_of, item_of
 from stressor.kube.readyz import Bounded, Credentials, dial
@@ -129,6 +130,7 @@ class Line:
         connection.sock = Bounded(stream, end_s)
         query = f"?{urlencode(request.query)}" if request.query else ""
         connection.putrequest(request.method, request.path + query)
+        connection.putheader("User-Agent", USER_AGENT)
         # One name may come several times: Impersonate-Group does.
         for name, value in (("Accept", "application/json"), *self.headers):
             connection.putheader(name, value)

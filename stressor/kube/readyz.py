@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
+from stressor import USER_AGENT
 from stressor.errors import KubeError
 from stressor.kube.login import Login
 
@@ -144,7 +145,7 @@ def _ask(
     accept: str,
 ) -> http.client.HTTPResponse:
     connection.sock = Bounded(stream, end_s)
-    headers = {"Connection": "close", "Accept": accept}
+    headers = {"Connection": "close", "Accept": accept, "User-Agent": USER_AGENT}
     if credentials.token is not None:
         headers["Authorization"] = f"Bearer {credentials.token}"
     connection.request("GET", path, headers=headers)

@@ -10,6 +10,7 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import assert_never
 
+from stressor import USER_AGENT
 from stressor.errors import RemoteError
 from stressor.framing import host_port
 from stressor.remote.base import (
@@ -29,12 +30,12 @@ from stressor.remote.tls import Shown, TlsStream
 _LIMIT_BYTES = 8 * 1024 * 1024
 _ALL = frozenset({"localhost", "0.0.0.0", "::", ""})
 """Whoever listens on all addresses is reached on loopback."""
-_CURL = """\
-most=$1 url=$2 body=$3 told='\\n%{http_code} %{time_pretransfer} %{time_total}'
+_CURL = f"""\
+most=$1 url=$2 body=$3 told='\\n%{{http_code}} %{{time_pretransfer}} %{{time_total}}'
 shift 3
 [ -z "$body" ] || set -- "$@" -d "$body"
 exec env -u http_proxy -u https_proxy -u HTTPS_PROXY -u ALL_PROXY \\
-    curl -q -g -sS --http1.1 --max-time "$most" -w "$told" "$@" "$url"
+    curl -q -g -sS --http1.1 -A {USER_AGENT} --max-time "$most" -w "$told" "$@" "$url"
 """
 
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 
+from stressor import USER_AGENT
 from stressor.errors import RemoteError
 from stressor.remote.base import Stream
 from stressor.remote.deadline import Deadline
@@ -19,11 +20,13 @@ Headers = Sequence[tuple[str, str]]
 
 @dataclass(frozen=True, slots=True)
 class HttpAnswer:
-    """Status and body. `reusable`: the stream may carry another request."""
+    """Status and body. `reusable`: the stream may carry another request. `retry_after`: that
+    header as it was sent, or empty."""
 
     status: int
     body: bytes
     reusable: bool
+    retry_after: str = ""
 
 
 class HttpError(RemoteError):
@@ -133,7 +136,7 @@ def _send(
     if not is_word(path + host):
         raise ValueError(f"not a path of an HTTP request: {path!r}")
     stream.settimeout(deadline_s)
-    head = f"{what} HTTP/1.1\r\nHost: {host}\r\nAccept: */*\r\n"
+    head = f"{what} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
     for name, value in headers:
         # The value may be a secret: no error quotes it.
         if not all(map(is_word, (name, *value.split(" ")))):
@@ -153,7 +156,8 @@ def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
         if len(body) > limit_bytes:
             raise HttpError(f"the body is longer than {limit_bytes} bytes")
         _require_whole(response)
-        return HttpAnswer(response.status, body, reusable=not response.will_close)
+        retry_after = response.headers.get("Retry-After", "")
+        return HttpAnswer(response.status, body, not response.will_close, retry_after)
     except (http.client.HTTPException, ValueError) as error:
         raise HttpError(f"not a whole HTTP answer: {error!r}") from error
     finally:

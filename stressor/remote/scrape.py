@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import assert_never
 from urllib.parse import urlsplit
 
+from stressor import USER_AGENT
 from stressor.errors import RemoteError
 from stressor.remote.base import (
     Completed,
@@ -25,15 +26,16 @@ from stressor.remote.http import HttpAnswer, HttpError, get, parse
 
 _LOOPBACK = frozenset({"127.0.0.1", "localhost"})
 _NOT_FOUND = frozenset({126, 127})
-_CURL_SCRIPT = """\
-exec env -u http_proxy -u HTTP_PROXY curl -q -sS --http1.0 --max-time "$1" -w '\\n%{http_code}' "$2"
+_CURL_SCRIPT = f"""\
+exec env -u http_proxy -u HTTP_PROXY \\
+    curl -q -sS --http1.0 -A {USER_AGENT} --max-time "$1" -w '\\n%{{http_code}}' "$2"
 """
-_WGET_SCRIPT = """\
-exec env -u http_proxy -u HTTP_PROXY timeout "$1" wget -q -T "$1" -O - "$2"
+_WGET_SCRIPT = f"""\
+exec env -u http_proxy -u HTTP_PROXY timeout "$1" wget -q -U {USER_AGENT} -T "$1" -O - "$2"
 """
-_BASH_SCRIPT = """\
+_BASH_SCRIPT = f"""\
 exec 3<>"/dev/tcp/127.0.0.1/$2" || exit 1
-printf 'GET %s HTTP/1.0\\r\\nHost: 127.0.0.1\\r\\n\\r\\n' "$3" >&3
+printf 'GET %s HTTP/1.0\\r\\nHost: 127.0.0.1\\r\\nUser-Agent: {USER_AGENT}\\r\\n\\r\\n' "$3" >&3
 exec timeout "$1" cat <&3
 """
 

@@ -1,11 +1,12 @@
-"""What others are told of a night: each thing in a message of its own, for chats and for programs.
+"""What others are told of a night: a message per event for programs, a digest for chats.
 
 Names of metrics, runs and hosts come from journals, and may hold anything. In a chat they stand in
 a block of code, where no markup counts and nobody is called by name.
 """
 
 import json
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -19,10 +20,12 @@ from stressor.report.night import Night, headline, may_be_alive, next_command, w
 from stressor.report.night_markdown import LINK
 
 MOST = 10
-"""Messages about metrics a night: what else there is, one more says. Slack takes one a second, and
-short bursts (docs.slack.dev, "Rate limits")."""
-LONGEST = 3000
-"""Letters of a message in a chat; Slack wants less than 4,000 of them."""
+"""Notices about metrics per night; one more gives the count of the rest."""
+SLACK_MAX_CHARS = 3990
+"""Length of a chat message after escaping; Slack asks for less than 4,000 characters."""
+_MIN_SECTIONS_PER_MESSAGE = 4
+"""With at most MOST + 2 notices, this makes at most three messages."""
+_LINK_TRIGGER = re.compile(r"@|:(?=//)|\bwww(?=\.)", re.IGNORECASE)
 
 
 class Event(StrEnum):
@@ -142,18 +145,45 @@ def as_json(night: Night, notice: Notice) -> bytes:
     return json.dumps(document, allow_nan=False).encode("ascii")
 
 
-def as_slack(night: Night, notice: Notice) -> bytes:
-    """For Slack, and for what takes its messages."""
+def render_slack_messages(night: Night, events: Sequence[Notice]) -> list[bytes]:
+    """Pack the notices, in order, into as few Slack messages as hold them: usually one."""
     where = f"{night.context.suite} on {night.context.cluster}" if night.context.suite else ""
+    messages: list[str] = []
+    for notice in events:
+        limit = SLACK_MAX_CHARS // min(len(events), _MIN_SECTIONS_PER_MESSAGE) - 1
+        section = _render_slack_section(notice, where, limit)
+        if messages and len(messages[-1]) + len(section) < SLACK_MAX_CHARS:
+            messages[-1] += f"\n{section}"
+        else:
+            messages.append(section)
+    return [json.dumps({"text": text}).encode("ascii") for text in messages]
+
+
+def _render_slack_section(notice: Notice, where: str, limit: int) -> str:
+    """Render one notice in at most `limit` characters. Neither the link nor a single line may
+    take all of them, so that the command to type next survives a long line before it."""
+    head, tail = f"*stressor: {_TITLES[notice.event]}*\n```\n", "\n```"
+    link = _escaped(notice.link)
+    if LINK.fullmatch(notice.link) and len(link) <= limit // 2:
+        tail += f"\n<{link}>"
+    room = limit - len(head) - len(tail)
     lines = (where, *notice.lines) if where else notice.lines
-    code = "\n".join(ascii_only(line) for line in lines)[:LONGEST].replace("`", "'")
-    # Rocket.Chat has called people by name in code, too (its issues 7759 and 16510): after a space
-    # without width there is no name.
-    code = code.replace("@", "@\u200b")
-    text = f"*stressor: {_TITLES[notice.event]}*\n```\n{_escaped(code)}\n```"
-    if LINK.fullmatch(notice.link):
-        text += f"\n<{_escaped(notice.link)}>"
-    return json.dumps({"text": text}).encode("ascii")
+    code = "\n".join(_truncate(_escape_code(line), room // 2) for line in lines)
+    return head + _truncate(code, room) + tail
+
+
+def _escape_code(line: str) -> str:
+    """Escape a line for a code block. Slack links addresses there, and Rocket.Chat has resolved
+    mentions (its issues 7759 and 16510): a zero-width space breaks both."""
+    text = ascii_only(line).replace("`", "'")
+    return _escaped(_LINK_TRIGGER.sub("\\g<0>\u200b", text))
+
+
+def _truncate(escaped: str, limit: int) -> str:
+    """Cut escaped text to `limit` characters, but not inside an entity such as `&amp;`."""
+    if len(escaped) <= limit:
+        return escaped
+    return re.sub(r"&[a-z]*$", "", escaped[: limit - 3]) + "..."
 
 
 def _escaped(text: str) -> str:

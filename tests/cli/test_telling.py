@@ -104,7 +104,8 @@ def test_nightly_tells_of_a_run_that_was_refused_and_ends_as_the_run_did(folder:
         env = {"STRESSOR_CONFIG": "/dev/null"}
         done = CliRunner().invoke(nightly, (*words, str(folder / "notify.yaml")), env=env)
     assert done.exit_code == 2
-    (got,) = box.got
+    got, retry = box.got
+    assert retry == got
     text = json.loads(got.body)["text"]
     assert "asked for: phases/nightly.yaml --inventory none" in text
     assert "NOTIFY  webhook chat: 1 may not have arrived: it answered 500" in done.stderr

@@ -5,11 +5,14 @@ import socket
 import threading
 import time
 from collections.abc import Callable
+from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from stressor import __version__
 from stressor.engine import posting
-from stressor.engine.posting import Letter, post_all
+from stressor.engine.posting import Letter, parse_retry_after, post_all
 from stressor.remote.web import Web, address
 from tests.inboxes import Inbox, Received, answer, inbox
 from tests.threads import no_threads
@@ -48,7 +51,6 @@ def test_messages_arrive_in_their_order_and_nothing_is_said() -> None:
 @pytest.mark.parametrize(
     ("say", "why"),
     [
-        (says(500), "it answered 500"),
         (says(404), "it answered 404"),
         (says(302, "Location: /elsewhere"), "it answered 302, which leads elsewhere"),
         (truncated, "the answer ended 97 bytes early"),
@@ -60,7 +62,7 @@ def test_what_goes_wrong_is_said_without_the_address(
 ) -> None:
     with inbox(say) as chat:
         (said,) = post_all((letter(chat.url, b"1", b"2"),), 10.0)
-        assert len(chat.got) == 1, "no redirect is followed, and nobody who is ill is asked again"
+        assert len(chat.got) == 1, "no redirect is followed, and only 429 and 5xx are retried"
     assert said.startswith(f"webhook chat: 2 may not have arrived: {why}")
     assert "127.0.0.1" not in said
     assert "s3cret" not in said
@@ -115,3 +117,66 @@ def test_a_machine_without_threads_is_said() -> None:
     with no_threads():
         (said,) = post_all((letter("http://127.0.0.1:9"),), 0.2)
     assert said.endswith("this machine has no thread left")
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """Record the sender's pauses instead of sleeping."""
+    recorded = []
+    monkeypatch.setattr(posting, "time", SimpleNamespace(sleep=recorded.append, time=time.time))
+    return recorded
+
+
+@pytest.mark.parametrize("status", [429, 503])
+def test_retry_waits_as_long_as_retry_after_asks(status, waits):
+    def limited(box, _):
+        return answer(status, b"", "retry-after: 3") if len(box.got) == 1 else answer(200)
+
+    with inbox(limited) as chat:
+        assert post_all((letter(chat.url),), 10.0) == ()
+    assert (waits, len(chat.got)) == ([3.0], 2)
+
+
+def test_retry_after_beyond_the_budget_gives_up_at_once(waits):
+    with inbox(says(429, "Retry-After: 30")) as chat:
+        (problem,) = post_all((letter(chat.url, b"1", b"2"),), 10.0)
+    assert (waits, len(chat.got)) == ([], 1)
+    assert "2 may not have arrived: it answered 429; a retry must wait 30 s" in problem
+
+
+@pytest.mark.usefixtures("waits")
+def test_a_server_error_is_retried_once():
+    with inbox(lambda box, _: answer(503 if len(box.got) == 1 else 200)) as chat:
+        assert post_all((letter(chat.url, b"1", b"2"),), 2.0) == ()
+    assert [request.body for request in chat.got] == [b"1", b"1", b"2"]
+    with inbox(says(500)) as chat:
+        problems = post_all((letter(chat.url, b"1", b"2"),), 10.0)
+    assert problems == ("webhook chat: 2 may not have arrived: it answered 500",)
+    assert len(chat.got) == 2
+
+
+def test_messages_are_paced(waits):
+    with inbox() as chat:
+        assert post_all((replace(letter(chat.url, b"1", b"2", b"3"), interval_s=1.0),), 10.0) == ()
+    assert waits == [1.0, 1.0]
+
+
+@pytest.mark.parametrize(
+    ("header", "wait_s"),
+    [
+        (" 30 ", 30),
+        ("1.5", 1.5),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 60),
+        ("Thu Jan  1 00:02:00 1970", 60),
+        ("Thu, 01 Jan 1970 00:00:00 GMT", 0),
+        *((malformed, 0) for malformed in ("", "soon", "-5", "nan")),
+    ],
+)
+def test_retry_after_is_seconds_or_a_date(header, wait_s):
+    assert parse_retry_after(header, now_unix_s=60.0) == wait_s
+
+
+def test_requests_name_stressor_as_their_user_agent():
+    with inbox() as chat:
+        post_all((letter(chat.url),), 10.0)
+    assert chat.got[0].user_agent == f"stressor/{__version__}"

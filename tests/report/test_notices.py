@@ -8,7 +8,7 @@ import pytest
 from stressor.core.tonight import Ack
 from stressor.report.changepoints import Context
 from stressor.report.night import Night
-from stressor.report.notices import LONGEST, MOST, Event, Notice, as_json, as_slack, notices
+from stressor.report.notices import MOST, Event, Notice, as_json, notices, render_slack_messages
 from tests.history.nights import CPU, FIXED, READY, SLOWER
 from tests.report.test_night import _night as night
 
@@ -18,6 +18,10 @@ HOSTILE = "<!channel> *x* `code` ```\n@here & <https://evil.example|click> \x1b[
 
 def events(found: Night) -> list[Event]:
     return [one.event for one in notices(found, ASKED, BUILD)]
+
+
+def slack_texts(night, *events):
+    return [json.loads(body)["text"] for body in render_slack_messages(night, events)]
 
 
 def test_on_most_nights_nobody_is_told_anything() -> None:
@@ -74,22 +78,50 @@ def test_many_changes_are_no_flood() -> None:
 def test_in_a_chat_hostile_names_are_text() -> None:
     """Nobody is called, nothing is marked up, and no link leads away."""
     where = replace(Night(0, 1.0), context=Context(HOSTILE, HOSTILE))
-    text = json.loads(as_slack(where, Notice(Event.CONFIRMED, (HOSTILE,), f"{BUILD}|x>")))["text"]
+    (text,) = slack_texts(where, Notice(Event.CONFIRMED, (HOSTILE,), f"{BUILD}|x>"))
     title, fence, *code, end = text.split("\n")
     assert (title, fence, end) == ("*stressor: A regression is confirmed*", "```", "```")
     assert len(code) == 2
     assert not set("<>`\x1b").intersection("".join(code))
     assert code[1] == (
-        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https://evil.example|click&gt;"
+        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https:\u200b//evil.example|click&gt;"
         " \\x1b[2J \\xe4"
     )
 
 
 def test_a_build_is_a_link_and_a_long_text_is_cut() -> None:
     notice = Notice(Event.CONFIRMED, ("&" * 9999,), f"{BUILD}?a=1&b=2")
-    text = json.loads(as_slack(Night(0, 1.0), notice))["text"]
-    assert text.endswith(f"&amp;\n```\n<{BUILD}?a=1&amp;b=2>")
-    assert text.count("&amp;") == LONGEST + 1
+    (text,) = slack_texts(Night(0, 1.0), notice)
+    assert text.endswith(f"&amp;...\n```\n<{BUILD}?a=1&amp;b=2>")
+    assert len(text) < 4000
+
+
+def test_a_night_with_many_regressions_is_one_chat_message():
+    regressed = night(SLOWER + 1, more=MOST + 4)
+    (text,) = slack_texts(regressed, *notices(regressed, ASKED, BUILD))
+    assert text.count("A regression is confirmed") == MOST
+    assert "6 more: stressor changepoints" in text
+
+
+@pytest.mark.parametrize("filler", ["&", "@", "x"])
+def test_the_longest_night_fits_three_chat_messages(filler):
+    notice = Notice(Event.CONFIRMED, (filler * 5000,) * 3, f"{BUILD}?{'&' * 1900}")
+    texts = slack_texts(Night(0, 1.0), *[notice] * (MOST + 2))
+    assert len(texts) == 3
+    assert max(map(len, texts)) < 4000
+    assert "".join(texts).count("A regression is confirmed") == MOST + 2
+
+
+def test_a_long_line_does_not_cut_off_the_abort_command():
+    (text,) = slack_texts(Night(98, 1.0), Notice(Event.ALIVE, ("<" * 5000, "next: stressor abort")))
+    assert "next: stressor abort" in text
+
+
+@pytest.mark.parametrize("address", ["HTTP://a.example", "ftp://a.example", "WWW.a.example"])
+def test_addresses_in_chat_text_are_broken_up(address):
+    (text,) = slack_texts(Night(0, 1.0), Notice(Event.CONFIRMED, (address,)))
+    assert address not in text
+    assert address in text.replace("\u200b", "")
 
 
 def test_programs_get_the_figures_and_the_text_as_it_was() -> None:

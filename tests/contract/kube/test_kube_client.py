@@ -171,6 +171,7 @@ def test_impersonation_goes_with_each_request_group_by_group() -> None:
         with pytest.raises(KubeError, match="401 no"):
             connect(replace(login(url), headers=asked)).nodes(deadline_s=ANSWER_S)
     lines = heard[0].split(b"\r\n")
+    assert b"\r\nUser-Agent: stressor/" in heard[0]
     assert [line for line in lines if line.startswith(b"Impersonate-")] == [
         b"Impersonate-User: ann",
         b"Impersonate-Group: a",

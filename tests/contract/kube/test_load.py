@@ -70,6 +70,7 @@ def test_requests_share_a_connection_and_say_who_asks(tmp_path: Path) -> None:
         b"DELETE %b/one HTTP/1.1" % where,
     ]
     assert b"Bearer t" in requests[0]
+    assert all(b"\r\nUser-Agent: stressor/" in request for request in requests)
     assert requests[0].count(b"Impersonate-Group") == 2
 
 

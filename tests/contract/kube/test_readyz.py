@@ -267,3 +267,15 @@ def test_authority_and_token_are_read_from_their_files(tmp_path: Path) -> None:
     assert trust.token == "open"
     with server(GOOD, tmp_path, say(OK)) as url:
         assert readyz(url, trust, ANSWER_S).status == 200
+
+
+def test_the_probe_names_stressor_as_its_user_agent(tmp_path):
+    requests = []
+
+    def answer(stream):
+        requests.append(read_request(stream))
+        stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+
+    with server(GOOD, tmp_path, answer) as url:
+        readyz(url, credentials(login(GOOD)), ANSWER_S)
+    assert b"\r\nUser-Agent: stressor/" in requests[0]
