@@ -43,14 +43,21 @@ class Matcher:
         return self.is_equal and not self.is_regex and self.value != ""
 
 
+_PROTECTED_PREFIXES = (
+    *("etcd", "stressor"),
+    *("watchdog", "dead.?man"),
+    *("ceph", "rook", "odf", "longhorn", "(kube)?persistentvolume"),
+)
 SAFETY = (
-    Matcher("alertname", "(?is:(etcd|stressor|watchdog).*)", is_regex=True),
-    Matcher("job", "(?is:.*etcd.*)", is_regex=True),
+    Matcher("alertname", f"(?is:({'|'.join(_PROTECTED_PREFIXES)}).*)", is_regex=True),
+    Matcher("job", "(?is:.*(etcd|ceph).*)", is_regex=True),
+    Matcher("type", "ceph_default"),
     Matcher("severity", "critical"),
 )
-"""Alerts about etcd, by their name or by whose metrics they come from; our own; what pages people,
-by the convention of kubernetes-mixin; and the Watchdog of kube-prometheus, which always fires:
-somebody is paged when it falls silent. Any one is enough for an alert to stay."""
+"""An alert that meets any of these is never silenced: those of etcd and of stressor; those of the
+storage, which often are only warnings and are the first sign that load hurts a neighbour; critical
+ones; and heartbeats (Watchdog, DeadMansSwitch), whose absence pages someone. Ceph's own rules have
+the label `type="ceph_default"` whatever their name."""
 
 
 def matcher(text: str) -> Matcher:

@@ -47,9 +47,7 @@ class Alerts:
     def silence(self, run: Run) -> str:
         """Begin one, and give its id. Raises RemoteError and ValueError."""
         answer = self.web.get("/api/v2/status", REQUEST_S)
-        if not api.understands_negative(answer.status, answer.body):
-            since = ".".join(map(str, api.NEGATIVE_SINCE))
-            raise ValueError(f"it does not say that it is version {since} or newer")
+        api.require_negative_matchers(answer.status, answer.body)
         head = run.header
         comment = f"stressor run {head.run}: suite {head.suite} on {head.cluster}"
         body = api.silence(self.matchers, comment, head.anchor_unix_s, run.end_unix_s)
@@ -61,7 +59,7 @@ class Alerts:
         """End one. Raises RemoteError and ValueError."""
         answer = self.web.delete(f"/api/v2/silence/{silence}", END_S)
         if answer.status != 200:
-            raise ValueError(f"it answered {answer.status}")
+            raise ValueError(api.describe_status(answer.status))
 
 
 @contextmanager

@@ -40,12 +40,39 @@ def silence(
     return json.dumps(document).encode("ascii")
 
 
-def understands_negative(status: int, body: bytes) -> bool:
-    """Whether the answer to /status is that of an Alertmanager which can except alerts."""
+def require_negative_matchers(status: int, body: bytes) -> None:
+    """Check the response to /api/v2/status. Raises ValueError with the cause unless it comes from
+    an Alertmanager that supports negative matchers."""
+    if status != 200:
+        raise ValueError(describe_status(status))
     info = _document(status, body).get("versionInfo")
-    said = str(info.get("version")) if isinstance(info, dict) else ""
-    version = _VERSION.match(said)
-    return version is not None and (int(version[1]), int(version[2])) >= NEGATIVE_SINCE
+    match = _VERSION.match(str(info.get("version"))) if isinstance(info, dict) else None
+    needed = "{}.{}".format(*NEGATIVE_SINCE)
+    if match is None:
+        raise ValueError(
+            f"it answered 200 without a version: check that `alertmanager` is the address of an"
+            f" Alertmanager {needed} or newer"
+        )
+    if (int(match[1]), int(match[2])) < NEGATIVE_SINCE:
+        raise ValueError(f"it is version {match[1]}.{match[2]}: upgrade it to {needed} or newer")
+
+
+def describe_status(status: int) -> str:
+    """Describe an HTTP error of an Alertmanager, or of a proxy before it, and what to check."""
+    if status in (401, 403):
+        hint = (
+            "set `token` to one that may edit silences"
+            " (on OpenShift: the role monitoring-alertmanager-edit)"
+        )
+    elif 300 <= status < 400:
+        hint = "redirects are not followed; set `alertmanager` to the final address, or set `token`"
+    elif status == 404:
+        hint = "check the address in `alertmanager`, including any path prefix"
+    elif status in (429, 502, 503, 504):
+        hint = "Alertmanager or a proxy before it is overloaded or unavailable"
+    else:
+        return f"it answered {status}"
+    return f"it answered {status}: {hint}"
 
 
 def silence_id(status: int, body: bytes, *, quote: bool) -> str:
@@ -55,7 +82,7 @@ def silence_id(status: int, body: bytes, *, quote: bool) -> str:
     if isinstance(found, str) and _ID.fullmatch(found):
         return found
     said = " ".join(body.decode("utf-8", "replace").split())[:_WORDS]
-    raise ValueError(f"it answered {status}{f': {said}' if quote else ''}")
+    raise ValueError(describe_status(status) + (f": {said}" if quote and said else ""))
 
 
 def _document(status: int, body: bytes) -> Mapping[str, object]:

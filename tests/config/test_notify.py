@@ -29,8 +29,10 @@ annotations:
 """
 
 ALWAYS = [
-    'alertname!~"(?is:(etcd|stressor|watchdog).*)"',
-    'job!~"(?is:.*etcd.*)"',
+    'alertname!~"(?is:(etcd|stressor|watchdog|dead.?man|ceph|rook|odf|longhorn'
+    '|(kube)?persistentvolume).*)"',
+    'job!~"(?is:.*(etcd|ceph).*)"',
+    'type!="ceph_default"',
     'severity!="critical"',
 ]
 

@@ -93,3 +93,20 @@ def test_matchers_are_read_as_alertmanager_writes_them(text: str, found: Matcher
 def test_what_is_no_matcher_is_told(text: str) -> None:
     with pytest.raises(ValueError, match=r"no matcher|no regular expression"):
         matcher(text)
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [
+        {"alertname": "CephSlowOps"},
+        {"alertname": "slow ops", "type": "ceph_default"},
+        {"alertname": "TargetDown", "job": "rook-ceph-mgr"},
+        {"alertname": "LonghornVolumeStatusWarning"},
+        {"alertname": "KubePersistentVolumeFillingUp"},
+        {"alertname": "DeadMansSwitch"},
+        {"alertname": "dead_man_switch"},
+    ],
+)
+def test_storage_alerts_and_heartbeats_are_never_silenced(labels):
+    alert = {"cluster": "staging", "severity": "warning", **labels}
+    assert not mutes(silenced([STAGING], SAFETY), alert)

@@ -100,7 +100,7 @@ def test_an_alertmanager_that_knows_no_exceptions_is_asked_for_no_silence(tmp_pa
         write_journal(tmp_path, "ours", run.pid)
         wait_for(lambda: said)
     assert manager.silences == []
-    assert said[0].endswith("it does not say that it is version 0.22 or newer")
+    assert said[0].endswith("it is version 0.21: upgrade it to 0.22 or newer")
 
 
 def test_who_does_not_answer_is_not_waited_for(tmp_path: Path) -> None:

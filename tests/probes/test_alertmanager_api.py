@@ -5,7 +5,7 @@ import json
 import pytest
 
 from stressor.core.alert_silence import Matcher
-from stressor.probes.alertmanager_api import silence, silence_id, understands_negative
+from stressor.probes.alertmanager_api import require_negative_matchers, silence, silence_id
 
 ID = "6d8f1a2e-4e5c-4c7b-9b46-1f9d3c3f7a10"
 
@@ -21,19 +21,40 @@ def test_a_silence_begins_at_once_by_any_clock_and_ends_by_itself() -> None:
     assert said["endsAt"] == "2026-09-21T14:17:55.500+00:00"
 
 
+def status_body(version):
+    return json.dumps({"versionInfo": {"version": version}}).encode()
+
+
+@pytest.mark.parametrize("version", ["0.22.0", "v0.32.1", "2.10.0"])
+def test_only_versions_with_negative_matchers_are_accepted(version):
+    require_negative_matchers(200, status_body(version))
+    with pytest.raises(ValueError, match=r"version 0\.21: upgrade it to 0\.22"):
+        require_negative_matchers(200, status_body("0.21.0"))
+
+
 @pytest.mark.parametrize(
-    ("version", "does"),
-    [("0.22.0", True), ("v0.32.1", True), ("2.10.0", True), ("0.21.0", False), ("", False)],
+    ("status", "hint"),
+    [
+        (401, "`token`"),
+        (403, "monitoring-alertmanager-edit"),
+        (302, "redirects are not followed"),
+        (404, "path prefix"),
+        (503, "unavailable"),
+        (500, ""),
+    ],
 )
-def test_who_would_take_except_for_only_is_known_by_its_version(version: str, does: bool) -> None:
-    body = json.dumps({"versionInfo": {"version": version}}).encode()
-    assert understands_negative(200, body) is does
-    assert not understands_negative(500, body)
+def test_an_http_error_is_reported_with_its_status_not_as_an_old_version(status, hint):
+    with pytest.raises(ValueError, match=f"it answered {status}.*{hint}") as raised:
+        require_negative_matchers(status, status_body("0.25.0"))
+    assert "version" not in str(raised.value)
+    with pytest.raises(ValueError, match=f"it answered {status}.*{hint}"):
+        silence_id(status, b"", quote=False)
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"versionInfo": 7}', b"[" * 9999])
 def test_no_answer_of_an_alertmanager_promises_nothing(body: bytes) -> None:
-    assert not understands_negative(200, body)
+    with pytest.raises(ValueError, match="200 without a version"):
+        require_negative_matchers(200, body)
     with pytest.raises(ValueError, match="it answered 200"):
         silence_id(200, body, quote=True)
 
