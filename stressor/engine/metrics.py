@@ -72,10 +72,22 @@ def _measure(
         if left_s < LEAST_S:
             raise ValueError("not asked: the time was over (--timeout)")
         answer = server.ask(*_request(text, at, left_s), left_s)
+        if prometheus_api.has_too_many_points(answer.status, answer.body):
+            raise ValueError(_describe_point_limit(span, at))
         found = prometheus_api.parse(answer.status, answer.body)
     except (ValueError, RemoteError) as error:
         return Measured(query.name, span.name, text, problems=(str(error),))
     return measured(query.name, span.name, text, found, at.count)
+
+
+def _describe_point_limit(span: Span, at: Grid) -> str:
+    """The suggested step is for the whole span, so that it fits every query of the profile."""
+    limit = prometheus_api.MAX_POINTS
+    step = duration(max(1, math.ceil(span.length_s / limit)))
+    return (
+        f"the query needs {at.count:,} points per series, and Prometheus allows {limit:,}:"
+        f" use --step {step} or more (`step` in the profile)"
+    )
 
 
 def _request(text: str, at: Grid, left_s: float) -> tuple[str, dict[str, str]]:

@@ -7,6 +7,8 @@ from typing import Any
 
 from stressor.core.over_time import Answer, Sampled
 
+MAX_POINTS = 11_000
+"""Per series of a range query. Prometheus has no setting for it; some other servers allow more."""
 _WORDS = 300
 """Letters that are shown of what a server says in its own words."""
 _INFO = "PromQL info:"
@@ -28,11 +30,27 @@ def parse(status: int, body: bytes) -> Answer:
     raise ValueError(_refusal(status))
 
 
+def has_too_many_points(status: int, body: bytes) -> bool:
+    """Whether a range query was rejected for exceeding MAX_POINTS. Query frontends send the same
+    words as Prometheus, but not always as JSON."""
+    return status != 200 and b"exceeded maximum resolution" in body
+
+
 def _refusal(status: int) -> str:
     if status in (401, 403):
         return f"refused ({status}): it wants a login that may query: --token-file"
     if 300 <= status < 400:
         return f"answered {status}: it sends us elsewhere, and no login is taken there"
+    if status == 429:
+        return "answered 429: a gateway limits the request rate; try later, or with fewer queries"
+    if status in (502, 503):
+        return (
+            f"answered {status}: Prometheus is not ready, or a gateway cannot reach it; try later"
+        )
+    if status == 504:
+        return "answered 504: a gateway timed out; use a larger --step, or raise its timeout"
+    if status == 404:
+        return "answered 404: check the address in --prometheus, including any path prefix"
     return f"answered {status}, which is no answer of a Prometheus"
 
 

@@ -3,7 +3,7 @@
 import math
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.core.over_time import Measured, Span
 from stressor.core.promql import Profile, Query
@@ -111,3 +111,20 @@ def test_who_cannot_be_reached_is_asked_once() -> None:
     server = Away()
     assert {one.problems for one in asked(server)} == {("refused",)}
     assert len(server.asked) == 1
+
+
+def test_too_many_points_names_the_step_that_fits():
+    class LimitedServer(Server):
+        def ask(self, path, params, deadline_s):
+            if "step" in params:
+                length_s = float(params["end"]) - float(params["start"])
+                if length_s // int(params["step"].removesuffix("s")) > 11_000:
+                    return HttpAnswer(400, recorded("points"), reusable=False)
+            return super().ask(path, params, deadline_s)
+
+    server, week = LimitedServer(recorded("vector")), Span("soak", 0.0, 7 * 86400.0)
+    cpu, _ = collect(PROFILE, (week,), server, 60.0)
+    assert "needs 20,157 points per series" in cpu.problems[0]
+    assert "use --step 55s" in cpu.problems[0]
+    cpu, _ = collect(replace(PROFILE, step_s=55.0), (week,), server, 60.0)
+    assert cpu.figures
