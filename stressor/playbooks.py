@@ -7,9 +7,11 @@ playbooks. ansible-runner is a child, too: the emergency verbs import neither it
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -48,6 +50,19 @@ ansible-runner switches the check off wherever nobody has said otherwise."""
 _NO_QUESTION = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "force"}
 """ansible-runner gives ssh a terminal, on which it would ask about an unknown key until the
 deadline. This is "no" at once (ssh(1), from OpenSSH 8.4 on)."""
+_RUNNER_TIMEOUT = 254
+"""The exit code of ansible-runner when it has cancelled Ansible."""
+_TASK = re.compile(r"^TASK \[(.*)\]", re.MULTILINE)
+_TASK_FAILURE = re.compile(
+    r"^(?:fatal|failed): \[(?P<host>[^\n]*?)\](?P<result>.*(?:\n[ }].*)*)"
+    r"(?P<ignored>\n\.\.\.ignoring)?",
+    re.MULTILINE,
+)
+_MESSAGE = re.compile(
+    r'"msg": "(?P<json>(?:[^"\\]|\\.)+)"|^ +msg: (?:[|>][-+]?\s+)?(?P<yaml>.+)', re.MULTILINE
+)
+_ERROR = re.compile(r"^(?:ERROR!|\[ERROR\]:) (.+)", re.MULTILINE)
+_MAX_REASON_CHARS = 400
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,8 +120,12 @@ class Playbooks:
         with TemporaryDirectory(prefix="stressor-runner-") as private:
             env = Path(private, "env")
             env.mkdir()
-            (env / "extravars").write_text(json.dumps({**variables, **_HOST_KEYS}))
-            (env / "settings").write_text(json.dumps({"job_timeout": max(1, round(deadline_s))}))
+            # Ansible evaluates extra variables as templates unless they are marked unsafe.
+            literals = {key: {"__ansible_unsafe": value} for key, value in variables.items()}
+            (env / "extravars").write_text(json.dumps({**literals, **_HOST_KEYS}))
+            timeout_s = max(1, round(deadline_s))
+            (env / "settings").write_text(json.dumps({"job_timeout": timeout_s}))
+            began_s = time.monotonic()
             where = (
                 "--project-dir",
                 str(Path.cwd()),
@@ -115,9 +134,13 @@ class Playbooks:
             )
             book = ("-p", str(self.folder / f"{name}.yml"), "--forks", str(max(5, hosts)))
             returncode, said = self._run(("run", private, *where, *book), deadline_s)
-        lines = [line.strip() for line in said.decode("utf-8", "replace").splitlines()]
-        last = next((line for line in reversed(lines) if line), "it said nothing")
-        return f"ansible-runner ended with {returncode}: {last}"
+        output = said.decode("utf-8", "replace")
+        is_overdue = time.monotonic() - began_s >= deadline_s + self.cancel_s
+        if returncode == _RUNNER_TIMEOUT or (returncode != 0 and is_overdue):
+            reason = describe_timeout(output, timeout_s)
+        else:
+            reason = (find_failure(output) if returncode != 0 else "") or _last_line(output)
+        return f"ansible-runner ended with {returncode}: {reason}"
 
     def _run(self, arguments: tuple[str, ...], deadline_s: float) -> tuple[int | None, bytes]:
         """It ends Ansible itself when the time is up, or when it is told to by SIGTERM: Ansible has
@@ -139,6 +162,38 @@ class Playbooks:
                 if not isinstance(error, subprocess.TimeoutExpired):
                     raise
         return child.returncode, said
+
+
+def find_failure(output: str) -> str:
+    """Return the host, task and message of the last failure that Ansible did not ignore, else its
+    last error of another kind, such as a syntax error. Empty if the output has neither."""
+    output = output.replace("\r", "")
+    failures = [match for match in _TASK_FAILURE.finditer(output) if not match["ignored"]]
+    if not failures:
+        return "".join(_ERROR.findall(output)[-1:])[:_MAX_REASON_CHARS]
+    failure = failures[-1]
+    message = _MESSAGE.search(failure["result"])
+    text = (message["json"] or message["yaml"]) if message else failure["result"].lstrip(": ")
+    state = "is unreachable" if failure["result"].startswith(": UNREACHABLE!") else "failed"
+    task = _describe_last_task(output[: failure.start()])
+    return f"{failure['host']} {state}{task}: {' '.join(text.split())[:_MAX_REASON_CHARS]}"
+
+
+def describe_timeout(output: str, timeout_s: int) -> str:
+    """Say where a playbook was when its time ran out, and what had failed before."""
+    failure = find_failure(output)
+    earlier = f"; before that: {failure}" if failure else ""
+    return f"timed out after {timeout_s} s{_describe_last_task(output)}{earlier}"
+
+
+def _describe_last_task(output: str) -> str:
+    tasks = _TASK.findall(output)
+    return f' in task "{tasks[-1]}"' if tasks else ""
+
+
+def _last_line(output: str) -> str:
+    lines = output.strip().splitlines()
+    return lines[-1].strip() if lines else "no output"
 
 
 def find_ansible(interpreter: str, search_path: str | None) -> Ansible | None:

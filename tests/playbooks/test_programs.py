@@ -1,12 +1,13 @@
 """Programs of ansible-core run under a deadline, with nothing to prompt on, and end whole."""
 
 import os
+import sys
 import time
 from pathlib import Path
 
 import pytest
 
-from stressor.playbooks import Ansible, Answer, Playbooks, find_ansible
+from stressor.playbooks import Ansible, Answer, Playbooks, find_ansible, find_failure
 
 SCRIPT = "#!/bin/sh\n"
 
@@ -71,8 +72,53 @@ def test_a_runner_that_hangs_is_told_to_end_ansible(tmp_path: Path) -> None:
     told = tmp_path / "told"
     text = f"trap 'echo yes >{told}; kill $!; exit 1' TERM; sleep 30 & wait"
     books = Playbooks(program(tmp_path, text, "ansible-runner"), Path("/inv"), tmp_path, 1.0)
-    assert books.play("x", {}, 1, 0.0).startswith("ansible-runner ended with 1")
+    assert books.play("x", {}, 1, 0.0) == "ansible-runner ended with 1: timed out after 1 s"
     assert told.read_text() == "yes\n"
+
+
+RECAP = "\r\n\r\nPLAY RECAP ***\r\nh : ok=0 failed=1\r\n"
+
+
+@pytest.mark.parametrize(
+    ("output", "reason"),
+    [
+        (
+            'TASK [copy] ***\r\nfatal: [h]: FAILED! => {"changed": false, "msg": "disk full"}',
+            'h failed in task "copy": disk full',
+        ),
+        ('fatal: [h]: UNREACHABLE! => {"msg": "no route"}', "h is unreachable: no route"),
+        ("fatal: [h]: FAILED! => \r\n    rc: 1\r\n    msg: disk full", "h failed: disk full"),
+        ('failed: [h] (item=a) => {"msg": "no a"}', "h failed: no a"),
+        ('fatal: [h]: FAILED! => {"rc": 3}', 'h failed: FAILED! => {"rc": 3}'),
+        (
+            'fatal: [h]: FAILED! => {"msg": "real"}\nfatal: [g]: FAILED! => {}\n...ignoring',
+            "h failed: real",
+        ),
+        ("ERROR! Attempting to decrypt\r\n\r\n   ^ here", "Attempting to decrypt"),
+        ("[ERROR]: YAML parsing failed\r\nOrigin: x.yml", "YAML parsing failed"),
+        ("ok: [h]", ""),
+    ],
+)
+def test_the_reason_of_a_failure_is_found_before_the_recap(output, reason):
+    assert find_failure(output + RECAP) == reason
+
+
+def test_a_timeout_of_the_runner_names_the_limit_and_the_task(tmp_path):
+    ansible = program(tmp_path, "echo 'TASK [wait] ***'; exit 254", "ansible-runner")
+    ending = Playbooks(ansible, Path("/inv"), tmp_path).play("x", {}, 1, 30.0)
+    assert ending == 'ansible-runner ended with 254: timed out after 30 s in task "wait"'
+
+
+@pytest.mark.slow
+def test_real_ansible_reports_the_failed_task_and_does_not_template_variables(tmp_path):
+    (tmp_path / "hosts").write_text("h ansible_connection=local\n")
+    (tmp_path / "x.yml").write_text(
+        "- hosts: all\n  gather_facts: false\n  tasks:\n"
+        "    - {name: refuse, ansible.builtin.fail: {msg: 'got {{ text }}'}}\n"
+    )
+    playbooks = Playbooks(find_ansible(sys.executable, None), tmp_path / "hosts", tmp_path)
+    ending = playbooks.play("x", {"text": "{{ 6*7 }}"}, 1, 120.0)
+    assert ending == 'ansible-runner ended with 2: h failed in task "refuse": got {{ 6*7 }}'
 
 
 def _is_gone(pid: int) -> bool:
