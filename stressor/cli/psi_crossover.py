@@ -147,9 +147,16 @@ def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
                 if not file.tell():
                     rows.writerow(("host", "block", "period", "treatment", "value"))
                 treatment = "psi" if one.host in period.treated else "nopsi"
-                rows.writerow((one.host, period.block, period.number, treatment, one.value))
+                host = _escape_formula(one.host)
+                rows.writerow((host, period.block, period.number, treatment, one.value))
     except OSError as error:
         raise Halted(f"{folder}: cannot be written: {error.strerror}") from error
+
+
+def _escape_formula(cell: str) -> str:
+    """Put an apostrophe before text that a spreadsheet would evaluate, and before text that has
+    one already, so that different names stay different."""
+    return f"'{cell}" if cell.lstrip().startswith(("=", "+", "-", "@", "'")) else cell
 
 
 def experiment_of(path: Path) -> Experiment | str:

@@ -12,6 +12,15 @@ from stressor.report.scorecard import HEAD, SEVERITIES, all_phases, cells, overr
 
 _MEANS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
 """What Markdown, or the HTML in it, would take for its own."""
+_WORD = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
+"""Text that can stand in a code span, in a table too; without punctuation at its end."""
+_AUTOLINK = re.compile(
+    r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE
+)
+"""What GitHub or GitLab turn into a link, mention, reference, formula or emoji. A backslash does
+not prevent that; a code span does."""
+_BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))")
+"""Matches up to the character that would start a heading, list or rule."""
 
 
 def render(report: RunReport) -> str:
@@ -20,8 +29,13 @@ def render(report: RunReport) -> str:
 
 
 def plain(text: str) -> str:
-    """What hosts and tools said, as text and nothing else."""
-    return _MEANS.sub(r"\\\1", ascii_only(text))
+    """Escape text from users, hosts and tools so that it renders as it is and links nowhere."""
+    parts = _WORD.split(ascii_only(text))
+    escaped = "".join(
+        f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MEANS.sub(r"\\\1", part)
+        for index, part in enumerate(parts)
+    )
+    return _BLOCK_MARKER.sub(r"\1\\", escaped)
 
 
 def _lines(report: RunReport) -> Iterator[str]:

@@ -69,7 +69,8 @@ def _metrics(night: Night) -> Iterator[ElementTree.Element]:
             _say(case, "skipped", f"known until {day(known[name])}: {ack.reason}")
         elif one.changes:
             told = " ".join(map(str.strip, reasons(night.history, {name: one}, 0, repeats(night))))
-            ElementTree.SubElement(case, "system-out").text = told or _levels(night, name, one)
+            output = ascii_only(told or _levels(night, name, one))
+            ElementTree.SubElement(case, "system-out").text = output
         yield case
     yield from _unjudged(night)
 

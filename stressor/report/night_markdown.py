@@ -52,7 +52,7 @@ def _lines(night: Night) -> Iterator[str]:
     for name, one in sorted(night.found.items(), key=lambda item: not _fails(item[1].changes)):
         if one.changes:
             yield from ("", f"### {plain(name)}", "")
-            yield from table(_RUNS, _runs(night, name, one.changes), link)
+            yield from table(_RUNS, _runs(night, name, one.changes), str)
             yield ""
         for change in one.changes:
             yield from (f"- {plain(cause)}" for cause in causes(night.context, name, change))
@@ -98,7 +98,9 @@ def _known(night: Night, one: Known, state: str) -> tuple[str, ...]:
 
 
 def _unknown(night: Night) -> Iterator[str]:
-    lines = [f"- {plain(name)}: {one.unknown}" for name, one in night.found.items() if one.unknown]
+    lines = [
+        f"- {plain(name)}: {plain(one.unknown)}" for name, one in night.found.items() if one.unknown
+    ]
     lines += [f"- {plain(told)}" for told in no_values(night)]
     lines += [
         f"- {plain(name)}: too new, measured by {runs} runs"
@@ -110,15 +112,16 @@ def _unknown(night: Night) -> Iterator[str]:
 
 
 def _runs(night: Night, name: str, changes: Sequence[Change]) -> list[tuple[str, ...]]:
+    """Return rows of Markdown, in which only the build URL is a link."""
     metric, runs = night.history.metrics[name], night.history.runs
     return [
         (
             str(at),
-            runs[at].name,
+            plain(runs[at].name),
             moment(runs[at].at_s),
-            runs[at].build_url,
+            link(runs[at].build_url),
             number(metric.values[at]),
-            *words,
+            *map(plain, words),
         )
         for at, *words in marked(metric, changes)
     ]

@@ -1,0 +1,82 @@
+"""Text from users and hosts stays text in Markdown, JUnit and CSV."""
+
+import csv
+from dataclasses import replace
+from types import SimpleNamespace
+from xml.etree import ElementTree
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from markdown_it import MarkdownIt
+
+from stressor.cli import psi_crossover
+from stressor.report import night_junit, night_markdown
+from stressor.report.markdown import plain, table
+from tests.history.nights import SLOWER
+from tests.report.test_night import _night
+
+MARKDOWN = MarkdownIt("commonmark").enable(["table", "strikethrough"])
+PIECES = [*" \\`|<>()[]*_~&#+-.:@$!a1", "https://", "www.", "&amp;", "1. "]
+
+
+@pytest.mark.parametrize(
+    "word",
+    [
+        *("https://a.example/x_y?a=1&b=2", "WWW.a.example", "root@a.example", "@team/sre"),
+        *("#12", "org/repo#12", "GH-12", "!12", ":fire:", "$x$"),
+    ],
+)
+def test_what_a_forge_would_link_goes_into_a_code_span(word):
+    assert plain(f"see ({word}), or {word}.") == f"see (`{word}`), or `{word}`."
+
+
+@pytest.mark.parametrize("text", ["2026-10-19T14:13:20Z", "-5.2%", "1.5 s", "fd00::1:2", "a_b"])
+def test_ordinary_text_is_unchanged(text):
+    assert plain(text) == text
+
+
+@settings(max_examples=60)
+@given(st.lists(st.sampled_from(PIECES), min_size=1).map("".join).map(str.strip).filter(bool))
+@example("# heading")
+@example("1. item")
+@example("---")
+@example("`@a|@b\\`")
+def test_markdown_renders_exactly_the_text_in_lists_and_tables(text):
+    for page in (f"- {plain(text)}", "\n".join(table(["head"], [[text]]))):
+        tokens = MARKDOWN.parse(page)
+        inline = [token for token in tokens if token.type == "inline"][-1].children
+        assert {token.type for token in inline} <= {"text", "code_inline"}
+        assert "".join(token.content for token in inline) == text
+
+
+def night_with_run_names(name):
+    night = _night(SLOWER + 1)
+    runs = tuple(replace(run, name=name) for run in night.history.runs)
+    return replace(night, history=replace(night.history, runs=runs))
+
+
+def test_only_the_build_url_of_a_run_is_a_link():
+    page = night_markdown.render(night_with_run_names("https://a.example"))
+    assert "| `https://a.example` |" in page
+    assert "| <https://ci.example.org/" in page
+
+
+def test_control_characters_in_run_names_leave_junit_well_formed():
+    night = night_with_run_names("r\x1b")
+    improved = {
+        name: replace(result, changes=tuple(replace(c, regression=False) for c in result.changes))
+        for name, result in night.found.items()
+    }
+    root = ElementTree.fromstring(night_junit.render(replace(night, found=improved)))
+    assert "r\\x1b" in root.find(".//system-out").text
+
+
+@pytest.mark.parametrize("host", ["=1+1", "+1", "-1", "@SUM(A1)", " =1", "\t=1", "'=1+1"])
+def test_a_host_name_is_no_formula_in_csv(host, tmp_path):
+    period = SimpleNamespace(treated=(), block=1, number=1)
+    values = [SimpleNamespace(outcome="cpu", host=name, value=-1.5) for name in (host, "web-1")]
+    psi_crossover.keep(tmp_path, period, values)
+    with (tmp_path / "cpu.csv").open(newline="") as file:
+        rows = [(row["host"], row["value"]) for row in csv.DictReader(file)]
+    assert rows == [(f"'{host}", "-1.5"), ("web-1", "-1.5")]
