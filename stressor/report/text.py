@@ -4,6 +4,7 @@ come last, where a terminal leaves the eye."""
 from collections.abc import Iterator
 
 from stressor.core.findings import Figure
+from stressor.model import Verdict
 from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
 from stressor.report.lines import RULE, WIDTH, command, item, moment, number, observed, row, seconds
 from stressor.report.quorum import short, whole
@@ -104,8 +105,9 @@ def _results(step: StepFact) -> Iterator[str]:
         yield from item(f"{result.node}: {result.verdict.upper()}")
         for name, value in result.metrics.items():
             yield from item(f"{name} {number(value)}", 4)
+        label = "note" if result.verdict is Verdict.PASS else "problem"
         for problem in result.problems:
-            yield from item(f"problem: {problem}", 4)
+            yield from item(f"{label}: {problem}", 4)
     silent = sorted(set(step.nodes) - {result.node for result in step.results})
     if silent:
         yield from item(f"no result from {', '.join(silent)}")

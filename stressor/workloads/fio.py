@@ -1,11 +1,12 @@
 """What fio's output means. Recorded outputs and the exit codes that lie: docs/signals.md."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.core.histogram import P99_MIN_COUNT
 from stressor.model import LoadResult, Verdict
-from stressor.workloads.output import documents, exit_problems, figure
+from stressor.workloads.output import describe_overrun, documents, exit_problems, figure
 
 _EXIT_WORDS = {
     1: "fio reported an error",
@@ -14,6 +15,27 @@ _EXIT_WORDS = {
 }
 _TIMING_SLACK_S = 1.0
 _PERCENTILES = {"p50_s": "50.000000", "p95_s": "95.000000"}
+_IO_ERRORS = "the storage returned I/O errors: check the node's kernel log and the volume"
+_ERRNO_CAUSES: Mapping[object, str] = {
+    5: _IO_ERRORS,
+    6: "the device is gone: check that the volume is still attached",
+    12: "fio ran out of memory",
+    13: "fio may not access its files: check the directory's owner and mode",
+    19: "the device is gone: check that the volume is still attached",
+    22: "the storage rejected the request: check that it supports direct I/O at this block size",
+    27: "the file is larger than the file system or a limit allows: lower `size`",
+    28: "the storage is full: free space or lower `size`",
+    30: "the file system is read-only: check the node's kernel log for I/O errors",
+    61: _IO_ERRORS,
+    110: "the storage timed out: check the node's kernel log and the volume",
+    116: "a file handle is stale: check the NFS server",
+    121: _IO_ERRORS,
+    122: "the disk quota is used up: raise it or lower `size`",
+}
+"""By Linux errno, whatever system reads the log."""
+_IO_ERROR_LINE = re.compile(r"^fio: io_u error.*", re.MULTILINE)
+_JOB_ERROR_LINE = re.compile(r"^fio: .*\berr(?:or)?=.*", re.MULTILINE)
+_MAX_LINE_CHARS = 300
 
 Job = Mapping[str, object]
 
@@ -37,18 +59,27 @@ def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> 
     """
     jobs, problems = _jobs(stdout), exit_problems("fio", exit_code, _EXIT_WORDS)
     if not jobs:
-        problems += ("the output is missing or cut: no figures of fio",)
+        problems += ("the output is missing or cut: no figures of fio", *_quote_error(stdout))
         return LoadResult(node, Verdict.UNKNOWN, {}, problems)
     # Where a file is laid out first, that is a job of its own, and the last one is the load.
     asked = _asked(jobs[-1])
     metrics = _metrics(jobs[-1], asked)
     errors = [job.get("error") for job in jobs if job.get("error") != 0]
     if errors:
-        problems += (f"fio reported error {errors[0]}",)
+        cause = _ERRNO_CAUSES.get(errors[0]) if isinstance(errors[0], int) else None
+        summary = f"fio reported error {errors[0]}"
+        problems += (f"{cause} ({summary})" if cause else summary, *_quote_error(stdout))
         return LoadResult(node, Verdict.FAIL, metrics, problems)
     problems += _metric_problems(metrics, asked.event, requested_s)
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
-    return LoadResult(node, verdict, metrics, problems + _notes(metrics, asked.event))
+    notes = _notes(metrics, asked.event) + describe_overrun(metrics.get("runtime_s"), requested_s)
+    return LoadResult(node, verdict, metrics, problems + notes)
+
+
+def _quote_error(text: str) -> tuple[str, ...]:
+    """Return fio's first error line, preferably one that names the file and the offset."""
+    match = _IO_ERROR_LINE.search(text) or _JOB_ERROR_LINE.search(text)
+    return (match[0].strip()[:_MAX_LINE_CHARS],) if match else ()
 
 
 def _jobs(text: str) -> tuple[Job, ...]:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
 from stressor.workloads.needs import MIB, Needs
+from stressor.workloads.output import describe_overrun
 from stressor.workloads.params import Check, between, complaints, size_bytes, yes_or_no
 
 KIND = "memory"
@@ -106,4 +107,5 @@ def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> 
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
     if exit_code == 2:
         verdict = Verdict.FAIL
-    return LoadResult(node, verdict, metrics, problems)
+    notes = describe_overrun(metrics.get("wall_s"), requested_s)
+    return LoadResult(node, verdict, metrics, problems + notes)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads.job import MARK_MOUNT
 from stressor.workloads.needs import PEER, Needs
-from stressor.workloads.output import at, documents, exit_problems, figure
+from stressor.workloads.output import at, describe_overrun, documents, exit_problems, figure
 from stressor.workloads.params import Check, between, complaints, one_of, size_bytes, whole
 
 KIND = "network"
@@ -35,6 +35,8 @@ THREADED = (3, 16)
 """From this version on each stream has a thread of its own."""
 _ONLY_UDP = ("datagram", "rate_pps")
 _TIMING_SLACK_S = 1.0
+_WRAPPED_COUNT = 2**31
+"""iperf3 subtracts 32-bit kernel counters: a negative difference may be printed unsigned."""
 _SEGMENT = ("start", "tcp_mss_default")
 _EXIT_WORDS = {1: "iperf3 reported an error"}
 # iperf3 keeps the buffer of each stream in a file, and the container's root is read-only. Figures
@@ -111,6 +113,11 @@ def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> 
     """
     said = [{}, *documents(stdout)][-1]
     metrics = _metrics(said)
+    impossible = {name: value for name, value in metrics.items() if _is_impossible(name, value)}
+    if "lost_ratio" in impossible:
+        # The packet rate is computed from the same count of lost datagrams.
+        metrics.pop("packets_per_s")
+    metrics = {name: value for name, value in metrics.items() if name not in impossible}
     error = at(said, "error")
     problems = (
         *exit_problems("iperf3", exit_code, _EXIT_WORDS),
@@ -118,7 +125,20 @@ def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> 
         *_lacking(metrics, requested_s),
     )
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
-    return LoadResult(node, verdict, metrics, (*problems, *_notes(metrics)))
+    notes = (
+        *_notes(metrics),
+        *(f"{name} is unknown: iperf3 reported an impossible value" for name in impossible),
+        *describe_overrun(metrics.get("ran_s"), requested_s),
+    )
+    return LoadResult(node, verdict, metrics, (*problems, *notes))
+
+
+def _is_impossible(name: str, value: float) -> bool:
+    if name == "retransmits_count":
+        return not 0 <= value < _WRAPPED_COUNT
+    if name == "lost_ratio":
+        return not 0 <= value <= 1
+    return value < 0
 
 
 def _metrics(said: Mapping[str, object]) -> dict[str, float]:

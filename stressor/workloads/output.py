@@ -6,6 +6,8 @@ from collections.abc import Iterator, Mapping
 LARGEST = 1e30
 """Far beyond any counter of 64 bits, and far from where sums become infinite: the journal takes
 no infinity, and the decider ends over what it cannot write down."""
+OVERRUN_SLACK_S = 2.0
+"""Durations are rounded to whole seconds, and a tool finishes its last operation."""
 _ANY_TOOL = {
     124: "ended by its own time limit",
     137: "killed (SIGKILL)",
@@ -50,3 +52,14 @@ def exit_problems(tool: str, exit_code: int | None, words: Mapping[int, str]) ->
         return ()
     told = {**_ANY_TOOL, **words}.get(exit_code, f"not one of {tool}")
     return (f"exit code {exit_code}: {told}",)
+
+
+def describe_overrun(ran_s: float | None, requested_s: float) -> tuple[str, ...]:
+    """Return a note if a tool ran markedly longer than requested. It does not change the verdict:
+    the load was there."""
+    if ran_s is None or ran_s <= requested_s + OVERRUN_SLACK_S:
+        return ()
+    return (
+        f"ran {ran_s:.1f} s, {ran_s - requested_s:.1f} s longer than the {requested_s:.1f} s"
+        " requested: check the node for stalled I/O or CPU starvation",
+    )

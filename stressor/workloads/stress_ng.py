@@ -11,8 +11,11 @@ from collections.abc import Mapping
 from stressor.workloads import output
 
 # "metrc: [pid] stressor, bogo ops, real time, user time, system time, bogo ops per s of real time"
+# Older versions print the same columns after "info: ".
 _METRIC = re.compile(
-    r"metrc: \[\d+\] (\S+)\s+(\d{1,20})" + 4 * r"\s+(\d{1,20}(?:\.\d+)?)" + r"\s+[\d.]+$",
+    r"(?:metrc|info): +\[\d+\] (\S+) +(\d{1,20})"
+    + 4 * r" +(\d{1,20}(?:\.\d+)?)"
+    + r" +[\d.]+[ \r]*$",
     re.MULTILINE,
 )
 _EXIT_WORDS = {

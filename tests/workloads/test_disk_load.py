@@ -222,7 +222,7 @@ def test_a_load_that_never_left_its_preparation_is_no_load() -> None:
 def test_reads_of_files_that_could_not_be_written_fail() -> None:
     result = disk.parse(recorded("error_layout"), 1, 1.0, "w-1")
     assert result.verdict is Verdict.FAIL
-    assert "fio reported error 27" in result.problems
+    assert result.problems[1].endswith("lower `size` (fio reported error 27)")
 
 
 def test_a_terminated_run_is_unknown_with_its_figures() -> None:
@@ -250,7 +250,8 @@ def test_a_killed_run_is_unknown() -> None:
 def test_a_full_disk_fails() -> None:
     result = disk.parse(recorded("enospc"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.FAIL
-    assert "fio reported error 28" in result.problems
+    assert result.problems[1].startswith("the storage is full")
+    assert result.problems[2].endswith("error=No space left on device")
 
 
 def test_an_error_inside_beats_exit_zero() -> None:
