@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from stressor.checks.base import Finding, Level, unknown
+from stressor.formatting import format_duration
 from stressor.model import Sample
 
 NAME = "etcd-baseline"
@@ -45,7 +46,10 @@ def _window(host: str, samples: Sequence[Sample]) -> tuple[Finding, ...]:
     if found:
         return found
     mean, p99 = values["etcd_wal_fsync_mean_s"], values["etcd_wal_fsync_p99_s"]
-    text = f"fsync mean {_ms(mean.value)}, p99 <={_ms(p99.value)} of {p99.n}, has a leader"
+    text = (
+        f"fsync mean {_format_latency(mean.value)},"
+        f" p99 <={_format_latency(p99.value)} of {p99.n}, has a leader"
+    )
     return (Finding(NAME, host, Level.PASS, text),)
 
 
@@ -83,12 +87,12 @@ def _judged(host: str, values: dict[str, Sample]) -> Iterator[Finding]:
         text = values["etcd_wal_fsync_slow_count"].detail
         yield Finding(NAME, host, Level.FAIL, f"without load, {text}", _DISK)
     if p99 > FAIL_P99_S:
-        text = f"without load, fsync p99 {_ms(p99)}"
+        text = f"without load, fsync p99 {_format_latency(p99)}"
         yield Finding(NAME, host, Level.FAIL, text, _DISK)
     elif mean > WARN_MEAN_S:
-        text = f"without load, fsync mean {_ms(mean)}"
+        text = f"without load, fsync mean {_format_latency(mean)}"
         yield Finding(NAME, host, Level.WARN, text, _DISK)
 
 
-def _ms(value_s: float | None) -> str:
-    return "unknown" if value_s is None else f"{value_s * 1000:.3g} ms"
+def _format_latency(value_s: float | None) -> str:
+    return "unknown" if value_s is None else format_duration(value_s)

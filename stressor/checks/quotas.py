@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from stressor.checks.base import Finding, Level, unknown
 from stressor.core.ceilings import Free, ceiling
+from stressor.formatting import format_number
 
 NAME = "quotas"
 TEMPLATE_FROM = 3
@@ -244,7 +245,10 @@ def _refusals(
         if limit is None or taken is None:
             yield _Objection(f"{name}: how much is left?", sure=False)
         elif wanted - (limit - taken) > _TOLERANCE:
-            text = f"{name}: the plan asks for {wanted:g}, {limit - taken:g} of {limit:g} are left"
+            text = (
+                f"{name}: the plan asks for {format_number(wanted)},"
+                f" {format_number(limit - taken)} of {format_number(limit)} are left"
+            )
             yield _Objection(text, sure=None not in counted)
 
 
@@ -262,8 +266,11 @@ def _beyond(limit: Limit, step: StepDemand) -> Iterator[_Objection]:
     for name, (request, bound) in _bounds(limit.kind, step.pod).items():
         who = f"{name} of a {limit.kind} of step {step.index}"
         ratio = bound / request if request else 0.0
-        most, least = f"its limit is {bound:g}, at most", f"it requests {request:g}, at least"
-        times = f"its limit is {ratio:g} times its request, at most"
+        most, least = (
+            f"its limit is {format_number(bound)}, at most",
+            f"it requests {format_number(request)}, at least",
+        )
+        times = f"its limit is {format_number(ratio)} times its request, at most"
         yield from _compared(f"{who}: {most}", bound, limit.most, name)
         yield from _compared(f"{who}: {times}", ratio, limit.most_ratio, name)
         yield from _compared(f"{who}: {least}", request, limit.least, name, lower=True)
@@ -285,7 +292,7 @@ def _compared(
         return
     beyond = bound - figure if lower else figure - bound
     if beyond > _TOLERANCE:
-        yield _Objection(f"{words} {bound:g}")
+        yield _Objection(f"{words} {format_number(bound)}")
 
 
 def _bounds(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
@@ -349,5 +356,8 @@ def _short(
     if there is None or asked is None:
         yield unknown(NAME, room.host, Level.WARN, f"{what} left on node {room.node}", remedy)
     elif wanted - (there - asked) > _TOLERANCE:
-        text = f"node {room.node}: {there - asked:g} {what} left, load requests {wanted:g}"
+        text = (
+            f"node {room.node}: {format_number(there - asked)} {what} left,"
+            f" load requests {format_number(wanted)}"
+        )
         yield Finding(NAME, room.host, Level.FAIL, text, remedy)

@@ -16,6 +16,7 @@ from stressor.core import events as ev
 from stressor.core.remaining import left
 from stressor.core.state import RunState, Stage
 from stressor.core.thresholds import GateState, judge
+from stressor.formatting import format_duration, format_number
 from stressor.log import Screen
 from stressor.model import Breach
 from stressor.report.lines import ascii_only, folded
@@ -81,8 +82,8 @@ class Narrator:
         self.muted = True
 
     def warn(self, breach: Breach) -> None:
-        value = "no good value" if breach.value is None else f"{breach.value:.4g}"
-        limit = f"{breach.gate.comparison} {breach.gate.limit:g}"
+        value = "no good value" if breach.value is None else format_number(breach.value, 4)
+        limit = f"{breach.gate.comparison} {format_number(breach.gate.limit)}"
         self.say(breach.at_s, f"WARN   {breach.gate.signal} at {breach.source}: {value} ({limit})")
 
     def watch(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
@@ -130,7 +131,9 @@ class Narrator:
                     at_s, f"wait   not all load was seen, and may yet begin for {wait_s:.0f} s"
                 )
             if state.stage is Stage.BASELINE:
-                self.say(at_s, f"ARMED  all guards; baseline {state.plan.baseline_s:g} s")
+                self.say(
+                    at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s"
+                )
         elif self._pulse_is_due(state, at_s) and state.stop is None and state.stage not in _OVER:
             self._pulse_s = at_s
             self.say(at_s, f"       {state.stage}: {_worst(state, at_s)}{_left(state, at_s)}")
@@ -160,7 +163,7 @@ def _worst(state: RunState, at_s: float) -> str:
     for wanted in order:
         for watch in state.watches:
             if judge(watch, at_s) is wanted:
-                value = "-" if watch.value is None else f"{watch.value:.4g}"
+                value = "-" if watch.value is None else format_number(watch.value, 4)
                 return f"{watch.gate.signal} at {watch.source} {wanted} ({value})"
     return f"{len(state.watches)} gates quiet"
 
@@ -184,7 +187,7 @@ def _event_line(event: ev.Event) -> str | None:
             return f"leader NOT moved to {event.to}: {event.problem}; {now}"
         case ev.HostProven():
             proof = event.proof
-            took = "" if proof.took_s is None else f" in {proof.took_s * 1000:.0f} ms"
+            took = "" if proof.took_s is None else f" in {format_duration(round(proof.took_s, 3))}"
             how = " (new connection)" if event.cold else ""
             count = f" {proof.stopped} processes" if proof.stopped else ""
             return f"proof  {proof.host} {proof.state}{count}{took}{how} {proof.detail}".rstrip()
@@ -197,7 +200,7 @@ def _event_line(event: ev.Event) -> str | None:
 
 
 def _figures(event: ev.LoadFinished) -> str:
-    figures = [f"{name}={value:.4g}" for name, value in event.result.metrics.items()]
+    figures = [f"{name}={format_number(value, 4)}" for name, value in event.result.metrics.items()]
     return " ".join([*figures[:4], *(f"({problem})" for problem in event.result.problems)])
 
 

@@ -35,6 +35,7 @@ from stressor.core.drift import (
 from stressor.core.levels import with_levels
 from stressor.core.schedule import late_flaws
 from stressor.errors import ConfigError, KubeError, Refused
+from stressor.formatting import format_number
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Plan, Suite
 from stressor.report.lines import ascii_only
@@ -68,7 +69,7 @@ class Asked:
             word
             for name, value in (*given.items(), *runs)
             if value is not None
-            for word in (name, value if isinstance(value, str) else f"{value:g}")
+            for word in (name, value if isinstance(value, str) else format_number(value, 15))
         )
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
+from stressor.formatting import format_number
 from stressor.log import Log
 from stressor.model import PROVEN, Breach
 
@@ -128,5 +129,5 @@ def say_effect(log: Log, effect: fx.Effect) -> None:
 
 def _breach(breach: Breach) -> dict[str, object]:
     gate = breach.gate
-    limit = f"{gate.comparison} {gate.limit:g}"
+    limit = f"{gate.comparison} {format_number(gate.limit)}"
     return {"node": breach.source, "signal": gate.signal, "value": breach.value, "limit": limit}

@@ -16,6 +16,7 @@ from stressor.config.units import duration_s
 from stressor.config.values import plain, text
 from stressor.config.yamlfile import Document, Mistake, did_you_mean, read_yaml, refuse
 from stressor.errors import ConfigError
+from stressor.formatting import format_number
 from stressor.log import Level
 from stressor.system import exists
 
@@ -91,7 +92,7 @@ class Key:
         """The value as a config file may have it."""
         if value is None:
             return f"({self.meaning})"
-        return f"{value:g}s" if isinstance(value, float) else value
+        return f"{format_number(value, 15)}s" if isinstance(value, float) else value
 
 
 def _timeout_s(value: object) -> float:

@@ -44,6 +44,7 @@ from stressor.config.yamlfile import (
 )
 from stressor.core.quorum import may_recover
 from stressor.errors import ConfigError
+from stressor.formatting import format_number
 from stressor.model import (
     Comparison,
     Gate,
@@ -366,9 +367,9 @@ class _Check:
             return
         coming_s = COMING_S.get(str(phase.get("kind")), 0.0)
         if deadline < warm_up + hold + coming_s:
-            late = f" + {coming_s:g}s for late pods" if coming_s else ""
-            need = f"warm_up + hold{late} = {warm_up + hold + coming_s:g}s"
-            yield self._at(at, f"`deadline` of {deadline:g}s is shorter than {need}")
+            late = f" + {format_number(coming_s)}s for late pods" if coming_s else ""
+            need = f"warm_up + hold{late} = {format_number(warm_up + hold + coming_s)}s"
+            yield self._at(at, f"`deadline` of {format_number(deadline)}s is shorter than {need}")
 
     def _turns(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
         placement = phase.get("placement")

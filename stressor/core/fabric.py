@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from stressor import wire
 from stressor.core.overlay import Throughput
+from stressor.formatting import format_number
 
 
 @wire.names("host boot_id virtual hypervisor host_id maker seats")
@@ -60,7 +61,9 @@ def _same(
         yield "both nodes have one kernel"
     if underlay is not None and line_rate_bps and underlay.median_bps > line_rate_bps:
         fast, line = underlay.median_bps / 1e9, line_rate_bps / 1e9
-        yield f"{fast:.3g} Gbit/s do not go through a line of {line:.3g}"
+        yield (
+            f"{format_number(fast, 3)} Gbit/s do not go through a line of {format_number(line, 3)}"
+        )
     if one.hypervisor is not None and one.hypervisor == other.hypervisor:
         yield f"both are on {one.hypervisor}, by the inventory"
     if one.host_id is not None and one.host_id == other.host_id:

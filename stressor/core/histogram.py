@@ -9,6 +9,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from stressor.formatting import format_number
+
 P99_MIN_COUNT = 500
 """Below it a 99th percentile rests on fewer than five observations: a 95th and the largest are said
 instead (measured with fio's fdatasyncs, docs/signals.md)."""
@@ -57,7 +59,7 @@ class Latency:
     most_s: float
 
     def __str__(self) -> str:
-        return f"{'>=' if math.isinf(self.most_s) else ''}{self.value_s:.3g} s"
+        return f"{'>=' if math.isinf(self.most_s) else ''}{format_number(self.value_s, 3)} s"
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from statistics import median
 
 from stressor.core.knee import LEAST_SAMPLES, SLO_RATIO
 from stressor.core.thresholds import STALE_PERIODS
+from stressor.formatting import format_number
 
 
 class Return(StrEnum):
@@ -76,7 +77,11 @@ def _silence(after: Sequence[tuple[float, float | None]], end_s: float, period_s
     """Where nobody asked for longer than a signal may be silent; empty: nowhere."""
     times = [0.0, *(at_s for at_s, _ in after), end_s]
     longest_s = max(later - sooner for sooner, later in pairwise(times))
-    return f"no sample for {longest_s:.3g} s" if longest_s > STALE_PERIODS * period_s else ""
+    return (
+        f"no sample for {format_number(longest_s, 3)} s"
+        if longest_s > STALE_PERIODS * period_s
+        else ""
+    )
 
 
 def _calm_end(medians: Sequence[tuple[float, float]], limit_s: float) -> list[float]:

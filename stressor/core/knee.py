@@ -14,6 +14,7 @@ from statistics import median
 
 from stressor.core import hinge
 from stressor.core.hinge import Hinge
+from stressor.formatting import format_duration, format_number
 
 SLO_RATIO = 1.5
 """Over it a step counts as slow. Ramps of 8 % noise never reach it by chance; field report 003 rose
@@ -91,7 +92,7 @@ def find(
     *,
     seed: int,
     slo_ratio: float = SLO_RATIO,
-    named: Named = "load {:g}".format,
+    named: Named = lambda load: f"load {format_number(load)}",
 ) -> Knee | NoKnee | Inconclusive:
     """The knee of a ramp, whose steps may come in any order. `seed` is for the hinge's interval,
     `named` for the reasons."""
@@ -156,11 +157,16 @@ def _doubt(levels: Sequence[_Level], slo_ratio: float, named: Named) -> str:
         return "the ramp has one load only"
     lowest, highest = min(levels[0].medians_s), max(levels[0].medians_s)
     if highest > slo_ratio * lowest:
-        return f"the baseline itself went from {lowest:.3g} s to {highest:.3g} s"
+        return (
+            f"the baseline itself went from {format_duration(lowest)} to {format_duration(highest)}"
+        )
     top = levels[0]
     for level in levels:
         if top.ratio > slo_ratio * level.ratio:
-            fell = f"from {top.ratio:.2g} to {level.ratio:.2g} times the baseline's"
+            fell = (
+                f"from {format_number(top.ratio, 2)} to"
+                f" {format_number(level.ratio, 2)} times the baseline's"
+            )
             return f"latency fell {fell} while load grew: {named(top.load)}, {named(level.load)}"
         top = max(top, level, key=lambda each: each.ratio)
     return ""
@@ -201,7 +207,7 @@ def _calm(
         # Two slow steps of one load would have been a knee.
         count = len(top.medians_s)
         but = "and nothing confirms it" if count == 1 else f"but only 1 of {count} steps was slow"
-        rise = f"{named(top.load)}: {top.ratio:.2g} times the baseline's latency"
+        rise = f"{named(top.load)}: {format_number(top.ratio, 2)} times the baseline's latency"
         reason = f"{rise}, {but}: repeat it, or go one step higher"
         return Inconclusive((*flawed.values(), reason), below.load)
     above = {step: flaw for step, flaw in flawed.items() if step.load > top.load}

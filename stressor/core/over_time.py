@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from stressor import wire
 from stressor.core.validity import LEAST_SHARE
+from stressor.formatting import format_number
 
 NO_SERIES = "no series; are jobs and labels called otherwise there? (--set)"
 
@@ -95,7 +96,7 @@ def grid(span: Span, step_s: float, looks_back_s: float) -> Grid:
     from_unix_s = span.from_unix_s + looks_back_s
     if from_unix_s > span.to_unix_s:
         raise ValueError(
-            f"it looks back {looks_back_s:g} s, and there are {span.length_s:.0f} s: "
+            f"it looks back {format_number(looks_back_s)} s, and there are {span.length_s:.0f} s: "
             "what was before would count, too"
         )
     if not step_s:

@@ -10,6 +10,7 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor import wire
+from stressor.formatting import format_number
 
 LOW_RATIO = 0.45
 """Half-way between what was measured with all offloads (0.70 and 0.88 of the underlay) and without
@@ -145,7 +146,8 @@ def attribute(
     most = overlay.most_bps / underlay.least_bps
     share = overlay.median_bps / underlay.median_bps
     said = (
-        f"overlay {overlay.median_bps / _GBIT:.3g} Gbit/s of {underlay.median_bps / _GBIT:.3g}:"
+        f"overlay {format_number(overlay.median_bps / _GBIT, 3)} Gbit/s"
+        f" of {format_number(underlay.median_bps / _GBIT, 3)}:"
         f" {share:.2f} of the underlay ({least:.2f} to {most:.2f})"
     )
     if most >= 1.0:
@@ -162,7 +164,11 @@ def _limits(end: End, overlay: Throughput) -> Iterator[str]:
     for one in end.traffic.held if end.traffic else ():
         near = one.rate_bps is None or overlay.most_bps >= AT_LIMIT * one.rate_bps
         if one.kind in SHAPERS and one.overlimits > 0 and near:
-            rate = "" if one.rate_bps is None else f" at {one.rate_bps / _GBIT:.3g} Gbit/s"
+            rate = (
+                ""
+                if one.rate_bps is None
+                else f" at {format_number(one.rate_bps / _GBIT, 3)} Gbit/s"
+            )
             did = f"held packets {one.overlimits} times and dropped {one.drops}"
             yield f"{end.host}: {one.kind} on {one.device}{rate} {did}"
 

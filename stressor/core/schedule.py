@@ -9,6 +9,7 @@ from types import MappingProxyType
 from stressor.core import arms, leadership
 from stressor.core.quorum import etcd_hosts
 from stressor.core.stopping import BUDGET_S
+from stressor.formatting import format_number
 from stressor.model import (
     Gate,
     GateAction,
@@ -157,8 +158,9 @@ def late_flaws(plan: Plan, max_duration_s: float | None) -> tuple[str, ...]:
         return ()
     over_s = plan.deadline_s - max_duration_s
     return (
-        f"the worst-case end is {plan.deadline_s:g} s after the start, --max-duration allows "
-        f"{max_duration_s:g} s: {over_s:g} s too late; choose fewer --phases or shorter deadlines",
+        f"the worst-case end is {format_number(plan.deadline_s)} s after the start,"
+        f" --max-duration allows {format_number(max_duration_s)} s:"
+        f" {format_number(over_s)} s too late; choose fewer --phases or shorter deadlines",
     )
 
 

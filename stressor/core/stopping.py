@@ -14,6 +14,7 @@ from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage, Stop
 from stressor.core.verdict import exit_code, merge, refusal_code, stop_code
 from stressor.errors import ExitCode
+from stressor.formatting import format_number
 from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
 
 Decision = tuple[RunState, tuple[fx.Effect, ...]]
@@ -228,8 +229,8 @@ def _describe(breach: Breach, at_s: float) -> str:
     gate = breach.gate
     if breach.value is None:
         return f"{gate.signal} at {breach.source}: no good value for {at_s - breach.since_s:.1f} s"
-    held = f" for {gate.hold_s:g} s" if gate.hold_s else ""
+    held = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
     return (
-        f"{gate.signal} at {breach.source} is {breach.value:g}, {gate.comparison} "
-        f"the limit of {gate.limit:g}{held}"
+        f"{gate.signal} at {breach.source} is {format_number(breach.value)}, {gate.comparison} "
+        f"the limit of {format_number(gate.limit)}{held}"
     )

@@ -12,6 +12,7 @@ from statistics import fmean, pstdev
 from types import MappingProxyType
 
 from stressor import wire
+from stressor.formatting import format_duration
 
 PERF_S = 60.0
 """How long it writes, whatever the load."""
@@ -93,8 +94,8 @@ def shortfalls(found: Measured) -> tuple[str, ...]:
     if found.slowest_s is not None and found.slowest_s > MOST_SLOWEST_S:
         lines.append(f"the slowest took {found.slowest_s:.2f} s, {MOST_SLOWEST_S:g} s is the most")
     if found.stddev_s is not None and found.stddev_s > MOST_STDDEV_S:
-        text = f"standard deviation {1000 * found.stddev_s:.0f} ms"
-        lines.append(f"{text}, {1000 * MOST_STDDEV_S:.0f} ms is the most")
+        text = f"standard deviation {format_duration(found.stddev_s)}"
+        lines.append(f"{text}, {format_duration(MOST_STDDEV_S)} is the most")
     return tuple(lines)
 
 
@@ -132,7 +133,9 @@ def client_limit(load: str, timed: Timed) -> str:
         return ""
     if timed.writes_s and any(timed.echoes_s) and shortfalls(_at_best(load, timed)):
         return ""
-    way = f"took up to {1000 * max(timed.echoes_s):.0f} ms" if timed.echoes_s else "was not timed"
+    way = (
+        f"took up to {format_duration(max(timed.echoes_s))}" if timed.echoes_s else "was not timed"
+    )
     return f"this machine or the SSH hop may have been the limit: {'; '.join(lines)}; the hop {way}"
 
 

@@ -19,6 +19,7 @@ from stressor.core.write_capacity import (
 from stressor.findings import etcd_room
 from stressor.findings.order import step_reasons, worst_first
 from stressor.findings.readiness import Readiness, readiness
+from stressor.formatting import format_duration
 from stressor.model import Verdict
 
 SLOW_FLUSH_S = 0.010
@@ -101,8 +102,8 @@ def _binds(phase: PhaseEvidence, short: Sequence[StepEvidence]) -> str:
         return ""
     host, mean_s = max(flushes, key=lambda one: one[1])
     if mean_s < SLOW_FLUSH_S:
-        return f"{_NOT_DISK}: a flush takes {1000 * mean_s:.0f} ms on {host}"
-    return f"etcd's disk: a flush takes {1000 * mean_s:.0f} ms on {host}"
+        return f"{_NOT_DISK}: a flush takes {format_duration(mean_s)} on {host}"
+    return f"etcd's disk: a flush takes {format_duration(mean_s)} on {host}"
 
 
 def _flushes(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, float]]:
@@ -171,7 +172,10 @@ def _own_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
     timed = [one.metrics for step in steps for one in step.results if "hop_mean_s" in one.metrics]
     if timed:
         mean_s, most_s = (max(one[n] for one in timed) for n in ("hop_mean_s", "hop_slowest_s"))
-        text += f", which took {1000 * mean_s:.0f} ms on average and {1000 * most_s:.0f} ms at most"
+        text += (
+            f", which took {format_duration(mean_s)} on average"
+            f" and {format_duration(most_s)} at most"
+        )
     yield Finding(Verdict.PASS, text)
 
 

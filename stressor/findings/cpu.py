@@ -22,6 +22,7 @@ from stressor.core.knee import (
 )
 from stressor.core.validity import flaws, leaders, moved, silence
 from stressor.findings import afterwards, by_verb, led_turns, plain, turns
+from stressor.formatting import format_number
 from stressor.literals import share
 from stressor.model import Verdict
 
@@ -64,8 +65,10 @@ class Cores:
         return self.had is not None and self.had < LEAST_CPU * self.asked
 
     def __str__(self) -> str:
-        had = "?" if self.had is None else f"{self.had:.2g}"
-        return f"the load had {had} of the {self.asked:.2g} cores asked for on each node"
+        had = "?" if self.had is None else format_number(self.had, 2)
+        return (
+            f"the load had {had} of the {format_number(self.asked, 2)} cores asked for on each node"
+        )
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
@@ -131,7 +134,7 @@ def _ramp(phase: PhaseEvidence) -> PhaseResult:
 
 
 def _named(load: float) -> str:
-    return f"{load:.2g} busy cores a node"
+    return f"{format_number(load, 2)} busy cores a node"
 
 
 def _void(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
@@ -209,14 +212,15 @@ def _measured(answer: Answer) -> str:
     match answer:
         case Knee():
             return (
-                f"API {answer.ratio:.1f} times slower from {answer.load:.2g} busy cores a node on"
+                f"API {answer.ratio:.1f} times slower from"
+                f" {format_number(answer.load, 2)} busy cores a node on"
             )
         case NoKnee():
-            return f"no knee up to {answer.up_to:.2g} busy cores a node"
+            return f"no knee up to {format_number(answer.up_to, 2)} busy cores a node"
         case Inconclusive(calm_to=None):
             return "knee: inconclusive"
         case Inconclusive():
-            return f"knee: inconclusive above {answer.calm_to:.2g} busy cores a node"
+            return f"knee: inconclusive above {format_number(answer.calm_to, 2)} busy cores a node"
 
 
 def _confidence(phase: PhaseEvidence) -> str:
@@ -281,6 +285,7 @@ def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> F
     typical = {host: median(values) for host, values in known.items() if values}
     host = max(typical, key=lambda one: typical[one]) if typical else found[0].source
     expected = sum(int(window.length_s / found[0].period_s) for window in windows)
+    # The name is the key of a series in the history, so its format must not change.
     name = f"at {load:.2g} cores: {name}"
     return Figure(name, typical.get(host), by.format(host), len(known[host]), expected)
 
@@ -288,9 +293,14 @@ def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> F
 def _borne(phase: PhaseEvidence, server: str, answer: Answer) -> Iterator[Finding]:
     if not isinstance(answer, Knee):
         return
-    calm = f"{answer.calm_to:.2g} were borne" if answer.calm_to else "less was not tried"
+    calm = (
+        f"{format_number(answer.calm_to, 2)} were borne" if answer.calm_to else "less was not tried"
+    )
     times = f"waits {answer.ratio:.1f} times as long"
-    text = f"from {answer.load:.2g} busy cores a node on, a client of {server} {times}; {calm}"
+    text = (
+        f"from {format_number(answer.load, 2)} busy cores a node on,"
+        f" a client of {server} {times}; {calm}"
+    )
     nodes = ", ".join(phase.steps[0].nodes)
     advice = f"keep what pods may use on {nodes} below that: CPU limits, a quota or a taint"
     yield Finding(Verdict.PASS, text, advice)

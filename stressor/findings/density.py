@@ -23,6 +23,7 @@ from stressor.core.startups import (
 from stressor.core.validity import moved
 from stressor.core.verdict import merge
 from stressor.findings.readiness import readiness
+from stressor.formatting import format_number
 from stressor.model import Verdict
 
 LIMIT_S = 5.0
@@ -217,7 +218,7 @@ def _reported_late(burst: _Burst) -> Iterator[Finding]:
 def _measured(legs: tuple[_Judged, ...], rate_per_s: float | None) -> str:
     cells = [f"{one.leg.name} p50 {_seconds(one.leg.quantile(0.5))}" for one in legs]
     if rate_per_s is not None:
-        cells.append(f"{rate_per_s:.2g} pods/s a node")
+        cells.append(f"{format_number(rate_per_s, 2)} pods/s a node")
     return ", ".join(cells)
 
 

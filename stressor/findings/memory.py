@@ -15,6 +15,7 @@ from stressor.core.validity import flaws, silence
 from stressor.core.verdict import merge
 from stressor.findings import afterwards
 from stressor.findings.order import step_reasons, worst_first
+from stressor.formatting import format_number
 from stressor.model import Verdict
 
 SIGNAL = "apiserver_readyz_s"
@@ -110,7 +111,10 @@ def _speed(phase: PhaseEvidence, series: Series, steps: Sequence[StepEvidence]) 
     slow = ""
     if isinstance(found, Knee):
         held = f"while {_size(found.load)} are held"
-        slow = f"a client of {series.source} waits {found.ratio:.2g} times as long {held}"
+        slow = (
+            f"a client of {series.source} waits"
+            f" {format_number(found.ratio, 2)} times as long {held}"
+        )
     return _Speed(series.source, slow, doubts, found.ratio)
 
 
@@ -137,7 +141,10 @@ def _not_back(phase: PhaseEvidence, series: Series, last: StepEvidence) -> Itera
     if found.state is Return.NOT_BACK:
         # As in a CPU phase: nobody can tell what the load has damaged from what came meanwhile.
         end_s = phase.after.to_s - last.held.to_s
-        still = f"answers take {found.ratio:.2g} times as long {end_s:.0f} s after the load"
+        still = (
+            f"answers take {format_number(found.ratio, 2)} times"
+            f" as long {end_s:.0f} s after the load"
+        )
         yield f"{still}: it was damaged, or something else slows it"
     elif found.state is Return.UNKNOWN:
         doubt = f"whether it is itself again afterwards is not known: {found.why}"
@@ -233,4 +240,4 @@ def _setups(phase: PhaseEvidence) -> Iterator[Finding]:
 
 def _size(size_bytes: float) -> str:
     unit, word = (_GIB, "GiB") if size_bytes >= _GIB else (_MIB, "MiB")
-    return f"{size_bytes / unit:.3g} {word}"
+    return f"{format_number(size_bytes / unit, 3)} {word}"

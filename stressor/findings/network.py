@@ -19,6 +19,7 @@ from stressor.core.validity import flaws
 from stressor.core.verdict import merge
 from stressor.findings.network_facts import told
 from stressor.findings.order import step_reasons, worst_first
+from stressor.formatting import format_number
 from stressor.model import Verdict
 
 LEAST_PAIRS = 2
@@ -211,10 +212,12 @@ def _share(cost: Cost) -> float:
 def _measured(legs: Sequence[Leg], worst: Cost | None) -> str:
     """The worst leg where pods and nodes were compared, else the fastest one."""
     if worst is not None and (below := worst.leg.throughput("host")) is not None:
-        nodes = f"{below.median_bps / _GBIT:.3g} Gbit/s"
+        nodes = f"{format_number(below.median_bps / _GBIT, 3)} Gbit/s"
         return f"pods reach {_share(worst):.0%} of their nodes' {nodes}"
     fastest = _fastest(legs)
-    return "nothing" if fastest is None else f"{fastest.median_bps / _GBIT:.3g} Gbit/s"
+    return (
+        "nothing" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
+    )
 
 
 def _binds(worst: Cost | None) -> str:
@@ -269,7 +272,8 @@ def _streams(legs: Sequence[Leg]) -> Iterator[Finding]:
     if other.median_bps < NO_MORE * one.median_bps:
         text = (
             f"{many.streams} streams between pods carry no more than {few.streams}:"
-            f" {other.median_bps / _GBIT:.3g} and {one.median_bps / _GBIT:.3g} Gbit/s;"
+            f" {format_number(other.median_bps / _GBIT, 3)} and"
+            f" {format_number(one.median_bps / _GBIT, 3)} Gbit/s;"
             " each packet costs, not the connection"
         )
         yield Finding(Verdict.PASS, text)

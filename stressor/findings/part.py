@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from stressor.core.findings import Figure, Finding
+from stressor.formatting import format_duration, format_number
 from stressor.model import Verdict
 
 
@@ -24,9 +25,9 @@ class Part:
 
 def span(time_s: float) -> str:
     """A latency in words: `43 ms`, `1.26 s`."""
-    return f"{time_s:.3g} s" if time_s >= 1 else f"{time_s * 1000:.3g} ms"
+    return format_duration(time_s)
 
 
 def rate(per_s: float) -> str:
     """How many a second, without digits that nobody measured: `23`, `1900`, `0.8`."""
-    return f"{per_s:.2g}" if per_s < 10 else f"{float(f'{per_s:.2g}'):.0f}"
+    return format_number(per_s, 2) if per_s < 10 else f"{float(f'{per_s:.2g}'):.0f}"

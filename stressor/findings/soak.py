@@ -21,6 +21,7 @@ from stressor.findings.drift import Drift, drift, thirds
 from stressor.findings.order import step_reasons, worst_first
 from stressor.findings.part import span
 from stressor.findings.readiness import Readiness, readiness, restarted
+from stressor.formatting import format_number
 from stressor.model import Verdict
 
 CLIENT, FSYNC = "apiserver_readyz_s", "etcd_wal_fsync_mean_s"
@@ -145,7 +146,10 @@ def _why(found: Drift) -> str:
     if found.ratio is None:
         return found.why
     low, high = found.ratio.low, found.ratio.high
-    return f"{low:.2g} to {high:.2g} times as long in the end; a longer `hold` tells more"
+    return (
+        f"{format_number(low, 2)} to {format_number(high, 2)} times"
+        " as long in the end; a longer `hold` tells more"
+    )
 
 
 def _gaps(phase: PhaseEvidence) -> bool:
@@ -180,9 +184,10 @@ def _times(one: _Crept) -> str:
     ratio, first, last = one.drift.ratio, one.drift.first, one.drift.last
     if ratio is None or first is None or last is None:
         return one.what
-    sure = f"{ratio.low:.2g} to {ratio.high:.2g}"
+    sure = f"{format_number(ratio.low, 2)} to {format_number(ratio.high, 2)}"
     return (
-        f"{one.what} took {ratio.ratio:.2g} times as long in the last third as in the first "
+        f"{one.what} took {format_number(ratio.ratio, 2)} times"
+        " as long in the last third as in the first "
         f"({sure}; {span(first)}, then {span(last)})"
     )
 

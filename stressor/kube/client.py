@@ -21,6 +21,7 @@ from urllib3.exceptions import HTTPError
 
 from stressor import USER_AGENT
 from stressor.errors import KubeError
+from stressor.formatting import format_number
 from stressor.kube.base import Kube
 from stressor.kube.login import Login
 from stressor.kube.transport import Request, Response
@@ -90,11 +91,15 @@ class PoolTransport:
         try:
             answer = answers.get(timeout=deadline_s)
         except queue.Empty as error:
-            raise KubeError(f"{request}: no answer within {deadline_s:.3g} s") from error
+            raise KubeError(
+                f"{request}: no answer within {format_number(deadline_s, 3)} s"
+            ) from error
         if isinstance(answer, Response):
             return answer
         if isinstance(answer, HTTPError | OSError):
-            raise KubeError(f"{request}: {answer} (deadline {deadline_s:.3g} s)") from answer
+            raise KubeError(
+                f"{request}: {answer} (deadline {format_number(deadline_s, 3)} s)"
+            ) from answer
         raise answer
 
     def _ask(self, request: Request, deadline_s: float) -> Response:

@@ -13,6 +13,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from stressor.errors import RemoteError
+from stressor.formatting import format_number
 from stressor.remote.deadline import Attempt, Deadline, Overrun
 from stressor.remote.http import HttpAnswer, HttpError, bearer, delete, get, is_word, post
 from stressor.remote.streams import SocketStream
@@ -76,7 +77,9 @@ class Web:
         try:
             return Attempt(lambda: self._exchange(verb, what, deadline)).wait(deadline)
         except (Overrun, TimeoutError) as error:
-            raise RemoteError(f"{self.name} has not answered within {deadline_s:.3g} s") from error
+            raise RemoteError(
+                f"{self.name} has not answered within {format_number(deadline_s, 3)} s"
+            ) from error
         except ssl.SSLCertVerificationError as error:
             why = error.verify_message.replace(f"'{self.address.host}'", "its address")
             raise NotTrusted(f"{self.name} is not trusted: {why}") from error

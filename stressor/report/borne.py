@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from stressor.core.findings import PhaseResult
 from stressor.core.levels import CPU, CPU_SHARE, MEMORY, Borne
 from stressor.findings import cpu
+from stressor.formatting import format_number
 from stressor.literals import size_bytes
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact
@@ -42,8 +43,11 @@ def _cores(phase: PhaseResult) -> _Told:
         top = cpu.no_knee_up_to(phase)
         if top is None:
             return None, "its highest load is not known"
-        return CPU_SHARE * top, f"{CPU_SHARE:.0%} of {top:.2g} busy cores a node, with no knee"
-    at = f"the knee at {knee.value:.2g} busy cores a node"
+        return (
+            CPU_SHARE * top,
+            f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores a node, with no knee",
+        )
+    at = f"the knee at {format_number(knee.value, 2)} busy cores a node"
     if knee.low and knee.low < CPU_SHARE * knee.value:
         return knee.low, f"the highest step below {at}"
     return CPU_SHARE * knee.value, f"{CPU_SHARE:.0%} of {at}"

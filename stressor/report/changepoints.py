@@ -239,7 +239,8 @@ def word(change: Change) -> str:
 def delta(change: Change) -> str:
     """In percent of the level before; where that says nothing, in the metric's unit."""
     if change.ratio is None or change.ratio > MOST_TIMES:
-        return f"{change.after - change.before:+.4g}"
+        difference = change.after - change.before
+        return f"{'+' if difference >= 0 else ''}{number(difference)}"
     return f"{100 * (change.ratio - 1):+.1f}%"
 
 

@@ -8,6 +8,8 @@ import shlex
 import textwrap
 from datetime import UTC, datetime
 
+from stressor.formatting import format_number
+
 WIDTH = 80
 RULE = "-" * 62
 _LETTERS, _LETTERS_FROM = "kMGT", 99999.5
@@ -49,9 +51,11 @@ def _wrapped(text: str, first: str, rest: str) -> list[str]:
 def number(value: float | None) -> str:
     """Four digits at most, or a whole number; `?` for unknown, which is never a zero (I4). From a
     hundred thousand on it ends in k, M, G or T: thousands, millions and so on."""
-    told = "?" if value is None else f"{value:.4g}"
-    if value is None or "e+" not in told:
-        return told
+    if value is None:
+        return "?"
+    told = f"{value:.4g}"
+    if "e+" not in told:
+        return format_number(value, 4)
     if abs(value) < _LETTERS_FROM:
         return f"{value:.0f}"
     digits, _, exponent = told.partition("e+")

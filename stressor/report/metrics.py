@@ -6,11 +6,13 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.core.over_time import Figures, Measured, Span
 from stressor.errors import ExitCode
+from stressor.formatting import format_number
 from stressor.report.document import document
 from stressor.report.lines import RULE, ascii_only, item, moment, number, observed, row
 
 SHOWN = 10
 """Series of one query in a text: a cluster may have thousands. JSON has all."""
+_SMALL_UNITS = ((1e6, "u"), (1e9, "n"))
 _NAME, _CELL = 28, 8
 _HEAD = f"{'':<{_NAME}}" + "".join(f" {name:>{_CELL}}" for name in ("mean", "p50", "p99", "max"))
 
@@ -128,9 +130,11 @@ def _row(name: str, series: Figures, expected: int) -> Iterator[str]:
 
 
 def _cell(value: float) -> str:
-    """Two digits where four of them, a sign and an exponent take too much room."""
-    told = number(value)
-    return told if len(told) <= _CELL else f"{value:.2g}"
+    """Where four digits do not fit a cell, show two; then millionths (`u`) or billionths (`n`)."""
+    rounded = float(f"{value:.2g}")
+    scaled = (f"{format_number(rounded * scale, 2)}{unit}" for scale, unit in _SMALL_UNITS)
+    choices = (number(value), number(rounded), *(scaled if abs(value) < 1 else ()))
+    return next((text for text in choices if len(text) <= _CELL), f"{value:.2g}")
 
 
 def _told(label: str, texts: Mapping[str, Sequence[str]]) -> Iterator[str]:

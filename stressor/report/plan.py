@@ -13,6 +13,7 @@ from stressor.core.nodes import is_node
 from stressor.core.schedule import step_ends_s
 from stressor.core.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.errors import ExitCode
+from stressor.formatting import format_number
 from stressor.journal import encode
 from stressor.kube.verbs import LOCK_NAMESPACE
 from stressor.model import (
@@ -109,7 +110,7 @@ def _lines(outlook: Outlook) -> Iterator[str]:
     yield from row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({outlook.source})")
     yield from row("image", plan.image)
     yield from row("guarded", ", ".join(plan.guarded))
-    yield from row("baseline", f"{plan.baseline_s:g} s watched without load")
+    yield from row("baseline", f"{format_number(plan.baseline_s)} s watched without load")
     for step, end_s in zip(plan.steps, step_ends_s(plan.baseline_s, plan.steps), strict=True):
         first = next(one for one in plan.steps if replace(one, index=step.index) == step)
         if first is step:
@@ -192,8 +193,9 @@ def _step(outlook: Outlook, step: Step, end_s: float) -> Iterator[str]:
     if needs.server:
         yield from item(f"{step.nodes[0]} serves it as {PEER}: {' '.join(needs.server)}")
     yield from item(
-        f"for: {step.warm_up_s:g} s warm-up, {step.hold_s:g} s hold, {step.cool_down_s:g} s "
-        f"cool-down; ends by its own clocks {step.deadline_s:g} s after its start"
+        f"for: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold,"
+        f" {format_number(step.cool_down_s)} s "
+        f"cool-down; ends by its own clocks {format_number(step.deadline_s)} s after its start"
     )
     yield from item(f"worst case: its load is gone {_span(end_s)} after the run's start")
     yield from without_pod(step) if needs.on_host else _pod(needs, kind.touches_storage)
@@ -223,13 +225,16 @@ def _pod(needs: Needs, touches_storage: bool) -> Iterator[str]:
 
 def _ceiling(needs: Needs) -> str:
     return (
-        f"at most {needs.cpu_limit_cores:g} CPU, {_mib(needs.memory_limit_bytes)} "
+        f"at most {format_number(needs.cpu_limit_cores)} CPU, {_mib(needs.memory_limit_bytes)} "
         f"of memory, {_mib(needs.scratch_bytes)} of scratch"
     )
 
 
 def _request(needs: Needs) -> str:
-    return f"{needs.cpu_request_cores:g} CPU, {_mib(needs.memory_request_bytes)} of memory"
+    return (
+        f"{format_number(needs.cpu_request_cores)} CPU,"
+        f" {_mib(needs.memory_request_bytes)} of memory"
+    )
 
 
 def _io(needs: Needs, touches_storage: bool) -> str:
@@ -264,8 +269,8 @@ def _volumes(needs: Needs) -> str:
 
 def _gate(gate: Gate) -> str:
     sign = ">" if gate.comparison is Comparison.ABOVE else "<"
-    held = f" for {gate.hold_s:g} s" if gate.hold_s else ""
-    window = f" within {gate.window_s:g} s" if gate.window_s else ""
+    held = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
+    window = f" within {format_number(gate.window_s)} s" if gate.window_s else ""
     return f"{gate.signal} {sign} {number(gate.limit)}{held}{window}"
 
 
@@ -310,7 +315,8 @@ def _guards(outlook: Outlook) -> Iterator[str]:
     yield from row(
         "GUARDS",
         "one on each of these hosts, armed before any load. It kills the load on its own at the "
-        f"end of its channel, after {outlook.plan.beat_timeout_s:g} s without a beat, at the "
+        f"end of its channel, after {format_number(outlook.plan.beat_timeout_s)} s"
+        " without a beat, at the "
         "worst-case end, and where somebody else aborted",
     )
     for limit in outlook.plan.limits:
@@ -399,8 +405,8 @@ def _mib(size_bytes: int) -> str:
 def _span(span_s: float) -> str:
     """Seconds, and hours and minutes beside them where that is easier to read."""
     if span_s < 120:
-        return f"{span_s:g} s"
+        return f"{format_number(span_s)} s"
     minutes, seconds = divmod(math.ceil(span_s), 60)
     hours, minutes = divmod(minutes, 60)
     long = f"{hours}h{minutes:02}m" if hours else f"{minutes}m{seconds:02}s"
-    return f"{span_s:g} s ({long})"
+    return f"{format_number(span_s)} s ({long})"

@@ -7,6 +7,7 @@ from stressor import wire
 from stressor.core.psi_cost import FULL_BYTES, METRICS, Cost, Estimate, Reported
 from stressor.core.psi_status import ENABLE, Says, Status
 from stressor.errors import ExitCode
+from stressor.formatting import format_number
 from stressor.report.document import document
 from stressor.report.lines import RULE, ascii_only, folded, item, row
 
@@ -126,8 +127,8 @@ def size(size_bytes: int | None) -> str:
         return "?"
     for unit, name in ((1e9, "GB"), (1e6, "MB")):
         if size_bytes >= 0.9995 * unit:
-            return f"{size_bytes / unit:.3g} {name}"
-    return f"{size_bytes / 1e3:.3g} kB"
+            return f"{format_number(size_bytes / unit, 3)} {name}"
+    return f"{format_number(size_bytes / 1e3, 3)} kB"
 
 
 def _series(counts: Counts) -> Iterator[str]:

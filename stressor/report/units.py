@@ -2,6 +2,7 @@
 
 import math
 
+from stressor.formatting import format_duration, format_number
 from stressor.report.lines import number
 
 
@@ -10,9 +11,9 @@ def shown(name: str, value: float | None) -> str:
     if value is None:
         return "?"
     if name.endswith("_ratio"):
-        return f"{value * 100:.3g} %"
+        return f"{format_number(value * 100, 3)} %"
     if name.endswith("_s") and not name.endswith("_per_s"):
-        return f"{value * 1000:.3g} ms" if abs(value) < 0.9995 else f"{number(round(value, 2))} s"
+        return format_duration(value) if abs(value) < 0.9995 else f"{number(round(value, 2))} s"
     return number(value)
 
 

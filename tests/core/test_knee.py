@@ -107,7 +107,7 @@ def test_the_multiple_itself_is_calm() -> None:
         (ramp(1), "the ramp has one load only"),
         (ramp(1, 2.6, 1, 1), "latency fell from 2.6 to 1 times the baseline's while load grew"),
         (ramp(1, 1, 3, 3, 1.1), "latency fell from 3 to 1.1 times the baseline's while load grew"),
-        ([*ramp(1, 1, 1), *ramp(2)], "the baseline itself went from 0.1 s to 0.2 s"),
+        ([*ramp(1, 1, 1), *ramp(2)], "the baseline itself went from 100 ms to 200 ms"),
         (ramp(1, 1, 1, samples=LEAST_SAMPLES - 1), "load 0: 4 samples are too few: 5 are needed"),
     ],
 )

@@ -43,7 +43,7 @@ def test_figures_and_what_stands_behind_them() -> None:
 
 def test_small_numbers_stay_apart() -> None:
     found = lines(measured("x", [series(-1.2345e-5, n=1200)], n=1200))
-    assert found[4].split() == ["x", *["-1.2e-05"] * 4, "1200", "of", "1200"]
+    assert found[4].split() == ["x", *["-12u"] * 4, "1200", "of", "1200"]
 
 
 def test_series_are_told_by_the_labels_in_which_they_differ() -> None:
