@@ -374,6 +374,7 @@ def _host(data: dict[str, object]) -> Host:
             "fence": tuple(str(word) for word in _list(kept.get("fence", []))),
             "fence_check": tuple(str(word) for word in _list(kept.get("fence_check", []))),
             "ceph_pools": tuple(str(pool) for pool in _list(kept.get("ceph_pools", []))),
+            "ceph_secondary_pools": tuple(map(str, _list(kept.get("ceph_secondary_pools", [])))),
         },
     )
     _check_addresses(host.name, host.routes)

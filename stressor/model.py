@@ -56,6 +56,7 @@ class Route:
     "name routes roles become transport etcd_metrics_url etcd_data_dir scratch_dir apiserver_url",
     "fence hypervisor fence_check ceph_pools openstack_server openstack_cloud protected",
     "no_etcd_reason?",
+    "ceph_secondary_pools?",
 )
 @dataclass(frozen=True, slots=True)
 class Host:
@@ -68,6 +69,7 @@ class Host:
     `openstack_cloud`, an entry of the operator's clouds.yaml. `protected`: its inventory forbids
     changes; said by each host, because hosts are all that an emergency knows of an inventory.
     `no_etcd_reason` is the operator's statement that the host runs no etcd; preflight verifies it.
+    `ceph_secondary_pools` hold only parent images or metadata of its disks.
     """
 
     name: str
@@ -87,6 +89,7 @@ class Host:
     openstack_cloud: str | None = None
     protected: bool = False
     no_etcd_reason: str | None = None
+    ceph_secondary_pools: tuple[str, ...] = ()
 
 
 @wire.names(

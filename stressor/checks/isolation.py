@@ -7,8 +7,8 @@ pairs of hosts with one cause share a line, for twelve lines that say the same a
 from collections.abc import Iterator, Sequence
 
 from stressor.checks.base import Finding, Level
+from stressor.core.placement import FAILED_QUERY_HINT, Isolation, bystander_flaws
 from stressor.core.placement import Finding as Pair
-from stressor.core.placement import Isolation, bystander_flaws
 from stressor.model import Inventory
 
 NAME = "storage"
@@ -47,6 +47,8 @@ def _causes(
         if inventory.disposable:
             text = f"{text}; allowed: disposable: true"
             yield Finding(NAME, "", Level.WARN, text, remedy, unknown)
+        elif any(pair.query_failed for pair in own):
+            yield Finding(NAME, "", forbids, text, FAILED_QUERY_HINT, unknown)
         elif unknown and unknown_reason:
             yield Finding(NAME, "", Level.WARN, f"{text}; allowed: {unknown_reason}", remedy, True)
         else:

@@ -10,7 +10,7 @@ from stressor.cli.clusters import open_cluster
 from stressor.cli.planning import storage_kinds
 from stressor.core import backing, placement
 from stressor.engine import backing as storage
-from stressor.engine.storage import mounts
+from stressor.engine.storage import read_etcd_mounts, read_load_mounts
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Role, Suite
@@ -58,8 +58,8 @@ def ask(
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
         behind = pool.submit(_storage, load, inventory)
         pairs = backing.compare(
-            mounts(_kubelet(load), inventory.hosts, connect),
-            mounts(placement.etcd_places(inventory), inventory.hosts, connect),
+            read_load_mounts(_kubelet(load), inventory.hosts, connect),
+            read_etcd_mounts(placement.etcd_places(inventory), inventory.hosts, connect),
             behind.result(),
         )
     judgement = placement.judge(pairs, inventory, unknown_reason=unknown_reason)
@@ -96,9 +96,10 @@ def _storage(load: tuple[placement.Place, ...], inventory: Inventory) -> backing
         return storage.ask(asked, {})
     try:
         return storage.ask(asked, volumes(classes, open_cluster(inventory)))
-    except (ConfigError, KubeError):
-        silent = backing.Backing(missing="the API did not say where volumes of the class are")
-        return replace(storage.ask(asked, {}), classes=dict.fromkeys(classes, silent))
+    except (ConfigError, KubeError) as error:
+        gap = f"the Kubernetes API did not list StorageClasses and PersistentVolumes: {error}"
+        failed = backing.Backing(gap=gap, query_failed=True)
+        return replace(storage.ask(asked, {}), classes=dict.fromkeys(classes, failed))
 
 
 def _kubelet(places: tuple[placement.Place, ...]) -> Iterator[placement.Place]:

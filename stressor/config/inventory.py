@@ -12,7 +12,7 @@ from pathlib import Path
 
 from stressor.config import routes
 from stressor.config.ansible import Groups, Variable, read_groups
-from stressor.config.routes import HOST_VARIABLES
+from stressor.config.routes import HOST_VARIABLES, CephPools
 from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, Reader, address, plain, told
 from stressor.config.yamlfile import Mistake, did_you_mean, read_yaml, refuse
 from stressor.model import Host, Inventory, Role, Route, Transport
@@ -98,7 +98,8 @@ class _Reading:
             found["ansible_host"] = self._own_address(name, mistakes)
         transport = found.get("stressor_transport", Transport.PARAMIKO)
         fence, check = found.get("stressor_fence", ()), found.get("stressor_fence_check", ())
-        pools = found.get("stressor_ceph_pools", ())
+        declared = found.get("stressor_ceph_pools")
+        pools = declared if isinstance(declared, CephPools) else CephPools()
         return Host(
             name=name,
             routes=self._routes(found),
@@ -112,7 +113,8 @@ class _Reading:
             fence=fence if isinstance(fence, tuple) else (),
             hypervisor=_text(found.get("stressor_hypervisor")),
             fence_check=check if isinstance(check, tuple) else (),
-            ceph_pools=pools if isinstance(pools, tuple) else (),
+            ceph_pools=pools.data,
+            ceph_secondary_pools=pools.secondary,
             openstack_server=_text(found.get("stressor_openstack_server")),
             openstack_cloud=_text(found.get("stressor_openstack_cloud")),
             no_etcd_reason=_text(found.get("stressor_etcd_none")),

@@ -54,6 +54,14 @@ class Way:
     jumps: tuple[Hop, ...] | None
 
 
+@dataclass(frozen=True, slots=True)
+class CephPools:
+    """`stressor_ceph_pools`: the pools that take writes, and those of parents and metadata."""
+
+    data: tuple[str, ...] = ()
+    secondary: tuple[str, ...] = ()
+
+
 def ways(value: object) -> tuple[Way, ...]:
     """`stressor_routes`. Raises ValueError with all mistakes."""
     return _each("route", _items(value, "{address: 10.0.1.7, user: rescue}"), _way)
@@ -74,12 +82,31 @@ def words(value: object) -> tuple[str, ...]:
     return found
 
 
-def pools(value: object) -> tuple[str, ...]:
-    """Names of Ceph pools. Raises ValueError with all mistakes."""
-    found = _each("pool", _items(value, "vms, images"), plain_name)
-    if not found:
+def pools(value: object) -> CephPools:
+    """Read a list of data pools, or a mapping with `data` and optionally `parents` and `metadata`.
+    Raises ValueError."""
+    if not isinstance(value, Mapping):
+        return CephPools(_read_pool_names(value))
+    names = dict[str, tuple[str, ...]]()
+    for key, entry in value.items():
+        if key not in ("data", "parents", "metadata"):
+            raise ValueError(f"has the unknown key `{key}`: use data, parents or metadata")
+        try:
+            names[key] = _read_pool_names(entry)
+        except ValueError as error:
+            raise Several([f"{key}: {message}" for message in told(error)]) from error
+    if "data" not in names:
+        raise ValueError(
+            "needs `data`, the pools that take writes: {data: [vms], parents: [images]}"
+        )
+    return CephPools(names["data"], (*names.get("parents", ()), *names.get("metadata", ())))
+
+
+def _read_pool_names(value: object) -> tuple[str, ...]:
+    names = _each("pool", _items(value, "vms, volumes"), plain_name)
+    if not names:
         raise ValueError("is empty: name the pools, or leave it out")
-    return found
+    return names
 
 
 def _as_list(command: str) -> str:

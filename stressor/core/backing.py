@@ -5,13 +5,13 @@ joins what the hosts said: a sharing that either of them knows of is one, and on
 two places are apart.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import product
 
 from stressor.core import osds, placement
 from stressor.core.osds import Ceph
-from stressor.core.placement import Finding, Isolation, Mount, Place
+from stressor.core.placement import Finding, Isolation, Mount, Place, Verdict
 
 OF_OTHERS = ("/rbd", "/nbd", "/loop", "/drbd", "/ublk", "/session", "/rport-", "/nvme-fabrics")
 """What stands in sysfs in the path of a device that a host made itself, or reaches over a network
@@ -21,27 +21,42 @@ FABRICS = ("tcp", "rdma", "fc", "loop")
 
 
 @dataclass(frozen=True, slots=True)
-class Backing:
-    """What the disks of a host, or the volumes of a StorageClass, stand on.
+class Disk:
+    """A disk or volume. `data_pool` is the Ceph pool that takes its writes. `store` names a set of
+    physical disks outside of Ceph's terms, such as a Cinder backend pool. Empty means unknown."""
 
-    `pools`: all Ceph pools that may take part in I/O on them; none: not known, and `missing` says
-    why. `stores`: each is one set of disks under one name, as a pool of Cinder is, and each disk is
-    in one of them; none: not known.
+    data_pool: str = ""
+    store: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Backing:
+    """The storage behind a host or a StorageClass.
+
+    `disks` are alternatives: a path is on one of them, and which one is not known.
+    `secondary_pools` hold parent images or metadata. They can rule out DISJOINT, but cannot prove
+    SHARED. `gap` says why there may be more pools, and `query_failed` that a failure is the cause.
     """
 
-    pools: frozenset[str] = frozenset()
-    stores: frozenset[str] = frozenset()
-    missing: str = ""
+    disks: tuple[Disk, ...] = ()
+    secondary_pools: frozenset[str] = frozenset()
+    gap: str = ""
+    query_failed: bool = False
+
+    @property
+    def pools(self) -> frozenset[str]:
+        """Every pool that is known to take part in I/O."""
+        return self.secondary_pools | {disk.data_pool for disk in self.disks if disk.data_pool}
 
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """All that storage was asked. A host or a class that is missing: nobody asked about it. `ceph`
-    is text where it did not say anything: why."""
+    """The answers of all storage systems. A host or class is absent, and `ceph` is None, if the
+    inventory does not say where to query it."""
 
     hosts: Mapping[str, Backing] = field(default_factory=dict)
     classes: Mapping[str, Backing] = field(default_factory=dict)
-    ceph: Ceph | str = "stressor_ceph_conf is not set"
+    ceph: Ceph | None = None
 
     def behind(self, place: Place) -> Backing | None:
         """What is known of `place`."""
@@ -50,50 +65,105 @@ class Storage:
         return self.hosts.get(place.host)
 
 
+def merge_backings(parts: Iterable[Backing]) -> Backing:
+    """Combine alternatives. Of several gaps, that of a failed query is reported."""
+    parts = tuple(parts)
+    gaps = sorted((part for part in parts if part.gap), key=lambda part: not part.query_failed)
+    return Backing(
+        tuple(dict.fromkeys(disk for part in parts for disk in part.disks)),
+        frozenset().union(*(part.secondary_pools for part in parts)),
+        gaps[0].gap if gaps else "",
+        any(part.query_failed for part in parts),
+    )
+
+
 def compare(
     load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None], storage: Storage
 ) -> tuple[Finding, ...]:
     """`placement.compare`, and what the storage says of each pair that it leaves unknown."""
+    findings = []
     pairs = product(load.items(), etcd.items())
-    return tuple(
-        _told(found, *here, *there, storage)
-        for found, (here, there) in zip(placement.compare(load, etcd), pairs, strict=True)
+    for finding, (here, there) in zip(placement.compare(load, etcd), pairs, strict=True):
+        refined = _refine_finding(finding, *here, *there, storage)
+        if (place := there[0]).discovered:
+            refined = replace(refined, why=f"{refined.why}; etcd path: {place.path}")
+        findings.append(refined)
+    return tuple(findings)
+
+
+def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict:
+    """SHARED if the writes share storage whichever disks are used. DISJOINT if nothing is missing
+    and no pool of one side can share with a pool of the other."""
+    by_pools = {
+        pair: osds.compare_pools(*pair, ceph)
+        for pair in product(sorted(load.pools), sorted(etcd.pools))
+    }
+    writes = [_compare_disks(*pair, by_pools) for pair in product(load.disks, etcd.disks)]
+    shared = [verdict for verdict in writes if verdict.isolation is Isolation.SHARED]
+    if shared and len(shared) == len(writes):
+        return shared[0]
+    gaps = [
+        Verdict(
+            Isolation.UNKNOWN, f"{side}: {backing.gap or 'none is known'}", backing.query_failed
+        )
+        for side, backing in (("the load's disks", load), ("etcd's disks", etcd))
+        if backing.gap or not backing.disks
+    ]
+    if failures := [verdict for verdict in (*gaps, *writes) if verdict.query_failed]:
+        return failures[0]
+    if shared:
+        reasons = "; or ".join(list(dict.fromkeys(verdict.why for verdict in shared))[:2])
+        return Verdict(Isolation.UNKNOWN, f"perhaps shared, depending on the disk: {reasons}")
+    for verdict in (*gaps, *writes, *by_pools.values()):
+        if verdict.isolation is Isolation.SHARED:
+            return Verdict(Isolation.UNKNOWN, f"parent images or metadata: {verdict.why}")
+        if verdict.isolation is Isolation.UNKNOWN:
+            return Verdict(Isolation.UNKNOWN, verdict.why)
+    return writes[0]
+
+
+def _compare_disks(load: Disk, etcd: Disk, by_pools: Mapping[tuple[str, str], Verdict]) -> Verdict:
+    if load.store and load.store == etcd.store:
+        return Verdict(Isolation.SHARED, f"both on {load.store}")
+    unknown = Verdict(Isolation.UNKNOWN, "the Ceph pool of a disk is not known")
+    return by_pools.get((load.data_pool, etcd.data_pool), unknown)
+
+
+def _refine_finding(
+    finding: Finding,
+    load_place: Place,
+    load_mount: Mount | None,
+    etcd_place: Place,
+    etcd_mount: Mount | None,
+    storage: Storage,
+) -> Finding:
+    if finding.isolation is not Isolation.UNKNOWN or finding.query_failed:
+        return finding
+    load, etcd = storage.behind(load_place), storage.behind(etcd_place)
+    if load is None and (etcd is None or load_place.storage_class is not None):
+        return finding
+    if load is None or etcd is None:
+        side = "the load's disks" if load is None else "etcd's disks"
+        return replace(finding, why=f"{side}: no Ceph pool is named for them (stressor_ceph_pools)")
+    if etcd_place.path is None:
+        return finding
+    verdict = compare_backings(load, etcd, storage.ceph)
+    mounts = ((load_place, load_mount), (etcd_place, etcd_mount))
+    unreadable = [_is_unreadable(*pair) for pair in mounts]
+    if doubts := [doubt for pair in mounts if (doubt := _elsewhere(*pair))]:
+        # A mount that could not be read may be on the host's own disks, where `verdict` holds.
+        refused = verdict.isolation is Isolation.SHARED or verdict.query_failed
+        return replace(finding, why=doubts[0], query_failed=refused and any(unreadable))
+    return replace(
+        finding, isolation=verdict.isolation, why=verdict.why, query_failed=verdict.query_failed
     )
 
 
-def _told(
-    found: Finding,
-    here: Place,
-    mount: Mount | None,
-    there: Place,
-    other: Mount | None,
-    storage: Storage,
-) -> Finding:
-    one, two = storage.behind(here), storage.behind(there)
-    nobody_knows = one is None and (two is None or here.storage_class is not None)
-    if found.isolation is not Isolation.UNKNOWN or nobody_knows:
-        return found
-    if doubt := _elsewhere(here, mount) or _elsewhere(there, other):
-        return replace(found, why=doubt)
-    isolation, why = _word(one or _UNASKED, two or _UNASKED, storage.ceph)
-    return replace(found, isolation=isolation, why=why)
-
-
-_UNASKED = Backing(missing="no Ceph pool is named for them (stressor_ceph_pools)")
-
-
-def _word(load: Backing, etcd: Backing, ceph: Ceph | str) -> tuple[Isolation, str]:
-    stores = load.stores | etcd.stores
-    if load.stores and etcd.stores and len(stores) == 1:
-        return Isolation.SHARED, f"both on {next(iter(stores))}"
-    for whose, backing in (("the load's disks", load), ("etcd's disks", etcd)):
-        if not backing.pools:
-            return Isolation.UNKNOWN, f"{whose}: {backing.missing}"
-    judged = osds.compare(load.pools, etcd.pools, ceph)
-    if judged.isolation is Isolation.DISJOINT and (common := load.stores & etcd.stores):
-        # Pools may be named by hand, and in part.
-        return Isolation.UNKNOWN, f"perhaps shared: both have a disk on {min(common)}"
-    return judged.isolation, judged.why
+def _is_unreadable(place: Place, mount: Mount | None) -> bool:
+    """Whether the host did not report the mount, or the disks below its block device."""
+    if place.storage_class is not None:
+        return False
+    return mount is None or (mount.source.startswith("/dev/") and not mount.below)
 
 
 def _elsewhere(place: Place, mount: Mount | None) -> str:

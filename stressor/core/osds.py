@@ -6,19 +6,17 @@ rules cannot choose a common disk, nor a common machine, are apart.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
-from itertools import product
+from dataclasses import dataclass, field
 
-from stressor.core.placement import Isolation
-from stressor.core.pulses import Judgement
+from stressor.core.placement import Isolation, Verdict
 
 NAMES_SHOWN = 6
-VIRTUAL = (
-    *("QEMU", "virtio", "VMware", "VBOX", "Msft", "MSFT", "Microsoft", "Virtual", "NUTANIX"),
-    *("Amazon", "Google", "nvme_card"),
+VIRTUAL_DISK_NAMES = (
+    *("qemu", "virtio", "vmware", "vbox", "msft", "microsoft", "virtual", "nutanix"),
+    *("amazon", "google", "nvme_card"),
 )
-"""How ids of disks begin that a hypervisor or a cloud made up: which disk is behind one, it does
-not say, and on another machine the same id is another disk."""
+"""Parts of the ids of virtual disks. They may appear anywhere in VENDOR_MODEL_SERIAL: the vendor of
+a SATA disk is `ATA`. Such an id does not identify a physical disk, and repeats across machines."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,10 +49,11 @@ class Node:
 @dataclass(frozen=True, slots=True)
 class Placed:
     """The placement groups of a pool that were reported, and the OSDs that they are on or are to
-    move to."""
+    move to. `complete` is False if a group has no OSD, or if the manager is not ready."""
 
     groups: int
     osds: frozenset[int]
+    complete: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +66,8 @@ class Osd:
 
 @dataclass(frozen=True, slots=True)
 class Ceph:
-    """What a Ceph says of itself. `placed` is by the pool's number."""
+    """The state of a Ceph cluster. `placed` is by pool id. The field of a failed query is empty,
+    and `errors` has its message."""
 
     fsid: str
     pools: Mapping[str, Pool]
@@ -75,6 +75,7 @@ class Ceph:
     tree: Mapping[int, Node]
     placed: Mapping[int, Placed]
     osds: Mapping[int, Osd]
+    errors: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,48 +87,59 @@ class _Spread:
     may: frozenset[int]
 
 
-def compare(one: frozenset[str], other: frozenset[str], ceph: Ceph | str) -> Judgement:
-    """Two places, each of which is on one of these pools or on several at once. SHARED where each
-    pool of one shares with each of the other; DISJOINT where none does with any. `ceph` is
-    text where it said nothing: why."""
-    if not one or not other:
-        return Judgement(Isolation.UNKNOWN, "no Ceph pool is known")
-    found = [_pair(*pair, ceph) for pair in product(sorted(one), sorted(other))]
-    shared = [pair for pair in found if pair.isolation is Isolation.SHARED]
-    unknown = [pair for pair in found if pair.isolation is Isolation.UNKNOWN]
-    if len(shared) == len(found):
-        return shared[0]
-    if shared:
-        return Judgement(Isolation.UNKNOWN, f"perhaps shared: {shared[0].why}")
-    return unknown[0] if unknown else found[0]
-
-
-def _pair(one: str, other: str, ceph: Ceph | str) -> Judgement:
-    if one == other:
-        return Judgement(Isolation.SHARED, f"both in Ceph pool {one}")
-    if isinstance(ceph, str):
-        why = f"which disks pools {one} and {other} are on, Ceph did not say: {ceph}"
-        return Judgement(Isolation.UNKNOWN, why)
-    spreads = (_spread(one, ceph), _spread(other, ceph))
-    missing = [spread for spread in spreads if isinstance(spread, str)]
-    if missing:
-        return Judgement(Isolation.UNKNOWN, missing[0])
+def compare_pools(first: str, second: str, ceph: Ceph | None) -> Verdict:
+    """Compare two pools. Whatever answers arrived can prove SHARED; DISJOINT needs all of them.
+    `ceph` is None if the inventory names no Ceph cluster."""
+    if first == second:
+        return Verdict(Isolation.SHARED, f"both in Ceph pool {first}")
+    if ceph is None:
+        why = f"pools {first} and {second} cannot be compared: stressor_ceph_conf is not set"
+        return Verdict(Isolation.UNKNOWN, why)
+    if sharing := _find_sharing(first, second, ceph):
+        return Verdict(Isolation.SHARED, sharing)
+    if missing := _find_missing_answer(first, ceph) or _find_missing_answer(second, ceph):
+        why = f"pools {first} and {second} cannot be compared: {missing}"
+        return Verdict(Isolation.UNKNOWN, why, query_failed=True)
+    spreads = (_spread(first, ceph), _spread(second, ceph))
+    if unsupported := [spread for spread in spreads if isinstance(spread, str)]:
+        return Verdict(Isolation.UNKNOWN, unsupported[0])
     here, there = (spread for spread in spreads if isinstance(spread, _Spread))
-    if common := next(_common(here, there, ceph), None):
-        return Judgement(Isolation.SHARED, common)
     if doubt := next(_doubts(here, there, ceph), None):
-        return Judgement(Isolation.UNKNOWN, doubt)
-    places = (f"pool {one.pool} can only be on {_osds(one.may)}" for one in (here, there))
-    return Judgement(Isolation.DISJOINT, f"by Ceph's CRUSH rules {', '.join(places)}")
+        return Verdict(Isolation.UNKNOWN, doubt)
+    places = (f"pool {spread.pool} can only be on {_osds(spread.may)}" for spread in (here, there))
+    return Verdict(Isolation.DISJOINT, f"by Ceph's CRUSH rules {', '.join(places)}")
 
 
-def _common(one: _Spread, other: _Spread, ceph: Ceph) -> Iterator[str]:
-    """What both use now: an OSD, or a disk that carries an OSD of each."""
-    pools = f"pools {one.pool} and {other.pool}"
-    if common := one.now & other.now:
-        yield f"{pools} are both on {_osds(common)} (ceph pg ls-by-pool {other.pool})"
-    if disks := _disks(one.now, ceph) & _disks(other.now, ceph):
-        yield f"{pools} have OSDs on one disk, {_names(sorted(disks))} (ceph osd metadata)"
+def _find_sharing(first: str, second: str, ceph: Ceph) -> str | None:
+    """Describe an OSD that both pools use now, or a disk that carries an OSD of each."""
+    pools = f"pools {first} and {second}"
+    first_osds, second_osds = _get_current_osds(first, ceph), _get_current_osds(second, ceph)
+    if common := first_osds & second_osds:
+        return f"{pools} are both on {_osds(common)} (ceph pg ls-by-pool {second})"
+    if disks := _disks(first_osds, ceph) & _disks(second_osds, ceph):
+        return f"{pools} have OSDs on one disk, {_names(sorted(disks))} (ceph osd metadata)"
+    return None
+
+
+def _get_current_osds(name: str, ceph: Ceph) -> frozenset[int]:
+    pool = ceph.pools.get(name)
+    placed = None if pool is None else ceph.placed.get(pool.number)
+    return frozenset() if placed is None else placed.osds
+
+
+def _find_missing_answer(name: str, ceph: Ceph) -> str | None:
+    """Describe a failed query, or what the answers omit about the pool."""
+    if ceph.errors:
+        return next(iter(ceph.errors.values()))
+    pool = ceph.pools.get(name)
+    if pool is None:
+        return f"this Ceph has no pool {name}"
+    placed = ceph.placed.get(pool.number)
+    if placed is None or not placed.complete or placed.groups < pool.groups:
+        return f"not all placement groups of pool {name} were reported with their OSDs"
+    if absent := placed.osds - ceph.osds.keys():
+        return f"ceph osd metadata does not list {_osds(absent)}"
+    return None
 
 
 def _doubts(one: _Spread, other: _Spread, ceph: Ceph) -> Iterator[str]:
@@ -146,17 +158,19 @@ def _doubts(one: _Spread, other: _Spread, ceph: Ceph) -> Iterator[str]:
 
 
 def _known(osd: Osd | None) -> bool:
-    return osd is not None and bool(osd.machine and osd.disks) and not any(map(_made_up, osd.disks))
+    if osd is None or not osd.machine or not osd.disks:
+        return False
+    return not any(map(_is_virtual, osd.disks))
 
 
-def _made_up(disk: str) -> bool:
-    return disk.startswith(VIRTUAL)
+def _is_virtual(disk: str) -> bool:
+    return any(name in disk.lower() for name in VIRTUAL_DISK_NAMES)
 
 
 def _disks(osds: Iterable[int], ceph: Ceph) -> set[str]:
     found = [ceph.osds[osd] for osd in osds if osd in ceph.osds]
-    real = {disk for osd in found for disk in osd.disks if not _made_up(disk)}
-    made_up = ((osd.machine, disk) for osd in found for disk in osd.disks if _made_up(disk))
+    real = {disk for osd in found for disk in osd.disks if not _is_virtual(disk)}
+    made_up = ((osd.machine, disk) for osd in found for disk in osd.disks if _is_virtual(disk))
     return real | {f"{disk} of {machine}" for machine, disk in made_up if machine}
 
 
@@ -169,14 +183,10 @@ def _machines(osds: frozenset[int], ceph: Ceph) -> set[str]:
 
 def _spread(name: str, ceph: Ceph) -> _Spread | str:
     """The OSDs of a pool, or why they are not known."""
-    pool = ceph.pools.get(name)
-    if pool is None:
-        return f"this Ceph has no pool {name}"
+    pool = ceph.pools[name]
     if pool.tiered:
         return f"pool {name} has a cache tier, whose disks are not looked for"
-    placed = ceph.placed.get(pool.number)
-    if placed is None or placed.groups < pool.groups:
-        return f"not all placement groups of pool {name} were reported"
+    placed = ceph.placed[pool.number]
     reach = [_reach(take, ceph) for take in ceph.rules.get(pool.rule, ())]
     if not reach or not all(reach):
         return f"where CRUSH rule {pool.rule} of pool {name} leads is not understood"
@@ -188,7 +198,10 @@ def _reach(take: Take, ceph: Ceph) -> frozenset[int]:
     seen = {number for number, node in ceph.tree.items() if node.name == take.bucket}
     left = list(seen)
     while left:
-        node = ceph.tree.get(left.pop(), Node(""))
+        number = left.pop()
+        if number < 0 and number not in ceph.tree:
+            return frozenset()  # The OSDs of a bucket that is not listed could be any.
+        node = ceph.tree.get(number, Node(""))
         new = set(node.children) - seen
         seen |= new
         left += new

@@ -4,6 +4,8 @@ The outage that this product answers had two pools on the same two disks: a diff
 proves nothing. So the answer here is never "isolated" from the guest's own view; only the storage's
 own word or a written reason lifts *unknown*, and only a disposable lab lifts *shared*. Every etcd
 has to be answered for: one that is shared or unknown forbids the load on its own.
+
+A written reason does not cover a failed query, because the missing answer could be *shared* (I11).
 """
 
 from collections.abc import Iterable, Mapping
@@ -11,6 +13,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.model import Inventory, Role, Suite
+
+FAILED_QUERY_HINT = (
+    "fix the failed query and try again; --accept-unknown-storage does not cover it, because the"
+    " missing answer could be shared"
+)
 
 
 class Isolation(StrEnum):
@@ -41,21 +48,35 @@ class Place:
 
     `storage_class`: the volume comes from there. Its name says nothing of the disks behind it, and
     what the node's kubelet stands on says nothing either, so no mount is compared.
+
+    `discovered`: an etcd on the host writes there, and the inventory does not name the path.
     """
 
     host: str
     path: str | None
     storage_class: str | None = None
+    discovered: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The result of comparing two pools, disks or hosts. `query_failed` is as in `Finding`."""
+
+    isolation: Isolation
+    why: str
+    query_failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One pair of load storage and etcd, and what is known of it."""
+    """One pair of load storage and etcd, and what is known of it. `query_failed`: it is unknown
+    because an answer is missing, and not because the answers leave it open."""
 
     load_host: str
     etcd_host: str
     isolation: Isolation
     why: str
+    query_failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +93,7 @@ def compare(
     """Each load host's mount against each etcd's. A mount that could not be read is unknown, and so
     is a storage class, whatever mount was read for it."""
     return tuple(
-        _finding(here.host, mount, there.host, other)
+        _compare_mounts(here, mount, there, other)
         if here.storage_class is None
         else _classed(here.host, here.storage_class, there.host)
         for here, mount in load.items()
@@ -84,7 +105,7 @@ def judge(
     findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: str | None
 ) -> Judgement:
     """What the findings mean here. `unknown_reason` is the operator's written reason why storage
-    that cannot be compared is not shared; it never lifts a proven sharing."""
+    that cannot be compared is not shared; it never lifts a proven sharing or a failed query."""
     refusals, notes = list(bystander_flaws(inventory)), []
     for finding in findings:
         pair = f"storage of load on {finding.load_host} and of etcd on {finding.etcd_host}"
@@ -93,6 +114,8 @@ def judge(
             notes.append(text)
         elif inventory.disposable:
             notes.append(f"{text}; allowed because the inventory says disposable: true")
+        elif finding.query_failed:
+            refusals.append(f"{text}; {FAILED_QUERY_HINT}")
         elif finding.isolation is Isolation.UNKNOWN and unknown_reason:
             notes.append(f"{text}; allowed by the operator: {unknown_reason}")
         else:
@@ -151,11 +174,16 @@ def _classed(load_host: str, storage_class: str, etcd_host: str) -> Finding:
     return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
 
 
-def _finding(load_host: str, load: Mount | None, etcd_host: str, etcd: Mount | None) -> Finding:
-    if load is None or etcd is None:
-        who = load_host if load is None else etcd_host
-        why = f"the mount on {who} could not be read"
+def _compare_mounts(
+    load_place: Place, load: Mount | None, etcd_place: Place, etcd: Mount | None
+) -> Finding:
+    load_host, etcd_host = load_place.host, etcd_place.host
+    if etcd_place.path is None:
+        why = f"etcd_data_dir of {etcd_host} is not set, or does not exist there"
         return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
+    if load is None or etcd is None:
+        why = f"the mount on {load_host if load is None else etcd_host} could not be read"
+        return Finding(load_host, etcd_host, Isolation.UNKNOWN, why, query_failed=True)
     if load_host == etcd_host and load.device == etcd.device:
         why = f"same device {load.device}"
         return Finding(load_host, etcd_host, Isolation.SHARED, why)

@@ -1,17 +1,17 @@
-"""What hosts' disks and StorageClasses stand on, asked of Ceph, Nova and Cinder.
+"""Query Ceph, Nova and Cinder for the storage behind hosts and StorageClasses.
 
-Only what the inventory names is asked; the rest stays unknown, and so does whatever is answered in
-part. `core.backing` says what follows.
+Only what the inventory names is queried. A failed query is recorded in the result beside the
+answers that did arrive, and `core.backing` draws the conclusions.
 """
 
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from stressor.core.backing import Backing, Storage
+from stressor.core.backing import Backing, Disk, Storage, merge_backings
 from stressor.core.osds import Ceph
 from stressor.engine import openstack
-from stressor.engine.ceph import CephClient, Cut
+from stressor.engine.ceph import CephClient
 from stressor.engine.openstack import Cloud
 from stressor.engine.own_clients import Silent
 from stressor.model import Host, Inventory
@@ -20,157 +20,162 @@ from stressor.probes.openstack import RbdPool, Server, Volume
 from stressor.remote.deadline import Deadline
 
 LIMIT_S = 60.0
-"""For all questions together. `openstack` takes a core for two seconds each time."""
+"""For all queries together. `openstack` takes a core for two seconds each time."""
 Volumes = Mapping[str, tuple[CsiVolume | None, ...]]
-"""By StorageClass: where a volume of it may be. None: nobody can tell."""
-_UNSET = "stressor_ceph_conf is not set"
-_RbdPools = Mapping[str, RbdPool] | None
-"""Those of Cinder's pools that are Ceph's. None: nobody said."""
+"""The volumes that a claim may get, by StorageClass. None is a volume that is not on Ceph RBD."""
+_Backends = Mapping[str, RbdPool | None] | str
+"""Cinder's backend pools, or the error of the query."""
 
 
 def ask(inventory: Inventory, volumes: Volumes, limit_s: float = LIMIT_S) -> Storage:
-    """What is behind each host of which the inventory says where to ask, and each class."""
+    """Return the storage behind each class, and each host with Ceph pools or a server id."""
     deadline = Deadline.after(limit_s)
-    named = [host for host in inventory.hosts if host.ceph_pools or host.openstack_server]
-    conf = inventory.ceph_conf_path
-    client = None if conf is None else CephClient(conf, inventory.ceph_user, deadline)
-    if client is None and not named:
-        return Storage()
-    with ThreadPoolExecutor(2, thread_name_prefix="storage") as pool:
-        ceph = pool.submit(_look, client)
-        servers = pool.submit(openstack.servers, named, deadline)
-    asking = _Asking(client, ceph.result(), deadline, inventory.ceph_cluster_id)
+    hosts = [host for host in inventory.hosts if host.ceph_pools or host.openstack_server]
+    with ThreadPoolExecutor(1, thread_name_prefix="storage") as pool:
+        servers = pool.submit(openstack.servers, hosts, deadline)
+        cluster = None
+        if inventory.ceph_conf_path is not None:
+            client = CephClient(inventory.ceph_conf_path, inventory.ceph_user, deadline)
+            # A hanging manager must leave time for the queries about volumes.
+            state = replace(client, deadline=Deadline.after(limit_s / 2)).read_cluster()
+            cluster = _Cluster(client, state, inventory.ceph_cluster_id)
     return Storage(
-        asking.hosts(named, servers.result()),
-        {name: asking.of_class(found) for name, found in volumes.items()},
-        asking.ceph,
+        _resolve_hosts(hosts, servers.result(), cluster, deadline),
+        {} if cluster is None else {n: cluster.resolve_class(v) for n, v in volumes.items()},
+        None if cluster is None else cluster.state,
     )
 
 
-def _look(client: CephClient | None) -> Ceph | str:
-    if client is None:
-        return _UNSET
+@dataclass(frozen=True, slots=True)
+class _Cluster:
+    """The Ceph cluster of the inventory. `csi_id` is the CSI driver's name for it."""
+
+    client: CephClient
+    state: Ceph
+    csi_id: str | None
+
+    def resolve_class(self, volumes: Iterable[CsiVolume | None]) -> Backing:
+        return merge_backings(map(self._resolve_csi_volume, volumes))
+
+    def resolve_cinder_volume(self, volume: Volume, backends: _Backends) -> Backing:
+        if isinstance(backends, str):
+            return _record_failure(backends)
+        if volume.backend not in backends:
+            return _record_failure(f"Cinder did not report where backend {volume.backend} is")
+        location = backends[volume.backend]
+        if location is None:
+            return _record_gap(f"Cinder backend {volume.backend} is not Ceph")
+        if "fsid" in self.state.errors:
+            return _record_failure(self.state.errors["fsid"])
+        if location.fsid != self.state.fsid:
+            return _record_gap(f"Cinder backend {volume.backend} is in another Ceph cluster")
+        return self.client.resolve_image(location.pool, volume.image)
+
+    def _resolve_csi_volume(self, volume: CsiVolume | None) -> Backing:
+        if volume is None:
+            return _record_gap("the class or one of its volumes is not Ceph RBD, or names no pool")
+        if volume.cluster_id not in (self.csi_id, self.state.fsid):
+            if "fsid" in self.state.errors:
+                return _record_failure(self.state.errors["fsid"])
+            return _record_gap(
+                f"clusterID {volume.cluster_id} is not the fsid {self.state.fsid}: if it is the"
+                " same cluster, set stressor_ceph_cluster_id"
+            )
+        return merge_backings(
+            self.client.resolve_image(choice.pool, volume.image, volume.namespace)
+            if volume.image
+            else self.client.resolve_new_image(choice.pool, choice.data_pool)
+            for choice in volume.choices
+        )
+
+
+def _resolve_hosts(
+    hosts: list[Host],
+    servers: Mapping[str, Server | str],
+    cluster: _Cluster | None,
+    deadline: Deadline,
+) -> Mapping[str, Backing]:
+    clouds = {host.openstack_cloud for host in hosts if host.openstack_server}
+    backends = {name: _list_backends(Cloud(name, deadline)) for name in clouds if name and cluster}
+
+    def resolve(host: Host) -> Backing:
+        declared = Backing(tuple(map(Disk, host.ceph_pools)), frozenset(host.ceph_secondary_pools))
+        server = servers.get(host.name)
+        if server is None:
+            return declared
+        if isinstance(server, str):
+            return _fill_disks(_record_failure(server), declared)
+        cloud = Cloud(host.openstack_cloud or "", deadline)
+        parts = [
+            _resolve_volume(volume_id, cloud, cluster, backends.get(cloud.name, {}), declared)
+            for volume_id in server.volumes
+        ]
+        if server.own_disks is not False or not parts:
+            parts.append(_resolve_local_disks(server, declared))
+        # Declared pools that Cinder does not confirm still rule out DISJOINT.
+        return merge_backings((*parts, Backing(secondary_pools=declared.pools)))
+
+    with ThreadPoolExecutor(openstack.AT_ONCE, thread_name_prefix="cinder") as pool:
+        return dict(zip((host.name for host in hosts), pool.map(resolve, hosts), strict=True))
+
+
+def _list_backends(cloud: Cloud) -> _Backends:
     try:
-        return client.look()
+        return cloud.rbd_pools()
     except Silent as error:
         return str(error)
 
 
-@dataclass(frozen=True, slots=True)
-class _Asking:
-    """The questions that need the first answers. `ceph` is text where it said nothing: why."""
-
-    client: CephClient | None
-    ceph: Ceph | str
-    deadline: Deadline
-    cluster_id: str | None
-
-    def hosts(
-        self, hosts: Iterable[Host], servers: Mapping[str, Server | str]
-    ) -> Mapping[str, Backing]:
-        named = tuple(hosts)
-        clouds = {h.openstack_cloud for h in named if h.openstack_cloud and h.openstack_server}
-        pools = {cloud: self._rbd_pools(cloud) for cloud in clouds}
-        with ThreadPoolExecutor(openstack.AT_ONCE, thread_name_prefix="cinder") as pool:
-            found = pool.map(lambda host: self._host(host, servers.get(host.name), pools), named)
-            return {host.name: backing for host, backing in zip(named, found, strict=True)}
-
-    def of_class(self, volumes: tuple[CsiVolume | None, ...]) -> Backing:
-        """A volume of the class may be in any of these."""
-        found = frozenset[str]()
-        try:
-            for volume in volumes:
-                found |= self._csi(volume)
-        except Silent as error:
-            return Backing(missing=str(error))
-        return Backing(found, missing="neither the class nor its volumes say where they are")
-
-    def _csi(self, volume: CsiVolume | None) -> frozenset[str]:
-        if volume is None:
-            raise Silent("the class is not Ceph's, or does not say its pool")
-        if volume.cluster_id not in (self.cluster_id, self._asked().fsid):
-            why = f"whether clusterID {volume.cluster_id} is the Ceph that was asked, nobody said"
-            raise Silent(f"{why} (stressor_ceph_cluster_id)")
-        if not volume.image:
-            return volume.pools | self._client().default_data_pools(volume.pools)
-        images = (self._client().pools_of(pool, volume.image) for pool in volume.pools)
-        return volume.pools.union(*images)
-
-    def _host(
-        self, host: Host, server: Server | str | None, rbd: Mapping[str, _RbdPools]
-    ) -> Backing:
-        """The inventory's word for the pools and Cinder's both count: each may have gaps."""
-        told = frozenset(host.ceph_pools)
-        if not isinstance(server, Server):
-            return Backing(told, missing=server or "")
-        cloud = Cloud(host.openstack_cloud or "", self.deadline)
-        try:
-            volumes = [cloud.volume(number) for number in server.volumes]
-            stores = frozenset(_stores(server, volumes, cloud.name))
-        except Silent as error:
-            return Backing(told, missing=str(error))
-        try:
-            pools = self._pools(told, server, volumes, rbd.get(cloud.name))
-        except Silent as error:
-            return Backing(stores=stores, missing=str(error))
-        return Backing(pools, stores, "Nova knows of no disk")
-
-    def _pools(
-        self, told: frozenset[str], server: Server, volumes: Iterable[Volume], rbd: _RbdPools
-    ) -> frozenset[str]:
-        if server.own_disks and not told:
-            raise Silent("Nova does not say where its own disks are (stressor_ceph_pools)")
-        if rbd is None and told:
-            return told
-        found = told
-        for volume in volumes:
-            try:
-                found |= self._volume(volume, rbd)
-            except Cut as error:
-                if not told:
-                    raise
-                found |= error.pools
-        return found
-
-    def _volume(self, volume: Volume, rbd: _RbdPools) -> frozenset[str]:
-        if rbd is None:
-            raise Silent(f"Cinder does not say which Ceph pool is behind {volume.backend}")
-        found = rbd.get(volume.backend)
-        if found is None:
-            raise Silent(f"{volume.backend} is no pool of Ceph's, by Cinder's word")
-        if found.fsid != self._asked().fsid:
-            raise Silent(f"{volume.backend} is in another Ceph than the one that was asked")
-        return self._client().pools_of(found.pool, volume.image)
-
-    def _client(self) -> CephClient:
-        if self.client is None:
-            raise Silent(_UNSET)
-        return self.client
-
-    def _asked(self) -> Ceph:
-        if isinstance(self.ceph, str):
-            raise Silent(self.ceph)
-        return self.ceph
-
-    def _rbd_pools(self, cloud: str) -> _RbdPools:
-        """Without Ceph's own word the names of its pools are of no use."""
-        try:
-            self._asked()
-            return Cloud(cloud, self.deadline).rbd_pools()
-        except Silent:
-            return None
+def _resolve_volume(
+    volume_id: str, cloud: Cloud, cluster: _Cluster | None, backends: _Backends, declared: Backing
+) -> Backing:
+    try:
+        volume = cloud.volume(volume_id)
+    except Silent as error:
+        return _fill_disks(_record_failure(str(error)), declared)
+    if not volume.backend:
+        reason = (
+            f"Cinder shows a volume's backend only to an administrator of {cloud.name}: use such"
+            " an account, or remove stressor_openstack_server"
+        )
+        return _fill_disks(_record_failure(reason), declared)
+    if cluster is None:
+        backing = _fill_disks(_record_gap("stressor_ceph_conf is not set"), declared)
+    else:
+        backing = cluster.resolve_cinder_volume(volume, backends)
+        backing = _fill_disks(backing, declared) if backing.query_failed else backing
+    return _set_store(backing, f"Cinder's pool {volume.backend} of {cloud.name}")
 
 
-def _stores(server: Server, volumes: Iterable[Volume], cloud: str) -> Iterable[str]:
-    """Each set of disks that the server has a disk in. Raises Silent where one is not known."""
+def _resolve_local_disks(server: Server, declared: Backing) -> Backing:
+    """Return the disks that Nova itself provides. Only the inventory can name their pools."""
     if server.own_disks is None:
-        raise Silent("Nova does not say whether the server has disks of Nova's own")
-    for volume in volumes:
-        if not volume.backend:
-            raise Silent(f"only an administrator of {cloud} sees where Cinder's volumes are")
-        yield f"Cinder's pool {volume.backend} of {cloud}"
-    if server.own_disks:
-        seat = next(iter(sorted(server.seats.items())), None)
-        if seat is None:
-            raise Silent("Nova does not say which hypervisor the server is on")
-        yield f"Nova's disks on hypervisor {seat[1]} ({seat[0]})"
+        reason = "Nova did not report whether the server has ephemeral or swap disks"
+        return _fill_disks(_record_failure(reason), declared)
+    if not server.seats:
+        return _fill_disks(_record_failure("Nova did not report the server's hypervisor"), declared)
+    unnamed = _record_gap("Nova does not say where its own disks are (stressor_ceph_pools)")
+    scope, hypervisor = min(server.seats.items())
+    store = f"Nova's disks on hypervisor {hypervisor} ({scope})"
+    return _set_store(declared if declared.disks else unnamed, store)
+
+
+def _record_gap(reason: str) -> Backing:
+    """Return a disk that the answers do not locate."""
+    return Backing((Disk(),), gap=reason)
+
+
+def _record_failure(error: str) -> Backing:
+    return Backing((Disk(),), gap=error, query_failed=True)
+
+
+def _fill_disks(backing: Backing, declared: Backing) -> Backing:
+    """Put the inventory's pools in the place of a disk that was not located. They can then prove
+    SHARED, while the gap still rules out DISJOINT."""
+    if backing.pools or not declared.disks:
+        return backing
+    return replace(backing, disks=declared.disks, secondary_pools=declared.secondary_pools)
+
+
+def _set_store(backing: Backing, store: str) -> Backing:
+    return replace(backing, disks=tuple(replace(disk, store=store) for disk in backing.disks))

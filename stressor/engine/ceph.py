@@ -1,11 +1,12 @@
 """Ceph asked about its disks, by the operator's own `ceph` and `rbd`. Nothing is changed there."""
 
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from stressor.core.backing import Backing, Disk
 from stressor.core.osds import Ceph
 from stressor.engine.own_clients import Silent, ask
 from stressor.probes import ceph as probe
@@ -19,14 +20,6 @@ AT_ONCE = 3
 T = TypeVar("T")
 
 
-class Cut(Silent):
-    """Not every image in a row of clones could be asked about; `pools` are those that are known."""
-
-    def __init__(self, why: str, pools: frozenset[str]) -> None:
-        super().__init__(why)
-        self.pools = pools
-
-
 @dataclass(frozen=True, slots=True)
 class CephClient:
     """`conf` is the path of a ceph.conf, `user` a client's name without `client.`; None: the
@@ -36,60 +29,81 @@ class CephClient:
     user: str | None
     deadline: Deadline
 
-    def look(self) -> Ceph:
-        """All that `core.osds` wants to know. Raises Silent where any part of it is missing."""
+    def read_cluster(self) -> Ceph:
+        """Query what `core.osds` needs. A failed query does not discard the other answers."""
         with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="ceph") as pool:
             fsid = pool.submit(self._ask, probe.fsid, "fsid")
             pools = pool.submit(self._ask, probe.pools, "osd", "pool", "ls", "detail")
+            placed = pool.submit(self._ask, probe.placed, "pg", "dump", "pgs_brief")
             rules = pool.submit(self._ask, probe.rules, "osd", "crush", "rule", "dump")
             tree = pool.submit(self._ask, probe.tree, "osd", "tree")
-            placed = pool.submit(self._ask, probe.placed, "pg", "dump", "pgs_brief")
             osds = pool.submit(self._ask, probe.osds, "osd", "metadata")
+        errors = dict[str, str]()
+
+        def get_result(name: str, query: Future[T], empty: T) -> T:
+            try:
+                return query.result()
+            except Silent as error:
+                errors[name] = str(error)
+                return empty
+
         return Ceph(
-            fsid.result(),
-            pools.result(),
-            rules.result(),
-            tree.result(),
-            placed.result(),
-            osds.result(),
+            get_result("fsid", fsid, ""),
+            get_result("pools", pools, {}),
+            get_result("rules", rules, {}),
+            get_result("tree", tree, {}),
+            get_result("placed", placed, {}),
+            get_result("osds", osds, {}),
+            errors,
         )
 
-    def pools_of(self, pool: str, image: str) -> frozenset[str]:
-        """Every pool that takes part in I/O on an image: its own, that of its data, and those of
-        the images that it was cloned from and still reads. Raises Cut."""
-        found = frozenset({pool})
+    def resolve_image(self, pool: str, name: str, namespace: str = "") -> Backing:
+        """Return the pool that takes an image's writes, and the pools of its header and parents.
+        If the image cannot be read, its own pool counts as its data pool."""
+        data_pool, pools = "", {pool}
+        gap, failed = f"image {name} has more than {IMAGES_MOST} ancestors", False
         for _ in range(IMAGES_MOST):
             try:
-                told = self._image(pool, image)
+                image = self._read_image(pool, name, namespace)
             except Silent as error:
-                raise Cut(str(error), found) from error
-            found |= told.pools
-            if told.parent is not None:
-                found |= {told.parent[0]}
-            if not told.whole:
-                why = f"image {image} has a journal, or a parent in the trash or in a namespace"
-                raise Cut(why, found)
-            if told.parent is None:
-                return found
-            pool, image = told.parent
-        why = f"image {image} is a clone of a clone, and so on for {IMAGES_MOST} times"
-        raise Cut(why, found)
+                data_pool, gap, failed = data_pool or pool, str(error), True
+                break
+            data_pool = data_pool or image.data_pool
+            pools |= {image.data_pool, image.parent[0] if image.parent else pool}
+            if image.limitation or image.parent is None:
+                gap = image.limitation and f"image {pool}/{name} {image.limitation}"
+                break
+            (pool, name), namespace = image.parent, ""
+        return Backing((Disk(data_pool),), frozenset(pools - {data_pool}), gap, failed)
 
-    def default_data_pools(self, pools: frozenset[str]) -> frozenset[str]:
-        """Where an image that is yet to be made in one of `pools` may keep its data: each of them
-        may have settings of its own. Raises Silent."""
-        found = self._ask(probe.default_data_pools, "config", "dump")
-        return found.union(*(self._of_pool(pool) for pool in sorted(pools)))
+    def resolve_new_image(self, pool: str, data_pool: str) -> Backing:
+        """Return where an image would be that is created in `pool`, with `data_pool` if not empty.
+        Otherwise a setting of the pool or of any client may assign a data pool."""
+        try:
+            cluster = self._ask(probe.parse_cluster_defaults, "config", "dump")
+            local = self._read_pool_defaults(pool)
+        except Silent as error:
+            return Backing((Disk(data_pool or pool),), frozenset({pool}), str(error), True)
+        defaults = cluster.data_pools | local.data_pools
+        if data_pool:
+            choices = frozenset({data_pool})
+        elif local.enforced:
+            choices = local.data_pools or frozenset({pool})
+        else:
+            choices = defaults | {pool}
+        pools = defaults | cluster.journal_pools | local.journal_pools | {pool}
+        return Backing(tuple(Disk(choice) for choice in sorted(choices)), pools - choices)
 
-    def _of_pool(self, pool: str) -> frozenset[str]:
+    def _read_pool_defaults(self, pool: str) -> probe.ImageDefaults:
         if pool.startswith("-"):
             raise Silent(f"`rbd` would take pool {pool} for an option")
         argv = ("rbd", *self._login(), "config", "pool", "list", "--format=json", pool)
-        return ask(argv, probe.own_data_pools, self.deadline)
+        return ask(argv, probe.parse_pool_defaults, self.deadline)
 
-    def _image(self, pool: str, image: str) -> probe.Image:
-        named = (f"--pool={pool}", f"--image={image}", "--format=json")
-        argv = ("rbd", *self._login(), "info", *named)
+    def _read_image(self, pool: str, name: str, namespace: str) -> probe.Image:
+        scope = (f"--namespace={namespace}",) if namespace else ()
+        spec = (f"--pool={pool}", *scope, f"--image={name}", "--format=json")
+        argv = ("rbd", *self._login(), "info", *spec)
         return ask(argv, partial(probe.image, pool=pool), self.deadline)
 
     def _ask(self, parse: Callable[[str], T | None], *words: str) -> T:

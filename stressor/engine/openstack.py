@@ -34,10 +34,10 @@ class Cloud:
         words = ("volume", "show", "-f", "json", number)
         return ask(self._argv(*words), probe.volume, self.deadline)
 
-    def rbd_pools(self) -> Mapping[str, RbdPool]:
-        """Cinder's pools that are Ceph's. Only an administrator may ask."""
+    def rbd_pools(self) -> Mapping[str, RbdPool | None]:
+        """Return Cinder's backend pools. This needs the admin role."""
         words = ("volume", "backend", "pool", "list", "--long", "-f", "json")
-        return ask(self._argv(*words), probe.rbd_pools, self.deadline)
+        return ask(self._argv(*words), _parse_backend_pools, self.deadline)
 
     def _argv(self, *words: str) -> tuple[str, ...]:
         return ("openstack", f"--os-cloud={self.name}", *words)
@@ -62,6 +62,15 @@ def seats(
         if isinstance(told, str):
             say(f"NOTE  which hypervisor {name} is on stays unknown: {told}")
     return {name: told.seats for name, told in asked.items() if isinstance(told, Server)}
+
+
+def _parse_backend_pools(text: str) -> Mapping[str, RbdPool | None] | None:
+    if probe.is_from_old_client(text):
+        raise Silent(
+            "`openstack volume backend pool list --long` printed no Capabilities column: install"
+            f" python-openstackclient {probe.MIN_CLIENT_VERSION} or newer"
+        )
+    return probe.rbd_pools(text)
 
 
 def _server(host: Host, deadline: Deadline) -> Server | str:

@@ -1,51 +1,80 @@
-"""What load storage and etcd's data stand on, by each host's own word (read over SSH)."""
+"""Read the mounts behind load directories and etcd's data from the hosts, over SSH."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Literal
 
 from stressor.core.placement import Mount, Place
 from stressor.model import Host
+from stressor.probes.mounts import build_command, parse_mounts
 from stressor.remote.base import Completed, Remote
 
 READ_DEADLINE_S = 15.0
-_SCRIPT = r"""
-found=$(findmnt --noheadings --output MAJ:MIN,SOURCE --target "$1") || exit 1
-echo "$found"
-device=${found##* }
-case $device in /dev/*) ;; *) exit 0 ;; esac
-lsblk --inverse --noheadings --list --output KNAME "${device%%\[*}" | while read -r name; do
-    own=/sys/class/block/$name
-    readlink -f "$own"
-    cat "$own/device/transport" "$own"/device/nvme*/transport 2>/dev/null
-done
-exit 0
-"""
-"""The first line is the mount; the others are what lies below its device."""
+_Records = list[tuple[str, Mount | None]]
 
 
-def mounts(
+def read_load_mounts(
     places: Iterable[Place], hosts: Iterable[Host], connect: Callable[[Host], Remote]
 ) -> dict[Place, Mount | None]:
-    """The mount that each place stands on; None where that could not be read, for whatever cause:
-    it counts as unknown."""
-    known = {host.name: host for host in hosts}
-    wanted = tuple(dict.fromkeys(places))
+    """Return the mount of each place, or None if it could not be read."""
+    answers = _query_hosts("load", places, hosts, connect)
+    return {place: records[0][1] if records else None for place, records in answers.items()}
+
+
+def read_etcd_mounts(
+    places: Iterable[Place], hosts: Iterable[Host], connect: Callable[[Host], Remote]
+) -> dict[Place, Mount | None]:
+    """Return the mount of each data directory, and a further place for every other file system on
+    which an etcd of these hosts keeps its WAL or database. None: it could not be read."""
+    answers = _query_hosts("etcd", places, hosts, connect)
+    return dict(item for answer in answers.items() for item in _list_etcd_places(*answer))
+
+
+def _list_etcd_places(
+    place: Place, records: _Records | None
+) -> Iterator[tuple[Place, Mount | None]]:
+    if records is None:
+        # Without etcd_data_dir, the search for running members is the query that failed.
+        yield (place if place.path else Place(place.host, "/proc", discovered=True)), None
+        return
+    devices, paths = set[str](), set[str]()
+    if records and records[0][0] == place.path:
+        (path, mount), *records = records
+        yield place, mount
+        devices.update([mount.device] if mount else [])
+        paths.add(path)
+    else:
+        yield replace(place, path=None), None
+    for path, mount in records:
+        if mount is None or mount.device not in devices:
+            # In different mount namespaces, the same path may be on different file systems.
+            name = f"{path} ({mount.source if mount else 'unreadable'})" if path in paths else path
+            yield Place(place.host, name, discovered=True), mount
+            devices.update([mount.device] if mount else [])
+            paths.add(name)
+
+
+def _query_hosts(
+    kind: Literal["load", "etcd"],
+    places: Iterable[Place],
+    hosts: Iterable[Host],
+    connect: Callable[[Host], Remote],
+) -> dict[Place, _Records | None]:
+    hosts_by_name = {host.name: host for host in hosts}
+
+    def query(place: Place) -> _Records | None:
+        if place.host not in hosts_by_name:
+            return None
+        remote = connect(hosts_by_name[place.host])
+        try:
+            outcome = remote.run(build_command(kind, place.path), deadline_s=READ_DEADLINE_S)
+        finally:
+            remote.close()
+        if not isinstance(outcome, Completed) or outcome.returncode != 0:
+            return None
+        return parse_mounts(outcome.stdout.decode("utf-8", "replace"))
+
+    unique = tuple(dict.fromkeys(places))
     with ThreadPoolExecutor(max_workers=32) as pool:
-        found = pool.map(lambda place: _mount_at(place, known.get(place.host), connect), wanted)
-        return dict(zip(wanted, found, strict=True))
-
-
-def _mount_at(place: Place, host: Host | None, connect: Callable[[Host], Remote]) -> Mount | None:
-    return None if host is None or place.path is None else _mount(connect(host), place.path)
-
-
-def _mount(remote: Remote, path: str) -> Mount | None:
-    try:
-        outcome = remote.run(("sh", "-c", _SCRIPT, "sh", path), deadline_s=READ_DEADLINE_S)
-    finally:
-        remote.close()
-    if not isinstance(outcome, Completed) or outcome.returncode != 0:
-        return None
-    mount, *below = outcome.stdout.decode("utf-8", "replace").splitlines() or [""]
-    words = mount.split()
-    return Mount(words[0], words[1], tuple(below)) if len(words) >= 2 else None
+        return dict(zip(unique, pool.map(query, unique), strict=True))

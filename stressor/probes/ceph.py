@@ -1,10 +1,12 @@
 """What a Ceph says of its pools and disks, as `ceph -f json` and `rbd --format json` print it.
 
-Every parser gives None for whatever is cut, malformed or not yet whole: a part of the truth about
-disks reads like disks that are apart. Where each shape comes from: tests/probes/fixtures/ceph.
+Every parser returns None for output that is truncated or malformed, because a partial list of disks
+would look like disjoint storage. Trouble in one pool affects only that pool. The source of each
+format is listed in tests/probes/fixtures/ceph.
 """
 
 import json
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
@@ -15,7 +17,9 @@ from stressor.core.osds import Node, Osd, Placed, Pool, Take
 NO_OSD = 2147483647
 """Stands in a set of OSDs where one is missing (CRUSH_ITEM_NONE)."""
 _TIERS = ("tier_of", "read_tier", "write_tier")
-_DEFAULT_POOLS = ("rbd_default_data_pool", "rbd_journal_pool")
+_DATA_POOL, _JOURNAL_POOL = "rbd_default_data_pool", "rbd_journal_pool"
+_STRING_OR_NON_FINITE = re.compile(r"""("[^"\\]*(?:\\.[^"\\]*)*"?)|-?\b(?:inf|nan)\b""")
+"""Ceph 18 prints a bare `inf` or `nan` in a pool's read_balance, which is not valid JSON."""
 _VIRTIO = "vd"
 """How Linux calls disks of virtio. Their ids are what the hypervisor was told to say."""
 T = TypeVar("T")
@@ -23,19 +27,28 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """An RBD image. `pools` take its writes; what was never written is read from `parent`, a pool
-    and an image's name. `whole` is False where it stands in more than can be followed: its parent
-    is in the trash or in a namespace, or it has a journal, of which the pool is not told."""
+    """An RBD image. `data_pool` takes its writes. Blocks that were never written are read from
+    `parent`, a pool and an image name. `limitation` says why it may use other pools, too."""
 
-    pools: frozenset[str]
+    data_pool: str
     parent: tuple[str, str] | None = None
-    whole: bool = True
+    limitation: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ImageDefaults:
+    """The pools that Ceph's settings may assign to a new image. `enforced`: the data pool is set on
+    the image's pool, which overrides the settings of every client."""
+
+    data_pools: frozenset[str] = frozenset()
+    journal_pools: frozenset[str] = frozenset()
+    enforced: bool = False
 
 
 def read(text: str, parse: Callable[[Any], T]) -> T | None:
     """What `parse` makes of the JSON document; None where it is none, or of another shape."""
     try:
-        return parse(json.loads(text))
+        return parse(_load_json(text))
     except (AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError):
         return None
 
@@ -65,9 +78,9 @@ def tree(text: str) -> Mapping[int, Node] | None:
 
 
 def placed(text: str) -> Mapping[int, Placed] | None:
-    """`ceph pg dump pgs_brief`, or `ceph pg ls-by-pool POOL`, by the pool's number. None also while
-    the manager has not heard from every OSD since it was started."""
-    return read(text, lambda found: _placed(found["pg_stats"]) if found["pg_ready"] else None)
+    """`ceph pg dump pgs_brief`, or `ceph pg ls-by-pool POOL`, by pool id. No pool is complete until
+    the manager has heard from every OSD since it started."""
+    return read(text, lambda dump: _group_by_pool(dump["pg_stats"], ready=bool(dump["pg_ready"])))
 
 
 def osds(text: str) -> Mapping[int, Osd] | None:
@@ -75,24 +88,30 @@ def osds(text: str) -> Mapping[int, Osd] | None:
     return read(text, lambda found: {int(one["id"]): _osd(one) for one in found})
 
 
-def default_data_pools(text: str) -> frozenset[str] | None:
-    """`ceph config dump`: where new images of any client keep their data, or their journal, if
-    nobody says it. All else is passed over, for there are passwords in it."""
+def parse_cluster_defaults(text: str) -> ImageDefaults | None:
+    """Parse `ceph config dump` for the settings of all clients. Nothing else is kept, because the
+    dump may contain passwords."""
 
-    def parse(found: Any) -> frozenset[str]:
-        named = (one["value"] for one in found if one["name"] in _DEFAULT_POOLS)
-        return frozenset(str(pool) for pool in named if pool)
+    def parse(settings: Any) -> ImageDefaults | None:
+        def collect(name: str) -> frozenset[str]:
+            return frozenset(str(row["value"]) for row in settings if row["name"] == name) - {""}
+
+        if not isinstance(settings, list):
+            return None
+        return ImageDefaults(collect(_DATA_POOL), collect(_JOURNAL_POOL))
 
     return read(text, parse)
 
 
-def own_data_pools(text: str) -> frozenset[str] | None:
-    """`rbd config pool list POOL`: the same for new images in one pool, which may have settings of
-    its own. It always lists all of them."""
+def parse_pool_defaults(text: str) -> ImageDefaults | None:
+    """Parse `rbd config pool list POOL`, which always lists every setting."""
 
-    def parse(found: Any) -> frozenset[str]:
-        told = {one["name"]: str(one["value"]) for one in found}
-        return frozenset(told[name] for name in _DEFAULT_POOLS) - {""}
+    def parse(settings: Any) -> ImageDefaults:
+        rows = {row["name"]: row for row in settings}
+        data, journal = (
+            frozenset({str(rows[name]["value"])}) - {""} for name in (_DATA_POOL, _JOURNAL_POOL)
+        )
+        return ImageDefaults(data, journal, enforced=rows[_DATA_POOL]["source"] == "pool")
 
     return read(text, parse)
 
@@ -100,14 +119,31 @@ def own_data_pools(text: str) -> frozenset[str] | None:
 def image(text: str, pool: str) -> Image | None:
     """`rbd info` of an image in `pool`."""
 
-    def parse(found: Any) -> Image:
-        parent, data_pool = found.get("parent") or {}, found.get("data_pool")
-        whence = (str(parent["pool"]), str(parent["image"])) if parent else None
-        hidden = "journal" in found or parent.get("trash") or parent.get("pool_namespace")
-        found["block_name_prefix"]  # Every image has one.
-        return Image(frozenset({pool, str(data_pool or pool)}), whence, whole=not hidden)
+    def parse(info: Any) -> Image:
+        parent = info.get("parent")
+        source = (str(parent["pool"]), str(parent["image"])) if parent else None
+        return Image(str(info.get("data_pool") or pool), source, _find_limitation(info))
 
     return read(text, parse)
+
+
+def _load_json(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError:
+        return json.loads(_STRING_OR_NON_FINITE.sub(lambda match: match[1] or "null", text))
+
+
+def _find_limitation(info: Mapping[str, Any]) -> str:
+    parent = info.get("parent") or {}
+    # Only `rbd status` names the source of a migration, and a read-only user may not run it.
+    if "migrating" in info["features"]:
+        return "is being migrated, and its data may still be in the source pool"
+    if "journal" in info:
+        return "has a journal, which may be in another pool"
+    if parent.get("trash") or parent.get("pool_namespace"):
+        return "has a parent in the trash or in a namespace"
+    return ""
 
 
 def _pool(found: Mapping[str, Any]) -> Pool:
@@ -127,15 +163,15 @@ def _node(found: Mapping[str, Any]) -> Node:
     return Node(str(found["name"]), children, found.get("device_class"))
 
 
-def _placed(groups: Iterable[Mapping[str, Any]]) -> Mapping[int, Placed] | None:
-    """None where one is nowhere: nobody has said yet where it is."""
-    found = defaultdict[int, list[frozenset[int]]](list)
+def _group_by_pool(groups: Iterable[Mapping[str, Any]], *, ready: bool) -> Mapping[int, Placed]:
+    osd_sets = defaultdict[int, list[frozenset[int]]](list)
     for group in groups:
-        on = frozenset(map(int, (*group["acting"], *group["up"]))) - {NO_OSD}
-        if not on:
-            return None
-        found[int(str(group["pgid"]).partition(".")[0])].append(on)
-    return {pool: Placed(len(sets), frozenset().union(*sets)) for pool, sets in found.items()}
+        pool_id = int(str(group["pgid"]).partition(".")[0])
+        osd_sets[pool_id].append(frozenset(map(int, (*group["acting"], *group["up"]))) - {NO_OSD})
+    return {
+        pool_id: Placed(len(sets), frozenset().union(*sets), complete=ready and all(sets))
+        for pool_id, sets in osd_sets.items()
+    }
 
 
 def _osd(found: Mapping[str, Any]) -> Osd:

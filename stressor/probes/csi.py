@@ -13,45 +13,55 @@ RBD_DRIVER = "rbd.csi.ceph.com"
 
 
 @dataclass(frozen=True, slots=True)
+class PoolChoice:
+    """A pool in which an image may be, and its data pool if one is named."""
+
+    pool: str
+    data_pool: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class CsiVolume:
-    """The pools of one Ceph that a volume may be in, data pools included. `cluster_id` is whatever
-    the driver's configuration calls that Ceph, often its fsid. `image` is empty for one that is yet
-    to be made."""
+    """A volume in exactly one of `choices`. `cluster_id` is the driver's name for the Ceph
+    cluster, often its fsid. `image` is empty if the volume does not exist yet."""
 
     cluster_id: str
-    pools: frozenset[str]
+    choices: tuple[PoolChoice, ...]
     image: str = ""
+    namespace: str = ""
 
 
 def made_volume(driver: str, attributes: Mapping[str, str], handle: str) -> CsiVolume | None:
-    """A volume that exists. Its image says where the data are, so None where that is not named. One
-    that somebody made by hand is called as the volume's `handle`."""
-    found = rbd_volume(driver, attributes)
-    if found is None or found.image:
-        return found
+    """Parse a PersistentVolume. None if its pool or image is not named. The image of a static
+    volume is its `handle`."""
+    volume = rbd_volume(driver, attributes)
     static = attributes.get("staticVolume", "").lower() == "true"
-    return replace(found, image=handle) if static and handle else None
+    image = attributes.get("imageName") or (handle if static else "")
+    if volume is None or not image or not attributes.get("pool"):
+        return None
+    # The driver records the chosen topology pool as `pool`, which is the first choice.
+    namespace = attributes.get("radosNamespace", "")
+    return replace(volume, choices=volume.choices[:1], image=image, namespace=namespace)
 
 
 def rbd_volume(driver: str, attributes: Mapping[str, str]) -> CsiVolume | None:
-    """What a class, or a volume of one, says itself. None where it is no RBD image, or does not say
-    where it is."""
+    """Parse the parameters of a StorageClass. None if it is not RBD, or names no pool."""
     if driver != RBD_DRIVER and not driver.endswith(f".{RBD_DRIVER}"):
         return None
     try:
-        pools = _pools(attributes)
+        choices = _parse_choices(attributes)
     except (KeyError, TypeError, ValueError, RecursionError):
         return None
-    if not all(isinstance(pool, str) for pool in pools):
+    if not choices or not attributes.get("clusterID"):
         return None
-    if not pools or not attributes.get("clusterID"):
-        return None
-    return CsiVolume(attributes["clusterID"], pools, attributes.get("imageName", ""))
+    return CsiVolume(attributes["clusterID"], choices)
 
 
-def _pools(attributes: Mapping[str, str]) -> frozenset[str]:
+def _parse_choices(attributes: Mapping[str, str]) -> tuple[PoolChoice, ...]:
     """A class may leave it to the node which of its `topologyConstrainedPools` is taken."""
-    named = [(attributes.get("pool"), attributes.get("dataPool"))]
-    for one in json.loads(attributes.get("topologyConstrainedPools") or "[]"):
-        named.append((one["poolName"], one.get("dataPool")))
-    return frozenset(pool for pools in named for pool in pools if pool)
+    pairs = [(attributes.get("pool") or "", attributes.get("dataPool") or "")]
+    for entry in json.loads(attributes.get("topologyConstrainedPools") or "[]"):
+        pairs.append((entry["poolName"], entry.get("dataPool") or ""))
+    if not all(isinstance(name, str) for pair in pairs for name in pair):
+        raise TypeError("a pool name is not a string")
+    return tuple(PoolChoice(pool, data_pool) for pool, data_pool in pairs if pool)

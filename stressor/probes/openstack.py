@@ -15,6 +15,8 @@ FROM_VOLUME = "N/A (booted from volume)"
 """What the client says in the place of an image."""
 API = "2.47"
 """Of Nova's API: the first version that tells a flavor's own disks with the server."""
+MIN_CLIENT_VERSION = "6.6"
+"""Of python-openstackclient. Up to 6.3 its list of backend pools has no `Capabilities` column."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,19 +67,29 @@ def volume(text: str) -> Volume | None:
     return read(text, parse)
 
 
-def rbd_pools(text: str) -> Mapping[str, RbdPool] | None:
-    """`openstack volume backend pool list --long`: those that are Ceph's, by the name that volumes
-    call them by."""
+def rbd_pools(text: str) -> Mapping[str, RbdPool | None] | None:
+    """Parse `openstack volume backend pool list --long`, by the name that volumes refer to. A
+    backend that is not Ceph maps to None. One that does not report where it is is left out."""
 
-    def parse(found: Any) -> Mapping[str, RbdPool]:
-        told = {str(one["Name"]): one["Capabilities"] for one in found}
-        return {
-            name: RbdPool(*_location(capabilities))
-            for name, capabilities in told.items()
-            if capabilities.get("storage_protocol") == "ceph"
-        }
+    def parse(rows: Any) -> Mapping[str, RbdPool | None]:
+        backends = dict[str, RbdPool | None]()
+        for row in rows:
+            name, capabilities = str(row["Name"]), row["Capabilities"] or {}
+            protocol = str(capabilities.get("storage_protocol") or "").lower()
+            if protocol and protocol != "ceph":
+                backends[name] = None
+            elif protocol and (pool := _parse_location(capabilities)):
+                backends[name] = pool
+        return backends
 
     return read(text, parse)
+
+
+def is_from_old_client(text: str) -> bool:
+    """Whether a list of backend pools lacks the `Capabilities` column."""
+    return bool(
+        read(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows))
+    )
 
 
 def _seats(found: Mapping[str, Any], cloud: str) -> Mapping[str, str]:
@@ -98,7 +110,7 @@ def _own_disks(found: Mapping[str, Any]) -> bool | None:
     return bool(flavor["ephemeral"] or flavor["swap"])
 
 
-def _location(capabilities: Mapping[str, Any]) -> tuple[str, str]:
-    """CLUSTER:CONF:FSID:USER:POOL, as Cinder's RBD driver writes it."""
-    _, _, fsid, _, pool = str(capabilities["location_info"]).split(":")
-    return fsid, pool
+def _parse_location(capabilities: Mapping[str, Any]) -> RbdPool | None:
+    """Parse CLUSTER:CONF:FSID:USER:POOL, as Cinder's RBD driver writes it."""
+    parts = str(capabilities.get("location_info")).split(":")
+    return RbdPool(parts[2], parts[4]) if len(parts) == 5 else None

@@ -60,3 +60,9 @@ def test_what_is_proven_apart_passes_with_its_evidence() -> None:
     assert (passed.level, passed.remedy) == (Level.PASS, "")
     assert passed.text == "load on n1, etcd on n2: disjoint (by Ceph's CRUSH rules)"
     assert failed.level is Level.FAIL
+
+
+def test_i11_a_reason_does_not_cover_a_failed_query() -> None:
+    failed = (Finding("n1", "n2", Isolation.UNKNOWN, "`ceph` ended with 13", query_failed=True),)
+    (finding,) = isolation.judge(failed, HOME, needed=True, unknown_reason="own SAN")
+    assert (finding.level, "fix the failed query" in finding.remedy) == (Level.FAIL, True)

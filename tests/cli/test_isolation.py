@@ -10,11 +10,16 @@ from stressor.checks import isolation
 from stressor.checks.base import Level
 from stressor.cli.isolation import ask, storage_load, volumes
 from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
-from stressor.probes.csi import CsiVolume
+from stressor.probes.csi import CsiVolume, PoolChoice
 from stressor.testing.kube import FakeKube, MemoryApi
-from tests.engine.clients import CEPH, install
+from tests.engine.clients import CEPH, install, make_host_root
 
 DISKS = {"findmnt": 'echo "252:1 /dev/vda1"', "lsblk": "echo vda1; echo vda"}
+
+
+@pytest.fixture(autouse=True)
+def host_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    make_host_root(tmp_path, monkeypatch)
 
 
 def host(name: str, role: Role, *pools: str) -> Host:
@@ -23,7 +28,7 @@ def host(name: str, role: Role, *pools: str) -> Host:
         (),
         frozenset({role}),
         transport=Transport.LOCAL,
-        etcd_data_dir=None if role is Role.WORKER else "/var/lib/etcd",
+        etcd_data_dir=None if role is Role.WORKER else "/",
         ceph_pools=pools,
     )
 
@@ -99,7 +104,7 @@ def test_a_class_is_where_its_volumes_are_made_or_wait_for_a_claim() -> None:
     spec = {"storageClassName": "static", "csi": csi}
     volume = {"metadata": {"name": "pv"}, "spec": spec, "status": {"phase": "Available"}}
     api.add("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
-    pool = frozenset({"bench"})
+    pool = (PoolChoice("bench"),)
     assert volumes(("fast", "static", "cinder", "gone"), FakeKube(api)) == {
         "fast": (CsiVolume("rook-ceph", pool),),
         "static": (CsiVolume("rook-ceph", pool, "v"),),
@@ -113,6 +118,6 @@ def test_i4_without_an_api_a_class_is_unknown(
 ) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
-    found = ask(storage_load(load(storage_class="fast")), inventory(*HOSTS), None)
+    found = ask(storage_load(load(storage_class="fast")), inventory(*HOSTS), "a reason")
     assert len(found.judgement.refusals) == 2
-    assert "the API did not say where volumes of the class are" in found.judgement.refusals[0]
+    assert "the Kubernetes API did not list StorageClasses" in found.judgement.refusals[0]

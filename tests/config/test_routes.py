@@ -202,6 +202,9 @@ def test_where_to_ask_about_storage_is_kept(tmp_path: Path) -> None:
     [
         ("stressor_ceph_pools: vms", "must be a list"),
         ("stressor_ceph_pools: []", "is empty"),
+        ("stressor_ceph_pools: {parents: [images]}", "needs `data`"),
+        ("stressor_ceph_pools: {data: [vms], parent: [images]}", "unknown key `parent`"),
+        ("stressor_ceph_pools: {data: [vms], parents: images}", "parents: must be a list"),
         ("stressor_ceph_pools: [vms, --admin-daemon]", "pool 2: `--admin-daemon` must be letters"),
         ("stressor_openstack_server: cp1", "`cp1` is no server's id"),
         ("stressor_openstack_cloud: --debug", "must be letters"),
@@ -210,3 +213,8 @@ def test_where_to_ask_about_storage_is_kept(tmp_path: Path) -> None:
 def test_nothing_becomes_an_option_of_another_program(tmp_path: Path, line: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         read(tmp_path, line)
+
+
+def test_ceph_pools_may_be_declared_by_purpose(tmp_path: Path) -> None:
+    host = read(tmp_path, "stressor_ceph_pools: {data: [ec], parents: [images], metadata: [vms]}")
+    assert (host.ceph_pools, host.ceph_secondary_pools) == (("ec",), ("images", "vms"))

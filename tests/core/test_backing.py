@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.backing import Backing, Storage, compare
+from stressor.core.backing import Backing, Disk, Storage, compare, compare_backings
 from stressor.core.placement import Finding, Isolation, Mount, Place, judge
 from stressor.model import Host, Inventory, Role
 from tests.core.cephs import CEPH
@@ -14,8 +14,8 @@ LOAD, ETCD, OTHER = Place("w1", "/scratch"), Place("cp1", "/etcd"), Place("mgmt"
 CLASS = Place("w1", "/var/lib/kubelet", storage_class="fast")
 
 
-def pools(*names: str) -> Backing:
-    return Backing(frozenset(names), missing="nobody said")
+def pools(*names: str, secondary: str = "") -> Backing:
+    return Backing(tuple(map(Disk, names)), frozenset(secondary.split()))
 
 
 def found(
@@ -94,7 +94,7 @@ def test_a_storage_class_is_where_its_volumes_are_and_not_where_the_kubelet_is()
 
 def test_one_store_of_another_kind_is_shared_and_two_are_unknown() -> None:
     def on(*stores: str) -> Backing:
-        return Backing(stores=frozenset(stores), missing="no Ceph pool")
+        return Backing(tuple(Disk(store=store) for store in stores), gap="no Ceph pool")
 
     lvm = "Cinder's pool ctl@lvm#LVM of staging"
     same = found(Storage({"w1": on(lvm), "cp1": on(lvm)}))
@@ -105,19 +105,36 @@ def test_one_store_of_another_kind_is_shared_and_two_are_unknown() -> None:
 
 def test_pools_named_by_hand_do_not_part_what_cinder_has_on_one_store() -> None:
     def on(pool: str, *stores: str) -> Backing:
-        return Backing(frozenset({pool}), frozenset(stores))
+        return Backing(tuple(Disk(pool, store) for store in stores))
 
     one, two = "Cinder's pool ctl@ceph#RBD of staging", "another"
     said = found(Storage({"w1": on("bench", one, two), "cp1": on("rancher", one)}, ceph=CEPH))
-    assert (said.isolation, said.why) == (UNKNOWN, f"perhaps shared: both have a disk on {one}")
+    assert (said.isolation, said.why.endswith(f"both on {one}")) == (UNKNOWN, True)
     apart = Storage({"w1": on("bench", two), "cp1": on("rancher", one)}, ceph=CEPH)
     assert found(apart).isolation is DISJOINT
+
+
+@pytest.mark.parametrize(
+    ("load", "etcd", "expected"),
+    [
+        (pools("vms", secondary="bench"), pools("rancher", secondary="bench"), SHARED),
+        (pools("vms", "rancher"), pools("rancher"), SHARED),
+        (pools("bench"), pools("vms", "rancher"), DISJOINT),
+        (pools("bench", "vms"), pools("rancher"), UNKNOWN),
+        (pools("bench", secondary="vms"), pools("rancher"), UNKNOWN),
+        (pools("bench", secondary="images"), pools("rancher"), UNKNOWN),
+        (pools(), pools("rancher"), UNKNOWN),
+    ],
+)
+def test_data_pools_prove_shared_and_all_pools_prove_disjoint(load, etcd, expected) -> None:
+    assert compare_backings(load, etcd, CEPH).isolation is expected
+    assert compare_backings(etcd, load, CEPH).isolation is expected
 
 
 def test_i4_what_is_missing_is_named() -> None:
     said = found(Storage({"w1": pools("bench")}, ceph=CEPH)).why
     assert said == "etcd's disks: no Ceph pool is named for them (stressor_ceph_pools)"
-    silent = Backing(missing="`openstack` ended with 1")
+    silent = Backing(gap="`openstack` ended with 1")
     said = found(Storage({"w1": silent, "cp1": pools("rancher")}, ceph=CEPH)).why
     assert said == "the load's disks: `openstack` ended with 1"
 

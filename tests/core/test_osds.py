@@ -4,16 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.osds import Ceph, Node, Osd, Placed, Pool, Take, compare
-from stressor.core.placement import Isolation
-from stressor.core.pulses import Judgement
+from stressor.core.osds import Ceph, Node, Osd, Placed, Pool, Take, compare_pools
+from stressor.core.placement import Isolation, Verdict
 from tests.core.cephs import CEPH, with_osd
 
 SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN
 
 
-def judged(one: str, other: str, ceph: Ceph | str = CEPH) -> Judgement:
-    return compare(frozenset(one.split()), frozenset(other.split()), ceph)
+def judged(first: str, second: str, ceph: Ceph | None = CEPH) -> Verdict:
+    return compare_pools(first, second, ceph)
 
 
 def test_field_report_003_two_pools_on_the_same_two_disks_are_shared() -> None:
@@ -34,7 +33,7 @@ def test_pools_whose_rules_have_no_disk_and_no_machine_in_common_are_apart() -> 
 
 
 def test_one_pool_is_shared_with_itself_whatever_ceph_says() -> None:
-    assert judged("vms", "vms", "no answer") == Judgement(SHARED, "both in Ceph pool vms")
+    assert judged("vms", "vms", None) == Verdict(SHARED, "both in Ceph pool vms")
 
 
 def test_pools_that_are_apart_today_may_be_moved_together() -> None:
@@ -76,7 +75,15 @@ def test_i4_an_osd_whose_disk_nobody_knows_proves_nothing(osd: Osd) -> None:
 
 @pytest.mark.parametrize(
     "disk",
-    ["virtio-b4eaf39c-b561-4269-1", "Amazon_Elastic_Block_Store_vol0a1", "Google_PersistentDisk_a"],
+    [
+        "virtio-b4eaf39c-b561-4269-1",
+        "Amazon_Elastic_Block_Store_vol0a1",
+        "Google_PersistentDisk_a",
+        "ATA_QEMU_HARDDISK_QM00001",
+        "ATA_VBOX_HARDDISK_VB1a2b",
+        "ata_VMWARE_Virtual_SATA_Hard_Drive_01",
+        "0QEMU_QEMU_HARDDISK_drive-scsi0",
+    ],
 )
 def test_i4_a_volume_of_a_cloud_is_no_disk_that_anybody_knows(disk: str) -> None:
     found = judged("bench", "rancher", with_osd(3, Osd("ceph2", frozenset({disk}))))
@@ -90,8 +97,9 @@ def test_two_osds_on_one_made_up_disk_of_one_machine_are_on_one_disk() -> None:
     assert (found.isolation, "HARDDISK_drive-scsi1 of ceph1" in found.why) == (SHARED, True)
 
 
-def test_the_same_id_of_a_made_up_disk_on_two_machines_is_no_sharing() -> None:
-    made_up = frozenset({"QEMU_QEMU_HARDDISK_drive-scsi1"})
+@pytest.mark.parametrize("disk", ["QEMU_QEMU_HARDDISK_drive-scsi1", "ATA_QEMU_HARDDISK_QM00001"])
+def test_the_same_id_of_a_made_up_disk_on_two_machines_is_no_sharing(disk: str) -> None:
+    made_up = frozenset({disk})
     ceph = replace(CEPH, osds={n: replace(osd, disks=made_up) for n, osd in CEPH.osds.items()})
     assert judged("bench", "rancher", ceph).isolation is UNKNOWN
 
@@ -112,7 +120,8 @@ def test_the_same_id_of_a_made_up_disk_on_two_machines_is_no_sharing() -> None:
             {"rules": {**CEPH.rules, 2: (*CEPH.rules[2], Take("gone"))}},
             "CRUSH rule 2 of pool bench",
         ),
-        ({"osds": {}}, "which disk is behind"),
+        ({"osds": {}}, "ceph osd metadata does not list osd.2, osd.4"),
+        ({"tree": {n: node for n, node in CEPH.tree.items() if n != -5}}, "CRUSH rule 2"),
     ],
 )
 def test_i4_every_gap_is_unknown_and_named(change: dict[str, object], words: str) -> None:
@@ -153,19 +162,28 @@ def test_a_machine_that_its_osds_name_differently_is_known_by_its_bucket() -> No
     assert (found.isolation, "in one machine, ceph1" in found.why) == (UNKNOWN, True)
 
 
-def test_a_place_in_several_pools_is_apart_only_with_all_of_them() -> None:
-    assert judged("bench", "vms rancher").isolation is DISJOINT
-    assert judged("vms", "vms rancher").isolation is SHARED
-    mixed = judged("bench vms", "rancher")
-    assert (mixed.isolation, mixed.why[:14]) == (UNKNOWN, "perhaps shared")
-    assert judged("bench images", "rancher").isolation is UNKNOWN
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"rules": {}, "tree": {}, "osds": {}, "errors": {"tree": "timed out"}},
+        {"placed": {**CEPH.placed, 1: Placed(4, frozenset({0}), complete=False)}},
+        {"pools": {**CEPH.pools, "vms": Pool(1, 1, 4, tiered=True)}},
+    ],
+)
+def test_i11_pools_and_placement_groups_suffice_to_prove_sharing(change) -> None:
+    assert judged("vms", "rancher", replace(CEPH, **change)).isolation is SHARED
 
 
-def test_i4_without_pools_or_without_ceph_nothing_is_known() -> None:
-    assert judged("", "vms").isolation is UNKNOWN
-    assert judged("vms", "").isolation is UNKNOWN
-    silent = judged("bench", "rancher", "`ceph` gave no answer in time")
-    assert (silent.isolation, silent.why[-29:]) == (UNKNOWN, "`ceph` gave no answer in time")
+def test_i11_disjoint_needs_every_answer() -> None:
+    verdict = judged("bench", "rancher", replace(CEPH, errors={"fsid": "timed out"}))
+    assert verdict == Verdict(
+        UNKNOWN, "pools bench and rancher cannot be compared: timed out", True
+    )
+
+
+def test_a_ceph_that_is_not_configured_is_no_failed_query() -> None:
+    verdict = judged("bench", "rancher", None)
+    assert (verdict.isolation, verdict.query_failed) == (UNKNOWN, False)
 
 
 def test_many_osds_are_counted() -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures"
+FSID = "2a0e1996-8aa5-495c-8bdd-02439f539d47"
 CEPH = """\
 case "$*" in
 *" fsid") f=fsid ;;
@@ -15,7 +16,7 @@ case "$*" in
 *" osd tree") f=tree ;;
 *" pg dump pgs_brief") f=pgs; echo "dumped pgs_brief" >&2 ;;
 *" osd metadata") f=osds ;;
-*" config dump") f=config ;;
+*" config dump") echo "[]"; exit ;;
 *) echo "Error EINVAL: invalid command" >&2; exit 22 ;;
 esac
 cat "$fixtures/ceph/$f.json"
@@ -25,6 +26,11 @@ case "$*" in
 *" config pool list --format=json "*) f=pool-config ;;
 *" info --pool=volumes --image=volume-"*) f=clone ;;
 *" info --pool=images --image=c3f6c1b8-"*) f=image ;;
+*" --image=base "* | *" --image=volume-plain "* | *" --image=volume-etcd "*) f=images/plain ;;
+*" --image=volume-clone "*) f=images/clone ;;
+*" --image=volume-slow-data "*) f=images/slow-data ;;
+*" --image=volume-ec-data "*) f=images/ec-data ;;
+*" --image=volume-moving "*) f=images/moving ;;
 *) echo "rbd: error opening image: (2) No such file or directory" >&2; exit 2 ;;
 esac
 cat "$fixtures/ceph/$f.json"
@@ -52,3 +58,12 @@ def install(folder: Path, patch: pytest.MonkeyPatch, **programs: str) -> Path:
         program.chmod(0o755)
     patch.setenv("PATH", os.pathsep.join((str(folder), "/usr/bin", "/bin")))
     return calls
+
+
+def make_host_root(folder: Path, patch: pytest.MonkeyPatch) -> Path:
+    """Give mounts.sh an empty /proc, /etc and /var, so that it sees no etcd of this machine."""
+    root = folder / "root"
+    (root / "proc/1").mkdir(parents=True)
+    (root / "proc/1/comm").write_text("systemd\n")
+    patch.setattr("stressor.probes.mounts.HOST_ROOT", str(root))
+    return root

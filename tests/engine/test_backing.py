@@ -6,21 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.backing import Backing, Storage, compare
+from stressor.core.backing import Backing, Disk, Storage, compare
 from stressor.core.placement import Isolation, Mount, Place
 from stressor.engine.backing import ask
 from stressor.engine.openstack import seats
 from stressor.model import Host, Inventory
-from stressor.probes.csi import CsiVolume
+from stressor.probes.csi import CsiVolume, PoolChoice
 from stressor.testing.story import a_plan, one_step
-from tests.engine.clients import CEPH, FIXTURES, OPENSTACK, RBD, install
+from tests.engine.clients import CEPH, FIXTURES, FSID, OPENSTACK, RBD, install
 
 SERVER = "0a1b2c3d-1111-4222-8333-444455556666"
 BENCH = Host("w1", (), ceph_pools=("bench",))
 RANCHER = Host("mgmt", (), ceph_pools=("rancher",))
 NOVA = Host("cp1", (), openstack_server=SERVER, openstack_cloud="staging")
 STORE = "Cinder's pool ctl@ceph#RBD of staging"
-FSID = "2a0e1996-8aa5-495c-8bdd-02439f539d47"
+IN_BENCH = (PoolChoice("bench"),)
 
 
 def inventory(*hosts: Host, conf: str | None = "/etc/ceph/ceph.conf") -> Inventory:
@@ -58,8 +58,8 @@ def test_a_volume_of_cinder_is_in_its_pool_and_reads_the_image_that_it_came_from
 ) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     storage = ask(inventory(NOVA, BENCH), {})
-    pools = frozenset({"volumes", "images", "images-ec"})
-    assert storage.hosts["cp1"] == Backing(pools, frozenset({STORE}), "Nova knows of no disk")
+    parents = frozenset({"images", "images-ec"})
+    assert storage.hosts["cp1"] == Backing((Disk("volumes", STORE),), parents)
 
 
 def test_one_pool_of_cinder_is_shared_whether_it_is_cephs_or_not(
@@ -132,18 +132,21 @@ def test_i4_an_image_with_a_journal_is_not_known_by_its_pools_alone(
     rbd = f'cat "{tmp_path}/image.json"'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
     unsaid = ask(inventory(NOVA), {}).hosts["cp1"]
-    assert (unsaid.pools, "has a journal" in unsaid.missing) == (frozenset(), True)
+    assert ("has a journal" in unsaid.gap, unsaid.query_failed) == (True, False)
     said = ask(inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
-    assert said.pools == {"bench", "volumes", "volumes-ec", "images"}
+    assert (said.pools, said.gap) == ({"bench", "volumes", "volumes-ec", "images"}, unsaid.gap)
 
 
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"Name": "ctl@other#RBD"}, "ctl@ceph#RBD is no pool of Ceph's, by Cinder's word"),
+        (
+            {"Capabilities": {"storage_protocol": "iSCSI"}},
+            "Cinder backend ctl@ceph#RBD is not Ceph",
+        ),
         (
             {"Capabilities": {"storage_protocol": "ceph", "location_info": "c:f:0000:u:volumes"}},
-            "ctl@ceph#RBD is in another Ceph than the one that was asked",
+            "Cinder backend ctl@ceph#RBD is in another Ceph cluster",
         ),
     ],
 )
@@ -163,8 +166,32 @@ def test_who_is_no_administrator_is_told_so(
 ) -> None:
     hidden = 'case "$*" in *\' volume show \'*) echo \'{"id": "70a07aa6"}\'; exit ;; esac\n'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=hidden + OPENSTACK)
-    missing = ask(inventory(NOVA), {}).hosts["cp1"].missing
-    assert missing == "only an administrator of staging sees where Cinder's volumes are"
+    backing = ask(inventory(NOVA), {}).hosts["cp1"]
+    assert ("only to an administrator of staging" in backing.gap, backing.query_failed) == (
+        True,
+        True,
+    )
+
+
+@pytest.mark.parametrize("query", ["server show", "volume show", "volume backend pool list"])
+def test_i11_after_a_failed_openstack_query_declared_pools_prove_only_shared(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query: str
+) -> None:
+    failing = f'case "$*" in *" {query} "*) exit 1 ;; esac\n{OPENSTACK}'
+    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=failing)
+    hosts = (replace(NOVA, name=pool, ceph_pools=(pool,)) for pool in ("bench", "vms"))
+    storage = ask(inventory(*hosts, RANCHER), {})
+    isolation, why = pair(storage, "bench", "mgmt")
+    assert (isolation, query in why) == (Isolation.UNKNOWN, True)
+    assert pair(storage, "vms", "mgmt")[0] is Isolation.SHARED
+
+
+def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    old = """case "$*" in *" pool list "*) echo '[{"Name": "ctl@ceph#RBD"}]'; exit ;; esac\n"""
+    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=old + OPENSTACK)
+    storage = ask(inventory(replace(NOVA, ceph_pools=("bench",)), RANCHER), {})
+    isolation, why = pair(storage, "cp1", "mgmt")
+    assert (isolation, "python-openstackclient 6.6 or newer" in why) == (Isolation.UNKNOWN, True)
 
 
 @pytest.mark.parametrize(
@@ -187,7 +214,8 @@ def test_i4_one_question_that_hangs_leaves_ceph_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     install(tmp_path, monkeypatch, ceph=f"case $* in *metadata) exec sleep 9;; esac\n{CEPH}")
-    assert ask(inventory(BENCH), {}, limit_s=0.2).ceph == "`ceph` gave no answer in time"
+    errors = ask(inventory(BENCH), {}, limit_s=0.2).ceph.errors
+    assert errors["osds"] == "`ceph` gave no answer in time"
 
 
 def test_where_the_programs_are_not_installed_everything_stays_unknown(
@@ -195,28 +223,28 @@ def test_where_the_programs_are_not_installed_everything_stays_unknown(
 ) -> None:
     install(tmp_path, monkeypatch)
     storage = ask(inventory(NOVA, BENCH), {})
-    assert isinstance(storage.ceph, str)
-    assert "`ceph` cannot be started here" in storage.ceph
+    assert "`ceph` cannot be started here" in storage.ceph.errors["pools"]
     assert "`openstack` cannot be started here" in pair(storage, "w1", "cp1")[1]
 
 
 def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD)
-    pool = frozenset({"bench"})
+    config = 'case "$*" in *" config dump") cat "$fixtures/ceph/config.json"; exit ;; esac\n'
+    install(tmp_path, monkeypatch, ceph=config + CEPH, rbd=RBD)
+    pool = IN_BENCH
     classes = {
         "own": (CsiVolume(FSID, pool),),
         "rook": (CsiVolume("rook-ceph", pool),),
         "other": (CsiVolume("elsewhere", pool),),
         "mixed": (CsiVolume(FSID, pool), None),
-        "kept": (CsiVolume(FSID, frozenset({"volumes"}), "volume-70a07aa6"),),
+        "kept": (CsiVolume(FSID, (PoolChoice("volumes"),), "volume-70a07aa6"),),
         "empty": (),
     }
     asked = replace(inventory(), ceph_cluster_id="rook-ceph")
     found = ask(asked, classes).classes
-    pools = {name: backing.pools for name, backing in found.items()}
-    to_be_made = pool | {"images-ec"}
+    pools = {name: set() if backing.gap else backing.pools for name, backing in found.items()}
+    to_be_made = {"bench", "images-ec"}
     assert pools == {
         "own": to_be_made,
         "rook": to_be_made,
@@ -225,7 +253,7 @@ def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
         "kept": frozenset({"volumes", "images", "images-ec"}),
         "empty": frozenset(),
     }
-    assert "clusterID elsewhere" in found["other"].missing
+    assert "clusterID elsewhere" in found["other"].gap
 
 
 def test_i4_without_its_configuration_ceph_does_not_say_where_new_volumes_are(
@@ -233,8 +261,8 @@ def test_i4_without_its_configuration_ceph_does_not_say_where_new_volumes_are(
 ) -> None:
     """Their data may be in another pool than the one that the class names."""
     install(tmp_path, monkeypatch, ceph=f"case $* in *config*dump) exit 13;; esac\n{CEPH}")
-    found = ask(inventory(), {"fast": (CsiVolume(FSID, frozenset({"bench"})),)}).classes["fast"]
-    assert (found.pools, "config dump" in found.missing) == (frozenset(), True)
+    found = ask(inventory(), {"fast": (CsiVolume(FSID, IN_BENCH),)}).classes["fast"]
+    assert (found.query_failed, "config dump" in found.gap) == (True, True)
 
 
 def test_a_pool_may_have_a_default_data_pool_of_its_own(
@@ -248,11 +276,13 @@ def test_a_pool_may_have_a_default_data_pool_of_its_own(
         f'case "$*" in *" config pool list --format=json bench") cat "{tmp_path}/own.json" ;; esac'
     )
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd)
-    fast = {"fast": (CsiVolume(FSID, frozenset({"bench"})),)}
-    assert ask(inventory(), fast).classes["fast"].pools == {"bench", "images-ec", "rancher"}
+    fast = {"fast": (CsiVolume(FSID, IN_BENCH),)}
+    assert ask(inventory(), fast).classes["fast"] == Backing(
+        (Disk("rancher"),), frozenset({"bench"})
+    )
     (tmp_path / "silent").mkdir()
     install(tmp_path / "silent", monkeypatch, ceph=CEPH, rbd="exit 2")
-    assert ask(inventory(), fast).classes["fast"].pools == frozenset()
+    assert ask(inventory(), fast).classes["fast"].query_failed
 
 
 def test_nova_is_asked_about_the_nodes_of_network_load_alone(

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.core.placement import Mount, Place
-from stressor.engine.storage import mounts
+from stressor.engine.storage import read_load_mounts
 from stressor.model import Host, Transport
 from stressor.remote.connect import connect_any
 from tests.engine.clients import install
@@ -15,7 +15,7 @@ HERE = Host("cp1", (), transport=Transport.LOCAL)
 
 def mount(path: str = "/var/lib/etcd") -> Mount | None:
     place = Place("cp1", path)
-    return mounts([place], [HERE], connect_any)[place]
+    return read_load_mounts([place], [HERE], connect_any)[place]
 
 
 def test_a_mount_tells_all_that_lies_below_its_device(
@@ -28,9 +28,12 @@ def test_a_mount_tells_all_that_lies_below_its_device(
         lsblk="echo no-dm-0; echo no-sdb",
     )
     below = ("/sys/class/block/no-dm-0", "/sys/class/block/no-sdb")
-    assert mount("/a b") == Mount("253:0", "/dev/mapper/vg-etcd[/sub]", below)
+    (tmp_path / "a b").mkdir()
+    assert mount(f"{tmp_path}/a b/not/created/yet") == Mount(
+        "253:0", "/dev/mapper/vg-etcd[/sub]", below
+    )
     asked, below_it = calls.read_text().splitlines()
-    assert asked == "findmnt --noheadings --output MAJ:MIN,SOURCE --target /a b"
+    assert asked == f"findmnt --noheadings --output MAJ:MIN,SOURCE --target {tmp_path}/a b"
     assert below_it == "lsblk --inverse --noheadings --list --output KNAME /dev/mapper/vg-etcd"
 
 

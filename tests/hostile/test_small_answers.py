@@ -122,8 +122,9 @@ def of_object(parser: Callable[[dict[str, object]], object]) -> Callable[[str], 
 
 def volume(said: str) -> object:
     told = {"clusterID": "c", "imageName": "i", "topologyConstrainedPools": said}
-    found = csi.made_volume(csi.RBD_DRIVER, told, "h")
-    assert found is None or all(isinstance(pool, str) for pool in found.pools)
+    found = csi.rbd_volume(csi.RBD_DRIVER, told)
+    choices = () if found is None else found.choices
+    assert all(isinstance(choice.pool + choice.data_pool, str) for choice in choices)
     return found
 
 

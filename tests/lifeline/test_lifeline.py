@@ -36,6 +36,7 @@ FULL_HOST = Host(
     fence_check=("openstack", "server", "show", "node1"),
     hypervisor="rack1-7",
     ceph_pools=("vms", "images"),
+    ceph_secondary_pools=("templates",),
     openstack_server="0a1b2c3d",
     openstack_cloud="staging",
     protected=True,

@@ -9,7 +9,7 @@ import pytest
 
 from stressor.core.osds import Node, Osd, Placed, Pool, Take
 from stressor.probes import ceph
-from stressor.probes.ceph import Image
+from stressor.probes.ceph import Image, ImageDefaults
 
 FIXTURES = Path(__file__).parent / "fixtures" / "ceph"
 
@@ -31,8 +31,8 @@ PARSERS: dict[str, Callable[[str], object]] = {
     "tree": ceph.tree,
     "pgs": ceph.placed,
     "osds": ceph.osds,
-    "config": ceph.default_data_pools,
-    "pool-config": ceph.own_data_pools,
+    "config": ceph.parse_cluster_defaults,
+    "pool-config": ceph.parse_pool_defaults,
     "clone": lambda said: ceph.image(said, "volumes"),
 }
 
@@ -46,6 +46,7 @@ def test_pools_and_the_rules_that_place_them() -> None:
         0: (Take("default"),),
         1: (Take("default", "hdd"),),
         2: (Take("default", "ssd"),),
+        3: (Take("empty"),),
     }
 
 
@@ -53,7 +54,7 @@ def test_pools_and_the_rules_that_place_them() -> None:
 def test_a_pool_with_a_cache_says_so(change: dict[str, object]) -> None:
     pools = ceph.pools(edited("pools", lambda found: found[0].update(change)))
     assert pools is not None
-    assert [pool.tiered for pool in pools.values()] == [True, False, False, False]
+    assert [name for name, pool in pools.items() if pool.tiered] == ["vms"]
 
 
 def test_the_tree_has_buckets_and_osds() -> None:
@@ -79,11 +80,26 @@ def test_where_data_moves_to_counts_and_a_gap_does_not() -> None:
     assert placed[1].osds == {0, 1, 3}
 
 
-def test_i4_groups_that_were_not_heard_of_make_the_whole_answer_unknown() -> None:
-    """Just after its start the manager of Ceph knows some, and says `pg_ready: false`."""
-    assert ceph.placed(edited("pgs", lambda found: found.update(pg_ready=False))) is None
+def test_i11_no_pool_is_complete_until_the_manager_is_ready() -> None:
+    placed = ceph.placed(edited("pgs", lambda dump: dump.update(pg_ready=False)))
+    assert placed[1] == Placed(4, frozenset({0, 1}), complete=False)
+    assert not any(pool.complete for pool in placed.values())
+
+
+def test_i11_a_group_without_osds_affects_only_its_pool() -> None:
     lost = {"up": [], "acting": [], "state": "unknown"}
-    assert ceph.placed(edited("pgs", lambda found: found["pg_stats"][0].update(lost))) is None
+    placed = ceph.placed(edited("pgs", lambda dump: dump["pg_stats"][0].update(lost)))
+    assert placed[1] == Placed(4, frozenset({0, 1}), complete=False)
+    assert placed[2].complete
+
+
+@pytest.mark.parametrize("number", ["inf", "-inf", "nan", "-nan"])
+def test_bare_non_finite_numbers_are_read(number: str) -> None:
+    balance = f'"read_balance": {{"score_acting": {number}, "scores":[{number}]}}, "auid"'
+    output = text("pools").replace('"auid"', balance).replace('"vms"', '"inf \\" nan"')
+    pools = ceph.pools(output)
+    assert pools['inf " nan'] == Pool(1, 1, 4)
+    assert pools["bench"] == Pool(3, 2, 4)
 
 
 def test_an_osd_has_its_machine_and_its_disks() -> None:
@@ -107,21 +123,22 @@ def test_a_disk_of_virtio_is_marked_as_made_up() -> None:
 
 
 def test_new_images_may_keep_their_data_elsewhere() -> None:
-    assert ceph.default_data_pools(text("config")) == frozenset({"images-ec"})
-    assert ceph.default_data_pools("[]") == frozenset()
+    assert ceph.parse_cluster_defaults(text("config")) == ImageDefaults(frozenset({"images-ec"}))
+    assert ceph.parse_cluster_defaults("[]") == ImageDefaults()
+    assert ceph.parse_cluster_defaults("{}") is None
 
 
-def test_a_pool_says_where_its_own_new_images_keep_their_data() -> None:
-    assert ceph.own_data_pools(text("pool-config")) == frozenset()
-    own = edited("pool-config", lambda found: found[1].update(value="ec", source="pool"))
-    assert ceph.own_data_pools(own) == frozenset({"ec"})
-    assert ceph.own_data_pools("[]") is None
+def test_a_data_pool_that_is_set_on_a_pool_is_enforced() -> None:
+    assert ceph.parse_pool_defaults(text("pool-config")) == ImageDefaults()
+    output = edited("pool-config", lambda rows: rows[1].update(value="ec", source="pool"))
+    assert ceph.parse_pool_defaults(output) == ImageDefaults(frozenset({"ec"}), enforced=True)
+    assert ceph.parse_pool_defaults("[]") is None
 
 
-def test_an_image_is_in_its_pool_and_its_datas_and_reads_its_parent() -> None:
+def test_an_image_is_written_in_its_data_pool_and_reads_its_parent() -> None:
     parent = ("images", "c3f6c1b8-2d0f-4a52-9a3f-0f0c5d1e7a11")
-    assert ceph.image(text("clone"), "volumes") == Image(frozenset({"volumes"}), parent)
-    assert ceph.image(text("image"), "images") == Image(frozenset({"images", "images-ec"}))
+    assert ceph.image(text("clone"), "volumes") == Image("volumes", parent)
+    assert ceph.image(text("image"), "images") == Image("images-ec")
 
 
 @pytest.mark.parametrize(
@@ -130,13 +147,14 @@ def test_an_image_is_in_its_pool_and_its_datas_and_reads_its_parent() -> None:
         {"parent": {"pool": "images", "image": "i", "pool_namespace": "tenant", "trash": False}},
         {"parent": {"pool": "images", "image": "i", "pool_namespace": "", "trash": True}},
         {"journal": "5e2c7a9f1b3d"},
+        {"features": ["layering", "migrating"]},
     ],
 )
 def test_i4_an_image_that_also_stands_where_nobody_looks_says_so(change: object) -> None:
     """Its parent's name may be another image's there; and a journal may have a pool of its own."""
     found = ceph.image(edited("clone", lambda found: found.update(change)), "volumes")
     assert found is not None
-    assert not found.whole
+    assert found.limitation
 
 
 @pytest.mark.parametrize("name", PARSERS)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.probes.csi import CsiVolume, made_volume, rbd_volume
+from stressor.probes.csi import CsiVolume, PoolChoice, made_volume, rbd_volume
 
 CLASS = {"clusterID": "rook-ceph", "pool": "replicapool", "imageFeatures": "layering"}
 ZONES = '[{"poolName": "a", "domainSegments": []}, {"poolName": "b", "dataPool": "b-ec"}]'
@@ -10,20 +10,21 @@ ZONES = '[{"poolName": "a", "domainSegments": []}, {"poolName": "b", "dataPool":
 
 @pytest.mark.parametrize("driver", ["rbd.csi.ceph.com", "rook-ceph.rbd.csi.ceph.com"])
 def test_a_class_names_its_pool_and_that_of_its_data(driver: str) -> None:
-    assert rbd_volume(driver, CLASS) == CsiVolume("rook-ceph", frozenset({"replicapool"}))
+    assert rbd_volume(driver, CLASS) == CsiVolume("rook-ceph", (PoolChoice("replicapool"),))
     erasure = {**CLASS, "dataPool": "ec"}
-    assert rbd_volume(driver, erasure) == CsiVolume("rook-ceph", frozenset({"replicapool", "ec"}))
+    assert rbd_volume(driver, erasure) == CsiVolume("rook-ceph", (PoolChoice("replicapool", "ec"),))
 
 
-def test_a_volume_names_its_image() -> None:
-    found = rbd_volume("rbd.csi.ceph.com", {**CLASS, "imageName": "csi-vol-1"})
-    assert found == CsiVolume("rook-ceph", frozenset({"replicapool"}), "csi-vol-1")
+def test_an_existing_volume_is_in_the_pool_that_was_chosen() -> None:
+    attributes = {"imageName": "v", "radosNamespace": "ns", "topologyConstrainedPools": ZONES}
+    volume = made_volume("rbd.csi.ceph.com", CLASS | attributes, "0001-0009")
+    assert volume == CsiVolume("rook-ceph", (PoolChoice("replicapool"),), "v", "ns")
 
 
 def test_an_image_that_somebody_made_is_named_by_the_volumes_handle() -> None:
     """As the driver's docs/static-pvc.md has it; its data may be in a pool that is not named."""
     static = {**CLASS, "staticVolume": "true"}
-    pools = frozenset({"replicapool"})
+    pools = (PoolChoice("replicapool"),)
     found = made_volume("rbd.csi.ceph.com", static, "by-hand")
     assert found == CsiVolume("rook-ceph", pools, "by-hand")
     dynamic = made_volume("rbd.csi.ceph.com", {**CLASS, "imageName": "csi-vol-1"}, "0001-0009")
@@ -37,7 +38,7 @@ def test_i4_a_volume_that_does_not_name_its_image_is_unknown() -> None:
 
 def test_where_the_node_chooses_the_pool_each_of_them_counts() -> None:
     found = rbd_volume("rbd.csi.ceph.com", {"clusterID": "x", "topologyConstrainedPools": ZONES})
-    assert found == CsiVolume("x", frozenset({"a", "b", "b-ec"}))
+    assert found == CsiVolume("x", (PoolChoice("a"), PoolChoice("b", "b-ec")))
 
 
 @pytest.mark.parametrize(

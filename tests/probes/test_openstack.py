@@ -70,8 +70,12 @@ def test_a_volume_says_where_it_is_to_administrators_alone() -> None:
 def test_cinders_pools_that_are_cephs() -> None:
     text = (FIXTURES / "backend-pools.json").read_text()
     lvm = {"Name": "ctl@lvm#LVM", "Capabilities": {"storage_protocol": "iSCSI"}}
-    pools = openstack.rbd_pools(json.dumps([*json.loads(text), lvm]))
-    assert pools == {"ctl@ceph#RBD": RbdPool("2a0e1996-8aa5-495c-8bdd-02439f539d47", "volumes")}
+    down = {"Name": "ctl@down#RBD", "Capabilities": {"storage_protocol": "ceph"}}
+    pools = openstack.rbd_pools(json.dumps([*json.loads(text), lvm, down]))
+    assert pools == {
+        "ctl@ceph#RBD": RbdPool("2a0e1996-8aa5-495c-8bdd-02439f539d47", "volumes"),
+        "ctl@lvm#LVM": None,
+    }
 
 
 @pytest.mark.parametrize("said", ["", "null", "[]x", "[3]", '{"name": "cp1"}'])

@@ -1,0 +1,268 @@
+"""I11 for storage: whichever queries fail, the verdict is never more permissive than the true one.
+
+`isolation.ask` runs unchanged. The programs, the hosts and the Kubernetes API are imitated in
+process, from a generated layout of pools, volumes and mounts.
+"""
+
+import json
+from dataclasses import dataclass, field
+from functools import cache
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from stressor.cli import isolation
+from stressor.core.placement import Isolation, Place
+from stressor.errors import KubeError
+from stressor.model import Host, Inventory, Role
+from stressor.remote.base import Completed
+from stressor.remote.child import Ended
+from tests.engine.clients import FIXTURES, FSID
+
+pytestmark = pytest.mark.slow
+
+CEPH_QUERIES = {
+    "fsid": "fsid",
+    "osd pool ls detail": "pools",
+    "osd crush rule dump": "rules",
+    "osd tree": "tree",
+    "pg dump pgs_brief": "pgs",
+    "osd metadata": "osds",
+}
+FAULTS = ("exit", "timeout", "truncated", "empty", "other document", "not installed")
+MOUNTS = {
+    "root": "mount=252:1 /dev/vda1\nbelow=/sys/devices/virtio1/block/vda\n",
+    "second": "mount=252:17 /dev/vdb1\nbelow=/sys/devices/virtio2/block/vdb\n",
+    "nfs": "mount=0:40 nas:/export\n",
+}
+SLOW_POOLS, FAST_POOLS = ("vms", "rancher", "slowdata"), ("bench", "templates")
+
+
+@dataclass(frozen=True)
+class Image:
+    pool: str
+    data_pool: str | None = None
+    parent_pool: str | None = None
+    migrating: bool = False
+
+
+@dataclass(frozen=True)
+class Machine:
+    declared: tuple[str, ...]
+    volumes: tuple[Image, ...] | None
+    """None: the inventory names no server."""
+    local_disks: bool = False
+    mount: str = "root"
+
+
+@dataclass(frozen=True)
+class Layout:
+    load: Machine
+    etcd: Machine
+    wal_mount: str = "root"
+    class_pool: str | None = None
+    free_volume: Image | None = None
+    default_data_pool: str | None = None
+
+
+@st.composite
+def layouts(draw):
+    """Each side mostly keeps to one set of OSDs, so that all three verdicts are frequent."""
+
+    def rarely(strategy, default=None):
+        return draw(strategy) if draw(st.integers(0, 7)) == 7 else default
+
+    any_pool = st.sampled_from((*SLOW_POOLS, *FAST_POOLS, "ecall"))
+
+    def draw_pool(usual):
+        return rarely(any_pool) or draw(st.sampled_from(usual))
+
+    def draw_image(usual):
+        return Image(draw_pool(usual), rarely(any_pool), rarely(any_pool), rarely(st.booleans()))
+
+    def draw_machine(usual):
+        # An inventory may be out of date.
+        declared_in = draw(st.sampled_from((usual, usual, FAST_POOLS)))
+        declared = tuple(draw_pool(declared_in) for _ in range(draw(st.sampled_from((1, 0, 2)))))
+        volumes = tuple(draw_image(usual) for _ in range(draw(st.sampled_from((1, 0, 2)))))
+        return Machine(declared, volumes or None, rarely(st.booleans()), rarely(mounts, "root"))
+
+    mounts = st.sampled_from(tuple(MOUNTS))
+    load_pools = draw(st.sampled_from((SLOW_POOLS, FAST_POOLS)))
+    return Layout(
+        draw_machine(load_pools),
+        draw_machine(SLOW_POOLS),
+        rarely(mounts, "root"),
+        draw_pool(load_pools) if draw(st.integers(0, 2)) == 2 else None,
+        draw_image(load_pools) if draw(st.booleans()) else None,
+        rarely(any_pool),
+    )
+
+
+@cache
+def read_fixture(name):
+    return (FIXTURES / f"{name}.json").read_text()
+
+
+@dataclass
+class World:
+    """Answers queries about `layout`, breaks those named in `faults`, and records their names."""
+
+    layout: Layout
+    faults: dict[str, str]
+    queries: set[str] = field(default_factory=set)
+
+    def get_fault(self, query):
+        self.queries.add(query)
+        return self.faults.get(query)
+
+    def get_image(self, name):
+        if name == "free":
+            return self.layout.free_volume
+        host, index = name.removeprefix("volume-").split("-")
+        return getattr(self.layout, host).volumes[int(index)]
+
+    def answer_ceph(self, args):
+        if args == "config dump":
+            value = self.layout.default_data_pool or ""
+            return [{"name": "rbd_default_data_pool", "value": value}]
+        return json.loads(read_fixture(f"ceph/{CEPH_QUERIES[args]}"))
+
+    def answer_rbd(self, args):
+        if args.startswith("config"):
+            return json.loads(read_fixture("ceph/pool-config"))
+        name = args.partition("--image=")[2]
+        image = Image("") if name == "base" else self.get_image(name)
+        return {
+            "features": ["migrating"] if image.migrating else [],
+            "data_pool": image.data_pool,
+            "parent": image.parent_pool and {"pool": image.parent_pool, "image": "base"},
+        }
+
+    def answer_openstack(self, args):
+        name = args.split()[-1]
+        if "server show" in args:
+            machine = getattr(self.layout, name)
+            volumes = [{"id": f"{name}-{index}"} for index in range(len(machine.volumes))]
+            flavor = {"ephemeral": 20 if machine.local_disks else 0, "swap": 0}
+            server = json.loads(read_fixture("openstack/server"))
+            return server | {"volumes_attached": volumes, "flavor": flavor}
+        if "volume show" in args:
+            return {"id": name, "os-vol-host-attr:host": self.get_image(name).pool}
+        location = f"ceph:ceph.conf:{FSID}:cinder:"
+        return [
+            {"Name": p, "Capabilities": {"storage_protocol": "ceph", "location_info": location + p}}
+            for p in (*SLOW_POOLS, *FAST_POOLS, "ecall")
+        ]
+
+    def run_child(self, argv, stdin, deadline):
+        program, *words = argv
+        args = " ".join(w for w in words if not w.startswith(("--con", "--format", "--os-")))
+        output = json.dumps(getattr(self, f"answer_{program}")(args)).encode()
+        fault = self.get_fault(f"{program} {args}")
+        if fault == "not installed":
+            raise FileNotFoundError(2, "No such file or directory")
+        outputs = {"truncated": output[:-1], "empty": b"", "other document": b"{}"}
+        return Ended({"exit": 1, "timeout": None}.get(fault, 0), outputs.get(fault, output), b"")
+
+    def connect(self, host):
+        mounts = {"/data": getattr(self.layout, host.name).mount}
+        if host.name == "etcd":
+            mounts["/wal"] = self.layout.wal_mount
+        output = ""
+        for path, mount in mounts.items():
+            lines = MOUNTS[mount].splitlines(keepends=True)
+            if self.get_fault(f"lsblk {host.name} {path}"):
+                lines = lines[:1]
+            if self.get_fault(f"findmnt {host.name} {path}"):
+                lines = []
+            output += "".join((f"path={path}\n", *lines))
+        fault = self.get_fault(f"ssh {host.name}")
+        output += "" if fault and fault != "exit" else "end=mounts\n"
+        result = Completed(int(fault == "exit"), output.encode(), b"", 0.0)
+        return SimpleNamespace(run=lambda argv, deadline_s: result, close=lambda: None)
+
+    def storage_classes(self, deadline_s):
+        if self.get_fault("kube storageclasses"):
+            raise KubeError("forbidden")
+        parameters = {"clusterID": FSID, "pool": self.layout.class_pool}
+        return [SimpleNamespace(name="c", provisioner="rbd.csi.ceph.com", parameters=parameters)]
+
+    def free_volumes(self, deadline_s):
+        if self.get_fault("kube persistentvolumes"):
+            raise KubeError("forbidden")
+        if self.layout.free_volume is None:
+            return []
+        attributes = {"clusterID": FSID, "pool": self.layout.free_volume.pool, "imageName": "free"}
+        fields = {"storage_class": "c", "driver": "rbd.csi.ceph.com", "handle": "h"}
+        return [SimpleNamespace(attributes=attributes, **fields)]
+
+    def judge(self):
+        """Return the result of a run with --accept-unknown-storage."""
+        hosts = tuple(
+            Host(
+                name,
+                (),
+                frozenset({role}),
+                etcd_data_dir="/data" if role is Role.BYSTANDER else None,
+                ceph_pools=machine.declared,
+                openstack_server=machine.volumes and name,
+                openstack_cloud="cloud",
+            )
+            for name, role, machine in (
+                ("load", Role.WORKER, self.layout.load),
+                ("etcd", Role.BYSTANDER, self.layout.etcd),
+            )
+        )
+        place = Place("load", "/data", self.layout.class_pool and "c")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("stressor.engine.own_clients.run_child", self.run_child)
+            patch.setattr(isolation, "connect", self.connect)
+            patch.setattr(isolation, "open_cluster", lambda inventory: self)
+            inventory = Inventory("c", hosts, ceph_conf_path="ceph.conf")
+            return isolation.ask((place,), inventory, "a standing reason")
+
+
+def is_disjoint(result):
+    return all(pair.isolation is Isolation.DISJOINT for pair in result.pairs)
+
+
+def is_shared(result):
+    return any(pair.isolation is Isolation.SHARED for pair in result.pairs)
+
+
+def draw_faults(data, queries):
+    names, faults = st.sampled_from(sorted(queries)), st.sampled_from(FAULTS)
+    return data.draw(st.dictionaries(names, faults, min_size=1, max_size=4))
+
+
+@settings(max_examples=150)
+@given(layouts(), st.data())
+def test_i11_no_failed_query_makes_storage_load_more_permissible(layout, data):
+    healthy = World(layout, {})
+    truth = healthy.judge()
+    assert not any(pair.query_failed for pair in truth.pairs)
+    for faults in (draw_faults(data, healthy.queries) for _ in range(3)):
+        result = World(layout, faults).judge()
+        assert is_disjoint(truth) or not is_disjoint(result), faults
+        assert result.judgement.refusals or not truth.judgement.refusals, faults
+
+
+@settings(max_examples=60)
+@given(st.lists(st.sampled_from(SLOW_POOLS), min_size=2, max_size=2), st.booleans(), st.data())
+def test_i11_sharing_stays_proven_by_the_answers_that_arrived(pools, declared, data):
+    """Both volumes are clones on the same OSDs. Only the queries that show this must succeed."""
+    layout = Layout(
+        *(Machine((pool,) * declared, (Image(pool, parent_pool="templates"),)) for pool in pools)
+    )
+    healthy = World(layout, {})
+    assert is_shared(healthy.judge())
+    needed = ["ssh", "findmnt", "lsblk"]
+    if pools[0] != pools[1]:
+        needed += ["ceph osd pool ls", "ceph pg dump"]
+    if not declared:
+        needed += ["openstack", "ceph fsid"]
+    optional = {query for query in healthy.queries if not query.startswith(tuple(needed))}
+    assert is_shared(World(layout, draw_faults(data, optional)).judge())
