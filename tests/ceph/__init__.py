@@ -1,0 +1,1 @@
+"""Contract tests of the storage verdicts, against a live Ceph and against its fake."""

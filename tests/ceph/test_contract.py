@@ -1,0 +1,204 @@
+"""Storage verdicts from Ceph's answers. Each test runs against the fake of the other tests, and in
+`make experiment NAME=ceph` against a live cluster, as a user with the documented rights.
+
+OSDs in memory have no disks, so a wrapper adds disk ids to the live `ceph osd metadata`. Nova and
+Cinder are imitated in both cases.
+"""
+
+import json
+import sys
+from dataclasses import replace
+
+import pytest
+
+from stressor.core.backing import compare
+from stressor.core.placement import Isolation, Mount, Place, judge
+from stressor.engine.backing import ask
+from stressor.model import Host, Inventory
+from stressor.probes.csi import CsiVolume, PoolChoice
+from tests.ceph.cluster import run_cluster
+from tests.engine.clients import CEPH, FIXTURES, FSID, RBD, install
+
+SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN
+LIVE = (pytest.mark.evidence, pytest.mark.timeout(900))
+ROOT_DISK = Mount("252:1", "/dev/vda1", ("/sys/devices/virtio1/block/vda",))
+ADD_DISK_IDS = """\
+import json, sys
+osds = json.load(sys.stdin)
+for osd in osds:
+    osd.update(devices="sda", device_ids=f"sda={sys.argv[1]}{osd['id']}")
+print(json.dumps(osds))
+"""
+
+
+@pytest.fixture(scope="module")
+def live_ceph(tmp_path_factory):
+    with run_cluster(tmp_path_factory.mktemp("ceph")) as cluster:
+        print("\n" + cluster.run("ceph", "--version"), end="")
+        yield cluster
+
+
+class Site:
+    """The clients on PATH, and the inventory that points to their cluster."""
+
+    def __init__(self, directory, patch, ceph, rbd, conf, fsid):
+        self.directory, self.patch, self.fsid = directory, patch, fsid
+        self.scripts = {"ceph": ceph, "rbd": rbd}
+        self.inventory = Inventory(
+            "c", (), ceph_conf_path=conf, ceph_user="stressor", bystanders_none_reason="none"
+        )
+        install(directory, patch, **self.scripts)
+
+    def set_disk_ids(self, prefix):
+        (self.directory / "add_ids.py").write_text(ADD_DISK_IDS)
+        add_ids = f'"{sys.executable}" -IS "{self.directory}/add_ids.py" {prefix}'
+        script = (
+            f"answer() {{\n{self.scripts['ceph']}\n}}\n"
+            f'case "$*" in *" osd metadata") answer "$@" | {add_ids} ;; *) answer "$@" ;; esac'
+        )
+        install(self.directory, self.patch, ceph=script)
+
+    def attach_volumes(self, **images):
+        """Return hosts whose servers each boot from the Cinder volume that is POOL/IMAGE."""
+        server = json.loads((FIXTURES / "openstack/server.json").read_text())
+        backends = {}
+        for name, spec in images.items():
+            pool, image = spec.split("/")
+            volume = {"id": image, "os-vol-host-attr:host": f"ctl@{pool}#RBD"}
+            attached = {"volumes_attached": [{"id": f"{name}-root"}]}
+            (self.directory / f"{name}.json").write_text(json.dumps(server | attached))
+            (self.directory / f"{name}-root.json").write_text(json.dumps(volume))
+            location = f"ceph:/etc/ceph/ceph.conf:{self.fsid}:cinder:{pool}"
+            backends[f"ctl@{pool}#RBD"] = {"storage_protocol": "ceph", "location_info": location}
+        rows = [{"Name": name, "Capabilities": value} for name, value in backends.items()]
+        (self.directory / "json.json").write_text(json.dumps(rows))
+        # Each command ends in an id, except the list of backends, which ends in `-f json`.
+        openstack = f'for last; do :; done; cat "{self.directory}/$last.json"'
+        install(self.directory, self.patch, openstack=openstack)
+        return [Host(name, (), openstack_server=name, openstack_cloud="c") for name in images]
+
+    def judge(self, load, etcd):
+        """Return the finding, and whether load would start with --accept-unknown-storage."""
+        is_class = isinstance(load, CsiVolume)
+        inventory = replace(self.inventory, hosts=(etcd,) if is_class else (load, etcd))
+        storage = ask(inventory, {"class": (load,)} if is_class else {})
+        place = Place("load", "/scratch", "class" if is_class else None)
+        (finding,) = compare({place: ROOT_DISK}, {Place("etcd", "/etcd"): ROOT_DISK}, storage)
+        print(f"\n{finding.isolation}: {finding.why}", end=" ")
+        return finding, not judge([finding], inventory, unknown_reason="a reason").refusals
+
+
+def build_live_site(request, directory, patch):
+    cluster = request.getfixturevalue("live_ceph")
+    ceph, rbd = (f'{cluster.format_command(name)} "$@"' for name in ("ceph", "rbd"))
+    return Site(directory, patch, ceph, rbd, str(cluster.conf), cluster.fsid)
+
+
+@pytest.fixture(params=["fake", pytest.param("live", marks=LIVE)])
+def site(request, tmp_path, monkeypatch):
+    if request.param == "fake":
+        return Site(tmp_path, monkeypatch, CEPH, RBD, "/etc/ceph/ceph.conf", FSID)
+    live = build_live_site(request, tmp_path, monkeypatch)
+    live.set_disk_ids("ST2000_")
+    return live
+
+
+def declare(name, *data, secondary=()):
+    return Host(name, (), ceph_pools=data, ceph_secondary_pools=secondary)
+
+
+ETCD = declare("etcd", "rancher")
+
+
+@pytest.mark.parametrize(
+    ("load", "etcd", "expected", "reason"),
+    [
+        ("vms/plain", "rancher/etcd", SHARED, "vms and rancher are both on osd.0, osd.1"),
+        ("vms/clone", "rancher/clone", SHARED, "vms and rancher are both on osd.0, osd.1"),
+        ("bench/slow-data", "rancher/etcd", SHARED, "slowdata and rancher are both on osd.0"),
+        ("bench/ec-data", "rancher/clone", SHARED, "ecall and rancher are both on osd."),
+        ("bench/plain", "rancher/etcd", DISJOINT, "bench can only be on osd.2, osd.3, osd.4"),
+        ("bench/clone", "rancher/etcd", DISJOINT, "rancher can only be on osd.0, osd.1"),
+        ("bench/clone", "rancher/clone", UNKNOWN, "parent images or metadata"),
+        ("bench/moving", "rancher/etcd", UNKNOWN, "is being migrated"),
+    ],
+)
+def test_cinder_volumes(site, load, etcd, expected, reason):
+    finding, starts = site.judge(*site.attach_volumes(load=load, etcd=etcd))
+    assert (finding.isolation, starts) == (expected, expected is not SHARED), finding.why
+    assert reason in finding.why
+
+
+@pytest.mark.parametrize(
+    ("choice", "image", "expected"),
+    [
+        (PoolChoice("vms"), "", SHARED),
+        (PoolChoice("bench"), "", DISJOINT),
+        (PoolChoice("bench", "slowdata"), "", SHARED),
+        (PoolChoice("bench", "slowdata"), "volume-slow-data", SHARED),
+        (PoolChoice("bench"), "volume-moving", UNKNOWN),
+    ],
+)
+def test_storage_classes(site, choice, image, expected):
+    finding, _ = site.judge(CsiVolume(site.fsid, (choice,), image), ETCD)
+    assert (finding.isolation, finding.query_failed) == (expected, False), finding.why
+
+
+@pytest.mark.parametrize("pool", ["vms", "rancher"])
+def test_declared_clones_are_shared(site, pool):
+    load, etcd = (
+        declare(name, data, secondary=("templates",))
+        for name, data in (("load", pool), ("etcd", "rancher"))
+    )
+    finding, starts = site.judge(load, etcd)
+    assert (finding.isolation, starts) == (SHARED, False)
+
+
+def test_i11_a_pool_without_osds_affects_only_itself(site):
+    """The pool exists during all other tests, too."""
+    finding, starts = site.judge(declare("load", "broken"), ETCD)
+    assert (finding.isolation, starts) == (UNKNOWN, False)
+    assert "not all placement groups of pool broken" in finding.why
+
+
+def test_i11_a_missing_image_is_not_disjoint(site):
+    finding, starts = site.judge(*site.attach_volumes(load="bench/gone"), ETCD)
+    assert (finding.isolation, starts) == (UNKNOWN, False)
+    assert "`rbd` ended with 2" in finding.why
+
+
+def test_virtual_sata_disks_are_not_disjoint(site):
+    site.set_disk_ids("ATA_QEMU_HARDDISK_QM0000")
+    finding, _ = site.judge(declare("load", "bench"), ETCD)
+    assert (finding.isolation, "which disk is behind" in finding.why) == (UNKNOWN, True)
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(900)
+class TestLiveWithoutWrapper:
+    @pytest.fixture
+    def site(self, request, tmp_path, monkeypatch):
+        return build_live_site(request, tmp_path, monkeypatch)
+
+    def test_clones_are_shared_without_disk_ids(self, site):
+        finding, _ = site.judge(*site.attach_volumes(load="vms/clone", etcd="rancher/clone"))
+        assert finding.isolation is SHARED
+
+    def test_nothing_is_disjoint_without_disk_ids(self, site):
+        finding, starts = site.judge(declare("load", "bench"), ETCD)
+        assert (finding.isolation, starts) == (UNKNOWN, True)
+
+    def test_i11_a_user_with_cinders_rights_starts_no_load(self, site):
+        site.inventory = replace(site.inventory, ceph_user="cinder")
+        finding, starts = site.judge(declare("load", "vms"), ETCD)
+        assert (finding.isolation, starts) == (UNKNOWN, False)
+        assert "`ceph` ended with 13" in finding.why
+
+    def test_a_default_data_pool_of_the_pool_is_written(self, site, live_ceph):
+        setting = ("templates", "rbd_default_data_pool")
+        live_ceph.run("rbd", "config", "pool", "set", *setting, "slowdata")
+        try:
+            finding, _ = site.judge(CsiVolume(site.fsid, (PoolChoice("templates"),)), ETCD)
+        finally:
+            live_ceph.run("rbd", "config", "pool", "remove", *setting)
+        assert finding.isolation is SHARED
