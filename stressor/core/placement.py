@@ -178,7 +178,7 @@ def _compare_mounts(
     load_place: Place, load: Mount | None, etcd_place: Place, etcd: Mount | None
 ) -> Finding:
     load_host, etcd_host = load_place.host, etcd_place.host
-    if etcd_place.path is None:
+    if load is not None and etcd_place.path is None:
         why = f"etcd_data_dir of {etcd_host} is not set, or does not exist there"
         return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
     if load is None or etcd is None:

@@ -36,7 +36,7 @@ def _list_etcd_places(
 ) -> Iterator[tuple[Place, Mount | None]]:
     if records is None:
         # Without etcd_data_dir, the search for running members is the query that failed.
-        yield (place if place.path else Place(place.host, "/proc", discovered=True)), None
+        yield replace(place, path=place.path or "/proc"), None
         return
     devices, paths = set[str](), set[str]()
     if records and records[0][0] == place.path:
