@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
 from stressor.framing import counted
 from stressor.model import Host, Role
-from stressor.probes.host_scripts import shipped
+from stressor.server_config import PRINT_SERVER_SETTINGS
 
 NAME = "snapshot"
 FRESH_S = 24 * 3600.0
@@ -56,7 +56,7 @@ def argv(host: Host) -> tuple[str, ...]:
     named = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
     has_etcd = Role.ETCD in host.roles or (named and Role.CONTROL_PLANE in host.roles)
     folders = _FOLDERS if has_etcd else ()
-    return script_argv(NAME, shipped("server_config") + "\n" + _SCRIPT, *folders)
+    return script_argv(NAME, PRINT_SERVER_SETTINGS + _SCRIPT, *folders)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:

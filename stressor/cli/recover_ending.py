@@ -176,5 +176,5 @@ def _performed(one: Performed) -> Iterator[str]:
 
 def _wrapped(head: str, line: str) -> list[str]:
     plain = "".join(letter if letter.isprintable() else "?" for letter in line)
-    parts = textwrap.wrap(plain, WIDTH - len(head)) or [""]
+    parts = textwrap.wrap(plain, WIDTH - len(head), break_on_hyphens=False) or [""]
     return [(head if at == 0 else " " * len(head)) + part for at, part in enumerate(parts)]

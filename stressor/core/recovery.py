@@ -217,10 +217,13 @@ def _on_its_way(scene: Scene, one: Member) -> bool:
 
 
 def _transient(scene: Scene) -> Decision | None:
-    """Wait first, unless enough members are known not to come back by themselves."""
+    """Wait first, unless enough members are known not to come back by themselves, or a known
+    network fault is in the way."""
     hopeless = scene.voters - scene.lost_for_good() < scene.needed
     blind = all(one.away for one in scene.present())
     if scene.holds or hopeless or blind or scene.tried(Rung.WAIT):
+        return None
+    if any(cause.kind is CauseKind.PEER_PATH_DOWN for cause in scene.diagnosis.cause_details):
         return None
     return replace(climbs.wait(scene), notes=silence.lines(scene))
 

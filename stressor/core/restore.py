@@ -112,7 +112,7 @@ def _build_cluster_reset(
     config, default_root = f"/etc/rancher/{program}/config.yaml", f"/var/lib/rancher/{program}"
     root = (facts.data_dir or default_root).rstrip("/").removesuffix("/server/db/etcd")
     db = f"{root}/server/db"
-    reset = (program, "server", "--cluster-reset")
+    reset: tuple[str, ...] = (program, "server", "--cluster-reset")
     reset += () if root == default_root else (f"--data-dir={root}",)
     first = host or "the server that has the snapshot"
     unit_flags = ", with the other flags of its unit" if facts.distro is Distro.K3S else ""

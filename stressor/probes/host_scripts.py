@@ -9,6 +9,7 @@ from functools import cache
 from importlib.resources import files
 
 from stressor.framing import joined, script_argv
+from stressor.server_config import PRINT_SERVER_SETTINGS
 
 
 @cache
@@ -28,7 +29,7 @@ def look_argv() -> tuple[str, ...]:
 
 def site_argv(units: Sequence[str] = ()) -> tuple[str, ...]:
     """Distribution, manifest, units, and the sockets of container runtimes."""
-    return script_argv("site", shipped("server_config", "site"), *units)
+    return script_argv("site", PRINT_SERVER_SETTINGS + shipped("site"), *units)
 
 
 def place_argv(data_dir: str, root: str) -> tuple[str, ...]:

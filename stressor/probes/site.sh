@@ -16,6 +16,7 @@ for manifest in /var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml \
 done
 grep -hEs '^ETCD_[A-Z_]+=' /etc/etcd.env /etc/default/etcd /etc/etcd/etcd.conf </dev/null |
     grep -Ev 'TOKEN|PASSWORD|SECRET' | sed 's/^/env=/'
+# The function comes from stressor/server_config.py.
 for distro in rke2 k3s; do
     print_server_settings "$distro" 'disable-apiserver|https-listen-port' | sed "s/^/setting=$distro /"
 done

@@ -115,7 +115,8 @@ def _by_hand(hands: Sequence[ByHand]) -> Iterator[str]:
     if hands:
         yield "By hand, and only after reading what each does:"
     for one in hands:
-        yield from _wrapped("    # ", one.where)
+        # Every line is a comment: a shell must not run the prose when the block is pasted.
+        yield from (f"    # {line[6:]}" for line in _wrapped("    # ", one.where))
         # Whole words, and line ends that a shell joins: it will be copied.
         room = WIDTH - len("     \\")
         parts = textwrap.wrap(one.command, room, break_on_hyphens=False, break_long_words=False)
@@ -142,5 +143,5 @@ def command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...]:
 def _wrapped(head: str, line: str) -> list[str]:
     """`line` behind `head` and below it. What a host said may hold what a terminal obeys."""
     plain = "".join(letter if letter.isprintable() else "?" for letter in line)
-    parts = textwrap.wrap(plain, WIDTH - len(head)) or [""]
+    parts = textwrap.wrap(plain, WIDTH - len(head), break_on_hyphens=False) or [""]
     return [(head if at == 0 else " " * len(head)) + part for at, part in enumerate(parts)]

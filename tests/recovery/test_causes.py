@@ -139,3 +139,12 @@ def test_a_partitioned_member_is_not_restarted():
     (refusal,) = c.decided(leader, c.healthy("n2"), isolated)
     assert "between n1 and n3" in str(refusal.reasons)
     assert "no restart helps" in refusal.next_command
+
+
+def test_a_partition_without_a_quorum_is_named_at_once():
+    leader = c.healthy("n1", status=(status("n1"),) * 2, linearizable=(), health=None)
+    isolated = [
+        c.leaderless(host, status=(status(host, leader=None),) * 2) for host in ("n2", "n3")
+    ]
+    (refusal,) = c.decided(leader, *isolated)
+    assert "no restart helps" in refusal.next_command

@@ -98,3 +98,11 @@ def test_a_stopped_member_with_data_is_a_survivor_and_one_without_is_not():
         commands = get_commands(unusable, *LOST)
         assert reset not in commands
         assert f"{reset} --cluster-reset-restore-path=SNAPSHOT --etcd-s3=false" in commands
+
+
+def test_no_prose_is_printed_outside_a_shell_comment():
+    (refusal,) = c.decided(c.down("n1", Distro.RKE2), *LOST, **REQUESTED)[-1:]
+    _, _, block = text((refusal,)).partition("after reading what each does:\n")
+    lines = [" ".join(line.split()) for line in block.replace("\\\n", "").splitlines()]
+    commands = [line for line in lines if not line.startswith("#")]
+    assert commands == [step.command for step in refusal.by_hand]
