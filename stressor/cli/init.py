@@ -38,7 +38,7 @@ from stressor.config.draft import (
     settings_text,
 )
 from stressor.config.draft_hosts import described_nodes, join
-from stressor.config.draft_trust import with_trust
+from stressor.config.draft_trust import describe_authorities, with_trust
 from stressor.config.draft_values import absolute, cluster_name, readable
 from stressor.errors import ConfigError, ExitCode
 from stressor.kube.base import Kube
@@ -228,7 +228,7 @@ def _draft(
         unlisted=joined.unlisted,
         left_out=(*source.notes, *left_out),
     )
-    return draft, joined.notes
+    return draft, (*joined.notes, *describe_authorities(hosts, files))
 
 
 def _name(asked: Asked, source: Source, api: Api, uid: str | None) -> tuple[str, str]:

@@ -17,7 +17,7 @@ from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_node_os, d
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_trust import KnownHosts
 from stressor.config.draft_values import readable
-from stressor.config.hostlist import Described, parse_hosts
+from stressor.config.hostlist import Described, describe_ambiguous_users, parse_hosts
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
 from stressor.config.login import login_of
 from stressor.config.values import cluster_uid
@@ -115,7 +115,8 @@ def source_of(asked: Asked, env: Mapping[str, str], ask: Ask | None) -> Source:
     if chosen != Chosen() and asked.from_ansible is None:
         raise ConfigError(("--control-plane-group and --worker-group need --from-ansible FILE",))
     if asked.hosts is not None:
-        return Source(parse_hosts(str(asked.hosts), _text(asked.hosts)), shown=(str(asked.hosts),))
+        hosts = parse_hosts(str(asked.hosts), _text(asked.hosts))
+        return Source(hosts, notes=describe_ambiguous_users(hosts), shown=(str(asked.hosts),))
     if asked.from_ansible is not None:
         return _adopted(asked.from_ansible, ask, chosen)
     if asked.from_lab:

@@ -12,6 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from stressor.config.ansible import Groups, Variable
+from stressor.config.draft_jumps import JumpConverter
 from stressor.config.hostlist import Described
 from stressor.config.routes import HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, Reader, plain, port
@@ -80,10 +81,16 @@ def adopt(path: Path, groups: Groups, chosen: Chosen) -> Adopted:
         raise ConfigError(wrong)
     reading = _Reading(path, groups, chosen)
     roles = {role: tuple(reading.named(role)) for role in KNOWN_GROUPS}
-    hosts = tuple(reading.host(name, roles) for name in groups.host_lines)
+    described = {name: reading.host(name, roles) for name in groups.host_lines}
+    jumps = JumpConverter(groups, described, reading.make_absolute)
+    hosts = jumps.convert()
     everywhere = groups.groups["all"].vars if "all" in groups.groups else {}
     cluster = dict(reading.values("the cluster", everywhere, CLUSTER_VARIABLES))
-    notes = (*_mapped(path, roles, reading.etcd_groups()), *reading.notes())
+    notes = (
+        *_mapped(path, roles, reading.etcd_groups()),
+        *jumps.notes,
+        *reading.notes(jumps.omissions),
+    )
     names = {name.replace("-", "_") for name in groups.groups}
     is_kubespray = {"etcd", "kube_node"} <= names and not names.isdisjoint(_KUBESPRAY_CONTROL_PLANE)
     return Adopted(hosts, cluster, notes, is_kubespray)
@@ -119,8 +126,14 @@ class _Reading:
     chosen: Chosen
     left: dict[tuple[str, str], list[str]] = field(default_factory=dict)
 
-    def notes(self) -> Iterator[str]:
+    def notes(self, overrides: Mapping[tuple[str, str], str]) -> Iterator[str]:
+        """Yield what was left out. `overrides` replaces reasons by variable and host."""
+        omitted: dict[tuple[str, str], list[str]] = {}
         for (name, why), owners in self.left.items():
+            for owner in owners:
+                if reason := overrides.get((name, owner), why):
+                    omitted.setdefault((name, reason), []).append(owner)
+        for (name, why), owners in omitted.items():
             shown = ", ".join(owners[:_SHOWN])
             more = f" and {len(owners) - _SHOWN} more" if len(owners) > _SHOWN else ""
             yield f"left out: `{name}` of {shown}{more}: {why}"
@@ -219,7 +232,7 @@ class _Reading:
     def _moved(self, name: str, value: object) -> object:
         """Paths that were relative to the inventory's folder, for a file in another folder."""
         if name in _PATHS:
-            return self._absolute(str(value))
+            return self.make_absolute(str(value))
         if isinstance(value, list):
             return [self._moved_hop(one) for one in value]
         return value
@@ -230,12 +243,12 @@ class _Reading:
         moved = dict(hop)
         for key in _HOP_PATHS:
             if key in moved:
-                moved[key] = self._absolute(str(moved[key]))
+                moved[key] = self.make_absolute(str(moved[key]))
         if isinstance(moved.get("jumps"), list):
             moved["jumps"] = [self._moved_hop(one) for one in moved["jumps"]]
         return moved
 
-    def _absolute(self, path: str) -> str:
+    def make_absolute(self, path: str) -> str:
         if path.startswith(("~", "/")):
             return path
         folder = self.path if self.path.is_dir() else self.path.parent

@@ -34,6 +34,7 @@ _HARMLESS = (
     "Invalid characters were found in group names but not replaced",
     "Found variable using reserved name",
     "Ansible is being run in a world writable directory",
+    "Found both group and host with same name",
     "Collection ",
 )
 """How warnings begin that say nothing of hosts or values. Every other one is refused: it may tell
@@ -41,6 +42,14 @@ of a part that was skipped."""
 _TOLD = re.compile(r"^ ?(?:\[(?:DEPRECATION )?(?:WARNING|ERROR)\]|ERROR!)", re.MULTILINE)
 _EXCERPT = re.compile(r"^Origin: .*\n[\s\S]*", re.MULTILINE)
 _RESULT = re.compile(r"^(\S+) \| (SUCCESS|FAILED!|UNREACHABLE!) => (?=\{)", re.MULTILINE)
+_PASSWORDS = (
+    *(
+        f"ansible_{kind}_{word}"
+        for kind in ("become", "ssh", "su", "sudo")
+        for word in ("pass", "password")
+    ),
+    "ansible_password",
+)
 _VAULT, _UNSAFE = "__ansible_vault", "__ansible_unsafe"
 
 
@@ -140,7 +149,9 @@ class _Asking:
         # The names are those of stressor's tables, never the inventory's. `omit` leaves out what a
         # host does not have; a template of undefined parts is missing then, and told as such.
         message = {name: f"{{{{ {name} | default(omit) }}}}" for name in names}
-        task = ("-m", "ansible.builtin.debug", "-a", json.dumps({"msg": message}))
+        task: tuple[str, ...] = ("-m", "ansible.builtin.debug", "-a", json.dumps({"msg": message}))
+        # Ansible decrypts the login passwords even for a task that does not connect.
+        task += ("-e", json.dumps(dict.fromkeys(_PASSWORDS, "unused")))
         # 2: some hosts failed, which their results tell.
         stdout = self._answer(TEMPLATE_PROGRAM, ("-i", self._source(), "all", *task), (0, 2), None)
         return dict(_results(stdout.decode("utf-8", "replace")))

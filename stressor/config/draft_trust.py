@@ -4,7 +4,7 @@ Nothing is fetched from a host here or anywhere else: a key that the host itself
 nothing. Where no file vouches for a host, the draft says what to compare, and where.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.config.draft_hosts import DraftHost
@@ -42,6 +42,24 @@ def with_trust(host: DraftHost, files: Sequence[KnownHosts]) -> DraftHost:
             found = _given(host, {"stressor_host_key": " ".join(prints)})
             return replace(found, notes=(*host.notes, note))
     return host
+
+
+def describe_authorities(hosts: Sequence[DraftHost], files: Sequence[KnownHosts]) -> Iterator[str]:
+    """Yield a note for each file that has only a certificate authority for some of the hosts."""
+    for file in files:
+        names = [host.name for host in hosts if not is_trusted(host) and _has_authority(host, file)]
+        if names:
+            yield (
+                f"{file.path} has a @cert-authority line for {', '.join(names)}, but host "
+                "certificates are not supported: set stressor_host_key for each host"
+            )
+
+
+def _has_authority(host: DraftHost, file: KnownHosts) -> bool:
+    port = host.variables.get("ansible_port", 22)
+    assert isinstance(port, int)
+    names = (host.address, host.name)
+    return any(parse_known_hosts(file.text, name, port).has_authority for name in names)
 
 
 def is_trusted(host: DraftHost) -> bool:

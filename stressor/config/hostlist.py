@@ -11,7 +11,7 @@ Nothing is asked of DNS, and no range is written out. docs/inventory.md has the 
 
 import ipaddress
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor.config.ansible import has_port, is_range
@@ -47,6 +47,8 @@ class Described:
     variables: Mapping[str, object] = field(default_factory=dict)
     origin: str = ""
     told_address: str = ""
+    ambiguous_user: str = field(default="", compare=False)
+    """The word after a leading address. It is the user, but /etc/hosts has the name there."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +96,18 @@ def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
     return tuple(host for _, host in found)
 
 
+def describe_ambiguous_users(hosts: Iterable[Described]) -> tuple[str, ...]:
+    """Return a note if lines have the form `address word`, which may be meant as in /etc/hosts."""
+    users = list(dict.fromkeys(host.ambiguous_user for host in hosts if host.ambiguous_user))
+    if not users:
+        return ()
+    shown = ", ".join(users[:3]) + (", ..." if users[3:] else "")
+    return (
+        f"the word after an address is read as the SSH user, not the host name: {shown}; "
+        "for host names, write `name address`",
+    )
+
+
 class _Wrong(Exception):
     """What is wrong in one line."""
 
@@ -138,7 +152,16 @@ def _host(words: tuple[str, ...], origin: str) -> Described:
         raise _Wrong(*told)
     assert isinstance(roles, frozenset)
     has_etcd = Role.ETCD in roles
-    return Described(name, end.address, roles - {Role.ETCD}, has_etcd, variables, origin)
+    ambiguous_user = (user or "") if name == end.address and end.user is None else ""
+    return Described(
+        name,
+        end.address,
+        roles - {Role.ETCD},
+        has_etcd,
+        variables,
+        origin,
+        ambiguous_user=ambiguous_user,
+    )
 
 
 def _beginning(words: list[str], told: list[str]) -> tuple[str, _End, list[str]]:

@@ -46,6 +46,8 @@ class Trust:
     keys: tuple[HostKey, ...]
     revoked: tuple[HostKey, ...] = ()
     prints: tuple[str, ...] = ()
+    has_authority: bool = False
+    """known_hosts has a `@cert-authority` line for the host. It is reported, but not trusted."""
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
@@ -64,8 +66,11 @@ class Trust:
             raise Fault(UnreachableReason.KEY_CHANGED, f"{address} shows {print_}, not its own")
 
 
-def unknown(address: str) -> Fault:
-    """Nobody vouches for the host."""
+def unknown(address: str, *, only_authority: bool = False) -> Fault:
+    """No key of the host is known. `only_authority`: known_hosts has only a CA for it."""
+    if only_authority:
+        reason = "host certificates (@cert-authority) are not supported"
+        return Fault(UnreachableReason.KEY_UNKNOWN, f"{reason}: pin the host_key of {address}")
     detail = f"nothing vouches for the key of {address}: pin host_key or name known_hosts"
     return Fault(UnreachableReason.KEY_UNKNOWN, detail)
 
@@ -93,7 +98,7 @@ def required_trust(route: Route) -> Trust:
     even dialled."""
     trust = trust_of(route)
     if not trust.fingerprints:
-        raise unknown(route.address)
+        raise unknown(route.address, only_authority=trust.has_authority)
     return trust
 
 
@@ -111,7 +116,10 @@ def parse_known_hosts(text: str, address: str, port: int) -> Trust:
         for words in lines
         if words[2:] and not words[0].startswith("@") and _names(words[0], name)
     ]
-    return Trust(tuple(filter(None, keys)), tuple(filter(None, revoked)))
+    has_authority = any(
+        words[:1] == ["@cert-authority"] and words[3:] and _names(words[1], name) for words in lines
+    )
+    return Trust(tuple(filter(None, keys)), tuple(filter(None, revoked)), (), has_authority)
 
 
 def pinned(text: str) -> Trust:

@@ -45,13 +45,13 @@ def test_an_inventory_of_kubespray() -> None:
         "node1": {CP},
         "node2": {CP, WORKER},
         "node3": {WORKER},
-        "bastion": frozenset(),
     }
     assert [name for name, host in hosts.items() if host.etcd] == ["node1"]
     assert hosts["node1"].variables == {
         "ansible_user": "ops",
         "ansible_become": True,
         "ansible_ssh_private_key_file": "/site/keys/id",
+        "stressor_jumps": [{"address": "10.0.0.9", "user": "ops"}],
     }
     assert hosts["node1"].origin == "/site/hosts.yaml:4"
     assert (hosts["node3"].address, hosts["node3"].told_address) == (None, "node3.example")

@@ -1,0 +1,102 @@
+"""Gives the hosts of a foreign Ansible inventory their jump hosts as `stressor_jumps`."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from stressor.config.ansible import Groups
+from stressor.config.hostlist import Described
+from stressor.config.routes import hops
+from stressor.config.ssh_arguments import Jump, parse_ssh_arguments
+
+_BASTION = "bastion"
+"""kubespray reaches all other hosts through the host, or the group, of this name."""
+_SSH_ARGUMENTS = ("ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args")
+_JUMP_KEYS = {
+    "ansible_host": "address",
+    "ansible_user": "user",
+    "ansible_port": "port",
+    "ansible_ssh_private_key_file": "key",
+    "stressor_host_key": "host_key",
+    "stressor_known_hosts": "known_hosts",
+}
+_REMEDY = "the draft connects directly; set stressor_jumps: [USER@IP]"
+
+
+@dataclass(slots=True)
+class JumpConverter:
+    """Converts the jump hosts of one inventory.
+
+    `omissions` says, by variable and host, which part of the ssh arguments was not carried over.
+    An empty text means that all of it was.
+    """
+
+    groups: Groups
+    hosts: Mapping[str, Described]
+    make_absolute: Callable[[str], str]
+    notes: list[str] = field(default_factory=list)
+    omissions: dict[tuple[str, str], str] = field(default_factory=dict)
+
+    def convert(self) -> tuple[Described, ...]:
+        """Return the hosts with their jumps. A bastion without a role is only a jump."""
+        names = self.groups.members(_BASTION) | {_BASTION}
+        bastion = next((host for host in self.hosts.values() if host.name in names), None)
+        default = [] if bastion is None else self._route_through(bastion)
+        return tuple(
+            self._add_jumps(host, () if host is bastion else default)
+            for host in self.hosts.values()
+            if host is not bastion or host.roles or host.etcd
+        )
+
+    def _route_through(self, bastion: Described) -> list[Jump]:
+        if bastion.address is None:
+            self.notes.append(f"bastion `{bastion.told_address}` is no IP address: {_REMEDY}")
+            return []
+        variables = {"ansible_host": bastion.address, **bastion.variables}
+        jump = {key: variables[name] for name, key in _JUMP_KEYS.items() if name in variables}
+        outer = [j for j in self._read_ssh_arguments(bastion) if j["address"] != bastion.address]
+        return [*outer, jump]
+
+    def _add_jumps(self, host: Described, default: Sequence[Jump]) -> Described:
+        """A host's own jumps take precedence over the bastion."""
+        if not host.variables.keys().isdisjoint(("stressor_jumps", *_SSH_ARGUMENTS)):
+            return host
+        jumps = self._read_ssh_arguments(host) or list(default)
+        if not jumps:
+            return host
+        addresses = ", ".join(str(jump["address"]) for jump in jumps)
+        note = (
+            f"jump host {addresses} is written as stressor_jumps; its host key must be in "
+            "stressor_known_hosts, or in the jump's host_key"
+        )
+        if note not in self.notes:
+            self.notes.append(note)
+        return replace(host, variables={**host.variables, "stressor_jumps": jumps})
+
+    def _read_ssh_arguments(self, host: Described) -> list[Jump]:
+        variables = self.groups.variables(host.name)
+        for name in _SSH_ARGUMENTS:
+            value = variables[name].value if name in variables else None
+            if not isinstance(value, str):
+                continue
+            try:
+                arguments = parse_ssh_arguments(value)
+                jumps = [self._resolve(jump) for jump in arguments.jumps]
+                hops(jumps)
+            except ValueError as error:
+                self.omissions[name, host.name] = f"{error}: {_REMEDY}"
+                continue
+            if jumps:
+                ignored = ", ".join(arguments.ignored)
+                self.omissions[name, host.name] = ignored and f"only its options {ignored}"
+                return jumps
+        return []
+
+    def _resolve(self, jump: Jump) -> Jump:
+        """Replace the name of an inventory host with its address, and a relative key path."""
+        resolved = dict(jump)
+        host = self.hosts.get(str(jump["address"]))
+        if host is not None and host.address is not None:
+            resolved["address"] = host.address
+        if "key" in jump:
+            resolved["key"] = self.make_absolute(str(jump["key"]))
+        return resolved
