@@ -7,8 +7,11 @@ _SMALLEST, _LARGEST = 1e-9, 1e15
 """Outside this range a row of zeros is harder to read than an exponent."""
 
 
-def format_number(value: float, digits: int = 6) -> str:
-    """Round to `digits` significant digits, but keep all before the point: `0.000012`, `2050`."""
+def format_number(value: float | None, digits: int = 6) -> str:
+    """Round to `digits` significant digits, but keep all before the point: `0.000012`, `2050`.
+    An unknown value is `?`."""
+    if value is None:
+        return "?"
     text = f"{value:.{digits}g}"
     if "e" not in text or not _SMALLEST <= abs(value) < _LARGEST:
         return text

@@ -22,6 +22,7 @@ from stressor.report.units import shown
         (0.00001234, 2, "0.000012"),
         (1.50, 3, "1.5"),
         (0.0, 3, "0"),
+        (None, 3, "?"),
         (1e300, 3, "1e+300"),
         (math.inf, 3, "inf"),
         (math.nan, 3, "nan"),
