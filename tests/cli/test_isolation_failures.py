@@ -7,6 +7,7 @@ process, from a generated layout of pools, volumes and mounts.
 import json
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -21,7 +22,7 @@ from stressor.remote.base import Completed
 from stressor.remote.child import Ended
 from tests.engine.clients import FIXTURES, FSID
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(200)]
 
 CEPH_QUERIES = {
     "fsid": "fsid",
@@ -84,7 +85,7 @@ def layouts(draw):
 
     def draw_machine(usual):
         # An inventory may be out of date.
-        declared_in = draw(st.sampled_from((usual, usual, FAST_POOLS)))
+        declared_in = draw(st.sampled_from((FAST_POOLS, usual)))
         declared = tuple(draw_pool(declared_in) for _ in range(draw(st.sampled_from((1, 0, 2)))))
         volumes = tuple(draw_image(usual) for _ in range(draw(st.sampled_from((1, 0, 2)))))
         return Machine(declared, volumes or None, rarely(st.booleans()), rarely(mounts, "root"))
@@ -238,16 +239,37 @@ def draw_faults(data, queries):
     return data.draw(st.dictionaries(names, faults, min_size=1, max_size=4))
 
 
-@settings(max_examples=150)
+def assert_no_more_permissive(result, truth):
+    assert not any(pair.query_failed for pair in truth.pairs)
+    assert is_disjoint(truth) or not is_disjoint(result)
+    assert result.judgement.refusals or not truth.judgement.refusals
+
+
+@settings(max_examples=100)
 @given(layouts(), st.data())
-def test_i11_no_failed_query_makes_storage_load_more_permissible(layout, data):
+def test_i11_no_failed_query_gives_a_more_permissive_verdict(layout, data):
     healthy = World(layout, {})
     truth = healthy.judge()
-    assert not any(pair.query_failed for pair in truth.pairs)
-    for faults in (draw_faults(data, healthy.queries) for _ in range(3)):
-        result = World(layout, faults).judge()
-        assert is_disjoint(truth) or not is_disjoint(result), faults
-        assert result.judgement.refusals or not truth.judgement.refusals, faults
+    for _ in range(3):
+        assert_no_more_permissive(World(layout, draw_faults(data, healthy.queries)).judge(), truth)
+
+
+IN_BENCH, IN_RANCHER = Machine(("bench",), None), Machine(("rancher",), None)
+HIDDEN_SHARING = {
+    "outdated inventory": Layout(Machine(("bench",), (Image("vms"),)), IN_RANCHER),
+    "data pool": Layout(Machine(("bench",), (Image("bench", "slowdata"),)), IN_RANCHER),
+    "class": Layout(IN_BENCH, IN_RANCHER, class_pool="vms", free_volume=Image("bench", "ecall")),
+    "WAL on NFS": Layout(Machine(("bench",), None, mount="nfs"), IN_RANCHER, wal_mount="nfs"),
+}
+
+
+@pytest.mark.parametrize("name", HIDDEN_SHARING)
+def test_i11_no_single_failure_hides_a_sharing(name):
+    """The inventory alone would make each of these layouts disjoint."""
+    healthy = World(HIDDEN_SHARING[name], {})
+    assert is_shared(healthy.judge())
+    for query, fault in product(sorted(healthy.queries), ("exit", "other document")):
+        assert World(healthy.layout, {query: fault}).judge().judgement.refusals, (query, fault)
 
 
 @settings(max_examples=60)

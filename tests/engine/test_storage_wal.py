@@ -4,6 +4,7 @@ The host is this machine with its real findmnt. /dev/shm serves as the WAL's own
 /proc and /etc are directories that the test writes, except where a real process is started.
 """
 
+import os
 import shutil
 import subprocess
 import tempfile
@@ -139,3 +140,20 @@ def test_i11_an_open_wal_file_is_found_without_any_setting(root, wal):
             assert_shared(judge_load_on_shm(root))
         finally:
             etcd.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="a mount namespace needs root")
+def test_i11_a_wal_that_is_mounted_only_in_a_container_is_found(root, wal):
+    """On the host, member/wal is an empty directory on the data directory's file system."""
+    target = root.parent / "data/member/wal"
+    target.mkdir()
+    script = (
+        'mount --bind "$1" "$2" && exec 3>"$2/$3" && printf etcd >/proc/$$/comm && echo ready'
+        " && read -r _"
+    )
+    argv = ["unshare", "--mount", "sh", "-c", script, "sh", wal, target, WAL_FILE]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as etcd:
+        assert etcd.stdout.readline() == b"ready\n"
+        (root / f"proc/{etcd.pid}").symlink_to(f"/proc/{etcd.pid}")
+        assert_shared(judge_load_on_shm(root))
