@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import quote
 
+from stressor import userfile
 from stressor.errors import ConfigError, ProfileError
 from stressor.profiles.collection import (
     LISTING,
@@ -23,7 +24,7 @@ from stressor.profiles.collection import (
 )
 from stressor.profiles.decode import Profile, decode
 from stressor.profiles.program import program
-from stressor.profiles.wire import MOST_GZIP_BYTES
+from stressor.profiles.wire import MOST_BYTES
 from stressor.system import exists
 
 T = TypeVar("T")
@@ -140,13 +141,12 @@ def _phase(folder: Path) -> str | None:
 def load(folder: Path) -> Collection:
     """The collection in `folder`. Raises ProfileError."""
     try:
-        with (folder / LISTING).open("rb") as file:
-            text = file.read(_MOST_LISTING_BYTES).decode("utf-8", "replace")
+        content = userfile.read_bytes(folder / LISTING, _MOST_LISTING_BYTES)
     except OSError as error:
         why = f"{folder}: no collection of profiles: {LISTING}: {error.strerror}"
         raise ProfileError(why) from error
     try:
-        return parse(text)
+        return parse(userfile.decode_text(content, "replace"))
     except ProfileError as error:
         raise ProfileError(f"{folder}: {error}") from error
 
@@ -171,9 +171,7 @@ def program_of(path: Path) -> str:
 
 def _with_name(path: Path, parse: Callable[[bytes], T]) -> T:
     try:
-        with path.open("rb") as file:
-            # One byte more than it may have: that is refused.
-            return parse(file.read(MOST_GZIP_BYTES + 1))
+        return parse(userfile.read_bytes(path, MOST_BYTES))
     except OSError as error:
         raise ProfileError(f"{path}: {error.strerror}") from error
     except ProfileError as error:

@@ -7,11 +7,13 @@ grows when one function vanishes. So a function has changed by what both views a
 """
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from stressor import wire
 from stressor.profiles.decode import Profile, Stack
 from stressor.profiles.stacks import Spent, by_function
+from stressor.profiles.truncation import compute_hidden_time
 
 CHANCE = 4.0
 """Standard errors (two-proportion z-test) that a change must exceed. Samples are taken by chance,
@@ -135,6 +137,31 @@ def changes(before: Profile, after: Profile, scale: Pair) -> tuple[Change, ...]:
                 Change(name, *inner, *scale.shares(was.cumulative_ns, now.cumulative_ns), change)
             )
     return tuple(sorted(found, key=lambda one: -one.weight))
+
+
+def find_unverifiable(
+    candidates: Sequence[Change], before: Profile, after: Profile, scale: Pair
+) -> tuple[Change, ...]:
+    """Return the changes that truncated stacks alone can explain. A function's own time is always
+    recorded, so a change of that is never one of them."""
+    grown = [entry.name for entry in candidates if entry.change > 0]
+    shrunk = [entry.name for entry in candidates if entry.change < 0]
+    hidden_before = compute_hidden_time(before, after, grown)
+    hidden_after = compute_hidden_time(after, before, shrunk)
+    if not hidden_before and not hidden_after:
+        return ()
+    old, new = by_function(before.stacks), by_function(after.stacks)
+    unverifiable = []
+    for entry in candidates:
+        was, now = old.get(entry.name, Spent()), new.get(entry.name, Spent())
+        cumulative = scale.change(
+            was.cumulative_ns + hidden_before[entry.name],
+            now.cumulative_ns + hidden_after[entry.name],
+        )
+        own = scale.change(was.self_ns, now.self_ns)
+        if cumulative * entry.change <= 0 and own * entry.change <= 0:
+            unverifiable.append(entry)
+    return tuple(unverifiable)
 
 
 def way_to(name: str, before: Profile, after: Profile, scale: Pair) -> Stack:

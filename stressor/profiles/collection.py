@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, TypeVar, get_origin
 
-from stressor import wire
+from stressor import userfile, wire
 from stressor.errors import ProfileError
 from stressor.profiles.components import Component
 from stressor.profiles.decode import MOST_STACKS, Profile, Stack
@@ -88,7 +88,7 @@ def as_json(collection: Collection) -> str:
 def parse(text: str) -> Collection:
     """What `as_json` has written. Raises ProfileError for anything else."""
     try:
-        said = json.loads(text)
+        said = userfile.parse_json(text)
         if said.pop("schema") != SCHEMA:
             raise ProfileError(f"{LISTING} is of another version of stressor")
         recordings = tuple(map(_recording, said.pop("recordings")))

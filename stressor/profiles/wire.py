@@ -4,6 +4,7 @@ Written for hostile input: whatever is damaged is a ProfileError, and nothing is
 before its size is known.
 """
 
+import re
 import zlib
 from collections.abc import Iterator
 
@@ -18,8 +19,13 @@ MOST_RUN_BYTES = 2**14
 """What several numbers in one field may take: those of the deepest stack fit."""
 
 _GZIP = b"\x1f\x8b"
-_PROTOBUF = b"\n"
-"""How a profile begins that somebody has unpacked: with field 1, a kind of value."""
+_FIRST_BYTES = frozenset(
+    [number << 3 | 2 for number in (1, 2, 3, 4, 5, 6, 11, 13)]
+    + [number << 3 for number in (7, 8, 9, 10, 12, 13, 14, 15)]
+)
+"""The tags of the fields in profile.proto. Writers put the fields in any order."""
+_CONTROL_BYTE = re.compile(rb"[\x00-\x08\x0e-\x1a]")
+"""Every profile has some, and text has none. Tags alone do not tell: Go's first is the letter H."""
 _MOST_SHIFT = 63
 _WORD = 2**64 - 1
 _VARINT, _FIXED64, _SPAN, _FIXED32 = 0, 1, 2, 5
@@ -31,12 +37,14 @@ message, or several numbers in one."""
 
 def unpacked(packed: bytes) -> bytes:
     """The protocol buffer. Raises ProfileError for what is none, cut short or too large."""
-    if not packed.startswith((_GZIP, _PROTOBUF)):
-        raise ProfileError("no pprof profile. Is it a text, or an error's answer?")
+    if not packed.startswith(_GZIP):
+        if not packed or packed[0] not in _FIRST_BYTES or not _CONTROL_BYTE.search(packed):
+            raise ProfileError("no pprof profile. Is it a text, or an error's answer?")
+        if len(packed) > MOST_BYTES:
+            raise ProfileError(f"larger than {MOST_BYTES >> 20} MiB: record for less time")
+        return packed
     if len(packed) > MOST_GZIP_BYTES:
         raise ProfileError(f"larger than {MOST_GZIP_BYTES >> 20} MiB: record for less time")
-    if packed.startswith(_PROTOBUF):
-        return packed
     stream = zlib.decompressobj(wbits=31)
     try:
         data = stream.decompress(packed, MOST_BYTES + 1)

@@ -8,11 +8,12 @@ from typing import Any
 
 from stressor import wire
 from stressor.errors import ExitCode
-from stressor.profiles.change import BLIND, Change, Pair, Side, changes, way_to
+from stressor.profiles.change import BLIND, Change, Pair, Side, changes, find_unverifiable, way_to
 from stressor.profiles.decode import Profile, Stack
 from stressor.profiles.names import percent, short
 from stressor.profiles.renamed import renamed, with_names
 from stressor.profiles.stacks import Spent, by_function
+from stressor.profiles.truncation import MAX_RECORDED_DEPTH
 from stressor.report.document import document
 from stressor.report.lines import WIDTH, ascii_only, command, folded, item, moment, seconds
 
@@ -38,7 +39,8 @@ class Named:
 class Difference:
     """Two profiles, what changed between them, and by which calls the first of that grew (empty:
     nothing grew). Functions of `before` have the names that they have in `after`, as far as
-    `renamed` has them, by their old ones."""
+    `renamed` has them, by their old ones. `unverifiable` has the functions that only seem to have
+    grown, if truncated stacks hid them before."""
 
     before: Named
     after: Named
@@ -46,6 +48,7 @@ class Difference:
     renamed: Mapping[str, str]
     changes: tuple[Change, ...]
     way: Stack
+    unverifiable: tuple[str, ...] = ()
 
     @property
     def grown(self) -> tuple[Change, ...]:
@@ -53,11 +56,11 @@ class Difference:
 
     @property
     def verdict(self) -> str:
-        """`slower` where some function grew, `unknown` where too few samples could show it, else
-        `same`."""
+        """`slower` where some function grew, `unknown` where too few samples could show it or
+        truncated stacks can explain all growth, else `same`."""
         if self.way:
             return "slower"
-        return "unknown" if self.scale.visible > BLIND else "same"
+        return "unknown" if self.scale.visible > BLIND or self.unverifiable else "same"
 
     @property
     def exit_code(self) -> ExitCode:
@@ -70,10 +73,13 @@ def difference(before: Named, after: Named, scale: Pair) -> Difference:
     alike = before.program == after.program or not (before.program and after.program)
     names = renamed(before.profile, after.profile, scale) if alike else {}
     old = with_names(before.profile, names)
-    found = changes(old, after.profile, scale)
+    candidates = changes(old, after.profile, scale)
+    excluded = dict.fromkeys(find_unverifiable(candidates, old, after.profile, scale))
+    found = tuple(entry for entry in candidates if entry not in excluded)
+    unverifiable = tuple(entry.name for entry in excluded if entry.change > 0)
     grew = bool(found) and found[0].change > 0
     way = way_to(found[0].name, old, after.profile, scale) if grew else ()
-    return Difference(replace(before, profile=old), after, scale, names, found, way)
+    return Difference(replace(before, profile=old), after, scale, names, found, way, unverifiable)
 
 
 def heading(label: str, one: Named, side: Side, unit: str) -> str:
@@ -136,6 +142,8 @@ def diff_text(found: Difference, next_command: str | None) -> str:
         lines += [*_HEAD, *(line for one in _shown(found) for line in _row(one)), ""]
     lines += _renamed(found.renamed)
     lines += _programs(found)
+    if found.unverifiable and found.way:
+        lines += [*folded(f"NOTE  {_describe_truncation(found)}", 6), ""]
     lines += verdict(found)
     if next_command is not None:
         lines += ["next:", *command(next_command)]
@@ -183,12 +191,23 @@ def _programs(found: Difference) -> Iterator[str]:
         yield ""
 
 
+def _describe_truncation(found: Difference) -> str:
+    first, *others = found.unverifiable
+    names = f"{short(first)} and {len(others)} more" if others else short(first)
+    return (
+        f"stacks are truncated at {MAX_RECORDED_DEPTH} calls, which can explain the growth of "
+        f"{names}. Compare the functions' own time with `stressor profile show`."
+    )
+
+
 def verdict(found: Difference) -> Iterator[str]:
     """Which function to look at first, or that none grew; the lines, folded."""
     if not found.way:
         sides = found.scale.before, found.scale.after
         was, now = (percent(side.busy) for side in sides)
-        if found.verdict == "unknown":
+        if found.unverifiable:
+            yield from folded(f"UNKNOWN: {_describe_truncation(found)}", 4)
+        elif found.verdict == "unknown":
             counts = " and ".join(f"{side.samples:.0f}" for side in sides)
             least = found.scale.visible
             shows = f"Only a new function with {100 * least:.0f} % of its CPU time would show."
@@ -222,6 +241,7 @@ def difference_facts(found: Difference) -> dict[str, Any]:
         "look_first": found.way[-1] if found.way else None,
         "called_by": list(found.way[-2::-1]),
         "visible": found.scale.visible,
+        "unverifiable": list(found.unverifiable),
         "renamed": dict(found.renamed),
         "functions": [wire.to_dict(one) for one in found.changes],
     }

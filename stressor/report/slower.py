@@ -39,7 +39,8 @@ def slower(phase: str, one: Compared, flame_graph: str) -> Slower:
     """What a comparison comes to."""
     found = one.difference
     if found is None or one.verdict == "unknown":
-        few = f"none of {', '.join(one.missing)}" if one.missing else "too few samples"
+        cause = "stacks are truncated" if found and found.unverifiable else "too few samples"
+        few = f"none of {', '.join(one.missing)}" if one.missing else cause
         return Slower(phase, one.component, why=one.why or few)
     was, now = found.scale.before.busy, found.scale.after.busy
     grown = (

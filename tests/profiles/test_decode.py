@@ -173,6 +173,18 @@ def test_a_profile_that_somebody_unpacked_is_read() -> None:
     assert decode(HEAD + SAMPLE + TABLES) == read(HEAD + SAMPLE + TABLES)
 
 
+@pytest.mark.parametrize("first", [number(9, 1_790_000_000 * 10**9), number(14, 0), SAMPLE])
+def test_uncompressed_profile_may_begin_with_any_field(first: bytes) -> None:
+    content = first + HEAD + SAMPLE + TABLES
+    assert decode(content) == read(content)
+
+
+@pytest.mark.parametrize("text", [b"HTTP/1.1 403 Forbidden\r\n", b"\n<html>", b'"denied"'])
+def test_text_that_begins_like_a_field_is_not_a_profile(text: bytes) -> None:
+    with pytest.raises(ProfileError, match="no pprof profile"):
+        decode(text)
+
+
 def test_a_bomb_is_not_unpacked() -> None:
     with pytest.raises(ProfileError, match="more than 16 MiB unpacked"):
         decode(gzip.compress(bytes(MOST_BYTES + 1), 1))
