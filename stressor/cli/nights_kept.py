@@ -80,5 +80,6 @@ def _kept(found: Mapping[str, Any]) -> Kept:
                 tuple(settled["borders"]),
                 settled["digest"],
             ),
+            tuple(judgement.get("short_baseline", ())),
         ),
     )

@@ -6,6 +6,7 @@ confirmed when another one shows it, too. bench/changepoint measures how often t
 """
 
 import math
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -23,6 +24,9 @@ from stressor.model import Verdict
 
 LEAST_NIGHTS = 10
 """Fewer measured nights are not judged. Orion once called a second run a change (orion#263)."""
+MIN_BASELINE_RUNS = 3
+"""Runs that a level needs before a later level is compared with it. The t-test pools the variance,
+so a long level after two unusual runs would make any difference significant."""
 MAX_P = 0.0001
 """Of a change. With 0.001, Otava's default, chance alone confirms one up to ten times as often
 (docs/changepoint.md). Ten times as much makes a border worth a closer look."""
@@ -115,16 +119,18 @@ class Settled:
     digest: str = ""
 
 
-@wire.names("changes outliers unknown settled")
+@wire.names("changes outliers unknown settled short_baseline?")
 @dataclass(frozen=True, slots=True)
 class Judgement:
     """`outliers` are single odd nights that were left out, by their positions in the history.
-    `unknown` says why the newest night was not judged; empty: it was."""
+    `unknown` says why the newest night was not judged; empty: it was. `short_baseline` has the
+    positions of runs that were left out because their level is too short for a baseline."""
 
     changes: tuple[Change, ...]
     outliers: tuple[int, ...]
     unknown: str
     settled: Settled
+    short_baseline: tuple[int, ...] = ()
 
     def verdict(self, since: int = 0) -> Verdict:
         """FAIL: a regression is confirmed and not resolved, and began in night `since` or later. A
@@ -169,8 +175,9 @@ def judge(nights: Sequence[Night], rules: Rules, settled: Settled = Settled()) -
     final = outliers.final(len(values))
     final_odd = tuple(at for at in odd if at < final)
     borders, known = metric.search(final - len(final_odd), settled)
+    changes, short_baseline = metric.evaluate_borders(borders, [places[at] for at in kept])
     return Judgement(
-        metric.changes(borders, [places[at] for at in kept]),
+        changes,
         tuple(places[at] for at in odd),
         "" if places[-1] == len(nights) - 1 else "the newest run has not measured it",
         Settled(
@@ -180,6 +187,7 @@ def judge(nights: Sequence[Night], rules: Rules, settled: Settled = Settled()) -
             tuple(sorted(known.borders)),
             _digest(values[:final], rules),
         ),
+        short_baseline,
     )
 
 
@@ -207,6 +215,23 @@ class _Metric:
             final=final,
             known=Search(settled.start, frozenset(settled.borders)),
         )
+
+    def evaluate_borders(
+        self, borders: frozenset[int], positions: Sequence[int]
+    ) -> tuple[tuple[Change, ...], tuple[int, ...]]:
+        """Return the changes, and the positions of the runs that are too few for a baseline.
+        `positions` has the position of each value in the history."""
+        metric, skipped = self, list[int]()
+        while True:
+            changes = metric.changes(borders, positions)
+            short = _find_short_baselines(changes, positions)
+            if not short:
+                return changes, tuple(sorted(skipped))
+            skipped += short
+            remaining = [index for index, at in enumerate(positions) if at not in short]
+            metric = _Metric([metric._values[index] for index in remaining], self._rules)
+            borders = frozenset(bisect_left(remaining, border) for border in borders) - {0}
+            positions = [positions[index] for index in remaining]
 
     def changes(self, borders: frozenset[int], nights: Sequence[int]) -> tuple[Change, ...]:
         """Those of `borders` that hold; `nights` are the positions of the values in the history."""
@@ -288,6 +313,28 @@ class _Metric:
 
     def _median(self, level: Level) -> float:
         return median(self._values[level.start : level.start + level.count])
+
+
+def _find_short_baselines(changes: Sequence[Change], positions: Sequence[int]) -> set[int]:
+    """Return the positions of the runs in levels that are too short to be a baseline: the first
+    level, and a brief improvement whose end would count as a regression. A brief fix of a
+    regression is not one of them, because the level before that regression supports it."""
+    fixes = {change.resolved_by for change in changes}
+    short: set[int] = set()
+    for previous, change in zip((None, *changes), changes, strict=False):
+        start = bisect_left(positions, previous.first_after) if previous else 0
+        level = positions[start : bisect_left(positions, change.first_after)]
+        if len(level) < MIN_BASELINE_RUNS and (
+            previous is None
+            or (
+                not previous.regression
+                and previous.first_after not in fixes
+                and change.regression
+                and change.standing is not Standing.SUSPECT
+            )
+        ):
+            short.update(level)
+    return short
 
 
 def _without_single(levels: Sequence[Level]) -> list[Level]:

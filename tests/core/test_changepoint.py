@@ -125,6 +125,32 @@ def test_fewer_than_ten_runs_are_not_judged_and_do_not_pass() -> None:
     assert told(judged([*few, 203.0])) == [(4, CONFIRMED, True)]
 
 
+def test_two_first_runs_are_not_a_baseline() -> None:
+    result = judged([7.9, 9.1, *noisy(30, 34, 1)])
+    assert (result.changes, result.short_baseline) == ((), (0, 1))
+    assert told(judged([7.9, 9.1, 8.4, *noisy(30, 34, 1)])) == [(3, CONFIRMED, True)]
+
+
+def test_short_baseline_does_not_hide_a_later_regression() -> None:
+    (change,) = judged([7.9, None, 9.1, *noisy(30, 20, 1), *noisy(40, 3, 2)]).changes
+    assert (change.first_after, change.standing) == (23, CONFIRMED)
+    assert change.before == pytest.approx(30, rel=0.03)
+
+
+def test_two_good_runs_in_between_are_not_a_baseline() -> None:
+    start = [*noisy(30, 20, 1), 7.9, 9.1]
+    result = judged([*start, *noisy(30, 20, 2)])
+    assert (result.changes, result.short_baseline) == ((), (20, 21))
+    (change,) = judged([*start, *noisy(45, 20, 2)]).changes
+    assert (change.last_before, change.first_after, change.regression) == (19, 22, True)
+
+
+def test_regression_after_a_fix_of_two_runs_is_a_new_regression() -> None:
+    values = [*noisy(25, 20, 1), *noisy(40, 10, 2), 25.1, 24.9, *noisy(40, 10, 3)]
+    expected = [(20, RESOLVED, True), (30, CONFIRMED, False), (32, CONFIRMED, True)]
+    assert told(judged(values)) == expected
+
+
 def test_one_odd_night_is_a_suspect_and_then_forgotten() -> None:
     calm = noisy(100, 28, 3)
     assert told(judged([*calm, 150.0])) == [(28, SUSPECT, True)]
