@@ -57,6 +57,7 @@ nav:
       - journal.md
       - guard-protocol.md
       - changepoint.md
+      - tables.md
   - Evidence:
       - benchmarks.md
       - security.md

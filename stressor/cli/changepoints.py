@@ -1,7 +1,6 @@
 """`stressor changepoints`: which run made a metric worse, by the store of runs or by a file."""
 
 import re
-import sys
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -14,15 +13,19 @@ from stressor.cli import nights_file, nights_store
 from stressor.cli.options import together
 from stressor.cli.output import output_option
 from stressor.cli.stores import opened, store_option
+from stressor.cli.table_file import decimal_option, print_warning, read_table_text
 from stressor.config.acks import parse_acks
 from stressor.config.yamlfile import read_yaml
 from stressor.core.changepoint import MAX_P, Judgement, Rules, Worse
-from stressor.core.nights import History, Metric, judged
+from stressor.core.nights import History, Metric, flag_infinite_values, judged
 from stressor.core.past import PastRun
-from stressor.core.tonight import Ack, tonight
+from stressor.core.tonight import Ack, find_unmatched_acks, tonight
 from stressor.errors import ConfigError
 from stressor.report import changepoints as report
 from stressor.report.lines import moment
+from stressor.tables.model import normalize_text
+from stressor.tables.numbers import DecimalMark
+from stressor.tables.times import NAMED_FORMATS
 
 T = TypeVar("T")
 DAY_S = 86400.0
@@ -40,8 +43,8 @@ class Ruling:
     @classmethod
     def of(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "Ruling":
         """Raises ConfigError for words that cannot be read."""
-        worse, every_worse = _rules("--worse", directions, nights_file.worse)
-        precision, every_precision = _rules("--precision", precisions, nights_file.precision)
+        worse, every_worse = _rules("--worse", directions, nights_file.parse_worse)
+        precision, every_precision = _rules("--precision", precisions, nights_file.parse_precision)
         defaults = Rules(every_precision or 0.0, every_worse or Worse.EITHER, max_p)
         return cls(defaults, worse, precision)
 
@@ -93,6 +96,12 @@ def accepted(ack: str | None) -> tuple[Ack, ...]:
     return () if ack is None else parse_acks(read_yaml(Path(ack)))
 
 
+def _check_time_format(_: click.Context, __: click.Parameter, value: str | None) -> str | None:
+    if value is not None and value not in NAMED_FORMATS and "%" not in value:
+        raise click.BadParameter(f"use {', '.join(NAMED_FORMATS)}, or a pattern such as %d%m%Y")
+    return value
+
+
 @click.command()
 @click.argument("file", required=False)
 @rule_options
@@ -102,6 +111,20 @@ def accepted(ack: str | None) -> tuple[Ack, ...]:
 )
 @click.option(
     "--ack", metavar="FILE", help="Changes that are known: not counted, and good news told once."
+)
+@click.option(
+    "--time-format",
+    metavar="FORMAT",
+    callback=_check_time_format,
+    help=f"For ambiguous times in FILE: {', '.join(NAMED_FORMATS)}, or a strptime pattern.",
+)
+@decimal_option
+@click.option(
+    "--label",
+    "labels",
+    multiple=True,
+    metavar="COLUMN",
+    help="Read this numeric column of FILE as a label, not as a metric.",
 )
 @click.option("--cluster", help="Of the store: only runs on this cluster.")
 @click.option("--suite", help="Of the store: only runs of this suite.")
@@ -115,6 +138,9 @@ def changepoints(
     names: tuple[str, ...],
     since: str | None,
     ack: str | None,
+    time_format: str | None,
+    decimal: DecimalMark | None,
+    labels: tuple[str, ...],
     cluster: str | None,
     suite: str | None,
     store: str | None,
@@ -123,13 +149,17 @@ def changepoints(
     """Say which run made a metric worse, or better.
 
     Without FILE: of the runs that `stressor history import` keeps, those of the newest one's suite.
-    FILE (-: stdin) is CSV with the columns time, metric, value, or JSON lines with such keys.
+    FILE (-: stdin) is CSV or JSON with the columns time, metric and value, or with time and one
+    column per metric (docs/tables.md).
     Exit 0: no confirmed regression. 8: there is one. 6: none, and not all could be judged.
     """
+    names, labels = tuple(map(normalize_text, names)), tuple(map(normalize_text, labels))
     rules = Ruling.of(directions, precisions, max_p)
     acks = None if ack is None else accepted(ack)
     context, past = report.NOTHING, tuple[PastRun, ...]()
     if file is None:
+        if time_format or decimal or labels:
+            raise click.UsageError("--time-format, --decimal and --label need a FILE")
         with opened(store) as kept:
             last = nights_store.newest(kept, cluster, suite)
             nights = nights_store.read(kept, last, rules.defaults)
@@ -138,18 +168,18 @@ def changepoints(
     elif cluster or suite or store:
         raise click.UsageError("--cluster, --suite and --store are for the store, not for FILE")
     else:
-        history = _read(file, rules.defaults)
+        options = nights_file.ReadOptions(time_format, decimal, names, labels)
+        needs_dates = since is not None and since.endswith("d")
+        loaded = _load_history(file, rules.defaults, options, needs_dates)
+        history, context = loaded.history, report.Context(label_columns=loaded.label_columns)
     _require((*history.metrics, *context.young), (*rules.worse, *rules.precision, *names))
     if names:
+        excluded = {*history.metrics, *context.young} - set(names)
+        acks = acks and tuple(entry for entry in acks if entry.metric not in excluded)
         history, context = _only(history, names), context.only(names)
     history = rules.over(history)
     first = _first(history, since)
-    found: Mapping[str, Judgement]
-    if acks is None:
-        found = judged(history)
-    else:
-        now = tonight(history, acks)
-        found, context = now.found, replace(context, known=now.known, expired=now.expired)
+    found, context = _evaluate_history(history, acks, context)
     if past:
         with opened(store) as kept:
             context = replace(context, causes=nights_store.causes(kept, past, found))
@@ -158,17 +188,33 @@ def changepoints(
     raise SystemExit(int(report.exit_code(found, first)))
 
 
-def _read(file: str, defaults: Rules) -> History:
-    """The history in the file."""
-    try:
-        if file == "-":
-            return nights_file.parse(sys.stdin, "stdin", defaults)
-        with open(file, encoding="utf-8", newline="") as lines:
-            return nights_file.parse(lines, file, defaults)
-    except OSError as error:
-        raise ConfigError((f"{file}: cannot be read: {error.strerror}",)) from error
-    except UnicodeDecodeError as error:
-        raise ConfigError((f"{file}: cannot be read: it is no text in UTF-8",)) from error
+def _evaluate_history(
+    history: History, acks: Sequence[Ack] | None, context: report.Context
+) -> tuple[Mapping[str, Judgement], report.Context]:
+    """Return the result of each metric, and the context with what became of the acks."""
+    if acks is None:
+        return flag_infinite_values(history, judged(history)), context
+    status = tonight(history, acks)
+    context = replace(context, known=status.known, expired=status.expired)
+    unmatched = find_unmatched_acks(history, acks, status.kept)
+    return flag_infinite_values(history, status.found), context.with_unmatched_acks(unmatched)
+
+
+def _load_history(
+    file: str, defaults: Rules, options: nights_file.ReadOptions, needs_dates: bool
+) -> nights_file.HistoryFile:
+    """Read the file and print its warnings. Raises ConfigError."""
+    name = "stdin" if file == "-" else file
+    loaded = nights_file.parse_history(read_table_text(file), name, defaults, options)
+    if not loaded.has_dates:
+        problem = f"time {loaded.history.runs[0].at_s:.15g} is not a date"
+        advice = "Write dates, or pass --time-format unix if it is seconds since 1970"
+        if needs_dates:
+            raise ConfigError((f"{name}: {problem}, so --since cannot count days. {advice}",))
+        print_warning(name, f"{problem}; it only orders the runs, and no ack expires. {advice}")
+    for warning in loaded.warnings:
+        print_warning(name, warning)
+    return loaded
 
 
 def _ruled(metric: Metric, **rules: Any) -> Metric:
@@ -185,7 +231,7 @@ def _rules(
         name, _, value = word.rpartition("=")
         try:
             if name:
-                named[name] = read(value)
+                named[normalize_text(name)] = read(value)
             else:
                 every = read(value)
         except ValueError as error:
@@ -212,7 +258,7 @@ def _first(history: History, since: str | None) -> int:
     days = re.fullmatch(r"(\d{1,6})d", since)
     try:
         newest_s = history.runs[-1].at_s
-        since_s = newest_s - int(days[1]) * DAY_S if days else nights_file.instant(since)
+        since_s = newest_s - int(days[1]) * DAY_S if days else nights_file.parse_time(since)
         if since_s > newest_s:
             raise ValueError(f"the newest run began before, at {moment(newest_s)}")
     except ValueError as error:

@@ -26,7 +26,7 @@ from stressor.cli.night_run import Ran, argv_of, followed, keeping, warn
 from stressor.cli.output import output_option
 from stressor.cli.stores import past_of, place, store_option
 from stressor.cli.telling import Others, notify_option
-from stressor.core.tonight import Ack, tonight
+from stressor.core.tonight import Ack, find_unmatched_acks, tonight
 from stressor.errors import ExitCode, StressorError
 from stressor.history.store import open_store
 from stressor.lifeline import journal_path, state_dir
@@ -185,4 +185,5 @@ def night_of(
     except (StressorError, OSError) as error:
         return replace(night, problem=f"not judged: {error}")
     context = Context(run.cluster, run.suite, nights.young, now.known, now.expired, causes)
+    context = context.with_unmatched_acks(find_unmatched_acks(history, acks, now.kept))
     return replace(night, run=run, history=history, found=now.found, context=context)

@@ -1,193 +1,237 @@
-"""A history of runs from a file: CSV with a head, or JSON lines. Each line is what one run measured
-of one metric."""
+"""Builds a history of runs from a table in long or wide form (docs/tables.md)."""
 
-import csv
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
-from itertools import chain
 from typing import TypeVar
 
-from stressor.config import json_lines
-from stressor.core.changepoint import Rules, Worse
+from stressor.core.changepoint import MOST, Rules, Worse
 from stressor.core.nights import History, Metric, Run
 from stressor.errors import ConfigError
+from stressor.tables.layout import REQUIRED, Layout, detect_layout, get_time_cells
+from stressor.tables.model import Cell, Problem, Row, Table, TableError, quote
+from stressor.tables.numbers import DecimalMark, is_missing, list_readings, parse_numbers
+from stressor.tables.parse import parse_table
+from stressor.tables.runs import Measurement, RunRows, merge_runs
+from stressor.tables.times import parse_times
 
-NEEDED = ("time", "metric", "value")
-MOST_MISTAKES = 20
-"""Shown: a wrong column makes one a line."""
-YEAR_10000_S = 253402300800
-"""Later times are milliseconds."""
+MAX_ERRORS = 20
+"""Errors that are listed; a wrong column causes one per row."""
+MAX_VALUES = 20_000_000
+"""Runs times metrics. A small file with a new run and metric in each row would exhaust memory."""
 
-Cells = Mapping[str, object]
-K = TypeVar("K")
-V = TypeVar("V")
-
-
-def parse(lines: Iterable[str], name: str, defaults: Rules) -> History:
-    """The history in the file `name`; `defaults` are the rules of metrics whose lines have none.
-    Raises ConfigError with every mistake and its line.
-
-    Each line has `time` (Unix time or ISO 8601, UTC where it names no zone; the same for all that
-    one run measured), `metric` and `value` (empty, null or NaN: not measured). It may have `run`,
-    `build_url`, `worse` and `precision`. What a run has no line for it did not measure.
-    """
-    found = _Found()
-    mistakes: list[str] = []
-    for line, cells in _rows(lines):
-        try:
-            if isinstance(cells, str):
-                raise ValueError(cells)
-            found.take(cells)
-        except ValueError as error:
-            mistakes.append(f"{name}:{line}: {error}")
-    if len(mistakes) > MOST_MISTAKES:
-        more = len(mistakes) - MOST_MISTAKES
-        mistakes[MOST_MISTAKES:] = [f"{name}: and {more} more lines with mistakes"]
-    if mistakes:
-        raise ConfigError(tuple(mistakes))
-    if not found.values:
-        raise ConfigError((f"{name}: no line with a measurement",))
-    return found.history(defaults)
+T = TypeVar("T")
 
 
-def instant(value: object) -> float:
-    """Unix time of a number, or of a text that holds a date or a number. ValueError: it is none."""
-    # 20250717 is a date, and no day of 1970.
-    at_s = _date(value) if isinstance(value, str) else None
-    at_s = _number(value) if at_s is None else at_s
-    if at_s is None or not 0 <= at_s < YEAR_10000_S:
-        raise ValueError(f"time {_shown(value)} is no date and no seconds since 1970")
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """The user's answers to what a file leaves open. `metrics` and `labels` are column names."""
+
+    time_format: str | None = None
+    decimal: DecimalMark | None = None
+    metrics: tuple[str, ...] = ()
+    labels: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryFile:
+    """`has_dates` is false if the times are only counters, such as build numbers."""
+
+    history: History
+    label_columns: tuple[str, ...]
+    warnings: tuple[str, ...]
+    has_dates: bool
+
+
+def parse_history(
+    text: str, name: str, defaults: Rules, options: ReadOptions = ReadOptions()
+) -> HistoryFile:
+    """Parse the text of the file `name`. `defaults` apply to metrics without rules in the file.
+    Raises ConfigError with each error and its line."""
+    problems: list[Problem] = []
+    try:
+        table = parse_table(text, REQUIRED)
+        problems += table.problems
+        if table.rows:
+            result = _build_history(table, defaults, options, problems)
+            if not problems:
+                return result
+    except TableError as error:
+        problems.append(error.problem)
+    raise _build_error(name, problems or [Problem(0, "has no measurements. Add at least one row")])
+
+
+def parse_time(text: str) -> float:
+    """Return the Unix time of an option's value. Raises ValueError."""
+    try:
+        (at_s,) = parse_times([Cell(0, text)]).values
+    except TableError as error:
+        raise ValueError(f"time {quote(text)} is ambiguous. Write it like 2026-03-17") from error
+    if at_s is None:
+        raise ValueError(f"time {quote(text)} is not a date. Write it like 2026-03-17")
     return at_s
 
 
-def precision(value: object) -> float:
-    """The least difference that counts. ValueError: it is no positive number or 0."""
-    found = _number(value)
-    if found is None or not 0 <= found < math.inf:
-        raise ValueError(f"precision {_shown(value)} is no positive number or 0")
-    return found
+def parse_precision(value: object) -> float:
+    """Return the smallest difference that counts. Raises ValueError."""
+    readings = list_readings(value)
+    if len(set(readings.values())) > 1 and "," in str(value):
+        raise ValueError(f"precision {quote(value)} is ambiguous. Write it without a comma")
+    return _check_precision(next(iter(readings.values()), None), value)
 
 
-def worse(value: object) -> Worse:
-    """A direction by its name. ValueError: there is none like it."""
-    if value not in tuple(Worse):
-        raise ValueError(f"worse {_shown(value)} is none of {', '.join(Worse)}")
-    return Worse(str(value))
+def parse_worse(value: object) -> Worse:
+    """Return the direction in which a metric gets worse. Raises ValueError."""
+    if str(value).lower() not in tuple(Worse):
+        raise ValueError(f"worse {quote(value)} is not valid. Use one of {', '.join(Worse)}")
+    return Worse(str(value).lower())
+
+
+def _check_precision(number: float | None, written: object) -> float:
+    if number is None or not 0 <= number < math.inf:
+        raise ValueError(f"precision {quote(written)} is not valid. Use a number of 0 or more")
+    return number
+
+
+def _build_error(name: str, problems: Sequence[Problem]) -> ConfigError:
+    ordered = sorted(dict.fromkeys(problems), key=lambda problem: problem.line)
+    messages = [f"{name}{f':{line}' if line else ''}: {text}" for line, text in ordered]
+    if len(messages) > MAX_ERRORS:
+        messages[MAX_ERRORS:] = [f"{name}: and {len(messages) - MAX_ERRORS} more errors"]
+    return ConfigError(tuple(messages))
+
+
+def _build_history(
+    table: Table, defaults: Rules, options: ReadOptions, problems: list[Problem]
+) -> HistoryFile:
+    layout = detect_layout(table, options.metrics, options.labels)
+    times = parse_times(get_time_cells(table, layout), options.time_format)
+    problems += times.problems
+    row_metrics = [_list_metrics(row, layout, problems) for row in table.rows]
+    series: dict[str, list[Cell]] = {}
+    for row, metrics in zip(table.rows, row_metrics, strict=True):
+        for metric, column in metrics.items():
+            series.setdefault(metric, []).append(Cell(row.line, row.cells.get(column)))
+    # No metric has an empty name, so that key is free for the precisions.
+    series[""] = table.get_cells(layout.precision) if layout.precision else []
+    numbers = parse_numbers(series, table.delimiter, options.decimal)
+    problems += numbers.problems
+    values = {metric: iter(column) for metric, column in numbers.values.items()}
+    builder = _HistoryBuilder(layout)
+    for row, at_s, metrics in zip(table.rows, times.values, row_metrics, strict=True):
+        measured = {metric: next(values[metric]) for metric in metrics}
+        precision = next(values[""], None)
+        try:
+            if at_s is not None and measured:
+                builder.add_row(row, at_s, measured, precision)
+        except ValueError as error:
+            problems.append(Problem(row.line, str(error)))
+    warnings = tuple(_suggest_worse_column(table, layout))
+    return HistoryFile(builder.build(defaults), layout.labels, warnings, times.is_calendar)
+
+
+def _list_metrics(row: Row, layout: Layout, problems: list[Problem]) -> dict[str, str]:
+    """Return the metrics of a row, each with the column that has its value."""
+    if layout.metric is None:
+        present = [name for name in layout.values if name in row.cells]
+        return {name: name for name in present or layout.values}
+    metric, (column,) = row.cells.get(layout.metric), layout.values
+    if not isinstance(metric, str) or not metric:
+        problems.append(Problem(row.line, "the row has no metric name. Write it as text"))
+    elif column not in row.cells:
+        problems.append(Problem(row.line, "the row has no `value`. Write null if not measured"))
+    else:
+        return {metric: column}
+    return {}
+
+
+def _suggest_worse_column(table: Table, layout: Layout) -> list[str]:
+    return [
+        f"column {quote(name)} is read as a label. If it says which way is worse, name it `worse`"
+        for name in layout.labels
+        if layout.worse is None
+        and all(str(cell.value).lower() in tuple(Worse) for cell in table.get_cells(name))
+    ]
+
+
+def _get_text(row: Row, column: str | None) -> str:
+    value = row.cells.get(column) if column else None
+    return "" if value is None else str(value)
 
 
 @dataclass(slots=True)
-class _Found:
-    """What the lines so far have said: values by metric and time, and rules by metric."""
+class _HistoryBuilder:
+    """Collects rows by time, and rules by metric."""
 
-    runs: dict[float, Run] = field(default_factory=dict)
-    values: dict[str, dict[float, float | None]] = field(default_factory=dict)
+    layout: Layout
+    parts: dict[float, RunRows] = field(default_factory=dict)
+    metrics: dict[str, None] = field(default_factory=dict)
     precisions: dict[str, float] = field(default_factory=dict)
     directions: dict[str, Worse] = field(default_factory=dict)
 
-    def take(self, cells: Cells) -> None:
-        """One more line. ValueError: what is wrong with it."""
-        missing = [name for name in NEEDED if name not in cells]
-        if missing:
-            raise ValueError(f"there is no {' and no '.join(missing)}")
-        at_s, metric = instant(cells["time"]), cells["metric"]
-        if not isinstance(metric, str) or not metric:
-            raise ValueError(f"metric {_shown(metric)} is no name")
-        value = _number(cells["value"])
-        if value is None and cells["value"] not in (None, ""):
-            raise ValueError(f"value {_shown(cells['value'])} is no number")
-        values = self.values.setdefault(metric, {})
-        if at_s in values:
-            raise ValueError(f"this run has measured {_shown(metric)} before")
-        if cells.get("precision") not in (None, ""):
-            _agree(self.precisions, metric, precision(cells["precision"]), "precision")
-        if cells.get("worse") not in (None, ""):
-            _agree(self.directions, metric, worse(cells["worse"]), "worse")
-        run = Run(at_s, str(cells.get("run") or ""), str(cells.get("build_url") or ""))
-        _agree(self.runs, at_s, run, "run and build_url")
-        values[at_s] = value if value is not None and math.isfinite(value) else None
-
-    def history(self, defaults: Rules) -> History:
-        times = sorted(self.runs)
-        metrics = {
-            name: Metric(
-                tuple(map(values.get, times)),
-                replace(
-                    defaults,
-                    precision=self.precisions.get(name, defaults.precision),
-                    worse=self.directions.get(name, defaults.worse),
-                ),
+    def add_row(
+        self, row: Row, at_s: float, values: Mapping[str, float | None], precision: float | None
+    ) -> None:
+        """Raises ValueError if the row is invalid or contradicts an earlier one."""
+        layout = self.layout
+        if precision is not None:
+            written = _get_text(row, layout.precision)
+            _set_rule(self.precisions, values, _check_precision(precision, written), "precision")
+        if not is_missing(worse := _get_text(row, layout.worse)):
+            _set_rule(self.directions, values, parse_worse(worse), "worse")
+        name, build_url = _get_text(row, layout.run), _get_text(row, layout.build_url)
+        part = self.parts.setdefault(at_s, RunRows(row.line, at_s, at_s, name, build_url))
+        labels = {column: _get_text(row, column) for column in layout.labels}
+        for metric in filter(part.measurements.__contains__, values):
+            raise ValueError(_explain_duplicate(metric, part.measurements[metric], labels))
+        if (name, build_url) != (part.name, part.build_url):
+            raise ValueError(
+                f"line {part.line} has the same time, but another `run` or `build_url`. "
+                "Give each run its own time"
             )
-            for name, values in self.values.items()
-        }
-        return History(tuple(self.runs[at_s] for at_s in times), metrics)
+        for metric, value in values.items():
+            part.measurements[metric] = Measurement(row.line, value, labels)
+            self.metrics[metric] = None
+
+    def build(self, defaults: Rules) -> History:
+        runs = merge_runs(self.parts.values())
+        if len(runs) * len(self.metrics) > MAX_VALUES:
+            size = f"{len(runs)} runs of {len(self.metrics)} metrics"
+            raise TableError(0, f"has {size}; the limit is {MAX_VALUES:,} values. Split the file")
+        return History(
+            tuple(Run(run.at_s, run.name, run.build_url) for run in runs),
+            {name: self._build_metric(name, runs, defaults) for name in self.metrics},
+        )
+
+    def _build_metric(self, name: str, runs: Sequence[RunRows], defaults: Rules) -> Metric:
+        absent = Measurement(0, None, {})
+        measurements = [run.measurements.get(name, absent) for run in runs]
+        values = [math.nan if item.value is None else item.value for item in measurements]
+        return Metric(
+            values=tuple(value if abs(value) <= MOST else None for value in values),
+            rules=replace(
+                defaults,
+                precision=self.precisions.get(name, defaults.precision),
+                worse=self.directions.get(name, defaults.worse),
+            ),
+            labels=tuple(item.labels for item in measurements) if self.layout.labels else (),
+            infinite=tuple(index for index, value in enumerate(values) if abs(value) > MOST),
+        )
 
 
-def _agree(known: dict[K, V], key: K, new: V, what: str) -> None:
-    if known.setdefault(key, new) != new:
-        raise ValueError(f"{what}: an earlier line says otherwise")
+def _set_rule(rules: dict[str, T], metrics: Mapping[str, object], value: T, column: str) -> None:
+    for metric in metrics:
+        if rules.setdefault(metric, value) != value:
+            raise ValueError(
+                f"{column} of {quote(metric)} is {value} here and {rules[metric]} in an earlier "
+                "row. Use one value per metric"
+            )
 
 
-def _rows(lines: Iterable[str]) -> Iterator[tuple[int, Cells | str]]:
-    """Each line with its number: its cells, or why there are none."""
-    rest = iter(lines)
-    for number, marked in enumerate(rest, 1):
-        # The mark that some programs put before UTF-8 is no part of the first column's name.
-        line = marked.removeprefix("\ufeff")
-        if line.strip():
-            read = _objects if line.lstrip().startswith("{") else _records
-            yield from read(number, chain((line,), rest))
-            # Without a head that can be used, what is left is no second file.
-            return
-
-
-def _objects(first: int, lines: Iterable[str]) -> Iterator[tuple[int, Cells | str]]:
-    for number, found in json_lines.objects(lines, first):
-        yield number, "this is no JSON object" if found is None else found
-
-
-def _records(first: int, lines: Iterable[str]) -> Iterator[tuple[int, Cells | str]]:
-    reader = csv.reader(lines, strict=True)
-    try:
-        head = [name.strip().lower() for name in next(reader)]
-        missing = [name for name in NEEDED if name not in head]
-        if missing:
-            yield first, f"the head names no column {' and no '.join(missing)}"
-            return
-        twice = [name for name in NEEDED if head.count(name) > 1]
-        if twice:
-            yield first, f"the head names more than one column {' and '.join(twice)}"
-            return
-        for cells in reader:
-            number = first - 1 + reader.line_num
-            if len(cells) == len(head):
-                yield number, dict(zip(head, map(str.strip, cells), strict=True))
-            elif cells:
-                yield number, f"{len(cells)} cells under a head of {len(head)}"
-    except csv.Error as error:
-        yield first - 1 + reader.line_num, f"no CSV: {error}"
-
-
-def _date(text: str) -> float | None:
-    try:
-        date = datetime.fromisoformat(text.strip())
-        return (date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, OverflowError):
-        return None
-
-
-def _number(value: object) -> float | None:
-    """None: it is no number. A text may hold one."""
-    if isinstance(value, bool) or not isinstance(value, int | float | str):
-        return None
-    try:
-        return float(value)
-    except (ValueError, OverflowError):
-        return None
-
-
-def _shown(value: object) -> str:
-    """Foreign text for a message: on one line, escaped and short."""
-    text = ascii(value)
-    return text if len(text) <= 40 else text[:37] + "..."
+def _explain_duplicate(metric: str, first: Measurement, labels: Mapping[str, str]) -> str:
+    message = f"{quote(metric)} already has a value for this time, on line {first.line}"
+    for column, label in labels.items():
+        if label != first.labels[column]:
+            advice = f"Use one file per {quote(column)}, or make it part of the metric's name"
+            return f"{message}, with another {quote(column)}. {advice}"
+    return f"{message}. Remove one, or add the time of day or a column `metric`"

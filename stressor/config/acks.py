@@ -2,10 +2,11 @@
 when."""
 
 from collections.abc import Iterator, Mapping
-from datetime import UTC, date, datetime
 
 from stressor.config.yamlfile import Document, Mistake, did_you_mean, refuse
 from stressor.core.tonight import Ack
+from stressor.tables.model import Cell, TableError, normalize_text, quote
+from stressor.tables.times import parse_times
 
 KEYS = ("metric", "run", "reason", "expires")
 
@@ -24,7 +25,8 @@ def parse_acks(document: Document) -> tuple[Ack, ...]:
 
 
 def _ack(entry: Mapping[str, str]) -> Ack:
-    return Ack(entry["metric"], entry["run"], entry["reason"], _begin_s(entry["expires"]))
+    metric, run, reason = (normalize_text(entry[key]).strip() for key in KEYS[:3])
+    return Ack(metric, run, reason, _parse_expiry(entry["expires"]))
 
 
 def _wrong(entry: object) -> Iterator[tuple[tuple[str, ...], str]]:
@@ -38,20 +40,24 @@ def _wrong(entry: object) -> Iterator[tuple[tuple[str, ...], str]]:
         value = entry.get(key)
         if key not in entry:
             yield (), f"`{key}` is missing"
-        elif not isinstance(value, str) or not value.strip():
+        elif value is None or not str(value).strip():
+            yield (key,), f"`{key}` is empty. Give it a value"
+        elif not isinstance(value, str):
             yield (key,), f"`{key}` must be text: put it in quotes"
-        elif key == "expires" and not _is_date(value):
-            yield (key,), "`expires` must be a date like 2027-01-31"
+        elif key == "expires":
+            try:
+                _parse_expiry(value)
+            except ValueError as error:
+                yield (key,), f"`expires` must be a date like 2027-01-31: {error}"
 
 
-def _is_date(text: str) -> bool:
+def _parse_expiry(text: str) -> float:
+    """Return the Unix time at which an acknowledgement expires. Raises ValueError."""
     try:
-        _begin_s(text)
-    except ValueError:
-        return False
-    return True
-
-
-def _begin_s(text: str) -> float:
-    day = date.fromisoformat(text)
-    return datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp()
+        times = parse_times([Cell(0, text)])
+    except TableError as error:
+        raise ValueError(f"{quote(text)} is ambiguous") from error
+    (at_s,) = times.values
+    if at_s is None or not times.is_calendar:
+        raise ValueError(f"{quote(text)} is not a date")
+    return at_s

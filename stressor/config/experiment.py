@@ -4,25 +4,24 @@
     web1,1,1,psi=1,5.59
     web1,1,2,psi=0,5.23
 
-CSV with a header, or JSON lines with the same keys. `block` may be left out. An empty value (null)
-says that nothing was measured. Several values of one host in one period are taken together: they
-resemble each other. Other columns are not read.
+docs/tables.md lists the file formats. `block` is optional. An empty value means that nothing was
+measured. Several values of one host in one period are averaged. Other columns are not read.
 """
 
-import csv
-import io
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from stressor.config import json_lines
 from stressor.config.yamlfile import Mistake, did_you_mean, refuse
 from stressor.core.crossover import Experiment, Pair
+from stressor.tables.model import Table, TableError, quote
+from stressor.tables.numbers import DecimalMark, parse_numbers
+from stressor.tables.parse import parse_table
 
 COLUMNS = ("host", "period", "treatment", "value")
 BLOCK = "block"
-_PERIODS = {"1": 1, "2": 2}
+_PERIODS = {"1": 1, "2": 2, "1.0": 1, "2.0": 2}
 _LARGEST = 1e100
 """Its square, summed up, is still a number."""
 _TOLD = 20
@@ -50,19 +49,29 @@ class _Wrong(Exception):
         self.told = told
 
 
-_Row = tuple[int, Mapping[str, object]]
 _Half = Sequence[_Entry]
 
 
-def parse_experiment(shown: str, text: str, baseline: str | None = None) -> Experiment:
-    """The text of the file that messages call `shown`. Without `baseline` it is the treatment that
-    the file names first.
-
-    Raises ConfigError with the mistakes of all lines.
-    """
+def parse_experiment(
+    shown: str,
+    text: str,
+    baseline: str | None = None,
+    decimal: DecimalMark | None = None,
+) -> Experiment:
+    """Parse the text of the file named `shown`. The default `baseline` is the first treatment in
+    the file. Raises ConfigError with the errors of all lines."""
     mistakes: list[Mistake] = []
-    rows = list((_json_rows if text.lstrip().startswith("{") else _csv_rows)(text, mistakes))
-    entries = list(_entries(rows, mistakes))
+    entries: list[_Entry] = []
+    ignored: tuple[str, ...] = ()
+    try:
+        table = parse_table(text, [(name,) for name in COLUMNS])
+        columns = _find_columns(table)
+        ignored = tuple(name for name in table.columns if name not in columns.values())
+        mistakes += (Mistake(*problem) for problem in table.problems)
+        entries += _read_entries(table, columns, decimal, mistakes)
+    except TableError as error:
+        mistakes.append(Mistake(*error.problem))
+    entries = _unify_treatments(entries)
     names = list(dict.fromkeys(entry.treatment for entry in entries))
     two = [name for name, _ in Counter(entry.treatment for entry in entries).most_common(2)]
     mistakes += _strangers(entries, two)
@@ -80,54 +89,39 @@ def parse_experiment(shown: str, text: str, baseline: str | None = None) -> Expe
         pairs=tuple(pair for pair in pairs.values() if pair is not None),
         incomplete=tuple(key for key, pair in pairs.items() if pair is None),
         values=sum(entry.value is not None for entry in entries),
-        ignored=tuple(dict.fromkeys(_ignored(rows))),
+        ignored=ignored,
     )
 
 
-def _csv_rows(text: str, mistakes: list[Mistake]) -> Iterator[_Row]:
-    reader = csv.reader(io.StringIO(text), strict=True, skipinitialspace=True)
-    try:
-        head = [name.strip() for name in next(reader, [])]
-        mistakes += (Mistake(1, message) for message in _flaws(head))
-        if mistakes:
-            return
-        for cells in reader:
-            if len(cells) == len(head):
-                yield reader.line_num, dict(zip(head, cells, strict=True))
-            elif cells:
-                what = f"has {len(cells)} fields, and the header {len(head)}"
-                mistakes.append(Mistake(reader.line_num, what))
-    except csv.Error as error:
-        mistakes.append(Mistake(max(1, reader.line_num), f"cannot be read as CSV: {error}"))
+def _find_columns(table: Table) -> dict[str, str]:
+    """Return the table's spelling of each known column. Raises TableError if one is missing."""
+    columns = {name: column for name in (*COLUMNS, BLOCK) if (column := table.find_column(name))}
+    others = [_shown(column) for column in table.columns if column not in columns.values()]
+    missing = [f"`{name}`{did_you_mean(name, others)}" for name in COLUMNS if name not in columns]
+    if missing and table.columns:
+        message = f"there is no column {', '.join(missing)}. Add or rename it"
+        raise TableError(table.header_line, message)
+    return columns
 
 
-def _flaws(head: Sequence[str]) -> Iterator[str]:
-    for name in COLUMNS:
-        if name not in head:
-            others = [column for column in head if column not in (*COLUMNS, BLOCK)]
-            yield f"the header has no column `{name}`{did_you_mean(name, map(_shown, others))}"
-    for name in (*COLUMNS, BLOCK):
-        if head.count(name) > 1:
-            yield f"the header has the column `{name}` twice"
-
-
-def _json_rows(text: str, mistakes: list[Mistake]) -> Iterator[_Row]:
-    for number, row in json_lines.objects(text.split("\n")):
-        if row is None:
-            mistakes.append(Mistake(number, "is no JSON object: write one a line"))
-        else:
-            yield number, row
-
-
-def _entries(rows: Sequence[_Row], mistakes: list[Mistake]) -> Iterator[_Entry]:
-    for line, row in rows:
+def _read_entries(
+    table: Table,
+    columns: Mapping[str, str],
+    decimal: DecimalMark | None,
+    mistakes: list[Mistake],
+) -> Iterator[_Entry]:
+    cells = table.get_cells(columns["value"]) if table.rows and columns else []
+    numbers = parse_numbers({"value": cells}, table.delimiter, decimal)
+    mistakes += (Mistake(*problem) for problem in numbers.problems)
+    for (line, row), value in zip(table.rows, numbers.values["value"], strict=False):
+        known = {name: row[column] for name, column in columns.items() if column in row}
         try:
-            yield _entry(line, row)
+            yield _entry(line, known, value)
         except _Wrong as wrong:
-            mistakes += (Mistake(line, one) for one in wrong.told)
+            mistakes += (Mistake(line, message) for message in wrong.told)
 
 
-def _entry(line: int, row: Mapping[str, object]) -> _Entry:
+def _entry(line: int, row: Mapping[str, object], value: float | None) -> _Entry:
     missing = [f"has no `{name}`" for name in COLUMNS if name not in row]
     if missing:
         raise _Wrong(*missing)
@@ -137,7 +131,8 @@ def _entry(line: int, row: Mapping[str, object]) -> _Entry:
     period = _PERIODS.get(_shown(row["period"]).strip())
     if period is None:
         told.append(f"period `{_shown(row['period'])}`: write 1 before the swap, 2 after it")
-    value = _value(row["value"], told)
+    if value is not None and not abs(value) < _LARGEST:
+        told.append(f"value {quote(row['value'])} is not finite. Leave it empty if not measured")
     if told or period is None:
         raise _Wrong(*told)
     return _Entry(line, host, block, period, treatment, value)
@@ -151,17 +146,15 @@ def _word(row: Mapping[str, object], name: str, told: list[str]) -> str:
     return ""
 
 
-def _value(value: object, told: list[str]) -> float | None:
-    if value is None or (isinstance(value, str) and not value.strip()):
-        return None
-    try:
-        number = float(value) if isinstance(value, str | int | float) else math.nan
-    except (ValueError, OverflowError):
-        number = math.nan
-    # Python reads 5_23 as 523.
-    if isinstance(value, bool) or "_" in str(value) or not abs(number) < _LARGEST:
-        told.append(f"value `{_shown(value)}` is no number: leave it empty if nothing was measured")
-    return number
+def _unify_treatments(entries: list[_Entry]) -> list[_Entry]:
+    """Use the most frequent spelling of treatments that differ only in letter case, unless the
+    case is all that distinguishes the two."""
+    spellings: dict[str, str] = {}
+    for name, _ in Counter(entry.treatment for entry in entries).most_common():
+        spellings.setdefault(name.casefold(), name)
+    if len(spellings) < 2:
+        return entries
+    return [replace(entry, treatment=spellings[entry.treatment.casefold()]) for entry in entries]
 
 
 def _strangers(entries: Sequence[_Entry], two: Sequence[str]) -> Iterator[Mistake]:
@@ -227,11 +220,6 @@ def _pair(key: tuple[str, str], periods: tuple[_Half, _Half], baseline: str) -> 
     host, block = key
     treated_first = periods[0][0].treatment != baseline
     return Pair(host, block, treated_first, _mean(first), _mean(second))
-
-
-def _ignored(rows: Sequence[_Row]) -> Iterator[str]:
-    for _, row in rows:
-        yield from (name for name in row if name not in (*COLUMNS, BLOCK))
 
 
 def _shown(value: object) -> str:

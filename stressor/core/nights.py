@@ -2,9 +2,9 @@
 not known here."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from stressor.core.changepoint import Judgement, Night, Rules, judge
+from stressor.core.changepoint import LEAST_NIGHTS, Judgement, Night, Rules, judge
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,10 +18,15 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """`values` has one for each run of the history; None: not measured, or not valid."""
+    """`values` has one for each run of the history; None: not measured, or not valid.
+
+    Only a file gives the other two: `labels` is empty or has the labels of each run, and `infinite`
+    has the positions of the runs whose value was infinite and is None in `values`."""
 
     values: tuple[float | None, ...]
     rules: Rules
+    labels: tuple[Mapping[str, str], ...] = ()
+    infinite: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +40,33 @@ class History:
 def judged(history: History) -> dict[str, Judgement]:
     """What is to be said of each metric."""
     return {name: judge(nights(history, one), one.rules) for name, one in history.metrics.items()}
+
+
+def flag_infinite_values(
+    history: History, results: Mapping[str, Judgement]
+) -> dict[str, Judgement]:
+    """Mark a metric as unknown if its newest value, or more than one recent value, is infinite.
+    A quantile above a histogram's last bucket is infinite, so this may hide a regression."""
+    flagged = dict(results)
+    newest = len(history.runs) - 1
+    for name, metric in history.metrics.items():
+        recent = [index for index in metric.infinite if index > newest - LEAST_NIGHTS]
+        if len(recent) > 1 or newest in recent:
+            window = min(LEAST_NIGHTS, len(history.runs))
+            reason = (
+                f"infinite in {len(recent)} of the last {window} runs. Check the source, for "
+                "example the histogram's highest bucket"
+            )
+            flagged[name] = replace(results[name], unknown=reason)
+    return flagged
+
+
+def find_changed_labels(metric: Metric, before: int, after: int) -> dict[str, tuple[str, str]]:
+    """Return the labels that differ between two runs, with both values."""
+    if not metric.labels:
+        return {}
+    old, new = metric.labels[before], metric.labels[after]
+    return {name: (old[name], new[name]) for name in old if old[name] != new[name]}
 
 
 def nights(history: History, metric: Metric) -> list[Night]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from types import MappingProxyType
 
 from stressor.core.changepoint import Change, Judgement, Standing, judge
@@ -31,6 +32,22 @@ class Known:
     metric: str
     change: Change
     ack: Ack
+
+
+class Mismatch(StrEnum):
+    """The first thing that an acknowledgement names and the history does not have."""
+
+    METRIC = "metric"
+    RUN = "run"
+    REGRESSION = "regression"
+
+
+@dataclass(frozen=True, slots=True)
+class UnmatchedAck:
+    """An acknowledgement that has no effect."""
+
+    ack: Ack
+    mismatch: Mismatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +91,22 @@ def tonight(
         tuple(one for one in known if not _holds(one.ack, history)),
         kept,
     )
+
+
+def find_unmatched_acks(
+    history: History, acks: Sequence[Ack], kept: Mapping[str, Kept]
+) -> tuple[UnmatchedAck, ...]:
+    """Return the acknowledgements that match no open regression. `kept` is `Tonight.kept`."""
+    runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
+    unmatched = []
+    for ack in acks:
+        if ack.metric not in kept:
+            unmatched.append(UnmatchedAck(ack, Mismatch.METRIC))
+        elif ack.run not in runs:
+            unmatched.append(UnmatchedAck(ack, Mismatch.RUN))
+        elif _meant(kept[ack.metric].judgement.changes, runs[ack.run]) is None:
+            unmatched.append(UnmatchedAck(ack, Mismatch.REGRESSION))
+    return tuple(unmatched)
 
 
 def _holds(ack: Ack | None, history: History) -> bool:

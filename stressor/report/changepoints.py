@@ -3,6 +3,7 @@
 The table has Orion's columns, but for those that are wider than a terminal.
 """
 
+import difflib
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -11,9 +12,17 @@ from typing import Any
 
 from stressor import wire
 from stressor.core.between import Between
-from stressor.core.changepoint import LEAST_NIGHTS, Change, Judgement, Standing, Worse, is_open
-from stressor.core.nights import History, Metric
-from stressor.core.tonight import Known
+from stressor.core.changepoint import (
+    LEAST_NIGHTS,
+    MIN_BASELINE_RUNS,
+    Change,
+    Judgement,
+    Standing,
+    Worse,
+    is_open,
+)
+from stressor.core.nights import History, Metric, find_changed_labels
+from stressor.core.tonight import Known, Mismatch, UnmatchedAck
 from stressor.core.verdict import merge
 from stressor.errors import ExitCode
 from stressor.model import Verdict
@@ -51,7 +60,8 @@ class Context:
     empty: a file does not say. `young`: metrics that are not judged yet, and how many runs have
     measured each. `known` and `expired` as in `core.tonight`. `causes`: by metric and first run of
     a change what was another one then; a file does not say. `profiles`: by the same what CPU
-    profiles say of it, where they were asked."""
+    profiles say of it, where they were asked. `label_columns`: the columns of a file that are not
+    metrics."""
 
     cluster: str = ""
     suite: str = ""
@@ -60,6 +70,13 @@ class Context:
     expired: Sequence[Known] = ()
     causes: Mapping[tuple[str, int], Between] = field(default_factory=dict)
     profiles: Mapping[tuple[str, int], Sequence[slower.Slower]] = field(default_factory=dict)
+    label_columns: Sequence[str] = ()
+    unmatched_acks: Sequence[UnmatchedAck] = ()
+
+    def with_unmatched_acks(self, unmatched: Sequence[UnmatchedAck]) -> "Context":
+        """Add them, except those for metrics that are too new to be evaluated."""
+        acks = tuple(entry for entry in unmatched if entry.ack.metric not in self.young)
+        return replace(self, unmatched_acks=acks)
 
     def only(self, names: Sequence[str]) -> "Context":
         """What is known of these metrics."""
@@ -108,9 +125,42 @@ def body(history: History, found: Found, since: int, context: Context) -> Iterat
     for known in context.expired:
         until = f"was accepted until {day(known)}: {known.ack.reason}"
         yield from row("EXPIRED", f"{since_when(history, known)}; {until}")
+    for entry in context.unmatched_acks:
+        yield from row("UNMATCHED", _describe_unmatched_ack(history, entry))
+    yield from _list_skipped_values(history, found, since)
+    if context.label_columns:
+        yield from row("LABELS", f"columns not read as metrics: {', '.join(context.label_columns)}")
     moved = {one.metric for one in context.known}
     moved |= {name for name, changes in changed.items() if changes or found[name].unknown}
     yield from row("UNCHANGED", f"{len(found.keys() - moved)} of {len(found)} metrics")
+
+
+def _describe_unmatched_ack(history: History, entry: UnmatchedAck) -> str:
+    ack = entry.ack
+    subject = f"the ack for {ack.metric} in run {ack.run} matches no"
+    if entry.mismatch is Mismatch.METRIC:
+        similar = difflib.get_close_matches(ack.metric, history.metrics, n=1)
+        advice = f"Did you mean {similar[0]}?" if similar else "Correct or remove it"
+        return f"{subject} metric. {advice}"
+    if entry.mismatch is Mismatch.REGRESSION:
+        return f"{subject} open regression. Correct its run, or remove it"
+    if any(run.name for run in history.runs):
+        return f"{subject} run. Use the run that is shown as `first after`"
+    return f"{subject} run. Add a column `run` to the file"
+
+
+def _list_skipped_values(history: History, results: Found, since: int) -> Iterator[str]:
+    """Yield a line for each metric with measured values that were not evaluated."""
+    for name, result in results.items():
+        for positions, reason in (
+            (history.metrics[name].infinite, "the value is infinite"),
+            (result.short_baseline, f"a baseline needs {MIN_BASELINE_RUNS} runs at one level"),
+        ):
+            recent = [index for index in positions if index >= since]
+            if recent:
+                runs = f"{len(recent)} run{'s' * (len(recent) > 1)}"
+                start = moment(history.runs[recent[0]].at_s)
+                yield from row("SKIPPED", f"{name}: {runs} from {start} on: {reason}")
 
 
 def _unknown(found: Found) -> Iterator[str]:
@@ -155,6 +205,9 @@ def _metric(
     yield from table(HEAD, rows)
     for one in changes:
         yield from _between(history, one)
+        labels = find_changed_labels(metric, one.last_before, one.first_after)
+        for label, (old, new) in labels.items():
+            yield from item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
         for cause in causes(context, name, one):
             # A path that was folded does not open.
             yield from [f"      {ascii_only(cause)}"] if cause[:1] == "/" else item(cause, 4)
@@ -278,13 +331,20 @@ def facts(history: History, found: Found, since: int, context: Context) -> dict[
         "too_new": dict(context.young),
         "known": [_known(history, one) for one in context.known],
         "expired": [_known(history, one) for one in context.expired],
+        "unmatched_acks": [
+            {"metric": entry.ack.metric, "run": entry.ack.run, "no_such": entry.mismatch}
+            for entry in context.unmatched_acks
+        ],
+        "ignored_columns": list(context.label_columns),
         "metrics": [
             {
                 "metric": name,
                 **wire.to_dict(history.metrics[name].rules),
                 "verdict": one.verdict(since),
                 "unknown": one.unknown or None,
-                "outliers": [_run(history, name, at) for at in one.outliers if at >= since],
+                "outliers": _list_runs(history, name, one.outliers, since),
+                "infinite": _list_runs(history, name, history.metrics[name].infinite, since),
+                "short_baseline": _list_runs(history, name, one.short_baseline, since),
                 "changes": [
                     {**_change(history, name, each), "causes": _causes(context, name, each)}
                     | _profiles(context, name, each)
@@ -320,7 +380,15 @@ def _change(history: History, name: str, change: Change) -> dict[str, Any]:
             ("resolved_by", change.resolved_by),
         )
     }
-    return {**wire.to_dict(change), **places}
+    labels = find_changed_labels(history.metrics[name], change.last_before, change.first_after)
+    changed = {label: {"before": old, "after": new} for label, (old, new) in labels.items()}
+    return {**wire.to_dict(change), **places, "changed_labels": changed}
+
+
+def _list_runs(
+    history: History, name: str, positions: Sequence[int], since: int
+) -> list[dict[str, Any]]:
+    return [_run(history, name, index) for index in positions if index >= since]
 
 
 def _run(history: History, name: str, at: int) -> dict[str, Any]:

@@ -1,11 +1,13 @@
 """`stressor changepoints` as a nightly job starts it."""
 
 import json
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
+from stressor import userfile
 from stressor.cli.changepoints import changepoints
 from stressor.errors import ConfigError
 
@@ -76,11 +78,11 @@ def test_too_short_a_history_does_not_pass(file: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("--worse", "cpu=up"), "--worse cpu=up: worse 'up' is none of higher, lower, either"),
-        (("--precision", "cpu="), "--precision cpu=: precision '' is no positive number or 0"),
+        (("--worse", "cpu=up"), "--worse cpu=up: worse `up` is not valid"),
+        (("--precision", "cpu="), "--precision cpu=: precision `` is not valid"),
         (("--precision", "cpi=3"), "no run has measured 'cpi'\nthere are: 'cpu', 'room'"),
         (("--metric", "cpi"), "no run has measured 'cpi'\nthere are: 'cpu', 'room'"),
-        (("--since", "monday"), "--since monday: time 'monday' is no date"),
+        (("--since", "monday"), "--since monday: time `monday` is not a date"),
         (
             ("--since", "2025-06-14"),
             "--since 2025-06-14: the newest run began before, at 2025-06-13T00:00:00Z",
@@ -96,7 +98,118 @@ def test_mistakes_in_options_are_told(file: Path, words: tuple[str, ...], said: 
 def test_files_that_cannot_be_read_are_told(tmp_path: Path) -> None:
     binary = tmp_path / "binary"
     binary.write_bytes(b"\xff\xfe\x00")
-    for path in (tmp_path, tmp_path / "missing", binary):
+    workbook = tmp_path / "nights.xlsx"
+    workbook.write_bytes(b"PK\x03\x04\x14\x00")
+    for path, message in (
+        (tmp_path, "cannot be read"),
+        (tmp_path / "missing", "cannot be read"),
+        (binary, "is not UTF-16-LE text"),
+        (workbook, "Save the sheet as CSV"),
+    ):
         error = called(path).exception
         assert isinstance(error, ConfigError)
-        assert str(error).startswith(f"{path}: cannot be read: ")
+        assert str(error).startswith(f"{path}:")
+        assert message in str(error)
+
+
+def build_table(header: str, rows: Iterable[object]) -> str:
+    """One row per day from 1 March 2026."""
+    return "\n".join([header, *(f"2026-03-{day:02},{row}" for day, row in enumerate(rows, 1))])
+
+
+def get_words(result: Result) -> str:
+    return " ".join(result.output.split())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "cp1252"])
+def test_encoding_does_not_change_the_result(tmp_path: Path, encoding: str) -> None:
+    text = build_table("time,Größe", CPU)
+    path = tmp_path / "nights.csv"
+    path.write_bytes(text.encode(encoding))
+    result = called(path, "-o", "json")
+    assert regressions(result) == ["Größe"]
+    assert ("Windows-1252" in result.stderr) == (encoding == "cp1252")
+
+
+def test_table_above_the_size_limit_is_refused(tmp_path: Path) -> None:
+    path = tmp_path / "nights.csv"
+    with path.open("wb") as sparse:
+        sparse.truncate(userfile.MAX_DATA_BYTES + 1)
+    assert "is larger than 256 MiB" in str(called(path).exception)
+
+
+def test_changed_label_is_shown_with_the_change() -> None:
+    rows = (f"{cpu},{'large' if cpu > 30 else 'small'},eu,{3 + (cpu > 30)}" for cpu in CPU)
+    text = build_table("time,cpu,cluster,region,nodes", rows)
+    output = get_words(called("-", "--label", "nodes", stdin=text))
+    assert "changed: cluster small -> large changed: nodes 3 -> 4 LABELS" in output
+    assert "not read as metrics: cluster, region, nodes" in output
+    document = json.loads(called("-", "--metric", "cpu", "-o", "json", stdin=text).stdout)
+    assert document["ignored_columns"] == ["cluster", "region"]
+    (change,) = document["metrics"][0]["changes"]
+    assert change["changed_labels"] == {"cluster": {"before": "small", "after": "large"}}
+
+
+def test_label_with_directions_gets_a_warning() -> None:
+    text = build_table("time,metric,value,direction", (f"cpu,{cpu},higher" for cpu in CPU))
+    assert "name it `worse`" in called("-", stdin=text).stderr
+
+
+@pytest.mark.parametrize(
+    ("newest", "code"),
+    [(["+Inf"] * 7 + [25.0], 6), ([25.0, "inf"], 6), (["inf", 25.0], 0)],
+)
+def test_i11_infinite_values_are_reported(newest: list[object], code: int) -> None:
+    result = called("-", stdin=build_table("time,p99", [*CPU[:10], *newest]))
+    assert result.exit_code == code
+    assert "on: the value is infinite" in get_words(result)
+    assert ("UNKNOWN p99: infinite in" in get_words(result)) == (code == 6)
+
+
+def test_short_baseline_is_reported() -> None:
+    result = called("-", stdin=build_table("time,cpu", [7.9, 9.1, *CPU[:10]]))
+    assert result.exit_code == 0
+    assert "SKIPPED cpu: 2 runs from 2026-03-01T00:00:00Z on: a baseline" in get_words(result)
+
+
+@pytest.mark.parametrize(
+    ("metric", "run", "code", "missing", "message"),
+    [
+        ("cpus", "r10", 8, ["metric"], "matches no metric. Did you mean cpu?"),
+        ("cpu", "r61", 8, ["run"], "in run r61 matches no run"),
+        ("cpu", "r1", 8, ["regression"], "matches no open regression"),
+        ("cpu", "r10", 0, [], "KNOWN cpu"),
+        ("excluded", "r10", 8, [], "VERDICT FAIL"),
+    ],
+)
+def test_unmatched_ack_is_reported(
+    tmp_path: Path, metric: str, run: str, code: int, missing: list[str], message: str
+) -> None:
+    text = build_table("time,cpu,excluded,run", (f"{v},1,r{n}" for n, v in enumerate(CPU)))
+    acks = tmp_path / "acks.yaml"
+    acks.write_text(f"- {{metric: {metric}, run: {run}, reason: known, expires: 2027-01-31}}")
+    words = ("-", "--metric", "cpu", "--ack", acks)
+    result = called(*words, stdin=text)
+    assert result.exit_code == code
+    assert message in get_words(result)
+    document = json.loads(called(*words, "-o", "json", stdin=text).stdout)
+    assert [entry["no_such"] for entry in document["unmatched_acks"]] == missing
+
+
+def test_counter_orders_runs_but_cannot_count_days() -> None:
+    text = "time,cpu\n" + "".join(f"{build},{cpu}\n" for build, cpu in enumerate(CPU, 700))
+    result = called("-", stdin=text)
+    assert result.exit_code == 8
+    assert "time 700 is not a date" in result.stderr
+    assert "--since cannot count days" in str(called("-", "--since", "1d", stdin=text).exception)
+    assert called("-", "--since", "1d", "--time-format", "unix", stdin=text).exit_code == 8
+
+
+def test_options_resolve_an_ambiguous_file() -> None:
+    rows = (f"{day:02}/03/2026;{cpu:.3f}".replace(".", ",") for day, cpu in enumerate(CPU[1:], 1))
+    text = "\n".join(["time;cpu", *rows])
+    assert "--time-format day-first" in str(called("-", stdin=text).exception)
+    words = ("-", "--time-format", "day-first")
+    assert "--decimal comma" in str(called(*words, stdin=text).exception)
+    output = get_words(called(*words, "--decimal", "comma", stdin=text))
+    assert "25 -> 32.3 between 2026-03-09T00:00:00Z and 2026-03-10T00:00:00Z" in output

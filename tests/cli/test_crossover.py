@@ -117,10 +117,9 @@ def test_files_as_spreadsheets_write_them_and_files_that_are_not_there(tmp_path:
     file.write_bytes(b"\xef\xbb\xbf" + REPORTED.replace("\n", "\r\n").encode())
     assert CliRunner().invoke(crossover, [str(file)]).stdout == called(REPORTED).stdout
     missing = CliRunner().invoke(crossover, [f"{file}x"])
-    assert str(missing.exception) == f"{file}x: cannot be read: No such file or directory"
+    assert str(missing.exception) == f"{file}x:1: cannot be read: No such file or directory"
     file.write_text(REPORTED, encoding="utf-16")
-    refused = CliRunner().invoke(crossover, [str(file)])
-    assert str(refused.exception) == f"{file}: is not UTF-8 text (byte 0)"
+    assert CliRunner().invoke(crossover, [str(file)]).stdout == called(REPORTED).stdout
 
 
 def test_the_page_shows_what_is_printed() -> None:

@@ -17,7 +17,7 @@ DEFAULTS = Rules(5.0, Worse.LOWER)
 
 
 def read(text: str) -> History:
-    return nights_file.parse(text.splitlines(keepends=True), "f", DEFAULTS)
+    return nights_file.parse_history(text, "f", DEFAULTS).history
 
 
 def mistakes(text: str) -> tuple[str, ...]:
@@ -63,7 +63,7 @@ def test_json_lines_say_the_same_as_csv() -> None:
     "time", ["20250717T070103Z", "2025-07-17 07:01:03", "2025-07-17T09:01:03+02:00", "1752735663"]
 )
 def test_a_time_may_be_written_in_several_ways(time: str) -> None:
-    assert nights_file.instant(time) == 1752735663
+    assert nights_file.parse_time(time) == 1752735663
 
 
 def test_rules_that_no_line_has_are_the_callers() -> None:
@@ -74,7 +74,7 @@ def test_every_mistake_is_told_with_its_line() -> None:
     text = (
         "time,metric,value,precision,worse,run\n"
         "yesterday,a,1,,,\n"
-        "1752735663000,a,1,,,\n"
+        "999999999999,a,1,,,\n"
         "100,,1,,,\n"
         "100,a,fast,,,\n"
         "100,a,1,-3,,\n"
@@ -85,45 +85,57 @@ def test_every_mistake_is_told_with_its_line() -> None:
         "200,b,2,,,r2\n"
         "300,a,2,2,,\n"
     )
-    assert mistakes(text) == (
-        "f:2: time 'yesterday' is no date and no seconds since 1970",
-        "f:3: time '1752735663000' is no date and no seconds since 1970",
-        "f:4: metric '' is no name",
-        "f:5: value 'fast' is no number",
-        "f:6: precision '-3' is no positive number or 0",
-        "f:7: worse 'up' is none of higher, lower, either",
-        "f:8: 3 cells under a head of 6",
-        "f:10: this run has measured 'a' before",
-        "f:11: run and build_url: an earlier line says otherwise",
-        "f:12: precision: an earlier line says otherwise",
-    )
+    assert [message.split(". ")[0] for message in mistakes(text)] == [
+        "f:2: time `yesterday` is not a date",
+        "f:3: time `999999999999` is not a date",
+        "f:4: the row has no metric name",
+        "f:5: value `fast` is not a number",
+        "f:6: precision `-3` is not valid",
+        "f:7: worse `up` is not valid",
+        "f:8: the row has 3 cells, but the header has 6",
+        "f:10: `a` already has a value for this time, on line 9",
+        "f:11: line 9 has the same time, but another `run` or `build_url`",
+        "f:12: precision of `a` is 2.0 here and 1.0 in an earlier row",
+    ]
 
 
 def test_a_file_that_is_wrong_throughout_does_not_fill_the_screen() -> None:
     found = mistakes(HEAD + "x,a,1\n" * 5000)
     assert len(found) == 21
-    assert found[-1] == "f: and 4980 more lines with mistakes"
+    assert found[-1] == "f: and 4980 more errors"
 
 
 def test_of_a_file_without_a_head_nothing_else_is_said() -> None:
-    assert mistakes("# Notes\n\nwhen,what\n1,2\n") == (
-        "f:1: the head names no column time and no metric and no value",
-    )
+    (message,) = mistakes("# Notes\n\nwhen,what\n1,2\n")
+    assert message.startswith("f: no header found: no line names any of the columns `time`")
 
 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("", "f: no line with a measurement"),
-        (HEAD, "f: no line with a measurement"),
-        ("when,what\n1,2\n", "f:1: the head names no column time and no metric and no value"),
-        ("time,metric,value,value\n1,a,2,3\n", "f:1: the head names more than one column value"),
-        ('{"time": 1}\n[2]\n{"a":\n', "f:1: there is no metric and no value"),
-        (HEAD + '1,"a,1\n', "f:2: no CSV: unexpected end of data"),
-        ('{"time": 1, "metric": 7, "value": 1}', "f:1: metric 7 is no name"),
-        ('{"time": true, "metric": "a", "value": 1}', "f:1: time True is no date"),
-        ('{"time": 1, "metric": "a", "value": [1]}', "f:1: value [1] is no number"),
-        (HEAD + "\x1b[2J,a,1\n", r"f:2: time '\x1b[2J' is no date and no seconds since 1970"),
+        ("", "f: the file is empty"),
+        (HEAD, "f: has no measurements"),
+        ("[]", "f: has no measurements"),
+        ("when,metric,value\n1,a,2\n", "f:1: there is no column `time`"),
+        ("time,metric,valeu\n1,a,2\n", "f:1: there is a column `metric` but no column `value`"),
+        ("time,metric,value,value\n1,a,2,3\n", "f:1: the header has the column `value` twice"),
+        ("time,cpu,cpu\n1,2,3\n", "f:1: the header has the column `cpu` twice"),
+        ('{"time": 1}', "f:1: no column has measurements"),
+        ('[{"time": 1, "a": 1},\n2]', "f:2: expected a JSON object"),
+        ('[{"time": 1, "a": 1},\n', "f:1: the JSON array is not closed"),
+        ('{"time": 1, "a": 1}\n{"time": 2, "a": }', "f:2: not valid JSON"),
+        ('{"a": [{"time": 1}], "b": [{"time": 1}]}', "f:1: the JSON has 2 tables"),
+        (HEAD + '1,"a,1\n', "f:2: cannot be read as CSV: unexpected end of data"),
+        ('{"time": 1, "metric": 7, "value": 1}', "f:1: the row has no metric name"),
+        ('{"time": true, "metric": "a", "value": 1}', "f:1: time `True` is not a date"),
+        ('{"time": 1, "metric": "a", "value": [1]}', "f:1: value `list` is not a number"),
+        (HEAD + "\x1b[2J,a,1\n", r"f:2: time `\x1b[2J` is not a date"),
+        ("time,a,b\n1,12 ms,1\n2,13 ms,1\n", "f:2: value `12 ms` is not a number"),
+        ("time,a,b\n1,1,1\n2,#DIV/0!,1\n3,1,1\n", "f:3: value `#DIV/0!` is not a number"),
+        (
+            "time,cluster,a\n1,x,1\n1,y,2\n",
+            "f:3: `a` already has a value for this time, on line 2, with another `cluster`",
+        ),
     ],
 )
 def test_other_files_are_refused_in_words(text: str, said: str) -> None:
@@ -131,10 +143,12 @@ def test_other_files_are_refused_in_words(text: str, said: str) -> None:
 
 
 def test_deep_json_and_huge_numbers_are_no_crash() -> None:
-    assert mistakes('{"a":' * 100_000) == ("f:1: this is no JSON object",)
-    huge = '{"time": 1, "metric": "a", "value": 1' + "0" * 400 + "}"
-    assert mistakes(huge)[0].startswith("f:1: value 1000")
-    assert len(mistakes(huge)[0]) < 80
+    too_deep = ("f:1: nested too deeply: the limit is 100 levels",)
+    assert mistakes('{"a":' * 100_000) == too_deep
+    assert mistakes('{"a":' * 101 + "1" + "}" * 101) == too_deep
+    row = '{"time": 1, "metric": "a", "value": 1'
+    assert read(row + "0" * 400 + "}").metrics["a"].infinite == (0,)
+    assert mistakes(row + "0" * 5000 + "}")[0].startswith("f:1: Exceeds the limit")
 
 
 CELLS = st.sampled_from(["time", "metric", "value", "worse", "precision", "100", "a", "", "nan"])

@@ -47,6 +47,19 @@ def test_json_lines_say_the_same_as_csv() -> None:
     assert parse_experiment("m.json", text) == parse_experiment("m.csv", GOOD)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "PSI trial;;;\n;;;\n" + GOOD.replace(",", ";").replace(".", ",") + "Total;;;21,4\n",
+        GOOD.replace(",", "\t").replace("host", "HOST").replace("value", "Value"),
+        GOOD.replace("b,2,psi", "b,2,PSI"),
+        json.dumps(list(csv.DictReader(io.StringIO(GOOD))), indent=1),
+    ],
+)
+def test_other_table_formats_give_the_same_experiment(text: str) -> None:
+    assert parse_experiment("m.csv", text) == parse_experiment("m.csv", GOOD)
+
+
 def test_blocks_are_apart_and_values_of_one_half_are_taken_together() -> None:
     lines = GOOD.replace(HEAD, "").split()
     text = "\n".join([f"{HEAD},block", *(f"{line},{n}" for n in "xy" for line in lines)])
@@ -75,11 +88,13 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
     assert wrong(bad) == [
         "m.csv:6: `host` is empty",
         "m.csv:6: period `3`: write 1 before the swap, 2 after it",
-        "m.csv:6: value `fast` is no number: leave it empty if nothing was measured",
-        "m.csv:7: has 3 fields, and the header 4",
+        "m.csv:6: value `fast` is not a number. Write a number without a unit, or leave it empty "
+        "if nothing was measured",
+        "m.csv:7: the row has 3 cells, but the header has 4. Write one cell per column, separated "
+        "by commas",
         "m.csv:8: treatment `psy=1` is a third one: two are compared, `psi=1` and `psi=0`",
         "m.csv:10: host `e` has `psi=1` in both periods of block `1`: it must be swapped",
-        "m.csv:12: value `nan` is no number: leave it empty if nothing was measured",
+        "m.csv:12: value `nan` is not finite. Leave it empty if not measured",
         "m.csv:13: host `f` in period 1: `psi=1` on line 11 and `psi=0` here",
     ]
 
@@ -87,21 +102,27 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("", [f"m.csv:1: the header has no column `{name}`" for name in sorted(HEAD.split(","))]),
+        ("", ["m.csv: the file is empty. Export the table again"]),
         (
             "host,period,treatment,valeu\n",
-            ["m.csv:1: the header has no column `value` (did you mean `valeu`?)"],
+            ["m.csv:1: there is no column `value` (did you mean `valeu`?). Add or rename it"],
         ),
-        (f"{HEAD},host\n", ["m.csv:1: the header has the column `host` twice"]),
+        (
+            f"{HEAD},host\n",
+            ["m.csv:1: the header has the column `host` twice. Rename or remove one"],
+        ),
         (f"{HEAD}\n", ["m.csv:1: has no line with a value: write host, period, treatment, value"]),
         (
             f"{HEAD}\na,1,on,5\n",
             ["m.csv:1: has one treatment only, `on`: nothing to compare it with"],
         ),
-        (f'{HEAD}\n"a,1,on,5\n', ["m.csv:2: cannot be read as CSV: unexpected end of data"]),
         (
-            '{"host": 1, "period": 1, "value": 1}\n[]',
-            ["m.csv:1: has no `treatment`", "m.csv:2: is no JSON object: write one a line"],
+            f'{HEAD}\n"a,1,on,5\n',
+            ["m.csv:2: cannot be read as CSV: unexpected end of data. Check the quotes"],
+        ),
+        (
+            '{"host": 1, "period": 1, "value": 1}\n7',
+            ["m.csv:1: there is no column `treatment`. Add or rename it"],
         ),
     ],
 )
@@ -111,7 +132,7 @@ def test_what_is_no_table_of_measurements(text: str, told: list[str]) -> None:
 
 def test_a_slip_of_the_finger_is_no_larger_number() -> None:
     (told,) = wrong(f"{GOOD}c,1,psi=1,5_23\n")
-    assert told.startswith("m.csv:6: value `5_23` is no number")
+    assert told.startswith("m.csv:6: value `5_23` is not a number")
 
 
 def test_a_thousand_mistakes_are_not_told_one_by_one() -> None:
@@ -122,7 +143,7 @@ def test_a_thousand_mistakes_are_not_told_one_by_one() -> None:
 def test_what_a_file_says_moves_no_cursor() -> None:
     (told,) = wrong(f"{GOOD}c,1,psi=1,\x1b[2J{'9' * 99}\n")
     assert told.isprintable()
-    assert len(told) < 130
+    assert len(told) < 160
 
 
 WORDS = st.sampled_from(["a", "1", "2", "on", "off", "", "1e999", "nan", "\x00", '"', "\n"])

@@ -1,0 +1,116 @@
+"""Tables in JSON: one object per line, an array of objects, or Orion's output."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+
+from stressor.tables.model import Cell, Problem, Row, Table, TableError, normalize_name, quote
+from stressor.userfile import MAX_DEPTH
+from stressor.userfile import parse_json as check_depth
+
+_DECODER = json.JSONDecoder()
+_SPACE = re.compile(r"\s*")
+_SEPARATOR = re.compile(r"[\s,]*")
+
+
+def parse_json(text: str) -> Table:
+    """Parse a sequence of JSON objects or arrays of objects. Raises TableError."""
+    problems: list[Problem] = []
+    items = list(_read_items(text, problems))
+    if len(items) == 1:
+        items = _unwrap(items[0])
+    spellings: dict[str, str] = {}
+    metrics: set[str] = set()
+    rows: list[Row] = []
+    for line, item in items:
+        if isinstance(item, dict):
+            measured = _get_metrics(item)
+            metrics.update(measured)
+            cells = _unify_keys(item, spellings)
+            if isinstance(item.get("metrics"), dict) and "value" not in item:
+                cells.pop("metrics", None)
+                # This is Orion's own result, not a property of the run.
+                cells.pop("is_changepoint", None)
+            rows.append(Row(line, {**cells, **measured}))
+        else:
+            problems.append(Problem(line, "expected a JSON object. Write one object per row"))
+    return Table(
+        columns=tuple(dict.fromkeys(name for row in rows for name in row.cells)),
+        rows=tuple(rows),
+        problems=tuple(problems),
+        header_line=rows[0].line if rows else 1,
+        metrics=frozenset(metrics),
+    )
+
+
+def _read_items(text: str, problems: list[Problem]) -> Iterator[Cell]:
+    """Yield each top-level value, or each element of a top-level array, with its line. Stops at
+    the first syntax error."""
+    position = counted = 0
+    line, is_in_array = 1, False
+    while (position := _skip(_SEPARATOR if is_in_array else _SPACE, text, position)) < len(text):
+        line += text.count("\n", counted, position)
+        counted = position
+        if text[position] == ("]" if is_in_array else "["):
+            is_in_array = not is_in_array
+            position += 1
+            continue
+        try:
+            value, position = _DECODER.raw_decode(text, position)
+            if text.count("[", counted, position) + text.count("{", counted, position) > MAX_DEPTH:
+                check_depth(text[counted:position])
+        except json.JSONDecodeError as error:
+            message = f"not valid JSON: {error.msg} (column {error.colno}). Fix the syntax"
+            problems.append(Problem(error.lineno, message))
+            return
+        except RecursionError as error:
+            raise TableError(line, f"nested too deeply: the limit is {MAX_DEPTH} levels") from error
+        except ValueError as error:
+            raise TableError(line, str(error).partition(";")[0]) from error
+        yield Cell(line, value)
+    if is_in_array:
+        problems.append(Problem(line, "the JSON array is not closed. Export the file again"))
+
+
+def _skip(pattern: re.Pattern[str], text: str, position: int) -> int:
+    match = pattern.match(text, position)
+    return match.end() if match else position
+
+
+def _unwrap(item: Cell) -> list[Cell]:
+    """Return the rows of a document such as `{"results": [...]}`."""
+    if not isinstance(item.value, dict) or "value" in item.value:
+        return [item]
+    arrays = {
+        key: value
+        for key, value in item.value.items()
+        if isinstance(value, list) and value and isinstance(value[0], dict)
+    }
+    if len(arrays) > 1:
+        first, second, *_ = map(quote, arrays)
+        message = f"the JSON has {len(arrays)} tables, such as {first} and {second}"
+        raise TableError(item.line, f"{message}. Extract one, for example with jq")
+    return [Cell(item.line, row) for rows in arrays.values() for row in rows] or [item]
+
+
+def _get_metrics(item: Mapping[str, object]) -> dict[str, object]:
+    """Return the values of Orion's `"metrics": {NAME: {"value": ...}}`."""
+    metrics = item.get("metrics")
+    if not isinstance(metrics, dict) or "value" in item:
+        return {}
+    return {
+        name: entry.get("value", entry) if isinstance(entry, dict) else entry
+        for name, entry in metrics.items()
+        if name
+    }
+
+
+def _unify_keys(item: Mapping[str, object], spellings: dict[str, str]) -> dict[str, object]:
+    """Spell each key as the first row that had it did, unless this row has both spellings."""
+    cells: dict[str, object] = {}
+    for key, value in item.items():
+        name = spellings.setdefault(normalize_name(key), key)
+        cells[key if name in item or name in cells else name] = (
+            value.strip() if isinstance(value, str) else value
+        )
+    return cells

@@ -1,0 +1,99 @@
+"""A parsed table, and the lookup of its columns by name."""
+
+import re
+import unicodedata
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+MAX_QUOTED_LENGTH = 40
+
+
+class Problem(NamedTuple):
+    """An error in a table. Lines count from 1; 0 stands for the whole file."""
+
+    line: int
+    message: str
+
+
+class TableError(Exception):
+    """An error that makes the rest of the table unreadable."""
+
+    def __init__(self, line: int, message: str) -> None:
+        super().__init__(message)
+        self.problem = Problem(line, message)
+
+
+class Cell(NamedTuple):
+    """A value and its line. The value is text, or any JSON value."""
+
+    line: int
+    value: object
+
+
+class Row(NamedTuple):
+    """The cells of a row by column name. A JSON row may lack columns."""
+
+    line: int
+    cells: Mapping[str, object]
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """`problems` has the rows that could not be read. `delimiter` is empty for JSON.
+    `repeated` has the names that occur more than once in the header, and `unnamed` the names that
+    were made up for columns without one. `metrics` has the columns that the file itself declares
+    as metrics."""
+
+    columns: tuple[str, ...]
+    rows: tuple[Row, ...]
+    problems: tuple[Problem, ...] = ()
+    header_line: int = 1
+    delimiter: str = ""
+    repeated: frozenset[str] = frozenset()
+    unnamed: frozenset[str] = frozenset()
+    metrics: frozenset[str] = frozenset()
+
+    def find_column(self, *names: str) -> str | None:
+        """Return the column for the first of `names` that the table has, in any spelling.
+        Raises TableError if the header has that column twice."""
+        for name in names:
+            key = normalize_name(name)
+            matches = [column for column in self.columns if normalize_name(column) == key]
+            if matches:
+                column = name if name in matches else matches[0]
+                self.require_unique(column)
+                return column
+        return None
+
+    def require_unique(self, column: str) -> None:
+        """Raise TableError if the header has the column twice."""
+        if column in self.repeated:
+            message = f"the header has the column {quote(column)} twice. Rename or remove one"
+            raise TableError(self.header_line, message)
+
+    def get_cells(self, column: str) -> list[Cell]:
+        """Return one cell per row; its value is None where a row lacks the column."""
+        return [Cell(row.line, row.cells.get(column)) for row in self.rows]
+
+
+def normalize_text(text: str) -> str:
+    """Compose accents, which macOS stores as separate characters, so that equal names match."""
+    return unicodedata.normalize("NFC", text)
+
+
+def normalize_name(name: str) -> str:
+    """Return the same key for `build_url`, `buildUrl` and `Build URL`."""
+    return re.sub(r"[\s_@#-]+", "", name).casefold()
+
+
+def count_required(names: Iterable[str], required: Sequence[Sequence[str]]) -> int:
+    """Count the required columns among `names`. Each is given with its alternative names."""
+    keys = set(map(normalize_name, names))
+    return sum(any(normalize_name(name) in keys for name in aliases) for aliases in required)
+
+
+def quote(value: object) -> str:
+    """Format a value from the file for a message: short, escaped and on one line."""
+    text = ascii(str(value))[1:-1] if isinstance(value, str | int | float) else type(value).__name__
+    return f"`{text[:MAX_QUOTED_LENGTH]}{'...' * (len(text) > MAX_QUOTED_LENGTH)}`"

@@ -1,0 +1,29 @@
+"""The entry point of the table reader: detects the format of a text and parses it."""
+
+import re
+from collections.abc import Sequence
+
+from stressor.tables.delimited import parse_delimited
+from stressor.tables.json_rows import parse_json
+from stressor.tables.model import Table, normalize_text
+
+_CODE_FENCE = re.compile(r"^```\w*[ \t]*$", re.MULTILINE)
+_JSON_START = re.compile(r"\s*(\{|\[\s*([\[{\]]|$))")
+_COMMENT_LINE = re.compile(r"^[ \t]*(//|#).*", re.MULTILINE)
+
+
+def parse_table(text: str, required: Sequence[Sequence[str]]) -> Table:
+    """Parse CSV, JSON lines or a JSON document. Raises TableError.
+
+    `required` has the columns by which the header is recognized below any title rows, each with
+    its alternative names. The caller checks that all of them are present.
+    """
+    text = normalize_text(text).replace("\r\n", "\n").replace("\r", "\n")
+    # Concatenated files have a byte order mark at the start of each part.
+    text = text.removeprefix("\ufeff").replace("\n\ufeff", "\n")
+    if text.lstrip().startswith("```"):
+        text = _CODE_FENCE.sub("", text)
+    uncommented = _COMMENT_LINE.sub("", text)
+    if _JSON_START.match(uncommented):
+        return parse_json(uncommented)
+    return parse_delimited(text, required)
