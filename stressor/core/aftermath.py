@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from stressor.core import symptoms as s
 from stressor.core.member import MemberFacts
+from stressor.core.member_ids import format_member_id
 from stressor.core.scene import quorum
 
 
@@ -32,7 +33,8 @@ def elections(earlier: Sequence[MemberFacts], later: Sequence[MemberFacts]) -> i
 def _changed(what: str, before: frozenset[str], after: frozenset[str]) -> list[str]:
     if not before or not after or before == after:
         return []
-    return [f"{what} is another: {', '.join(sorted(after))}, not {', '.join(sorted(before))}"]
+    new, old = (", ".join(sorted(map(format_member_id, ids))) for ids in (after, before))
+    return [f"{what} is another: {new}, not {old}"]
 
 
 def _members(facts: Sequence[MemberFacts]) -> frozenset[str]:

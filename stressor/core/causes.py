@@ -23,6 +23,8 @@ from stressor.core.rows import describe_lock_owner, utc
 
 MIN_FREE_BYTES = 128 * 2**20
 """etcd preallocates two WAL segments of 64 MB each."""
+CRASH_LOOP_RESTARTS = 3
+"""Reboots and upgrades also count as restarts, so one or two say nothing."""
 
 _REPLACE_MEMBER = "replace the member on {host} (docs/recovery.md); a restart does not help"
 _FATAL_LOG_CAUSES = (
@@ -52,6 +54,7 @@ def find_causes(
         cause = _find_membership_cause(member, facts, matches) or _find_start_failure(member, state)
         causes += [] if cause is None else [cause]
         causes += _find_expired_certificates(member, state, now_unix_s)
+        causes += _find_instability(member)
     causes += (_describe_down_path(hosts, evidence) for hosts, evidence in down_paths.items())
     causes += (*_find_alarms(facts), *_find_rejected_clients(facts))
     return tuple(dict.fromkeys(causes))
@@ -198,6 +201,24 @@ def _find_expired_certificates(
         if certificate.ends_unix_s <= now_unix_s:
             ended = f"{certificate.where} ended {utc(certificate.ends_unix_s)}"
             yield Cause(kind, f"{member.host}: {ended}: rotate it", (member.host,), None, step)
+
+
+def _find_instability(member: MemberFacts) -> Iterator[Cause]:
+    host, age_s = member.host, member.age_s
+    if late_count := symptoms.count_late_heartbeats(member):
+        span_s = member.counters[-1].at_s - member.counters[0].at_s
+        message = (
+            f"{host} failed to send {late_count} heartbeats on time within {span_s:.0f} s, "
+            "which can start an election. Check its disk and CPU"
+        )
+        yield Cause(CauseKind.LATE_HEARTBEATS, message, (host,))
+    is_recent = age_s is not None and age_s < symptoms.YOUNG_S
+    if is_recent and (member.restarts or 0) >= CRASH_LOOP_RESTARTS:
+        message = (
+            f"{host} may be in a crash loop: {member.restarts} restarts, the last one "
+            f"{age_s:.0f} s ago. Read the log of its previous run"
+        )
+        yield Cause(CauseKind.RECENT_RESTARTS, message, (host,))
 
 
 def _describe_down_path(hosts: HostPair, evidence: Sequence[str]) -> Cause:

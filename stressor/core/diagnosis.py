@@ -24,7 +24,7 @@ from stressor.core.member import (
 from stressor.core.member_ids import format_member_id
 from stressor.core.membership import check_pause
 from stressor.core.peer_paths import find_down_paths
-from stressor.core.rows import ROWS, Found, Look, unknown
+from stressor.core.rows import ROWS, Found, Look, describe_counters, unknown
 
 WEDGED = frozenset(
     {
@@ -133,9 +133,8 @@ def _finding(look: Look, *, split: bool) -> MemberFinding:
     else:
         found = next((hit for row in ROWS if (hit := row(look)) is not None), unknown(look))
     command = found.next_command or _NEXT[found.state].format(host=look.own.host)
-    return MemberFinding(
-        look.own.host, found.state, found.evidence, found.signs, command, found.excluded
-    )
+    evidence = (*found.evidence, *describe_counters(look.own, found.state))
+    return MemberFinding(look.own.host, found.state, evidence, found.signs, command, found.excluded)
 
 
 def _skews(facts: Sequence[MemberFacts]) -> dict[str, float]:

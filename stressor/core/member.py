@@ -433,6 +433,8 @@ class CauseKind(StrEnum):
     LEARNER = "learner"
     CERTIFICATE_FILE_EXPIRED = "certificate_file_expired"
     CLIENT_REJECTED = "client_rejected"
+    LATE_HEARTBEATS = "late_heartbeats"
+    RECENT_RESTARTS = "recent_restarts"
 
 
 _NOTICES = frozenset(
@@ -441,6 +443,8 @@ _NOTICES = frozenset(
         CauseKind.LEARNER,
         CauseKind.CERTIFICATE_FILE_EXPIRED,
         CauseKind.CLIENT_REJECTED,
+        CauseKind.LATE_HEARTBEATS,
+        CauseKind.RECENT_RESTARTS,
     }
 )
 

@@ -82,7 +82,7 @@ def check_pause(
         voter_count = _count_voters(facts, matches)
     quorum = voter_count // 2 + 1
     remaining = _count_connected([name for name in serving if name != host], down_paths)
-    reason = f"without it {remaining} of {voter_count} voters serve together; quorum is {quorum}"
+    reason = f"{remaining} of {voter_count} voters would be left serving, and quorum needs {quorum}"
     is_too_small = len(serving) == voter_count == quorum
     return PauseCheck(host, remaining >= quorum, reason, is_too_small)
 

@@ -8,14 +8,14 @@ from collections.abc import Iterator, Sequence
 from itertools import permutations
 
 from stressor.core import symptoms
-from stressor.core.member import MemberFacts, PeerLink
+from stressor.core.member import ListedMember, MemberFacts, PeerLink
 from stressor.core.membership import HostPair, get_reported_id, match_members
 
 
 def find_down_paths(facts: Sequence[MemberFacts]) -> dict[HostPair, tuple[str, ...]]:
     """Return the evidence for each pair of hosts whose members do not reach each other.
 
-    A member that is down, wedged or on a slow disk also loses its peers. That is its own state and
+    A member that is down, wedged or slow also loses its peers. That is its own state and
     not a network fault, so only members that work are considered.
     """
     matches = match_members(facts)
@@ -29,11 +29,19 @@ def find_down_paths(facts: Sequence[MemberFacts]) -> dict[HostPair, tuple[str, .
     return paths
 
 
+def list_disconnected_peers(member: MemberFacts) -> tuple[ListedMember, ...]:
+    """Return the entries of its member list to which the member reports no connection."""
+    member_id = get_reported_id(member)
+    peers = [entry for entry in member.members or () if member_id not in (None, entry.member_id)]
+    return tuple(peer for peer in peers if _is_disconnected(member, peer.member_id))
+
+
 def _is_working(member: MemberFacts) -> bool:
     if symptoms.linearizable_answers(member):
         return True
-    is_stuck = symptoms.stuck_threads(member) or symptoms.has_slow_disk(member)
-    return len(member.status) > 1 and not is_stuck and not symptoms.linearizable_silences(member)
+    is_stuck = symptoms.stuck_threads(member) or symptoms.linearizable_silences(member)
+    is_slow = symptoms.has_slow_disk(member) or symptoms.wants_processor(member)
+    return len(member.status) > 1 and not is_stuck and not is_slow
 
 
 def _describe_failures(member: MemberFacts, peer: MemberFacts, peer_id: str) -> Iterator[str]:
@@ -51,9 +59,13 @@ def _is_disconnected(member: MemberFacts, peer_id: str) -> bool:
     ]
     if len(links) < 2 or any(link.is_active for link in links):
         return False
-    # etcd has no gauge for a peer that it has never reached.
+    # etcd has no gauge for a peer that it has never reached, so a missing one counts as well,
+    # provided that this version exports the gauge at all.
+    has_gauges = all(
+        any(link.is_active is not None for link in scrape.peers) for scrape in member.counters
+    )
     has_new_failures = (links[-1].send_failures or 0) > (links[0].send_failures or 0)
-    return has_new_failures or all(link.is_active is False for link in links)
+    return has_gauges or has_new_failures
 
 
 def _is_missing_heartbeats(member: MemberFacts, leader: MemberFacts) -> bool:

@@ -12,6 +12,8 @@ from datetime import UTC, datetime
 from stressor.core import etcd_log
 from stressor.core import symptoms as s
 from stressor.core.member import Alarm, MemberFacts, MemberState, Sign
+from stressor.core.member_ids import format_member_id
+from stressor.core.peer_paths import list_disconnected_peers
 
 SILENCES = 3
 """Linearizable tries without an answer that prove a wedge, while peers progress."""
@@ -142,7 +144,7 @@ def _check_db_lock(look: Look) -> Found | None:
     if is_etcd or may_be_etcd or member.status:
         return None
     line = s.logged(member, "file lock") or s.logged(member, "flocked by another")
-    evidence = (describe_lock_owner(member), *_lines(line), *_restarts(member))
+    evidence = (describe_lock_owner(member), *_lines(line))
     return Found(MemberState.BLOCKED, evidence, excluded=("wedged: etcd waits for the lock",))
 
 
@@ -156,7 +158,7 @@ def _raft_log(look: Look) -> Found | None:
     line = s.logged(look.own, "tocommit", "out of range")
     if line is None or s.linearizable_answers(look.own):
         return None
-    return Found(MemberState.BAD_RAFT_LOG, (line, *_restarts(look.own)))
+    return Found(MemberState.BAD_RAFT_LOG, (line,))
 
 
 def _down(look: Look) -> Found | None:
@@ -165,7 +167,7 @@ def _down(look: Look) -> Found | None:
     known = look.own.unit is not None and look.own.unit_state is not None
     unit = f"unit {look.own.unit} is {look.own.unit_state}" if known else ""
     reason = etcd_log.find_exit_reason(look.own)
-    history = (*_restarts(look.own), *_lines(reason and f"log: {reason}"))
+    history = _lines(reason and f"log: {reason}")
     lines = ("no listener on its ports", "no etcd process", *_lines(unit), *history)
     return Found(MemberState.DOWN, lines, excluded=("wedged: there is no process",))
 
@@ -231,7 +233,6 @@ def _starting(look: Look) -> Found | None:
         return None
     lines = [f"its process is {age_s:.0f} s old", "it listens, and serves nothing yet"]
     lines += [f"{away} of {len(look.peers)} peers are away or not known"] if away else []
-    lines += _restarts(look.own)
     return Found(MemberState.STARTING, tuple(lines), excluded=("wedged: it may be waiting",))
 
 
@@ -466,8 +467,17 @@ def _lines(text: str | None) -> tuple[str, ...]:
     return (text,) if text else ()
 
 
-def _restarts(own: MemberFacts) -> tuple[str, ...]:
-    return () if not own.restarts else (f"restarted {own.restarts} times",)
+def describe_counters(member: MemberFacts, state: MemberState) -> tuple[str, ...]:
+    """Return evidence that is shown in any state: restarts, lost peers, late heartbeats."""
+    lines = [f"restarted {member.restarts} times"] if member.restarts else []
+    lines += [
+        f"no connection to member {format_member_id(peer.member_id)} ({peer.name or 'not started'})"
+        for peer in list_disconnected_peers(member)
+    ]
+    late_count = member.counters[-1].heartbeat_failures_count if member.counters else None
+    if late_count and state is not MemberState.HEALTHY:
+        lines.append(f"heartbeats sent late since it started: {late_count}")
+    return tuple(lines)
 
 
 def _psi(own: MemberFacts) -> tuple[str, ...]:

@@ -328,6 +328,29 @@ def odd_hashes(facts: Sequence[MemberFacts]) -> dict[str, Hash]:
     return found
 
 
+def find_uncompared_hosts(facts: Sequence[MemberFacts]) -> tuple[str, ...]:
+    """Return the hosts whose hash could not be compared with that of any other member."""
+    keys = {
+        member.host: {(value.revision, value.compact_revision) for value in member.hashes}
+        for member in facts
+    }
+    return tuple(
+        host
+        for host in keys
+        if not any(keys[host] & keys[other] for other in keys if other != host)
+    )
+
+
+def count_late_heartbeats(facts: MemberFacts) -> int | None:
+    """Return how many heartbeats it sent late, as leader, between the first and last scrape."""
+    if len(facts.counters) < 2:
+        return None
+    first, last = facts.counters[0], facts.counters[-1]
+    count = _difference(first.heartbeat_failures_count, last.heartbeat_failures_count)
+    is_same_process = first.process_start_unix_s == last.process_start_unix_s
+    return int(count) if count is not None and is_same_process else None
+
+
 def _minority(rows: Sequence[tuple[str, Hash]]) -> dict[str, Hash]:
     counts: dict[int, int] = {}
     for _host, value in rows:

@@ -143,7 +143,7 @@ class EtcdAsks:
         page = (
             None if at is None else self._post(at, etcd_api.HASH, {"revision": revision}, QUICK_S)
         )
-        found = etcd_api.hash_of(page.body) if isinstance(page, Page) else None
+        found = etcd_api.hash_of(page.body, revision) if isinstance(page, Page) else None
         self.sheet.add("hashes", *([] if found is None else [found]))
 
     def _status(self, at: Endpoint) -> None:

@@ -79,7 +79,9 @@ class Examination:
         url = self.host.etcd_metrics_url
         self.asks = EtcdAsks(self.sheet, remote, pages, clients, *clocks, self.tries, url)
         chores = [partial(self._again, remote), partial(self._log, remote)]
-        if self.sheet.told.place is None:
+        place = self.sheet.told.place
+        # The directory may exist only below the root of etcd's process, which is known by now.
+        if place is None or place.has_db is False:
             chores.append(partial(self._place, remote))
         self.sheet.all(*chores, partial(self._etcd, remote, self.asks))
 
@@ -157,7 +159,7 @@ class Examination:
     def _config(self, remote: Remote) -> None:
         """The configuration of all that may be the member: it says whose data folder is whose."""
         told = self.sheet.told
-        for path, root in config_paths(told.look, told.site).items():
+        for path, root in config_paths(told.look, told.site, told.data_dir).items():
             text = papers.parse_config(self._said(remote, path, papers_argv(root, (path,))))
             self.sheet.note(configs={**self.sheet.told.configs, path: of_file(text)})
 

@@ -1,6 +1,9 @@
 """One scrape of a member's /metrics as the counters that a diagnosis compares."""
 
-from stressor.core.member import Counters
+import re
+
+from stressor.core.member import Counters, PeerLink
+from stressor.core.member_ids import parse_hex_member_id
 from stressor.probes import etcd
 
 _SINGLE = (
@@ -12,6 +15,9 @@ _SINGLE = (
     "etcd_mvcc_db_total_size_in_use_in_bytes",
     "etcd_server_quota_backend_bytes",
 )
+_ACTIVE_PEERS = "etcd_network_active_peers"
+_SEND_FAILURES = "etcd_network_peer_sent_failures_total"
+_PEER_LABEL = re.compile(r'\b(?:Remote|To)="([^"]*)"')
 
 
 def parse(text: bytes, *, at_s: float) -> Counters | None:
@@ -37,4 +43,19 @@ def parse(text: bytes, *, at_s: float) -> Counters | None:
         size,
         used,
         quota,
+        _parse_peer_links(text),
     )
+
+
+def _parse_peer_links(text: bytes) -> tuple[PeerLink, ...]:
+    active: dict[str, bool] = {}
+    failures: dict[str, int] = {}
+    for name, labels, value in etcd.metrics(text, (_ACTIVE_PEERS, _SEND_FAILURES)):
+        label = _PEER_LABEL.search(labels)
+        peer_id = None if label is None else parse_hex_member_id(label[1])
+        if peer_id is not None and name == _ACTIVE_PEERS:
+            active[peer_id] = value > 0
+        elif peer_id is not None and name == _SEND_FAILURES:
+            failures[peer_id] = int(value)
+    peer_ids = sorted(active.keys() | failures.keys())
+    return tuple(PeerLink(peer, active.get(peer), failures.get(peer)) for peer in peer_ids)

@@ -18,7 +18,8 @@ RANGE = "/v3/kv/range"
 KEY = "AA=="
 """The key that is read: one zero byte, in base64. Nobody has it, and a read finds that out in the
 same way as it would find a key."""
-_ALARM = re.compile(r"memberID:(\d+) alarm:(\w+)")
+_ALARM = re.compile(r"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
+"""Protobuf text: the number of spaces varies since etcd 3.7, and an id of 0 is left out."""
 
 
 def status(body: bytes) -> Status | None:
@@ -53,7 +54,7 @@ def alarms(one: Status) -> tuple[tuple[str, Alarm], ...] | None:
     if release is None or (int(release[1]), int(release[2])) < (3, 4):
         return None
     found = (match for error in one.errors for match in _ALARM.findall(error))
-    return tuple((who, Alarm(what)) for who, what in found if what in tuple(Alarm))
+    return tuple((who or "0", Alarm(what)) for who, what in found if what in tuple(Alarm))
 
 
 def members(body: bytes) -> tuple[ListedMember, ...] | None:
@@ -76,13 +77,14 @@ def members(body: bytes) -> tuple[ListedMember, ...] | None:
     )
 
 
-def hash_of(body: bytes) -> Hash | None:
-    """None without the revision that it is of: then it compares with nothing."""
-    data = _object(body)
-    if "hash" not in data or "hash_revision" not in data:
-        return None
+def hash_of(body: bytes, requested_revision: int = 0) -> Hash | None:
+    """Return the hash, or None if its revision is unknown.
+
+    Before 3.6 etcd does not name the revision in its response. It is then the requested one.
+    """
+    data = {"hash_revision": requested_revision, **_object(body)}
     numbers = _wholes(data, "hash_revision", "hash", "compact_revision")
-    return None if numbers is None else Hash(*numbers)
+    return Hash(*numbers) if "hash" in data and numbers is not None and numbers[0] else None
 
 
 def message(body: bytes) -> str:

@@ -6,6 +6,7 @@ folder or its ports, in the host's own network, or when it holds the lock on the
 """
 
 import os
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import SplitResult
@@ -18,6 +19,8 @@ from stressor.probes.site import Site
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
 _K3S_DATA = "/var/lib/rancher/k3s"
+_K3S_ETCD = "/server/db/etcd"
+_K3S_EXECUTABLE = re.compile(r"(/.+)/data/[^/]+/bin/k3s[^/]*")
 _LOOPBACK = "127.0.0.1"
 _PLACES = (_LOOPBACK, "localhost", "0.0.0.0", "::")
 """Addresses that are reached on loopback, the best first."""
@@ -75,17 +78,21 @@ def identify(
     if look is None:
         return Identity(None, left, wanted)
     near = [one for one in look.etcds if one.in_host_network is not False]
-    mine = [one for one in near if _fits(one, flags_of(one, configs), wanted, look, len(near))]
+    mine = [
+        one for one in near if _fits(one, flags_of(one, configs, data_dir), wanted, look, len(near))
+    ]
     owner = lock_owner(look, place, [one.run.pid for one in mine])
     mine += [one for one in look.etcds if one.run.pid == owner and one not in mine]
     mine.sort(key=lambda one: (one.run.pid != owner, one.run.start_ticks))
-    flags = flags_of(mine[0], configs) if mine else left
+    flags = flags_of(mine[0], configs, data_dir) if mine else left
     # Of several that nothing tells apart, any may be the one; so may one that has not been read.
     read = all(one.run.argv for one in near)
     none = look.sees_all and read and (wanted is not None or not near)
     rivals = [] if mine else _on_ports(look, near, {*_ports(left), metrics_port})
     known = tuple(mine) if mine or (none and not rivals) else None
-    folders = (flags_of(one, configs).get("data-dir") for one in rivals if wanted is not None)
+    folders = (
+        flags_of(one, configs, data_dir).get("data-dir") for one in rivals if wanted is not None
+    )
     other = next((folder for folder in folders if folder), None)
     return Identity(known, flags, wanted or flags.get("data-dir") or None, owner, other)
 
@@ -108,32 +115,45 @@ def _fits(one: Seen, flags: EtcdFlags, wanted: str | None, look: Look, count: in
     return count == 1 or bool(one.inodes & usual)
 
 
-def config_path(one: Seen | None, site: Site | None) -> str | None:
-    """The configuration file that a process was started with, or would be by its manifest. k3s
-    writes one for the etcd inside of it."""
-    if one is None:
-        return None if site is None else site.flags.get("config-file") or None
-    flags = of_words(one.run.argv, one.environment)
-    if one.run.exe.rpartition("/")[2] == "etcd":
-        return flags.get("config-file") or None
-    return f"{flags.get('data-dir') or _K3S_DATA}/server/db/etcd/config"
+def _list_config_candidates(process: Seen, data_dir: str | None) -> tuple[str, ...]:
+    """Return where the configuration file of a process may be, the most reliable path first.
+
+    k3s writes one into etcd's data directory. It overwrites its own arguments, so a custom
+    `data-dir` usually shows only in the path of its executable or in the inventory (`data_dir`).
+    """
+    flags = of_words(process.run.argv, process.environment)
+    if process.run.exe.rpartition("/")[2] == "etcd":
+        return (flags.get("config-file"),) if flags.get("config-file") else ()
+    if k3s_dir := flags.get("data-dir") or flags.get("d"):
+        return (f"{k3s_dir}{_K3S_ETCD}/config",)
+    unpacked = _K3S_EXECUTABLE.fullmatch(process.run.exe)
+    k3s_dirs = [unpacked[1]] if unpacked and unpacked[1] != _K3S_DATA else []
+    if data_dir and os.path.normpath(data_dir).endswith(_K3S_ETCD):
+        k3s_dirs.append(os.path.normpath(data_dir).removesuffix(_K3S_ETCD))
+    paths = (f"{directory}{_K3S_ETCD}/config" for directory in (*k3s_dirs, _K3S_DATA))
+    return tuple(dict.fromkeys(paths))
 
 
-def config_paths(look: Look | None, site: Site | None) -> dict[str, str]:
-    """The configuration files of all that may be the member, each with the root of the process that
-    sees it: they say whose data folder is whose."""
+def config_paths(look: Look | None, site: Site | None, data_dir: str | None) -> dict[str, str]:
+    """Return the configuration files of all processes that may be the member, each with the root
+    of the process that sees it. If none runs, return the file that the manifest names."""
     etcds = () if look is None else look.etcds
     near = [one for one in etcds if one.in_host_network is not False]
-    wanted = {config_path(one, None): f"/proc/{one.run.pid}/root" for one in near}
-    found = wanted if near else {config_path(None, site): ""}
-    return {path: root for path, root in found.items() if path is not None}
+    if not near:
+        path = "" if site is None else site.flags.get("config-file")
+        return {path: ""} if path else {}
+    return {
+        path: f"/proc/{process.run.pid}/root"
+        for process in near
+        for path in _list_config_candidates(process, data_dir)
+    }
 
 
-def flags_of(one: Seen, configs: Mapping[str, EtcdFlags]) -> EtcdFlags:
+def flags_of(one: Seen, configs: Mapping[str, EtcdFlags], data_dir: str | None) -> EtcdFlags:
     """With a configuration file nothing else counts; while it is not read, nothing is known."""
-    path = config_path(one, None)
-    if path is not None:
-        return configs.get(path, EtcdFlags())
+    paths = _list_config_candidates(one, data_dir)
+    if paths:
+        return next((configs[path] for path in paths if configs.get(path)), EtcdFlags())
     return of_words(one.run.argv, one.environment)
 
 

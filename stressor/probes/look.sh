@@ -18,6 +18,9 @@ grep -s '^full' /proc/pressure/io </dev/null | sed 's/^/psi=/'
 grep -sv ' 0 0 0 0 0 0 0 0 0 0 0' /proc/diskstats </dev/null | sed 's/^/disk=/'
 grep -Hsx 0 /sys/block/*/queue/iostats </dev/null | sed 's/^/uncounted=/'
 grep -s ' FLOCK ' /proc/locks </dev/null | sed 's/^/lock=/'
+grep -Es '^[0-9]+: FLOCK ' /proc/locks </dev/null | while read -r _ _ _ _ pid _; do
+    { read -r name <"/proc/$pid/comm"; } 2>/dev/null && echo "holder=$pid $name"
+done
 listening=$(grep -hs ' 0A ' /proc/net/tcp /proc/net/tcp6 </dev/null)
 [ -n "$listening" ] && printf '%s\n' "$listening" | sed 's/^/tcp=/'
 inodes=$(printf '%s\n' "$listening" | while read -r _ _ _ _ _ _ _ _ _ inode _; do

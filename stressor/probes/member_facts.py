@@ -149,6 +149,7 @@ def facts(host: str, told: Answers) -> MemberFacts:
         kill_mode=None if unit is None else unit.kill_mode,
         replacing=None if told.place is None else told.place.replacing,
         has_db=None if told.place is None else told.place.has_db,
+        lock_owner_name=told.look.lock_holders.get(found.lock_owner or 0) if told.look else None,
     )
 
 
@@ -239,7 +240,7 @@ def _restarts(told: Answers, by_unit: int | None) -> int | None:
     """Of the container; where there is none, of the unit that is etcd itself."""
     if told.log is not None and told.log.restarts is not None:
         return told.log.restarts
-    return by_unit if told.distro[0] is Distro.SYSTEMD else None
+    return by_unit if told.distro[0] in (Distro.SYSTEMD, Distro.K3S) else None
 
 
 def _shims_socket(shim: Executable | None) -> str | None:

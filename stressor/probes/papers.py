@@ -14,6 +14,7 @@ LOG_SPAN_S = 900.0
 container again; what is three times as old is of another time."""
 _STAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:?\d\d)?")
 _ABOUT_THE_LINE = frozenset({"level", "ts", "logger", "caller", "msg", "stacktrace"})
+_JSON_FIELD = re.compile(r'"([\w-]+)":"((?:[^"\\]|\\.)*)"')
 _CRI = re.compile(r"^\S+ std(?:out|err) [FP] ")
 
 
@@ -68,8 +69,10 @@ def certificates(path: str, pem: str) -> tuple[Certificate, ...]:
 
 
 def parse_place(text: str) -> Place | None:
-    """None when the answer did not arrive whole, or there is no such folder."""
+    """None when the answer did not arrive whole, or says nothing about the directory."""
     facts = parse_facts("place", text)
+    if facts is not None and facts.one("missing") is not None:
+        return Place(Storage(), has_db=False)
     if facts is None or facts.one("folder") is None:
         return None
     device, free_kib = _row(facts.all("k"))
@@ -118,21 +121,28 @@ def parse_log(text: str, *, since_unix_s: float | None, now_unix_s: float | None
     if facts is None or source is None:
         return None
     oldest = max(0.0 if now_unix_s is None else now_unix_s - LOG_SPAN_S, since_unix_s or 0.0)
-    lines = (_plain(_CRI.sub("", line)) for line in _recent(facts.all("log"), oldest))
+    tail = facts.all("log")
+    # Why an earlier process exited matters only while none is running.
+    earlier = facts.all("earlier") if since_unix_s is None else ()
+    logged = (*(line for line in earlier if line not in tail), *tail)
+    lines = (_plain(_CRI.sub("", line)) for line in _recent(logged, oldest))
     count = re.fullmatch(r".*/etcd/(\d+)\.log", source)
     return Log(tuple(lines), whole(count[1]) if count else None)
 
 
 def _plain(line: str) -> str:
-    """etcd logs JSON: its time, message and details, for people. What was cut stays as it is."""
+    """etcd logs JSON: its time, message and details, for people."""
     try:
         data = json.loads(line)
     except (ValueError, RecursionError):
-        return line
+        # A fatal line ends in a stack trace and is cut off. The fields before that are complete.
+        is_fatal = line.startswith(('{"level":"fatal"', '{"level":"panic"'))
+        data = dict(_JSON_FIELD.findall(line)) if is_fatal else None
     if not isinstance(data, dict) or "msg" not in data:
         return line
     details = (f"{k}={v}" for k, v in data.items() if k not in _ABOUT_THE_LINE)
-    return " ".join((str(data.get("ts", ""))[11:19], str(data["msg"]), *details)).strip()
+    level = f"{data['level']}: " if data.get("level") in ("fatal", "panic") else ""
+    return " ".join((str(data.get("ts", ""))[11:19], f"{level}{data['msg']}", *details)).strip()
 
 
 def _recent(lines: Iterable[str], oldest_unix_s: float) -> Iterable[str]:

@@ -6,6 +6,7 @@ command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 folder=$1
 [ -d "$folder/member" ] || [ ! -d "$2$1/member" ] || folder=$2$1
 [ -d "$folder" ] && echo "folder=$folder"
+[ -e "$folder" ] || echo missing=yes
 echo "db=$($limit stat -L -c '%d:%i' -- "$folder/member/snap/db" 2>/dev/null </dev/null)"
 # What a replacement of this member has noted (replace.sh).
 $limit sed -n '1s/^/replacing=/p' "$folder/stressor-replace" 2>/dev/null </dev/null

@@ -53,7 +53,7 @@ def command(question: Question, texts: Texts, data_dir: str | None, metrics_url:
         case Question.LOOK:
             argv = joined((look_argv(), site_argv()))
         case Question.CONFIG:
-            wanted = config_paths(told.look, told.site)
+            wanted = config_paths(told.look, told.site, data_dir)
             argv = joined(papers_argv(root, (path,)) for path, root in wanted.items())
         case Question.MEMBER:
             argv = joined(_of_member(told, metrics_url))
@@ -83,7 +83,8 @@ def answers(texts: Texts, data_dir: str | None) -> Answers:
     )
     pieces = texts.get(Question.CONFIG, "").split(_PAPERS)[1:]
     parsed = (of_file(papers.parse_config(_PAPERS + piece)) for piece in pieces)
-    told = replace(told, configs=dict(zip(config_paths(look, found), parsed, strict=False)))
+    paths = config_paths(look, found, data_dir)
+    told = replace(told, configs=dict(zip(paths, parsed, strict=False)))
     since = began_unix_s(look, told.identity.main)
     now = None if look is None else look.unix_s
     pems = papers.parse_papers(own, _certificates(told))

@@ -10,10 +10,12 @@ from dataclasses import dataclass, field
 
 from stressor.core.member import USER_HZ, DiskUse, Executable, Thread
 from stressor.framing import Facts, parse_facts
+from stressor.probes.etcd_flags import of_words
 
 _TASK = re.compile(r"/proc/\d+/task/(\d+)/(stat|wchan):(.*)")
 _LOCK = re.compile(r"\d+: FLOCK +\S+ +\S+ +(\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) ")
 _UNIX = re.compile(r"(\d{9,11})(?:\.(\d{1,9}))?")
+_HOLDER = re.compile(r"([0-9]{1,10}) (.+)")
 _NO_WCHAN = ("", "0")
 
 
@@ -67,6 +69,8 @@ class Look:
     sees_all: bool
     apiserver: Executable | None = None
     disks: Mapping[tuple[int, int], DiskUse] = field(default_factory=dict)
+    lock_holders: Mapping[int, str] = field(default_factory=dict)
+    """The command name of each process that holds a lock, by pid."""
 
 
 def parse(text: str) -> Look | None:
@@ -92,6 +96,7 @@ def parse(text: str) -> Look | None:
         facts.one("user") == "root" and not facts.all("hidden"),
         next(filter(None, servers), None),
         dict(_disks(facts.all("disk"), facts.all("uncounted"))),
+        {int(match[1]): match[2] for match in map(_HOLDER.match, facts.all("holder")) if match},
     )
 
 
@@ -118,8 +123,20 @@ def _servers(facts: Facts, words: Facts) -> Iterable[str]:
     for line in facts.all("etcd"):
         pid, _, path = line.partition(" ")
         said = " ".join(words.all(f"argv:{pid}")[:2])
+        if _is_proxy(words.all(f"argv:{pid}"), words.all(f"env:{pid}")):
+            continue
         if path.rpartition("/")[2] == "etcd" or re.search(r"(^|[\s/-])server(\s|$)", said):
             yield line
+
+
+def _is_proxy(argv: Sequence[str], environment: Sequence[str]) -> bool:
+    """Return whether an etcd executable runs as a proxy, which is not a member.
+
+    OpenShift runs `etcd grpc-proxy` beside each member, with the member's ETCD_DATA_DIR.
+    """
+    if len(argv) > 1 and argv[1] in ("grpc-proxy", "gateway"):
+        return True
+    return of_words(argv, environment).get("proxy") in ("on", "readonly")
 
 
 def _seen(facts: Facts, words: Facts, line: str) -> Seen:

@@ -143,6 +143,8 @@ def _signs(
     site: Site, seen: Seen | None, exe: str, data_dir: str
 ) -> Iterable[tuple[Distro, _Signs]]:
     service, idle = service_of(seen), seen is None
+    has_only_k3s = UNITS[Distro.K3S] in site.units and UNITS[Distro.RKE2] not in site.units
+    has_k3s_layout = has_only_k3s and data_dir.rstrip("/").endswith("/server/db/etcd")
     yield Distro.TALOS, ((site.system == "talos", "os-release says talos"),)
     yield (
         Distro.OPENSHIFT,
@@ -157,6 +159,7 @@ def _signs(
             (exe.rpartition("/")[2].startswith("k3s"), f"etcd runs inside {exe}"),
             (data_dir.startswith(_K3S), f"its data is in {data_dir}"),
             (idle and f"{_K3S}/server/db/etcd" in site.places, f"{_K3S}/server/db/etcd is there"),
+            (idle and has_k3s_layout, f"there is a unit k3s, and its data is in {data_dir}"),
             (
                 idle and UNITS[Distro.K3S] in site.units and data_dir.endswith("/server/db/etcd"),
                 "there is a unit k3s",

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from stressor import wire
+from stressor.core import symptoms
 from stressor.core.member import (
     ClusterState,
     Diagnosis,
@@ -15,6 +16,7 @@ from stressor.core.member import (
     MemberState,
     Sign,
 )
+from stressor.core.member_ids import format_member_id
 from stressor.errors import ExitCode
 
 SCHEMA_VERSION = 1
@@ -60,13 +62,33 @@ def text(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) ->
     for one, own in zip(found.members, facts, strict=True):
         lines += [*_member(one, own), ""]
     for cause in found.causes:
-        lines += _wrapped("cause   ", cause)
+        lines += _wrapped("cause   ", cause, max_lines=None)
+    for note in (*_describe_pauses(found, facts), *_describe_hashes(facts)):
+        lines += _wrapped("note    ", note, max_lines=None)
     many = "" if found.voters == 1 else "s"
     voters = "" if found.voters is None else f", {found.voters} voter{many}"
     lines.append(f"VERDICT {found.cluster}{voters}")
     following = next_command(found, cluster)
-    lines += _wrapped("next    ", following) if following else []
+    lines += _wrapped("next    ", following, max_lines=None) if following else []
     return "\n".join(lines) + "\n"
+
+
+def _describe_pauses(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Iterator[str]:
+    """Name the serving members that the quorum cannot spare."""
+    hosts_by_reason: dict[str, list[str]] = {}
+    for member in filter(symptoms.linearizable_answers, facts):
+        check = diagnosis.get_pause_check(member.host)
+        if not check.is_safe:
+            hosts_by_reason.setdefault(check.reason, []).append(member.host)
+    for reason, hosts in hosts_by_reason.items():
+        yield f"do not pause, restart or reboot {' or '.join(hosts)}: {reason}"
+
+
+def _describe_hashes(facts: Sequence[MemberFacts]) -> Iterator[str]:
+    hosts = symptoms.find_uncompared_hosts(facts)
+    if hosts and len(facts) > 1:
+        scope = "" if len(hosts) == len(facts) else f" for {', '.join(hosts)}"
+        yield f"hashes not compared{scope}: differing data would go unnoticed"
 
 
 def _member(one: MemberFinding, own: MemberFacts) -> Iterator[str]:
@@ -82,12 +104,12 @@ def _member(one: MemberFinding, own: MemberFacts) -> Iterator[str]:
         yield from _wrapped("    not all was read: ", own.problem)
 
 
-def _wrapped(head: str, line: str) -> list[str]:
+def _wrapped(head: str, line: str, max_lines: int | None = _EVIDENCE_LINES) -> list[str]:
     """`line` behind `head` and below it; what is too long even for that is cut."""
     room = textwrap.wrap(
         _plain(line),
         WIDTH - len(head),
-        max_lines=_EVIDENCE_LINES,
+        max_lines=max_lines,
         placeholder=" ...",
         break_on_hyphens=False,
     )
@@ -113,12 +135,23 @@ def as_json(
         "state": found.cluster,
         "voters": found.voters,
         "causes": found.causes,
+        "cause_details": [
+            {
+                **_add_hex_ids(wire.to_dict(cause)),
+                "next_step": _named(cause.next_step, cluster),
+                "is_fault": cause.is_fault,
+            }
+            for cause in found.cause_details
+        ],
+        "hashes_compared": not symptoms.find_uncompared_hosts(facts),
         "took_s": round(took_s, 3),
         "members": [
             {
                 **wire.to_dict(one),
                 "next_command": _named(one.next_command, cluster),
-                "facts": _facts(own),
+                "can_restart_help": found.can_restart_help(one.host),
+                "may_pause": found.get_pause_check(one.host).is_safe,
+                "facts": _add_hex_ids(_facts(own)),
             }
             for one, own in zip(found.members, facts, strict=True)
         ],
@@ -129,6 +162,19 @@ def as_json(
 def _facts(own: MemberFacts) -> Any:
     """Without command lines, which may hold what is nobody's business, and without histograms."""
     return _without(wire.to_dict(own), frozenset({"argv", "fsync_buckets"}))
+
+
+def _add_hex_ids(value: Any) -> Any:
+    """Add `KEY_hex` beside each decimal id."""
+    if isinstance(value, list | tuple):
+        return [_add_hex_ids(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    result = {key: _add_hex_ids(item) for key, item in value.items()}
+    for key in ("cluster_id", "member_id", "leader"):
+        if key in value:
+            result[f"{key}_hex"] = value[key] and format_member_id(value[key])
+    return result
 
 
 def _without(value: Any, names: frozenset[str]) -> Any:

@@ -47,7 +47,8 @@ def page(status: int, body: bytes) -> bytes:
 def etcd(number: int) -> Mapping[str, bytes]:
     """What member `number` of three answers, by path."""
     status = json.loads((RECORDED / "status.json").read_text())
-    status["header"]["member_id"] = str(number)
+    listed = json.loads((RECORDED / "member-list.json").read_text())["members"]
+    status["header"]["member_id"] = listed[number - 1]["ID"]
     return {
         "/metrics": (RECORDED / "metrics.txt").read_bytes(),
         "/v3/maintenance/status": json.dumps(status).encode(),

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -17,6 +17,7 @@ import pytest
 
 from stressor.core.ladder import Options, Refusal
 from stressor.core.member import (
+    CauseKind,
     ClusterState,
     Diagnosis,
     MemberFacts,
@@ -33,7 +34,7 @@ from stressor.remote.local import LocalRemote
 from tests.disks import slow_disk
 from tests.engine.ward import Ward
 from tests.etcd_loads import hand_over
-from tests.etcds import Etcds, Member, binary, running_etcds
+from tests.etcds import Etcds, Member, binary, issued, running_etcds
 from tests.sshd import alive, free_port
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -227,6 +228,36 @@ def test_a_learner_that_follows_is_healthy_and_has_no_vote(etcds: Etcds, tmp_pat
     assert states(found) == [MemberState.HEALTHY] * 4
     assert (found.cluster, found.voters) == (ClusterState.HEALTHY, 3)
     assert any(one.endswith("(n4) is a learner: no vote") for one in found.causes)
+
+
+def make_leader(etcds: Etcds, target: Member) -> None:
+    status = etcds.ask(target, "/v3/maintenance/status", {})
+    assert isinstance(status["header"], dict)
+    body = {"targetID": status["header"]["member_id"]}
+    for member in etcds.members:
+        # Only the leader accepts the request.
+        with suppress(HTTPError):
+            etcds.ask(member, "/v3/maintenance/transfer-leadership", body)
+
+
+def test_a_broken_path_between_two_followers_is_named(etcds: Etcds) -> None:
+    """n1 and n3 accept only the certificate of n2, so each reaches n2 and not the other."""
+    first, middle, last = etcds.members
+    with ExitStack() as stack:
+        for member in (first, last):
+            paper = issued(etcds.folder, member.name, etcds.authority)
+            options = (f"--peer-cert-file={paper.cert}", f"--peer-key-file={paper.key}")
+            end(member)
+            stack.enter_context(
+                etcds.started_again(member, *options, "--peer-cert-allowed-cn=member")
+            )
+            etcds.wait_for_leader()
+            make_leader(etcds, middle)
+        diagnosis, _ = asked(etcds.members)
+    faults = [(cause.kind, cause.hosts) for cause in diagnosis.cause_details if cause.is_fault]
+    assert faults == [(CauseKind.PEER_PATH_DOWN, ("n1", "n3"))]
+    assert diagnosis.cluster is ClusterState.DEGRADED
+    assert [check.is_safe for check in diagnosis.pause_checks] == [True, False, True]
 
 
 def follows(etcds: Etcds, member: Member) -> None:

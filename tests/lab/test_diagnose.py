@@ -37,7 +37,7 @@ NAMED = {
     "certificate": {"certificate expired"},
     "twin": {"leftover twin"},
     "lock": {"wedged, not yet proven", "starting"},
-    "partition": {"no leader"},
+    "partition": {"partitioned"},
 }
 """What a fault of one member may be called; docs/diagnosis.md has the table."""
 SAMPLED = random.Random(20261217).sample(sorted(NAMED), 1)

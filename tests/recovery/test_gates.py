@@ -1,7 +1,6 @@
 """What a recovery refuses, what it waits for, and in which order it goes."""
 
 from dataclasses import fields, replace
-from dataclasses import replace
 from typing import Any
 
 import pytest

@@ -1,0 +1,117 @@
+"""Parsing of what a host reports about its etcd: proxies, k3s paths, peers, alarms and logs."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from stressor.core.member import Alarm, Distro, Hash, PeerLink, Status
+from stressor.probes import counters, etcd_api, papers, played
+from stressor.probes.host_scripts import log_argv, place_argv
+
+METRICS = (Path(__file__).parent / "fixtures" / "member" / "metrics.txt").read_text()
+K3S_UNIT = ("unit=Id=k3s.service", "unit=LoadState=loaded", "unit=NRestarts=9", "asked=yes")
+
+
+def make_frame(name, *lines):
+    return "\n".join(("", f"stressor-facts {name}", *lines, f"end {name}", ""))
+
+
+def make_look(*processes, extra=()):
+    """Build the output of look.sh and words.sh. A process is (pid, executable, argv)."""
+    look, words = ["user=root", *extra], []
+    for pid, executable, argv in processes:
+        look += [f"etcd={pid} {executable}", f"stat:{pid}={pid} (etcd) S{' 1' * 21}"]
+        words += [f"argv:{pid}={word}" for word in argv]
+        words.append(f"env:{pid}=ETCD_DATA_DIR=/var/lib/etcd" if "etcd" in executable else "")
+    return make_frame("look", *look, "looked=yes") + make_frame("words", *words)
+
+
+def run_script(argv):
+    return subprocess.run(argv, capture_output=True, text=True, timeout=30, check=True).stdout
+
+
+@pytest.mark.parametrize(
+    "arguments", [("grpc-proxy", "start"), ("gateway", "start"), ("--proxy=on",)]
+)
+def test_proxy_is_not_a_member(arguments):
+    etcd = (10, "/usr/bin/etcd", ("etcd", "--name=gateway"))
+    proxy = (11, "/usr/bin/etcd", ("etcd", *arguments))
+    for running, pids in (((etcd, proxy), [10]), ((proxy,), [])):
+        facts = played.member("n1", {"look": make_look(*running)}, (), "/var/lib/etcd")
+        assert [process.pid for process in facts.processes] == pids
+
+
+@pytest.mark.parametrize(
+    ("executable", "data_dir"),
+    [
+        ("/srv/k/data/ab12/bin/k3s", None),
+        ("/srv/k/data/ab12/bin/k3s", "/srv/k/server/db/etcd"),
+        ("/var/lib/rancher/k3s/data/ab12/bin/k3s", "/srv/k/server/db/etcd/"),
+    ],
+)
+def test_k3s_with_a_custom_data_dir_is_identified(executable, data_dir):
+    texts = {"look": make_look((10, executable, ("k3s server",)))}
+    command = played.command(played.Question.CONFIG, texts, data_dir, "")
+    assert "/srv/k/server/db/etcd/config" in command
+    texts["config"] = make_frame("papers", "1=data-dir: /srv/k/server/db/etcd", "1=name: n1-ab")
+    assert played.member("n1", texts, (), data_dir).member_name == "n1-ab"
+
+
+def test_stopped_k3s_with_a_custom_data_dir_has_its_unit_and_restart_count():
+    texts = {"look": make_look() + make_frame("site", *K3S_UNIT)}
+    facts = played.member("n1", texts, (), "/srv/k/server/db/etcd")
+    assert (facts.distro, facts.unit, facts.restarts) == (Distro.K3S, "k3s.service", 9)
+
+
+def test_lock_holder_is_named():
+    lock = ("lock=1: FLOCK  ADVISORY  WRITE 4471 08:04:5001 0 EOF", "holder=4471 backup agent")
+    place = make_frame("place", "folder=/d", "db=2052:5001")
+    facts = played.member("n1", {"look": make_look(extra=lock), "member": place}, (), "/d")
+    assert (facts.lock_owner, facts.lock_owner_name) == (4471, "backup agent")
+
+
+def test_empty_or_missing_data_dir_has_no_db_and_a_hung_one_is_unknown(tmp_path):
+    for directory in (tmp_path, tmp_path / "missing"):
+        assert papers.parse_place(run_script(place_argv(str(directory), ""))).has_db is False
+    assert papers.parse_place(make_frame("place", "folder=/d", "db=")).has_db is None
+
+
+def test_fatal_line_is_kept_behind_a_long_stack_trace(tmp_path):
+    fatal = {"level": "fatal", "msg": "cannot start", "error": "boom", "stacktrace": "x" * 900}
+    log = tmp_path / "0.log"
+    log.write_text(json.dumps(fatal, separators=(",", ":")) + "\n" + "goroutine 1\n" * 200)
+    output = run_script(log_argv(str(log), ""))
+    stopped = papers.parse_log(output, since_unix_s=None, now_unix_s=None)
+    running = papers.parse_log(output, since_unix_s=1.0, now_unix_s=None)
+    assert stopped.lines[0] == "fatal: cannot start error=boom"
+    assert set(running.lines) == {"goroutine 1"}
+
+
+def test_peer_links_are_read_from_the_metrics():
+    peers = (
+        'etcd_network_active_peers{Local="a",Remote="b"} 1\n'
+        'etcd_network_active_peers{Local="a",Remote="c"} 0\n'
+        'etcd_network_peer_sent_failures_total{To="c"} 17\n'
+    )
+    scrape = counters.parse((METRICS + peers).encode(), at_s=0.0)
+    assert scrape.peers == (PeerLink("11", True), PeerLink("12", False, 17))
+
+
+@pytest.mark.parametrize(
+    ("error", "alarm"),
+    [
+        ("memberID:7 alarm:NOSPACE ", ("7", Alarm.NOSPACE)),
+        ("memberID:7  alarm:NOSPACE", ("7", Alarm.NOSPACE)),
+        ("alarm:CORRUPT", ("0", Alarm.CORRUPT)),
+    ],
+)
+def test_alarm_is_read_in_every_spelling(error, alarm):
+    assert etcd_api.alarms(Status("1", "7", "7", 1, 1, 1, "3.7.1", errors=(error,))) == (alarm,)
+
+
+def test_hash_from_etcd_3_5_is_of_the_requested_revision():
+    response = b'{"header": {"revision": "95"}, "hash": 123, "compact_revision": "40"}'
+    assert etcd_api.hash_of(response, 90) == Hash(90, 123, 40)
+    assert etcd_api.hash_of(b'{"message": "required revision has been compacted"}', 90) is None
