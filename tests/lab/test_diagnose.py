@@ -36,7 +36,7 @@ NAMED = {
     "nospace": {"no space: quota reached"},
     "certificate": {"certificate expired"},
     "twin": {"leftover twin"},
-    "lock": {"wedged, not yet proven", "starting"},
+    "lock": {"blocked: db is locked"},
     "partition": {"partitioned"},
 }
 """What a fault of one member may be called; docs/diagnosis.md has the table."""
