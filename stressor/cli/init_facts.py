@@ -9,10 +9,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from stressor import userfile
 from stressor.config.adoption import Chosen, adopt
-from stressor.config.ansible import Groups, read_groups
-from stressor.config.ansible_inventory import INSTALL, Ask, ansible_groups
-from stressor.config.ansible_needs import ansible_needs
+from stressor.config.ansible_inventory import Ask, read_foreign_groups
 from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_node_os, distro_of
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_trust import KnownHosts
@@ -21,7 +20,6 @@ from stressor.config.hostlist import Described, describe_ambiguous_users, parse_
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
 from stressor.config.login import login_of
 from stressor.config.values import cluster_uid
-from stressor.config.yamlfile import Mistake, read_yaml, refuse
 from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube, NodeFacts
@@ -115,7 +113,7 @@ def source_of(asked: Asked, env: Mapping[str, str], ask: Ask | None) -> Source:
     if chosen != Chosen() and asked.from_ansible is None:
         raise ConfigError(("--control-plane-group and --worker-group need --from-ansible FILE",))
     if asked.hosts is not None:
-        hosts = parse_hosts(str(asked.hosts), _text(asked.hosts))
+        hosts = parse_hosts(str(asked.hosts), userfile.load_text(asked.hosts))
         return Source(hosts, notes=describe_ambiguous_users(hosts), shown=(str(asked.hosts),))
     if asked.from_ansible is not None:
         return _adopted(asked.from_ansible, ask, chosen)
@@ -186,18 +184,9 @@ def known_hosts(env: Mapping[str, str]) -> Iterator[KnownHosts]:
     places = [("~/.ssh/known_hosts", f"{home}/.ssh/known_hosts")] if home else []
     for shown, path in (*places, (_GLOBAL_KNOWN_HOSTS, _GLOBAL_KNOWN_HOSTS)):
         try:
-            yield KnownHosts(shown, Path(path).read_text(encoding="utf-8", errors="replace"))
+            yield KnownHosts(shown, userfile.decode_text(userfile.read_bytes(path), "replace"))
         except OSError:
             continue
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_bytes().decode("utf-8")
-    except OSError as error:
-        raise ConfigError((f"{path}:1: cannot be read: {error.strerror}",)) from error
-    except UnicodeDecodeError as error:
-        raise ConfigError((f"{path}:1: is not UTF-8 text (byte {error.start})",)) from error
 
 
 def _lab(env: Mapping[str, str]) -> Path:
@@ -209,7 +198,7 @@ def _lab(env: Mapping[str, str]) -> Path:
 
 
 def _adopted(path: Path, ask: Ask | None, chosen: Chosen) -> Source:
-    found = adopt(path, _groups(path, ask), chosen)
+    found = adopt(path, read_foreign_groups(path, ask), chosen)
     return Source(
         found.hosts,
         found.cluster,
@@ -218,18 +207,6 @@ def _adopted(path: Path, ask: Ask | None, chosen: Chosen) -> Source:
         keep_all=False,
         is_kubespray=found.is_kubespray,
     )
-
-
-def _groups(path: Path, ask: Ask | None) -> Groups:
-    folder = path if path.is_dir() else path.parent
-    reasons = ansible_needs(path, (folder, Path()))
-    if not reasons:
-        return read_groups(read_yaml(path))
-    if ask is None:
-        why = f"only Ansible can read that, and it is not installed: {INSTALL}"
-        refuse(str(path), (Mistake(one.line, f"{one.message}: {why}") for one in reasons))
-    assert ask is not None
-    return ansible_groups(path, ask)
 
 
 def _kubeconfig(asked: Asked, source: Source, env: Mapping[str, str]) -> Kubeconfig:

@@ -14,6 +14,7 @@ from stressor.cli.output import output_option
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import Asked, Source, open_source
 from stressor.cli.planning import soaks, storage_kinds
+from stressor.cli.protection import describe_protection
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.planfile import PlanFile, write_plan
 from stressor.core import placement, schedule
@@ -105,6 +106,7 @@ def _outlook(
     hosted = (*host_load.flaws(*planned_load), *api_load.flaws(*planned_load))
     gaps = list_coverage_gaps(source.inventory)
     flaws = (
+        *describe_protection(source.inventory.cluster, source.inventory.hosts),
         *schedule.flaws(source.plan),
         *gaps,
         *hosted,

@@ -5,8 +5,9 @@ Ansible's: all, then groups from the top down, by name within one depth, then th
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
 
 from stressor.config.yamlfile import Document, Mistake, Place, did_you_mean
 
@@ -47,33 +48,41 @@ class Groups:
 
     def members(self, name: str) -> frozenset[str]:
         """The hosts in the group and in its children, or none when there is no such group."""
-        found: set[str] = set()
-        for group in self._down(name, ()):
-            found.update(group.hosts)
-        return frozenset(found)
+        children = {group.name: group.children for group in self.groups.values()}
+        below = (self.groups[group] for group in _reach(children, (name,)) if group in self.groups)
+        return frozenset[str]().union(*(group.hosts for group in below))
 
     def variables(self, host: str) -> Mapping[str, Variable]:
         """What Ansible would give the host, nearest definition last and therefore valid."""
         merged: dict[str, Variable] = {}
-        over = [name for name in self.groups if host in self.members(name)]
-        for name in sorted({"all", *over}, key=lambda n: (n != "all", self._depth(n), n)):
+        parents = self._index_parents()
+        above = _reach(parents, (g.name for g in self.groups.values() if host in g.hosts))
+        depths = _measure_depths({name: parents[name] for name in above})
+        for name in ("all", *sorted(above - {"all"}, key=lambda n: (depths[n], n))):
             merged.update(self.groups[name].vars if name in self.groups else {})
         merged.update(self.host_vars.get(host, {}))
         return merged
 
     def cycle(self) -> str | None:
         """A group that is its own descendant, if there is one."""
-        return next((name for name in self.groups if _reaches(self.groups, name)), None)
+        try:
+            TopologicalSorter({g.name: g.children for g in self.groups.values()}).prepare()
+        except CycleError as error:
+            looping = set(error.args[1])
+            return next(name for name in self.groups if name in looping)
+        return None
 
-    def _down(self, name: str, above: tuple[str, ...]) -> Iterator[Group]:
-        if name in self.groups and name not in above:
-            yield self.groups[name]
-            for child in self.groups[name].children:
-                yield from self._down(child, (*above, name))
+    def measure_depth(self) -> int:
+        """The length of the longest chain of child groups. There must be no cycle."""
+        return max(_measure_depths(self._index_parents()).values(), default=0)
 
-    def _depth(self, name: str) -> int:
-        parents = [g.name for g in self.groups.values() if name in g.children and g.name != "all"]
-        return 1 + max((self._depth(parent) for parent in parents), default=0)
+    def _index_parents(self) -> dict[str, list[str]]:
+        """Without `all`, which is above every group."""
+        parents: dict[str, list[str]] = {name: [] for name in self.groups}
+        for group in self.groups.values():
+            for child in group.children if group.name != "all" else ():
+                parents.setdefault(child, []).append(group.name)
+        return parents
 
 
 def is_range(name: str) -> bool:
@@ -84,6 +93,16 @@ def is_range(name: str) -> bool:
 def has_port(name: str) -> bool:
     """Whether Ansible would split the name into host and port, like `node1:2222`."""
     return _PORT.fullmatch(name) is not None
+
+
+def describe_unsafe_name(name: str) -> str | None:
+    """Why a host must not have this name, or None."""
+    if name.lstrip().startswith(("=", "+", "-", "@")):
+        return (
+            f"begins with `{name.lstrip()[0]}`, which spreadsheets read as a formula: "
+            "begin it with a letter or a digit"
+        )
+    return None
 
 
 def read_groups(document: Document) -> Groups:
@@ -104,16 +123,22 @@ def read_groups(document: Document) -> Groups:
     return found
 
 
-def _reaches(groups: Mapping[str, Group], start: str) -> bool:
-    waiting, seen = list(groups[start].children), set[str]()
+def _reach(edges: Mapping[str, list[str]], starts: Iterable[str]) -> set[str]:
+    """Visits each group once: groups with shared children have exponentially many paths."""
+    waiting, seen = list(starts), set[str]()
     while waiting:
         name = waiting.pop()
-        if name == start:
-            return True
-        if name not in seen and name in groups:
+        if name not in seen:
             seen.add(name)
-            waiting += groups[name].children
-    return False
+            waiting += edges.get(name, ())
+    return seen
+
+
+def _measure_depths(parents: Mapping[str, list[str]]) -> dict[str, int]:
+    depths: dict[str, int] = {}
+    for name in TopologicalSorter(parents).static_order():
+        depths[name] = 1 + max((depths[parent] for parent in parents[name]), default=0)
+    return depths
 
 
 @dataclass(frozen=True, slots=True)

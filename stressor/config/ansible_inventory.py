@@ -10,14 +10,20 @@ import json
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from stressor.config.ansible import Group, Groups, Variable
+from stressor.config.ansible import Group, Groups, Variable, read_groups
 from stressor.config.ansible_needs import RESOLVED, ansible_needs, is_unread
-from stressor.config.inventory import inventory_of, load_inventory
+from stressor.config.inventory import find_unread_variables, inventory_of
+from stressor.config.inventory_lint import (
+    find_ignored_protection,
+    find_inline_comments,
+    find_misspellings,
+)
+from stressor.config.inventory_outline import Outline, outline_inventory
 from stressor.config.values import CLUSTER_VARIABLES
-from stressor.config.yamlfile import Mistake, Opaque, refuse
+from stressor.config.yamlfile import Mistake, Opaque, read_yaml, refuse
 from stressor.errors import ConfigError
 from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, Answer
@@ -60,14 +66,43 @@ def read_inventory(path: Path, ask: Ask | None, working_folder: Path | None = No
     current folder): it looks for group_vars and host_vars there, too. Raises ConfigError with all
     mistakes; without `ask`, with all that it would be needed for, and how to install it.
     """
-    folder = path if path.is_dir() else path.parent
-    reasons = ansible_needs(path, (folder, working_folder or Path()))
+    outline, groups, is_plain = _read_sources(path, ask, working_folder)
+    misspellings = [_relative_to(path, mistake) for mistake in find_misspellings(outline)]
+    if not is_plain:
+        # Ansible reports no lines, and would repeat each of these for every host.
+        refuse(str(path), misspellings)
+    unread = find_unread_variables(path) if is_plain else ()
+    inventory = inventory_of(path, groups, (*misspellings, *unread))
+    refuse(str(path), find_ignored_protection(path, outline, groups))
+    return inventory
+
+
+def read_foreign_groups(path: Path, ask: Ask | None) -> Groups:
+    """The groups of an inventory that was written for another tool, as `read_inventory` reads
+    them. Its variables are not validated, except that protection must not get lost."""
+    outline, groups, _ = _read_sources(path, ask, None)
+    refuse(str(path), find_ignored_protection(path, outline, groups))
+    return groups
+
+
+def _read_sources(
+    path: Path, ask: Ask | None, working_folder: Path | None
+) -> tuple[Outline, Groups, bool]:
+    """The outline, the groups, and whether they were read without Ansible."""
+    folders = (path if os.path.isdir(path) else path.parent, working_folder or Path())
+    outline = outline_inventory(path, folders)
+    refuse(str(path), find_inline_comments(outline))
+    reasons = ansible_needs(path, folders)
     if not reasons:
-        return load_inventory(path)
+        return outline, read_groups(read_yaml(path)), True
     if ask is None:
         refuse(str(path), (Mistake(r.line, f"{r.message}: {_NEEDS}") for r in reasons))
         raise AssertionError("a reason is a mistake")
-    return inventory_of(path, ansible_groups(path, ask))
+    return outline, ansible_groups(path, ask), False
+
+
+def _relative_to(path: Path, mistake: Mistake) -> Mistake:
+    return replace(mistake, path="") if mistake.path == str(path) else mistake
 
 
 _NEEDS = f"only Ansible can read that, and it is not installed: {INSTALL}"

@@ -11,6 +11,13 @@ from pathlib import Path
 import yaml
 
 from stressor.config.ansible import Groups, Variable, has_port, is_range, read_groups
+from stressor.config.inventory_files import (
+    OTHER_SUFFIXES,
+    VARS_FOLDERS,
+    YAML_SUFFIXES,
+    is_program,
+    read_regular_file,
+)
 from stressor.config.routes import HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED
 from stressor.config.yamlfile import Document, Mistake, Opaque, read_yaml
@@ -20,10 +27,7 @@ RESOLVED = (*HOST_VARIABLES, *CLUSTER_VARIABLES, *ONLY)
 """Variables whose values stressor uses or checks."""
 
 _NEEDED = frozenset((*RESOLVED, *REFUSED))
-_YAML_SUFFIXES = (".yaml", ".yml", ".json")
-_OTHER_SUFFIXES = (".ini", ".cfg", ".toml")
 _OTHER = Mistake(1, "an inventory that is not a YAML mapping (ini, for example)")
-_BESIDE = ("group_vars", "host_vars")
 _VAULT_FILE = b"$ANSIBLE_VAULT;"
 
 
@@ -38,7 +42,7 @@ def ansible_needs(path: Path, folders: tuple[Path, ...]) -> tuple[Mistake, ...]:
     """Why Ansible is needed for the inventory at `path`; empty when its plain YAML is all of it.
 
     `folders` are those in which Ansible looks for group_vars and host_vars: the inventory's own,
-    and the one in which it runs.
+    and the one in which it runs. The caller has checked the limits (`outline_inventory`).
     """
     return (*_of_inventory(path), *_of_folders(folders))
 
@@ -46,14 +50,14 @@ def ansible_needs(path: Path, folders: tuple[Path, ...]) -> tuple[Mistake, ...]:
 def _of_inventory(path: Path) -> tuple[Mistake, ...]:
     if path.is_dir():
         return (Mistake(0, "a folder of inventories"),)
-    text = _bytes(path)
+    text = b"#!" if is_program(path) else read_regular_file(path)
     if text.startswith(b"#!"):
         return (Mistake(1, "an inventory script"),)
     if text.startswith(_VAULT_FILE):
         return (Mistake(1, "a file encrypted by ansible-vault"),)
-    if path.suffix in _OTHER_SUFFIXES:
+    if path.suffix in OTHER_SUFFIXES:
         return (_OTHER,)
-    alias = _first_alias(text)
+    alias = _first_alias(text) if b"*" in text else None
     if alias is not None:
         return (alias,)
     try:
@@ -62,7 +66,7 @@ def _of_inventory(path: Path) -> tuple[Mistake, ...]:
         document = None
     if document is not None and isinstance(document.data, dict):
         return tuple(_of_document(document, document.data))
-    plain = path.suffix in _YAML_SUFFIXES or not text.strip()
+    plain = path.suffix in YAML_SUFFIXES or not text.strip()
     return () if plain else (_OTHER,)
 
 
@@ -102,7 +106,7 @@ def _of_variable(name: str, variable: Variable) -> Iterator[Mistake]:
 
 def _of_folders(folders: tuple[Path, ...]) -> Iterator[Mistake]:
     for folder in dict.fromkeys(folder.absolute() for folder in folders):
-        for beside in (folder / name for name in _BESIDE):
+        for beside in (folder / name for name in VARS_FOLDERS):
             if beside.is_dir():
                 yield from _of_vars_folder(beside)
 
@@ -125,14 +129,15 @@ def _cannot_list(error: OSError) -> None:
 def _is_read(file: Path) -> bool:
     """Whether Ansible would take the file for one of variables (it goes by suffix and dot)."""
     plain = not file.name.startswith(".") and not file.name.endswith("~")
-    return plain and file.suffix in ("", *_YAML_SUFFIXES) and file.is_file()
+    return plain and file.suffix in ("", *YAML_SUFFIXES) and file.is_file()
 
 
 def _of_vars_file(file: Path) -> str | None:
-    if _bytes(file).startswith(_VAULT_FILE):
+    content = read_regular_file(file)
+    if content.startswith(_VAULT_FILE):
         return "variables encrypted by ansible-vault"
     try:
-        data = yaml.compose(_bytes(file), Loader=yaml.SafeLoader)
+        data = yaml.compose(content, Loader=yaml.SafeLoader)
     except yaml.YAMLError:
         return "variables that are not plain YAML"
     if data is None:
@@ -159,10 +164,3 @@ def _first_alias(text: bytes) -> Mistake | None:
     except yaml.YAMLError:
         pass
     return None
-
-
-def _bytes(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        raise ConfigError((f"{path}:1: cannot be read: {error.strerror}",)) from error

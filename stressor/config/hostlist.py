@@ -14,8 +14,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from stressor.config.ansible import has_port, is_range
+from stressor.config.ansible import describe_unsafe_name, has_port, is_range
 from stressor.config.inventory import ROLES
+from stressor.config.inventory_outline import MAX_HOSTS
 from stressor.config.values import HOST_VARIABLES, REFUSED
 from stressor.config.yamlfile import Mistake, did_you_mean, refuse
 from stressor.model import Role
@@ -28,6 +29,7 @@ _END = re.compile(
 _GROUP = "group"
 _NAME_LENGTH = 253
 """Of a DNS name (RFC 1035); YAML takes no key beyond 1024."""
+_LINE_LENGTH = 16_384
 _USED = frozenset({"all", "ungrouped", *ROLES}) - {"etcd"}
 
 
@@ -72,7 +74,7 @@ def name_flaw(name: str) -> str | None:
         return "is a Jinja template: write it out"
     if name in _USED or name == "<<":
         return "is a word that inventories use otherwise: choose another name"
-    return None
+    return describe_unsafe_name(name)
 
 
 def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
@@ -83,6 +85,9 @@ def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
     mistakes: list[Mistake] = []
     found: list[tuple[int, Described]] = []
     for number, line in enumerate(text.split("\n"), start=1):
+        if max(len(found), len(mistakes)) > MAX_HOSTS or len(line) > _LINE_LENGTH:
+            limits = f"{MAX_HOSTS:,} hosts, and {_LINE_LENGTH:,} characters in a line"
+            refuse(shown, (Mistake(number, f"the list exceeds a limit: {limits}"),))
         try:
             words = tuple(_words(line))
             if words:

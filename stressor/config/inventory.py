@@ -10,10 +10,12 @@ from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
 
+from stressor import userfile
 from stressor.config import routes
-from stressor.config.ansible import Groups, Variable, read_groups
+from stressor.config.ansible import Groups, Variable, describe_unsafe_name, read_groups
 from stressor.config.routes import HOST_VARIABLES, CephPools
 from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, Reader, address, plain, told
+from stressor.config.variable_names import describe_misspelling
 from stressor.config.yamlfile import Mistake, did_you_mean, read_yaml, refuse
 from stressor.model import Host, Inventory, Role, Route, Transport
 
@@ -39,7 +41,7 @@ def load_inventory(path: Path) -> Inventory:
     """
     document = read_yaml(path)
     groups = read_groups(document)
-    return inventory_of(path, groups, _beside(path))
+    return inventory_of(path, groups, find_unread_variables(path))
 
 
 def inventory_of(path: Path, groups: Groups, more: Iterable[Mistake] = ()) -> Inventory:
@@ -204,9 +206,8 @@ def _not_read(variables: Mapping[str, Variable]) -> Iterator[Mistake]:
             yield Mistake(variable.line, f"`{name}` {REFUSED[name]}")
         elif name in ONLY:
             yield from _only(name, variable)
-        elif name.startswith("stressor_") or get_close_matches(name, _READ, n=1, cutoff=0.9):
-            hint = did_you_mean(name, _READ)
-            yield Mistake(variable.line, f"unknown variable `{name}`{hint}")
+        elif (message := describe_misspelling(name, variable.value)) is not None:
+            yield Mistake(variable.line, message)
 
 
 def _only(name: str, variable: Variable) -> Iterator[Mistake]:
@@ -242,6 +243,8 @@ def _whole(
             hint = did_you_mean(name, ROLES)
             yield Mistake(groups.group_lines[name], f"group `{name}` means nothing{hint}")
     for host in hosts:
+        if (problem := describe_unsafe_name(host.name)) is not None:
+            yield Mistake(groups.host_lines[host.name], f"host name `{host.name}` {problem}")
         if Role.BYSTANDER in host.roles and len(host.roles) > 1:
             message = f"host `{host.name}` is a bystander and part of the cluster: choose one"
             yield Mistake(groups.host_lines[host.name], message)
@@ -265,7 +268,7 @@ def _same_address(groups: Groups, hosts: tuple[Host, ...]) -> Iterator[Mistake]:
             yield Mistake(groups.host_lines[host.name], message)
 
 
-def _beside(path: Path) -> Iterator[Mistake]:
+def find_unread_variables(path: Path) -> Iterator[Mistake]:
     """Ansible also reads group_vars/ and host_vars/ beside an inventory; stressor does not. Where
     they hold something that it would have needed, that must not pass in silence."""
     for folder in _BESIDE:
@@ -278,7 +281,7 @@ def _beside(path: Path) -> Iterator[Mistake]:
 
 def _needed_in(file: Path) -> str | None:
     try:
-        lines = file.read_text(errors="replace").splitlines()
+        lines = userfile.decode_text(userfile.read_bytes(file), "replace").splitlines()
     except OSError:
         return None
     names = {line.split(":", 1)[0].strip() for line in lines}

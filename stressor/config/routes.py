@@ -30,7 +30,7 @@ from stressor.model import Route
 _HOP: Mapping[str, Reader] = {
     "address": address,
     "port": port,
-    "user": text,
+    "user": values.user_name,
     "key": text,
     "host_key": host_key,
     "known_hosts": text,

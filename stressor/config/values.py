@@ -17,6 +17,7 @@ _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 _UID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _NAME = re.compile(r"[A-Za-z0-9_.][-A-Za-z0-9_.]*")
+INLINE_COMMENT = re.compile(r"\s[#;]")
 _TRUE, _FALSE = frozenset({"true", "yes", "on", "1"}), frozenset({"false", "no", "off", "0"})
 
 
@@ -50,6 +51,14 @@ def text(value: object) -> str:
     if not isinstance(value, str) or not value.strip():
         raise ValueError(f"`{value}` must be text (put it in quotes if it is)")
     return value.strip()
+
+
+def user_name(value: object) -> str:
+    """A login name. Those from a directory service may have `@`, a backslash or a space."""
+    value = text(value)
+    if INLINE_COMMENT.search(value) or not value.isprintable():
+        raise ValueError(f"`{value}` is no user name: write the name alone, without a comment")
+    return value
 
 
 def address(value: object) -> str:
@@ -157,7 +166,7 @@ def transport(value: object) -> Transport:
 HOST_VARIABLES: Mapping[str, Reader] = {
     "ansible_host": address,
     "ansible_port": port,
-    "ansible_user": text,
+    "ansible_user": user_name,
     "ansible_become": flag,
     "ansible_ssh_private_key_file": text,
     "stressor_host_key": host_key,

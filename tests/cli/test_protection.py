@@ -72,6 +72,28 @@ def test_no_plan_of_a_recovery_is_written(capsys: pytest.CaptureFixture[str]) ->
     assert ended.value.code == 3
 
 
+@pytest.mark.usefixtures("protected")
+@pytest.mark.parametrize("output", ["text", "json"])
+def test_i11_plan_reports_protection_and_writes_no_plan_file(output, capsys) -> None:
+    with pytest.raises(SystemExit) as ended:
+        main(["plan", "phases.yaml", "--image", "i", "--out", "plan.json", "-o", output])
+    printed = capsys.readouterr().out
+    assert ended.value.code == 3
+    assert "cluster c is protected" in printed
+    assert "stressor run phases.yaml" not in printed
+    assert not Path("plan.json").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["abort", "diagnose", "recover"])
+def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) -> None:
+    """They take their hosts from the lifeline file, or pass the inventory to Ansible unread."""
+    script = f"import sys, stressor.cli.{command}, stressor.cli.by_ansible; print(*sys.modules)"
+    modules = run(sys.executable, "-c", script, state=tmp_path).stdout.split()
+    assert f"stressor.cli.{command}" in modules
+    assert not {"stressor.config.inventory", "stressor.config.inventory_outline"} & set(modules)
+
+
 @pytest.mark.slow
 @pytest.mark.usefixtures("protected")
 def test_a_night_is_refused(tmp_path: Path) -> None:

@@ -1,0 +1,84 @@
+"""Recognising misspelled inventory variables, without refusing unrelated ones."""
+
+import re
+from difflib import get_close_matches
+from functools import lru_cache
+
+from stressor.config.routes import HOST_VARIABLES
+from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, flag
+from stressor.config.yamlfile import did_you_mean
+
+PROTECTED = "protected"
+KNOWN_VARIABLES = (*HOST_VARIABLES, *CLUSTER_VARIABLES)
+
+_SEPARATORS = re.compile(r"[\W_]+")
+_OWN_PREFIX = re.compile(r"\s*stressor[\W_]", re.IGNORECASE)
+_UNRELATED = frozenset({"projected"})
+"""One letter from `protected`, and a Kubernetes volume type."""
+_PROTECTION_WORDS = re.compile(r"(is|stressor|cluster)*prot{1,2}ec?t(|s|ed|et|ion)(cluster)?")
+
+
+def describe_misspelling(name: str, value: object) -> str | None:
+    """The error for a variable that was meant for stressor and is not read. Otherwise None."""
+    if name in KNOWN_VARIABLES or name in REFUSED or name in ONLY:
+        return None
+    intended = PROTECTED if means_protection(name, value) else _find_intended(name)
+    if intended is not None:
+        return f"unknown variable `{name}` (did you mean `{intended}`?)"
+    if _OWN_PREFIX.match(name):
+        return f"unknown variable `{name}`{did_you_mean(name.lower(), KNOWN_VARIABLES)}"
+    return None
+
+
+def means_protection(name: str, value: object) -> bool:
+    """Whether the variable is `protected` in any spelling. A related word such as `protection`
+    counts only with a boolean value."""
+    if _find_intended(name) == PROTECTED:
+        return True
+    return bool(_PROTECTION_WORDS.fullmatch(_normalize(name))) and parse_flag(value) is not None
+
+
+def parse_flag(value: object) -> bool | None:
+    """The boolean that the value spells, or None."""
+    if not isinstance(value, str | int):
+        return None
+    try:
+        return flag(value)
+    except ValueError:
+        return None
+
+
+@lru_cache(maxsize=4096)
+def _find_intended(name: str) -> str | None:
+    """The known variable that differs only in case, separators or a typing error."""
+    word = _normalize(name)
+    if word in _UNRELATED:
+        return None
+    by_word = _index_known_variables()
+    if word in by_word:
+        return by_word[word]
+    for known_word, known in by_word.items():
+        # Ansible has many variables of its own, so one edit proves nothing there.
+        if not known.startswith("ansible_") and _is_one_edit_apart(word, known_word):
+            return known
+    return next(iter(get_close_matches(name, KNOWN_VARIABLES, n=1, cutoff=0.9)), None)
+
+
+@lru_cache(maxsize=1)
+def _index_known_variables() -> dict[str, str]:
+    return {_normalize(name): name for name in KNOWN_VARIABLES}
+
+
+def _normalize(name: str) -> str:
+    return _SEPARATORS.sub("", name).casefold()
+
+
+def _is_one_edit_apart(first: str, second: str) -> bool:
+    """One letter added, left out or replaced, or two neighbours swapped."""
+    if abs(len(first) - len(second)) > 1:
+        return False
+    pairs = enumerate(zip(first, second, strict=False))
+    start = next((index for index, (a, b) in pairs if a != b), min(len(first), len(second)))
+    left, right = first[start:], second[start:]
+    swapped = left[:2] == right[1::-1] and left[2:] == right[2:]
+    return swapped or left[1:] in (right, right[1:]) or left == right[1:]
