@@ -18,11 +18,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from stressor import shipped
+from stressor.supervisor import supervise
 
 INVENTORY_PROGRAM = "ansible-inventory"
 TEMPLATE_PROGRAM = "ansible"
 RUNNER_PROGRAM = "ansible-runner"
 FOLDER = shipped.folder("playbooks")
+MAX_MEMORY_BYTES = 2 * 2**30
+"""For reading an inventory: scripts, vault files and templates cannot be measured beforehand."""
 _REAP_S = 2.0
 CANCEL_S = 5.0
 """For ansible-runner to end Ansible, which it does when the time is up."""
@@ -85,7 +88,7 @@ class Ansible:
         Ansible looks for its configuration, and in a session of its own with an empty stdin: it
         has no terminal to ask for a password on. Raises OSError when it cannot be started."""
         child = subprocess.Popen(
-            (str(self.folder / program), *arguments),
+            supervise((str(self.folder / program), *arguments), max_memory_bytes=MAX_MEMORY_BYTES),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -143,11 +146,10 @@ class Playbooks:
         return f"ansible-runner ended with {returncode}: {reason}"
 
     def _run(self, arguments: tuple[str, ...], deadline_s: float) -> tuple[int | None, bytes]:
-        """It ends Ansible itself when the time is up, or when it is told to by SIGTERM: Ansible has
-        a session of its own, which nobody else knows."""
+        """It ends Ansible itself when the time is up, or on SIGTERM."""
         path = os.pathsep.join((str(self.ansible.folder), os.environ.get("PATH", os.defpath)))
         child = subprocess.Popen(
-            (str(self.ansible.folder / RUNNER_PROGRAM), *arguments),
+            supervise((str(self.ansible.folder / RUNNER_PROGRAM), *arguments)),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -62,6 +62,16 @@ def read_bytes(
         os.close(descriptor)
 
 
+def check_regular_file(path: FilePath) -> None:
+    """For a file that a library opens itself, or that is read more than once. Raises OSError
+    unless it is /dev/null or a regular file within the size limit."""
+    status = os.stat(path)
+    if not stat.S_ISREG(status.st_mode) and not os.path.samestat(status, os.stat(os.devnull)):
+        raise OSError(errno.EINVAL, "is not a regular file: save the content to a file")
+    if status.st_size > MAX_BYTES:
+        raise _size_error(MAX_BYTES)
+
+
 def read_stream(stream: IO[bytes], max_bytes: int = MAX_BYTES) -> bytes:
     """The content of a stream such as standard input, however slow its writer. Raises OSError."""
     content = bytearray()
@@ -90,7 +100,7 @@ def describe_error(path: FilePath, error: OSError | UnicodeDecodeError) -> str:
     """The message for an error of `read_bytes`, `read_stream` or `decode_text`."""
     if isinstance(error, UnicodeDecodeError):
         return f"{path}:1: is not {error.encoding.upper()} text (byte {error.start})"
-    if error.errno == errno.EFBIG:
+    if error.errno in (errno.EFBIG, errno.EINVAL):
         return f"{path}:1: {error.strerror}"
     return f"{path}:1: cannot be read: {error.strerror}"
 

@@ -2,9 +2,9 @@
 
 import sys
 from collections.abc import Callable
-from pathlib import Path
 from typing import TypeVar
 
+from stressor import userfile
 from stressor.errors import ConfigError
 
 T = TypeVar("T")
@@ -13,7 +13,10 @@ T = TypeVar("T")
 def read(path: str, parse: Callable[[str], T]) -> T:
     """What `parse` makes of the answers at `path` (-: stdin). Raises ConfigError."""
     try:
-        text = sys.stdin.read() if path == "-" else Path(path).read_text(encoding="utf-8")
-        return parse(text)
-    except (OSError, ValueError, KeyError) as error:
+        if path == "-":
+            content = userfile.read_stream(sys.stdin.buffer, userfile.MAX_DATA_BYTES)
+        else:
+            content = userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
+        return parse(userfile.decode_text(content))
+    except (OSError, ValueError, KeyError, RecursionError) as error:
         raise ConfigError((f"{path}: no answers of a playbook: {error}",)) from error

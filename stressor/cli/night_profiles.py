@@ -36,6 +36,7 @@ from stressor.report.lines import ascii_only
 from stressor.report.night import ENDED, Night
 from stressor.report.profiles import headings
 from stressor.report.slower import Slower, slower
+from stressor.supervisor import supervise
 from stressor.system import memory_file
 
 SECONDS = 15
@@ -125,7 +126,7 @@ def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[R
     # Memory, and a session of its own, as for the run.
     with open(memory_file("stressor-profiles"), "r+b") as out:
         child = subprocess.Popen(
-            how.argv,
+            supervise(how.argv),
             env=env,
             stdin=subprocess.DEVNULL,
             stdout=out,

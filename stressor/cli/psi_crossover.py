@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from stressor import userfile
 from stressor.checks import drill
 from stressor.checks.base import Level
 from stressor.cli.holder import holder
@@ -162,7 +163,9 @@ def _escape_formula(cell: str) -> str:
 def experiment_of(path: Path) -> Experiment | str:
     """What `keep` wrote there, or why it is nothing to judge."""
     try:
-        return parse_experiment(path.name, path.read_text())
+        return parse_experiment(
+            path.name, userfile.decode_text(userfile.read_bytes(path, userfile.MAX_DATA_BYTES))
+        )
     except FileNotFoundError:
         return "nothing was measured"
     except (OSError, ConfigError) as error:

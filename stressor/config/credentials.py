@@ -8,6 +8,7 @@ import base64
 import json
 from dataclasses import dataclass
 
+from stressor import userfile
 from stressor.config.kubeconfig import Kubeconfig
 
 _LAST_S = 253402300800.0
@@ -89,7 +90,6 @@ def _content(path: str) -> bytes:
     if not path:
         return b""
     try:
-        with open(path, "rb") as file:
-            return file.read()
+        return userfile.read_bytes(path)
     except OSError:
         return b""

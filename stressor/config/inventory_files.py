@@ -56,8 +56,7 @@ def read_inventory_files(path: Path, folders: tuple[Path, ...]) -> Iterator[Inve
 def read_regular_file(path: Path) -> bytes:
     """Raises ConfigError, also for a pipe or device: an inventory is read more than once."""
     try:
-        if path.exists() and not path.is_file() and not path.samefile(os.devnull):
-            raise ConfigError((f"{path}:1: is not a regular file: save the content to a file",))
+        userfile.check_regular_file(path)
         return userfile.read_bytes(path)
     except OSError as error:
         raise ConfigError((userfile.describe_error(path, error),)) from error

@@ -14,6 +14,7 @@ from stressor.config.kubeconfig_yaml import (
     Fields,
     WrongNode,
     bytes_of,
+    convert_to_json,
     fields,
     first_document,
     flag_of,
@@ -26,6 +27,7 @@ from stressor.config.kubeconfig_yaml import (
 from stressor.errors import ConfigError
 
 T = TypeVar("T")
+EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 _OLD_EXEC_VERSIONS = frozenset(
     f"client.authentication.k8s.io/{version}" for version in ("v1alpha1", "v1beta1")
 )
@@ -75,6 +77,8 @@ class Cluster:
     insecure: bool = False
     proxy_url: str = ""
     disable_compression: bool = False
+    exec_config: object = field(default=None, repr=False, hash=False)
+    """The extension EXEC_EXTENSION: a credential plugin gets it as `spec.cluster.config`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +178,7 @@ class _Entries:
             insecure=flag_of(found.get("insecure-skip-tls-verify")),
             proxy_url=text_of(found.get("proxy-url")),
             disable_compression=flag_of(found.get("disable-compression")),
+            exec_config=_read_exec_config(found.get("extensions")),
         )
 
     def user(self, name: str, place: str, found: Fields) -> User:
@@ -222,6 +227,13 @@ class _Entries:
             return written
         folder = os.path.dirname(os.path.abspath(self.path))
         return "/" + os.path.normpath(f"{folder}/{written}").lstrip("/")
+
+
+def _read_exec_config(extensions: yaml.Node | None) -> object:
+    for extension in map(fields, items(extensions)):
+        if text_of(extension.get("name")) == EXEC_EXTENSION:
+            return convert_to_json(extension.get("extension"))
+    return None
 
 
 def _provider(node: yaml.Node | None) -> str | None:

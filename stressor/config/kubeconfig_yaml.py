@@ -17,6 +17,7 @@ from collections.abc import Mapping
 
 import yaml
 
+from stressor import userfile
 from stressor.errors import ConfigError
 
 Fields = Mapping[str, yaml.Node]
@@ -77,20 +78,19 @@ def read_text(path: str) -> str:
     """The file's text. Raises FileNotFoundError when there is none, ConfigError when there is one
     that cannot be read."""
     try:
-        with open(path, "rb") as file:
-            return file.read().decode("utf-8-sig")
+        return userfile.decode_text(userfile.read_bytes(path))
     except FileNotFoundError:
         raise
-    except OSError as error:
-        raise ConfigError((f"{path}:1: cannot be read: {error.strerror}",)) from error
-    except UnicodeDecodeError as error:
-        raise ConfigError((f"{path}:1: is not UTF-8 text (byte {error.start})",)) from error
+    except (OSError, UnicodeDecodeError) as error:
+        raise ConfigError((userfile.describe_error(path, error),)) from error
 
 
 def first_document(path: str, text: str) -> yaml.Node | None:
     """The first document's node; None when there is none. Raises ConfigError."""
+    text = _without_tabs(text)
+    userfile.check_yaml(path, text)
     try:
-        return next(yaml.compose_all(_without_tabs(text), Loader=_GoLoader), None)
+        return next(yaml.compose_all(text, Loader=_GoLoader), None)
     except yaml.YAMLError as error:
         raise ConfigError((f"{path}:{_line(error)}: is not valid YAML",)) from error
 
@@ -167,6 +167,28 @@ def flag_of(node: yaml.Node | None) -> bool:
     if not isinstance(node, yaml.ScalarNode) or node.tag != f"{_CORE}bool":
         raise WrongNode(node, "must be true or false, without quotes")
     return node.value in _TRUE
+
+
+def convert_to_json(node: yaml.Node | None) -> object:
+    """Any value, with the types that it has in kubectl's JSON."""
+    if node is None or is_null(node):
+        return None
+    if isinstance(node, yaml.MappingNode):
+        return {key: convert_to_json(value) for key, value in fields(node).items()}
+    if isinstance(node, yaml.SequenceNode):
+        return [convert_to_json(item) for item in node.value]
+    if node.tag == f"{_CORE}bool":
+        return flag_of(node)
+    return _convert_number(node) if node.tag in _NO_TEXT else text_of(node)
+
+
+def _convert_number(node: yaml.Node) -> float:
+    digits = node.value.replace("_", "")
+    if not digits or not _number(digits):
+        raise WrongNode(node, "must be a finite number")
+    if not _INT.fullmatch(digits):
+        return float(digits)
+    return int(digits, 8 if re.fullmatch(r"[-+]?0[0-7]+", digits) else 0)
 
 
 def bytes_of(node: yaml.Node | None) -> bytes:

@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from stressor import userfile
 from stressor.config.units import duration_s
 from stressor.config.values import plain, text
-from stressor.config.yamlfile import Document, Mistake, did_you_mean, read_yaml, refuse
+from stressor.config.yamlfile import Document, Mistake, did_you_mean, parse_yaml, refuse
 from stressor.errors import ConfigError
 from stressor.formatting import format_number
 from stressor.log import Level
@@ -235,9 +236,10 @@ def read_file(file: ConfigFile, env: Mapping[str, str]) -> dict[str, Given]:
         return {}
     if not file.trusted:
         _refuse_writable(path)
-    if _blank(path):
+    text = userfile.load_text(path)
+    if _blank(text):
         return {}
-    document = read_yaml(path)
+    document = parse_yaml(str(path), text)
     given: dict[str, Given] = {}
     mistakes = list(_take(document, file, env, given))
     refuse(str(path), (*document.mistakes, *mistakes))
@@ -254,12 +256,8 @@ def _refuse_writable(path: Path) -> None:
         raise ConfigError((f"{path}: {flaw}",))
 
 
-def _blank(path: Path) -> bool:
-    try:
-        lines = path.read_bytes().splitlines()
-    except OSError as error:
-        raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
-    return all(not line.strip() or line.lstrip().startswith(b"#") for line in lines)
+def _blank(text: str) -> bool:
+    return all(not line.strip() or line.lstrip().startswith("#") for line in text.splitlines())
 
 
 def _take(

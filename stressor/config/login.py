@@ -4,12 +4,15 @@ Whatever kubectl would leave out is left out here: credentials towards a server 
 token where a token file stands, a key without a certificate.
 """
 
+import os
 from base64 import b64encode
 from collections.abc import Iterator
+from importlib.util import find_spec
 from typing import Any
 
+from stressor import userfile
 from stressor.config.kubeconfig import Kubeconfig
-from stressor.config.kubeconfig_file import Cluster, ExecPlugin, Impersonation, User
+from stressor.config.kubeconfig_file import EXEC_EXTENSION, Cluster, ExecPlugin, Impersonation, User
 from stressor.errors import ConfigError
 from stressor.kube.login import Login
 
@@ -27,6 +30,8 @@ def login_of(kubeconfig: Kubeconfig) -> Login:
     if user.exec is not None and user.exec.interactive_mode == "Always":
         raise ConfigError((f"{say}: interactiveMode Always: a run cannot answer: use a token",))
     sent = kubeconfig.sends_credentials
+    _check_proxy(kubeconfig.cluster)
+    _check_files(kubeconfig)
     context = {"cluster": _ONE, "user": _ONE}
     return Login(
         document={
@@ -40,6 +45,25 @@ def login_of(kubeconfig: Kubeconfig) -> Login:
     )
 
 
+def _check_proxy(cluster: Cluster) -> None:
+    if cluster.proxy_url.lower().startswith("socks") and find_spec("socks") is None:
+        problem = "proxy-url is a SOCKS proxy, and PySocks is not installed"
+        remedy = "pip install PySocks, or use an http:// proxy"
+        raise ConfigError((f"{cluster.defined_at}: cluster `{cluster.name}`: {problem}: {remedy}",))
+
+
+def _check_files(kubeconfig: Kubeconfig) -> None:
+    """The Kubernetes client reads these files itself, without a limit on size or time."""
+    user = _user(kubeconfig.user) if kubeconfig.sends_credentials else {}
+    paths = (user.get(key, "") for key in ("client-certificate", "client-key", "tokenFile"))
+    for path in (kubeconfig.cluster.ca_path, *paths):
+        try:
+            if os.path.exists(path):
+                userfile.check_regular_file(path)
+        except OSError as error:
+            raise ConfigError((userfile.describe_error(path, error),)) from error
+
+
 def _given(entries: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in entries.items() if value}
 
@@ -49,6 +73,7 @@ def _data(content: bytes) -> str:
 
 
 def _cluster(cluster: Cluster) -> dict[str, Any]:
+    extensions = [{"name": EXEC_EXTENSION, "extension": cluster.exec_config}]
     return _given(
         {
             "server": cluster.server,
@@ -57,6 +82,7 @@ def _cluster(cluster: Cluster) -> dict[str, Any]:
             "tls-server-name": cluster.tls_server_name,
             "insecure-skip-tls-verify": cluster.insecure,
             "proxy-url": cluster.proxy_url,
+            "extensions": None if cluster.exec_config is None else extensions,
         }
     )
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from stressor import wire
+from stressor import userfile, wire
 from stressor.config.guard_rules import BEAT_MAX_S, BEAT_MIN_S
 from stressor.config.node_selection import LOAD_ROLES
 from stressor.config.recover_rules import LEAST_S, MOST_S, not_allowed
@@ -233,7 +233,7 @@ def _put(path: Path, data: bytes, force: bool) -> None:
 
 def _bytes(path: Path) -> bytes:
     try:
-        return path.read_bytes()
+        return userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
 
@@ -241,8 +241,8 @@ def _bytes(path: Path) -> bytes:
 def _object(raw: bytes) -> dict[str, object] | None:
     """The JSON object in `raw`; None when it is none, says NaN, or says one name twice."""
     try:
-        value = json.loads(raw, object_pairs_hook=_once, parse_constant=_no_constant)
-    except (ValueError, RecursionError):
+        value = userfile.parse_json(raw, object_pairs_hook=_once, parse_constant=_no_constant)
+    except ValueError:
         return None
     return value if isinstance(value, dict) else None
 

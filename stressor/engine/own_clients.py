@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from stressor.remote.child import run_child
 from stressor.remote.deadline import Deadline
+from stressor.supervisor import supervise
 
 T = TypeVar("T")
 
@@ -24,7 +25,7 @@ def ask(argv: Sequence[str], parse: Callable[[str], T | None], deadline: Deadlin
     with anything but 0, did not end in time, or printed something else."""
     program = argv[0]
     try:
-        ended = run_child(argv, b"", deadline)
+        ended = run_child(supervise(argv), b"", deadline)
     except OSError as error:
         raise Silent(f"`{program}` cannot be started here: {error.strerror}") from error
     if ended.returncode is None:

@@ -10,6 +10,7 @@ a time-out of 2 s last 8 s (docs/signals.md).
 import json
 import queue
 import re
+import sys
 import threading
 from collections.abc import Iterable
 from email.utils import parsedate_to_datetime
@@ -26,6 +27,7 @@ from stressor.kube.base import Kube
 from stressor.kube.login import Login
 from stressor.kube.transport import Request, Response
 from stressor.kube.verbs import ApiKube
+from stressor.supervisor import build_prefix
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _OPENING = threading.Lock()
@@ -57,12 +59,28 @@ def _client(login: Login) -> Any:
     open_client: Any = config.new_client_from_config_dict
     alone = _OPENING.acquire(timeout=OPENING_S)
     try:
-        return open_client(config_dict=dict(login.document), persist_config=False)
+        return open_client(config_dict=_supervise_plugin(login), persist_config=False)
     except (config.ConfigException, OSError, ValueError, TypeError, AssertionError) as error:
         raise KubeError(f"connect: {login.shown} cannot be used: {error}") from error
+    except ImportError as error:
+        remedy = "a SOCKS proxy in proxy-url or $HTTPS_PROXY needs: pip install PySocks"
+        raise KubeError(f"connect: {login.shown} cannot be used: {error}; {remedy}") from error
     finally:
         if alone:
             _OPENING.release()
+
+
+def _supervise_plugin(login: Login) -> dict[str, Any]:
+    """The kubeconfig, with a credential plugin that cannot outlive this process."""
+    document, plugin = dict(login.document), login.user.get("exec")
+    if plugin:
+        # At a terminal the plugin may have opened the user's browser, which must stay open.
+        interactive = sys.stdout is not None and sys.stdout.isatty()
+        command, *prefix = build_prefix(keep_on_success=interactive)
+        args = [*prefix, plugin["command"], *(plugin.get("args") or ())]
+        user = {**login.user, "exec": {**plugin, "command": command, "args": args}}
+        document["users"] = [{**document["users"][0], "user": user}]
+    return document
 
 
 class PoolTransport:

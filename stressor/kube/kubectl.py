@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from stressor.errors import KubeError
+from stressor.supervisor import supervise
 
 SLACK_S = 30.0
 """Beyond kubectl's own time-out, which does not cover its login and its first requests."""
@@ -42,7 +43,7 @@ class Kubectl:
         what = f"kubectl {words[0]} {node}"
         try:
             child = subprocess.Popen(
-                (self.program, f"--context={self.context}", *words, "--", node),
+                supervise((self.program, f"--context={self.context}", *words, "--", node)),
                 env={**os.environ, "KUBECONFIG": os.pathsep.join(self.kubeconfigs)},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,

@@ -11,9 +11,11 @@ from typing import Any
 
 import yaml
 
+from stressor import userfile
 from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM, Kubelet, NodeConfig
 from stressor.core.node_fixes import Origin
+from stressor.errors import ConfigError
 from stressor.framing import Facts, script_argv, whole
 from stressor.probes.etcd_flags import of_words
 from stressor.probes.host_scripts import shipped
@@ -166,7 +168,10 @@ def _settings(
 
 def _document(path: str, text: str | None) -> Settings:
     try:
+        userfile.check_yaml(path, text or "")
         found = None if text is None else yaml.safe_load(text)
+    except ConfigError as error:
+        raise ValueError(str(error)) from error
     except (yaml.YAMLError, RecursionError) as error:
         raise ValueError(f"{path} is no YAML") from error
     if not isinstance(found, dict):

@@ -7,6 +7,7 @@ Every wait in here is bounded by the deadline, apart from those that paramiko le
 import contextlib
 import errno
 import logging
+import os
 import socket
 import threading
 from collections.abc import Mapping, Sequence
@@ -14,6 +15,7 @@ from collections.abc import Mapping, Sequence
 import paramiko
 from cryptography.exceptions import UnsupportedAlgorithm
 
+from stressor import userfile
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
 from stressor.remote.deadline import Deadline
@@ -181,6 +183,7 @@ def load_keys(route: Route) -> Keys:
 def _load_key(hop: Route) -> paramiko.PKey:
     assert hop.key_path is not None
     try:
+        userfile.check_regular_file(os.path.expanduser(hop.key_path))
         return paramiko.PKey.from_path(hop.key_path)
     except (paramiko.PasswordRequiredException, TypeError) as error:  # TypeError: cryptography
         detail = f"{hop.key_path} has a passphrase, and nobody is asked for one here"

@@ -17,10 +17,14 @@ import hmac
 import re
 from dataclasses import dataclass
 
+from stressor import userfile
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
 from stressor.remote.fault import Fault
 
+_MAX_BYTES = 64 * 2**20
+"""Above the usual limit: a fleet's known_hosts file is large, and an abort depends on it."""
+_PIPE_TIMEOUT_S = 1.0
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 """A SHA-256 digest in base64 without padding, as ssh-keygen(1) shows it."""
 
@@ -86,8 +90,9 @@ def trust_of(route: Route) -> Trust:
     if route.known_hosts_path is None:
         return Trust(())
     try:
-        with open(route.known_hosts_path, encoding="utf-8", errors="replace") as file:
-            return parse_known_hosts(file.read(), route.address, route.port)
+        content = userfile.read_bytes(route.known_hosts_path, _MAX_BYTES, timeout_s=_PIPE_TIMEOUT_S)
+        text = userfile.decode_text(content, "replace")
+        return parse_known_hosts(text, route.address, route.port)
     except OSError as error:
         detail = f"cannot read {route.known_hosts_path}: {error.strerror}"
         raise Fault(UnreachableReason.KEY_UNKNOWN, detail) from error

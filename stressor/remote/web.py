@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from stressor import userfile
 from stressor.errors import RemoteError
 from stressor.formatting import format_number
 from stressor.remote.deadline import Attempt, Deadline, Overrun
@@ -152,7 +153,7 @@ def address(url: str, login: str) -> Address:
 def read_word(path: Path, what: str) -> str:
     """The secret in a file: `what` it is. Raises ValueError, which does not show it."""
     try:
-        word = path.read_text(encoding="ascii").strip()
+        word = userfile.decode_text(userfile.read_bytes(path)).strip()
     except OSError as error:
         raise ValueError(str(error.strerror)) from None
     except ValueError:
@@ -167,6 +168,10 @@ def trust(ca_file: Path | None) -> ssl.SSLContext:
     """Who may vouch for a server: those in a file of PEM, or whom this machine trusts. Raises
     ValueError for a file that names nobody."""
     try:
-        return ssl.create_default_context(cafile=ca_file)
+        if ca_file is None:
+            return ssl.create_default_context()
+        # Never empty: that would select the system's certificate authorities.
+        pem = userfile.read_bytes(ca_file).decode("ascii", "ignore") + "\n"
+        return ssl.create_default_context(cadata=pem)
     except OSError as error:
         raise ValueError(f"no certificates in PEM: {error.strerror or error}") from error
