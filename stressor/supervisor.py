@@ -27,7 +27,6 @@ _KILL_ROUNDS = 100
 """A process of another user, or one blocked on a disk, may never die."""
 _PR_SET_CHILD_SUBREAPER = 36
 _CANNOT_START = 127
-_SIGNALLED = 128
 _HANDLED = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT)
 
 
@@ -90,17 +89,16 @@ def _run_reaper(proxy: int, max_memory_bytes: int, keep_on_success: bool, argv: 
 
 
 def _wait_for_child(child: int, parent: int) -> int:
-    """The child's exit code, as a shell reports it. Returns early when `parent` is gone."""
+    """The child's exit code, negative for a signal. Returns early when `parent` is gone."""
     while os.getppid() == parent:
         pid, status = os.waitpid(-1, os.WNOHANG)
         if pid == child:
-            code = os.waitstatus_to_exitcode(status)
-            return code if code >= 0 else _SIGNALLED - code
+            return os.waitstatus_to_exitcode(status)
         received = None if pid else signal.sigtimedwait(_HANDLED, _POLL_S)
         # The terminal sends SIGINT to the program itself.
         if received is not None and received.si_signo == signal.SIGTERM:
             os.kill(child, signal.SIGTERM)
-    return _SIGNALLED + signal.SIGKILL
+    return -signal.SIGKILL
 
 
 def _kill_descendants() -> None:
@@ -128,5 +126,18 @@ def _list_children() -> Iterator[int]:
             yield int(name)
 
 
+def _exit_like_child(code: int) -> None:
+    """Exit with the same code, or die of the same signal."""
+    if code < 0:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        if code != -signal.SIGKILL:
+            signal.signal(-code, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        os.kill(os.getpid(), -code)
+    sys.exit(code)
+
+
 if __name__ == "__main__":
-    sys.exit(_run_proxy(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3] == "1", sys.argv[4:]))
+    _exit_like_child(
+        _run_proxy(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3] == "1", sys.argv[4:])
+    )

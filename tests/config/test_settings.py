@@ -190,7 +190,7 @@ def test_a_named_project_file_takes_the_place_of_the_search(desk: Desk) -> None:
     assert (found.value, str(found.origin)) == ("named", f"{named}:1")
     assert desk.resolve({"STRESSOR_CONFIG": "/dev/null"}).given("image").value is None
     (mistake,) = desk.mistakes({"STRESSOR_CONFIG": "/nowhere.yaml"})
-    assert mistake == "/nowhere.yaml: cannot be read: No such file or directory"
+    assert mistake == "/nowhere.yaml:1: cannot be read: No such file or directory"
 
 
 def test_a_relative_xdg_folder_is_ignored(desk: Desk, tmp_path: Path) -> None:
