@@ -52,6 +52,7 @@ def find_causes(
     for member in facts:
         state = states[member.host]
         cause = _find_membership_cause(member, facts, matches) or _find_start_failure(member, state)
+        cause = cause or _find_crash_loop(member, state, facts)
         causes += [] if cause is None else [cause]
         causes += _find_expired_certificates(member, state, now_unix_s)
         causes += _find_instability(member)
@@ -182,6 +183,26 @@ def _find_start_failure(member: MemberFacts, state: MemberState) -> Cause | None
                 step = f"correct etcd's flags on {host} as its log line says, then start it"
             return Cause(kind, f"{host}: {problem}", (host,), None, step)
     return None
+
+
+def _find_crash_loop(
+    member: MemberFacts, state: MemberState, facts: Sequence[MemberFacts]
+) -> Cause | None:
+    """Report a member that its unit keeps restarting in vain.
+
+    Without a quorum k3s also exits in a loop, and stops doing so when its peers are back.
+    """
+    is_restarting = (
+        state is MemberState.DOWN
+        and member.unit_state in ("active", "activating")
+        and (member.restarts or 0) >= CRASH_LOOP_RESTARTS
+    )
+    has_quorum = any(map(symptoms.linearizable_answers, facts))
+    if not (is_restarting and has_quorum and etcd_log.find_line(member, etcd_log.FATAL)):
+        return None
+    message = f"{member.host} is in a crash loop: {member.restarts} restarts, and a fatal error"
+    step = f"fix the error in the log line of {member.host}; its unit keeps restarting it"
+    return Cause(CauseKind.CRASH_LOOP, message, (member.host,), None, step)
 
 
 def _has_free_space(member: MemberFacts) -> bool:

@@ -6,9 +6,7 @@ any one signal, is never enough. What is not known is not excluded: then the sta
 "wedged, not yet proven". Why each row reads as it does: docs/diagnosis.md.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from types import MappingProxyType
+from collections.abc import Sequence
 
 from stressor.core import symptoms as s
 from stressor.core.causes import find_causes
@@ -23,6 +21,7 @@ from stressor.core.member import (
 )
 from stressor.core.member_ids import format_member_id
 from stressor.core.membership import check_pause
+from stressor.core.next_step import add_next_steps, get_default_step
 from stressor.core.peer_paths import find_down_paths
 from stressor.core.rows import ROWS, Found, Look, describe_counters, unknown
 
@@ -46,16 +45,6 @@ SERVING = frozenset(
     }
 )
 """These count for the quorum: they replicate, whatever else is wrong with them."""
-_RESTARTABLE = WEDGED | {MemberState.DOWN, MemberState.LEFTOVER_TWIN, MemberState.WEDGED_UNPROVEN}
-_WAITING_FOR_PEERS = frozenset(
-    {MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED}
-)
-_PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN}
-"""The next step of a member in one of these states comes after that of any other."""
-_NEEDS_OWN_STEP = frozenset(
-    {MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW}
-)
-"""No cause replaces the next step of these states."""
 
 
 def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
@@ -85,43 +74,7 @@ def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
         causes,
         tuple(check_pause(facts, member.host, tuple(down_paths)) for member in facts),
     )
-    return _add_next_steps(diagnosis)
-
-
-def _add_next_steps(diagnosis: Diagnosis) -> Diagnosis:
-    """Choose the next step for each member and for the cluster, now that the causes are known."""
-    findings = tuple(
-        replace(finding, next_command=_choose_member_step(finding, diagnosis))
-        for finding in diagnosis.members
-    )
-    by_urgency = sorted(
-        findings,
-        key=lambda finding: (
-            # What a recovery can repair comes before what needs manual work.
-            finding.state in _RESTARTABLE and not diagnosis.can_restart_help(finding.host),
-            _URGENT.index(finding.state),
-        ),
-    )
-    steps = [finding.next_command for finding in by_urgency if finding.state not in _PASSIVE]
-    steps += [finding.next_command for finding in by_urgency]
-    steps += [cause.next_step for cause in diagnosis.cause_details]
-    step = _NEXT_OF_CLUSTER.get(diagnosis.cluster, next(filter(None, steps), ""))
-    return replace(diagnosis, members=findings, next_command=step)
-
-
-def _choose_member_step(finding: MemberFinding, diagnosis: Diagnosis) -> str:
-    if finding.state in _NEEDS_OWN_STEP:
-        return finding.next_command
-    blockers = diagnosis.get_restart_blockers(finding.host)
-    if not blockers and finding.state in _WAITING_FOR_PEERS:
-        can_recover = any(
-            peer.state in _RESTARTABLE and diagnosis.can_restart_help(peer.host)
-            for peer in diagnosis.members
-        )
-        faults = tuple(cause for cause in diagnosis.cause_details if cause.is_fault)
-        is_waiting = diagnosis.cluster is ClusterState.NO_QUORUM and not can_recover
-        blockers = faults if is_waiting else ()
-    return next((cause.next_step for cause in blockers if cause.next_step), finding.next_command)
+    return add_next_steps(diagnosis, facts)
 
 
 def _finding(look: Look, *, split: bool) -> MemberFinding:
@@ -132,7 +85,7 @@ def _finding(look: Look, *, split: bool) -> MemberFinding:
         found = Found(MemberState.SPLIT, (named,))
     else:
         found = next((hit for row in ROWS if (hit := row(look)) is not None), unknown(look))
-    command = found.next_command or _NEXT[found.state].format(host=look.own.host)
+    command = found.next_command or get_default_step(found.state, look.own.host)
     evidence = (*found.evidence, *describe_counters(look.own, found.state))
     return MemberFinding(look.own.host, found.state, evidence, found.signs, command, found.excluded)
 
@@ -179,64 +132,3 @@ def _cluster(
     total = len(findings) if voters is None else voters
     lost = sum(state not in SERVING and state is not MemberState.UNKNOWN for state in states)
     return ClusterState.NO_QUORUM if 2 * (total - lost) <= total and lost else ClusterState.UNKNOWN
-
-
-_NEXT: Mapping[MemberState, str] = MappingProxyType(
-    {
-        MemberState.HEALTHY: "",
-        MemberState.DOWN: "stressor recover",
-        MemberState.STARTING: "wait, and start its peers: stressor recover",
-        MemberState.BLOCKED: "stop the process that holds the db lock on {host}",
-        MemberState.PARTITIONED: "check the network between the members; no restart helps",
-        MemberState.WEDGED: "stressor recover --prove",
-        MemberState.WEDGED_STOPPED: "stressor recover",
-        MemberState.WEDGED_LOG_PIPE: "stressor recover",
-        MemberState.LATENT_LOG_PIPE: "stressor recover",
-        MemberState.WEDGED_DISK: "give {host} its storage back, then: stressor recover",
-        MemberState.WEDGED_UNPROVEN: "stressor diagnose --prove",
-        MemberState.SLOW: "take the load away: stressor abort; never restart it",
-        MemberState.NO_LEADER: "stressor recover",
-        MemberState.NOSPACE: "stressor recover",
-        MemberState.CORRUPT: "freeze changes; replace this member by hand",
-        MemberState.BAD_RAFT_LOG: "stressor recover --yes",
-        MemberState.CERTIFICATE_EXPIRED: "rotate the certificates of {host}; no restart helps",
-        MemberState.CLOCK_SKEW: "set the clock of {host} (NTP); do not restart it",
-        MemberState.SPLIT: "do nothing by machine: compare the member lists",
-        MemberState.LEFTOVER_TWIN: "stressor recover",
-        MemberState.UNSTARTED: "etcdctl member remove, by hand",
-        MemberState.UNKNOWN: "see why {host} does not tell, then: stressor diagnose",
-    }
-)
-_NEXT_OF_CLUSTER: Mapping[ClusterState, str] = MappingProxyType(
-    {
-        ClusterState.HEALTHY: "",
-        ClusterState.SPLIT: "compare the member lists; nothing may be automatic",
-        ClusterState.CORRUPT: "freeze changes; compare hashes at one revision",
-    }
-)
-_URGENT = (
-    MemberState.SPLIT,
-    MemberState.CORRUPT,
-    MemberState.CERTIFICATE_EXPIRED,
-    MemberState.CLOCK_SKEW,
-    MemberState.WEDGED_DISK,
-    MemberState.SLOW,
-    MemberState.WEDGED_STOPPED,
-    MemberState.WEDGED_LOG_PIPE,
-    MemberState.LATENT_LOG_PIPE,
-    MemberState.WEDGED,
-    MemberState.LEFTOVER_TWIN,
-    MemberState.DOWN,
-    MemberState.BLOCKED,
-    MemberState.PARTITIONED,
-    MemberState.NOSPACE,
-    MemberState.BAD_RAFT_LOG,
-    MemberState.UNSTARTED,
-    MemberState.WEDGED_UNPROVEN,
-    MemberState.STARTING,
-    MemberState.NO_LEADER,
-    MemberState.UNKNOWN,
-    MemberState.HEALTHY,
-)
-"""Whose need comes first: what a restart would walk back into, then what can be ended or started,
-then what heals with that."""

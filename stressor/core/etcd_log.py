@@ -29,7 +29,7 @@ BAD_CONFIGURATION = re.compile(
 )
 DISK_FULL = re.compile(r"no space left on device|disk quota exceeded", re.IGNORECASE)
 
-_FATAL = re.compile(r"\b(?:fatal|panic)\b| C \| ", re.IGNORECASE)
+FATAL = re.compile(r"\b(?:fatal|panic)\b| C \| ", re.IGNORECASE)
 _ERROR = re.compile(r"\b(?:error|failed|cannot|killed|denied)\b| E \| ", re.IGNORECASE)
 _SHUTDOWN = re.compile(r"received (?:\w+ )?signal", re.IGNORECASE)
 _SYSTEMD = re.compile(r"\.service: |^Failed to start ")
@@ -50,7 +50,7 @@ def find_exit_reason(member: MemberFacts) -> str | None:
     lines = _get_lines_since_ready(member)
     etcd_lines = [line for line in lines if not _SYSTEMD.search(line)]
     known = (REMOVED, WRONG_CLUSTER, DAMAGED_DATA, BAD_CONFIGURATION, DISK_FULL)
-    for pattern in (*known, _FATAL, _SHUTDOWN, _ERROR):
+    for pattern in (*known, FATAL, _SHUTDOWN, _ERROR):
         if line := _find_last(etcd_lines, pattern):
             return line
     return _find_last(lines, _ERROR) or next(reversed(member.log_tail or ()), None)

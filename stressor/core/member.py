@@ -425,6 +425,7 @@ class CauseKind(StrEnum):
     DAMAGED_DATA = "damaged_data"
     CANNOT_JOIN = "cannot_join"
     BAD_CONFIGURATION = "bad_configuration"
+    CRASH_LOOP = "crash_loop"
     PEER_PATH_DOWN = "peer_path_down"
     CERTIFICATE_EXPIRED = "certificate_expired"
     QUOTA_FULL = "quota_full"

@@ -166,9 +166,12 @@ def _down(look: Look) -> Found | None:
         return None
     known = look.own.unit is not None and look.own.unit_state is not None
     unit = f"unit {look.own.unit} is {look.own.unit_state}" if known else ""
-    reason = etcd_log.find_exit_reason(look.own)
-    history = _lines(reason and f"log: {reason}")
-    lines = ("no listener on its ports", "no etcd process", *_lines(unit), *history)
+    lines = (
+        "no listener on its ports",
+        "no etcd process",
+        *_lines(unit),
+        *_describe_exit(look.own),
+    )
     return Found(MemberState.DOWN, lines, excluded=("wedged: there is no process",))
 
 
@@ -449,7 +452,13 @@ def unknown(look: Look) -> Found:
     told = f"not known: {', '.join(missing)}" if missing else "no row of the table fits"
     unread = look.own.linearizable and not s.linearizable_answers(look.own)
     read = _unread(look.own) if unread else ""
-    return Found(MemberState.UNKNOWN, (told, *_lines(read), *_lines(look.own.problem)))
+    evidence = (told, *_lines(read), *_lines(look.own.problem))
+    return Found(MemberState.UNKNOWN, (*evidence, *_describe_exit(look.own)))
+
+
+def _describe_exit(member: MemberFacts) -> tuple[str, ...]:
+    reason = etcd_log.find_exit_reason(member) if s.runs(member) is False else None
+    return () if reason is None else (f"log: {reason}",)
 
 
 def _alarmed(own: MemberFacts, alarm: Alarm) -> bool:

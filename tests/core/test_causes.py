@@ -192,6 +192,29 @@ def test_member_that_can_be_restarted_comes_before_one_that_cannot():
     assert evaluate(*facts).next_command == "stressor recover"
 
 
+def test_manual_work_comes_first_when_the_quorum_needs_it():
+    facts = (make_down("n1"), make_down("n2", has_db=False), make_down("n3", has_db=False))
+    assert evaluate(*facts).next_command.startswith("do not just start n2")
+
+
+@pytest.mark.parametrize(
+    ("peers", "step"),
+    [
+        ((make_leaderless("n2"), make_leaderless("n3")), "check the network"),
+        ((MemberFacts("n2"), MemberFacts("n3")), "bring back n2, n3"),
+        ((), "bring back the other voters"),
+    ],
+)
+def test_recover_is_not_suggested_when_no_member_can_be_restarted(peers, step):
+    assert evaluate(make_leaderless("n1"), *peers).next_command.startswith(step)
+
+
+def test_crash_loop_is_a_fault_only_while_the_others_have_a_quorum():
+    looping = make_down("n3", log_tail=("fatal: something new",), restarts=40)
+    assert list_kinds(evaluate(member("n1"), member("n2"), looping)) == [CauseKind.CRASH_LOOP]
+    assert evaluate(make_leaderless("n1"), make_down("n2"), looping).can_restart_help("n3")
+
+
 @pytest.mark.parametrize("removed", [make_down("n3"), make_leaderless("n3")])
 def test_removal_is_found_from_the_member_list_alone(removed):
     current = [member(host, members=LIST[:2]) for host in ("n1", "n2")]

@@ -61,7 +61,7 @@ def test_history_is_compacted_once_through_a_follower() -> None:
 def test_nothing_is_done_while_a_member_is_not_healthy(ill: MemberFacts) -> None:
     found = refused(*WELL[:2], ill)
     assert found.reasons[0].startswith("n3: ")
-    assert found.next_command.startswith(("stressor", "see why n3"))
+    assert found.next_command.startswith(("stressor", "see why n3", "check the network"))
 
 
 def test_nothing_is_done_while_a_run_may_have_load() -> None:
