@@ -29,6 +29,9 @@ SCHEMA = 1
 RUNS_KEPT = 20
 DRILLS_KEPT = 1000
 LOCK_WAIT_S = 2.0
+CLOCK_SLACK_S = 3600.0
+"""A run counts as live for this long after its deadline: the most common error of a wall clock is
+the hour of a time zone."""
 _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 
 
@@ -188,7 +191,8 @@ def write(state: Path, lifeline: Lifeline) -> Path:
             _check_addresses(host.name, host.routes)
     except ValueError as error:
         raise ConfigError((f"{path}: {error}",)) from error
-    kept = replace(lifeline, runs=lifeline.runs[-RUNS_KEPT:])
+    # Drills of hosts that are gone stay: each is bound to its routes, and the host may return.
+    kept = replace(lifeline, runs=lifeline.runs[-RUNS_KEPT:], drills=lifeline.drills[-DRILLS_KEPT:])
     document = {"schema": SCHEMA, **wire.to_dict(kept), "hosts": [*map(_encode_host, kept.hosts)]}
     text = json.dumps(document, indent=1, default=_plain)
     try:
@@ -198,19 +202,11 @@ def write(state: Path, lifeline: Lifeline) -> Path:
     return path
 
 
-def refresh(state: Path, cluster: str, hosts: tuple[Host, ...], now_unix_s: float) -> Path:
-    """Write what is known of the hosts now. The runs of an existing file stay, and so do the hosts
-    of its open runs that `hosts` lacks: an abort has to reach them. Raises ConfigError when the
-    file is damaged: its runs would be lost in silence."""
+def read_or_create(state: Path, cluster: str) -> Lifeline:
+    """The cluster's file, or an empty lifeline if there is none. Raises ConfigError if the file is
+    damaged: writing a new one would silently lose its runs."""
     path = path_of(state, cluster)
-    with _locked(path):
-        known = read(path) if exists(path) else Lifeline(cluster, now_unix_s, ())
-        named = {host.name for host in hosts}
-        needed = {name for run in known.open_runs for name in run.hosts} - named
-        kept = tuple(host for host in known.hosts if host.name in needed)
-        # Drills stay, those of hosts that are not named now as well: each is bound to its access.
-        drilled = known.drills[-DRILLS_KEPT:]
-        return write(state, Lifeline(cluster, now_unix_s, (*hosts, *kept), known.runs, drilled))
+    return read(path) if exists(path) else Lifeline(cluster, 0.0, ())
 
 
 def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:
@@ -260,8 +256,8 @@ def _merged(old: DrillEntry | None, new: DrillEntry, failed: frozenset[str]) -> 
 
 @contextmanager
 def exclusive(state: Path, cluster: str) -> Iterator[Path]:
-    """The file's path, while nobody else writes it: for what is made of it and has to fit it. No
-    function here that writes may be called meanwhile. Raises ConfigError as `read`."""
+    """The file's path, while nobody else writes it: for files that must match it. Of the functions
+    here that write, only `write` may be called meanwhile. Raises ConfigError as `read`."""
     path = path_of(state, cluster)
     with _locked(path):
         yield path

@@ -46,7 +46,7 @@ def list_markers_of_tests(invariant):
 
 
 def test_architecture_lists_the_invariants_and_their_tests_exist():
-    assert {f"I{number}" for number in range(1, 11)} <= set(INVARIANTS)
+    assert {f"I{number}" for number in range(1, 12)} <= set(INVARIANTS)
     assert set().union(*INVARIANTS.values()) - set(index_tests()) == set()
 
 

@@ -12,10 +12,11 @@ from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
-from stressor.remote.fault import Fault
+from stressor.remote.fault import Fault, hops
 from stressor.remote.trust import fingerprints, pinned
 
 _KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
+_MAX_KEY_BYTES = 64 * 1024
 _CONSOLE = "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub     at its console"
 
 
@@ -55,17 +56,35 @@ def hosts_of(asked: Asked, env: Mapping[str, str]) -> tuple[Host, ...]:
 
 
 def require_usable_keys(asked: Asked, hosts: tuple[Host, ...]) -> None:
-    """Raise ConfigError, with the ready command, for a private key that no login can use: a try at
-    each host until the budget ends would find out nothing else."""
-    # Here and not above: `abort --help` does not pay for paramiko.
-    from stressor.remote.paramiko_dial import load_keys
+    """Raise ConfigError, with the command to type, for a private key that neither paramiko nor
+    OpenSSH can use. Any other key is tried: OpenSSH reads formats that paramiko does not."""
+    paths = (hop.key_path for host in hosts for hop in hops(host.routes[0]) if hop.key_path)
+    for path in dict.fromkeys(paths):
+        problem = _find_key_problem(path)
+        if problem is None:
+            continue
+        if path == asked.jump_key:
+            retry = _command(replace(asked, jump_key=None), "--jump-key", "KEY")
+        else:
+            retry = _command(replace(asked, key=None), "--key", "KEY")
+        raise ConfigError((problem, retry))
 
-    for host in hosts:
-        try:
-            load_keys(host.routes[0])
-        except Fault as fault:
-            without = replace(asked, key=None)
-            raise ConfigError((fault.detail, _command(without, "--key", "KEY"))) from fault
+
+def _find_key_problem(path: str) -> str | None:
+    # Here and not above: `abort --help` does not pay for the preflight checks.
+    from stressor.checks.key_life import kind_of
+
+    try:
+        with open(path, "rb") as file:
+            text = file.read(_MAX_KEY_BYTES).decode("utf-8", "replace")
+    except OSError as error:
+        return f"cannot use the key {path}: {error.strerror}"
+    if "PRIVATE KEY-----" not in text:
+        return f"cannot use the key {path}: it is not a private key in OpenSSH or PEM format"
+    kind = kind_of(text)
+    if kind is not None and kind.locked:
+        return f"{path} has a passphrase, and stressor never prompts for one"
+    return None
 
 
 def _own_key(home: Path | None) -> str | None:

@@ -16,16 +16,19 @@ from typing import Any
 
 import click
 
+from stressor.checks.stored_routes import check_stored_routes
 from stressor.cli import drill_text, wiring_ssh
 from stressor.cli.drill_lifeline import lifeline
 from stressor.cli.holder import holder
 from stressor.cli.inventories import open_inventory
+from stressor.cli.lifeline_update import refuse_outdated_routes, update_lifeline
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
 from stressor.config.settings import settings
+from stressor.core.stored_hosts import KeepReason
 from stressor.engine import drill_fence, fence
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort_script import export_script, publish, refresh_script, script_path
+from stressor.engine.abort_script import export_script, script_path
 from stressor.engine.clock import BootClock
 from stressor.engine.drill import Drill
 from stressor.engine.drill_backstops import Backstops
@@ -33,6 +36,7 @@ from stressor.engine.drill_crew import Crew
 from stressor.engine.drill_dates import entries, failed
 from stressor.engine.drill_routes import RouteDrill
 from stressor.engine.drill_trial import Rehearsal, Trial
+from stressor.engine.lifeline_update import publish
 from stressor.engine.lock import refuse_held_hosts
 from stressor.engine.sleeper import SLEEP_S, Sleeper
 from stressor.errors import ConfigError, ExitCode
@@ -136,10 +140,11 @@ def _rehearse(asked: Asked) -> None:
     chosen = settings(os.environ, inventory_flag=asked.inventory)
     site = open_inventory(chosen.inventory_path)
     hosts, state = _hosts(site, asked.names), chosen.state_dir
-    path = publish(state, site.cluster, site.hosts, time.time())
+    path = publish(state, site.cluster, site.hosts, time.time()).path
     refuse_protected(site.cluster, site.hosts)
     refuse_held_hosts(hosts, connect)
     preload()
+    _store_routes(state, site, hosts)
     results, crew = Results(asked.output), Crew()
     with _terminated():
         try:
@@ -149,11 +154,18 @@ def _rehearse(asked: Asked) -> None:
             sys.exit(int(_code_of(how)))
     found = entries(hosts, results.trials, results.rehearsals, time.time())
     record_drills(state, site.cluster, found, failed(results.rehearsals))
-    refresh_script(state, site.cluster)
     if asked.export_sh is not None:
         written = export_script(read(path), asked.export_sh)
         click.echo("\n".join(row("WRITTEN", str(written))), err=True)
     _end(site, hosts, results)
+
+
+def _store_routes(state: Path, site: Inventory, drilled: Sequence[Host]) -> None:
+    """Store changed routes, so that the script is drilled with them. A route that does not work is
+    left to the drill to report. Raises Refused if an open run holds other routes."""
+    kept = update_lifeline(state, site).kept
+    held = {h.name: KeepReason.OPEN_RUN for h in drilled if kept.get(h.name) is KeepReason.OPEN_RUN}
+    refuse_outdated_routes(check_stored_routes(held, ()))
 
 
 def _drill(

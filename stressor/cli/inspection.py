@@ -14,6 +14,7 @@ from functools import partial
 
 from stressor.checks import (
     CHECKS,
+    api_credentials,
     baseline,
     blast_radius,
     cluster,
@@ -27,6 +28,7 @@ from stressor.checks import (
     login,
     memory_room,
     node_config,
+    pin,
     probe_pace,
     routes,
     snapshot,
@@ -35,11 +37,13 @@ from stressor.checks import (
 from stressor.checks.base import Finding, Level, by_host, unknown
 from stressor.cli import cluster_asks, demand, hosted
 from stressor.cli.cluster_asks import ClusterAsks
-from stressor.cli.clusters import login_for, open_cluster
+from stressor.cli.clusters import kubeconfig_for, login_for, open_cluster
 from stressor.cli.isolation import ask, possible_load, storage_load
+from stressor.cli.lifeline_update import list_findings, update_lifeline
 from stressor.cli.planning import soaks, storage_kinds
 from stressor.cli.readers import scrape_of
 from stressor.cli.setups import Notebook
+from stressor.config.credentials import credential_ends
 from stressor.core.node_config import Kubelet
 from stressor.core.placement import touches_storage
 from stressor.core.quorum import etcd_hosts
@@ -87,6 +91,7 @@ OF_CLUSTER = (
     etcd_room.NAME,
     hosted.NAME,
     cluster.API,
+    api_credentials.NAME,
     *cluster_asks.NAMES,
 )
 NAMES = (*OF_HOSTS, *OF_CLUSTER)
@@ -100,7 +105,8 @@ Ask = Callable[[], tuple[Finding, ...]]
 class Inspection:
     """What is inspected. Without a plan, only what holds for every load is asked. `only`: the names
     of the checks; empty for all. `slow_fsync_s`: an fsync above it is slow. `lifeline` is the file
-    as it is now. `notebook` is told what is heard of how the cluster is set up."""
+    as it is now. `notebook` is told what is heard of how the cluster is set up.
+    `updates_lifeline`: afterwards, changed routes that work are stored in the lifeline file."""
 
     inventory: Inventory
     lifeline: Lifeline
@@ -109,6 +115,7 @@ class Inspection:
     suite: Suite | None = None
     plan: Plan | None = None
     notebook: Notebook | None = None
+    updates_lifeline: bool = False
 
     @property
     def note(self) -> Note | None:
@@ -159,7 +166,19 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
         for host, findings in inspector.inspect(inspection.inventory.hosts):
             on_hosts += findings
             yield host.name, findings
-        yield "", (*_answers(asked), *_snapshot(inspection, on_hosts))
+        on_cluster = (*_answers(asked), *_snapshot(inspection, on_hosts))
+        if inspection.updates_lifeline and not _is_other_cluster(on_cluster):
+            update = update_lifeline(
+                state_dir(os.environ), inspection.inventory, inspector.failed_logins
+            )
+            on_cluster = (*on_cluster, *list_findings(update))
+        yield "", on_cluster
+
+
+def _is_other_cluster(findings: Iterable[Finding]) -> bool:
+    """Whether the inventory leads to another cluster of the same name. Its routes may work, and
+    must still not replace the stored ones."""
+    return any(f.check == pin.NAME and f.level is Level.FAIL and not f.unknown for f in findings)
 
 
 def _select_host_checks(inspection: Inspection) -> frozenset[str]:
@@ -197,6 +216,7 @@ ACCEPTABLE = (
     etcd_room.NAME,
     journal_room.NAME,
     probe_pace.NAME,
+    api_credentials.NAME,
 )
 """Checks whose failure somebody may accept with a written reason: neither the abort nor a guard
 stands on them. Everything else is a way to lose control of load."""
@@ -248,7 +268,27 @@ def _asks(inspection: Inspection) -> Mapping[str, Ask]:
         etcd_room.NAME: lambda: _room(hosts, inspection.note),
         hosted.NAME: lambda: hosted.findings(inspection.plan, hosts),
         cluster.API: lambda: cluster.judge_endpoints(_endpoints(hosts)),
+        api_credentials.NAME: lambda: _check_api_credentials(inspection),
     }
+
+
+def _check_api_credentials(inspection: Inspection) -> tuple[Finding, ...]:
+    try:
+        kubeconfig = kubeconfig_for(inspection.inventory)
+    except ConfigError as error:
+        remedy = "check stressor_kubeconfig and stressor_context"
+        return (unknown(api_credentials.NAME, "", Level.WARN, str(error), remedy),)
+    ends = credential_ends(kubeconfig)
+    is_final = len(ends) == 1 and not kubeconfig.user.token_path
+    run_s = 0.0 if inspection.plan is None else inspection.plan.deadline_s
+    findings = tuple(
+        api_credentials.check_expiry(
+            end.kind, end.at_s, now_unix_s=time.time(), run_s=run_s, is_final=is_final
+        )
+        for end in ends
+    )
+    skipped = Finding(api_credentials.NAME, "", Level.SKIP, "the kubeconfig sends no credential")
+    return findings or (skipped,)
 
 
 def _routes(inspection: Inspection) -> tuple[Finding, ...]:

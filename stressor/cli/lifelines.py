@@ -11,11 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.errors import ConfigError
-from stressor.lifeline import Lifeline, RunEntry, known_clusters, path_of, read
-
-CLOCK_SLACK_S = 3600.0
-"""A run counts as live for so long after its deadline: the commonest wrong step of a wall clock is
-the hour of a time zone."""
+from stressor.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry, known_clusters, path_of, read
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ from stressor.cli.clusters import kubeconfig_for
 from stressor.cli.holder import holder
 from stressor.cli.identity import refuse_stranger
 from stressor.cli.inventories import open_inventory
+from stressor.cli.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cli.night_run import warn
 from stressor.cli.protection import refuse_protected
 from stressor.cli.psi_cluster import pinned
@@ -28,7 +29,6 @@ from stressor.cli.wiring_ssh import whence, who
 from stressor.config.settings import settings
 from stressor.core import events as ev
 from stressor.core.reboots import Boot, Loader
-from stressor.engine.abort_script import publish
 from stressor.engine.clock import BootClock
 from stressor.engine.control import socket_path
 from stressor.engine.control_server import Control
@@ -196,6 +196,7 @@ def _begun(ground: Ground) -> Iterator[Maintenance]:
     path = ground.state / "maintenance" / name / _JOURNAL
     inventory, stops = ground.inventory, queue.SimpleQueue[ev.Event]()
     preload()
+    refuse_outdated_routes(list_findings(update_lifeline(ground.state, inventory)))
     with ExitStack() as stack:
         journal = JournalWriter(path, _header(name, ground, clock), clock=clock.now_s, aside=True)
         stack.callback(journal.close, _CLOSE_S)
@@ -205,7 +206,6 @@ def _begun(ground: Ground) -> Iterator[Maintenance]:
         stack.callback(control.close, _CLOSE_S)
         course = RealCourse(clock, stops, journal, lambda line: warn("\n".join(folded(line, 22))))
         stack.enter_context(_signals(course))
-        publish(ground.state, inventory.cluster, inventory.hosts, clock.unix_s())
         warn(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
         loader, limit_s = Loader(ground.aim.platform), ground.aim.timeout_s
         plane = inventory.with_role(Role.CONTROL_PLANE)

@@ -18,9 +18,10 @@ from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import Asked, open_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.settings import settings
-from stressor.engine.abort_script import by_hand, publish
+from stressor.engine.abort_script import by_hand
+from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError
-from stressor.lifeline import read, state_dir
+from stressor.lifeline import state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.report import preflight as shown
 from stressor.report.quorum import rule
@@ -64,10 +65,13 @@ def preflight(
     hosts = site.hosts
     for text in site.notes:
         click.echo(f"NOTE  {text}", err=True)
-    # From here on `stressor abort` works for this cluster, whatever preflight finds.
-    path = publish(state_dir(os.environ), hosts.cluster, hosts.hosts, time.time())
+    # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes
+    # are replaced only after the checks.
+    lifeline = publish(state_dir(os.environ), hosts.cluster, hosts.hosts, time.time()).lifeline
     slow_s = slow_fsync_s(site.election_timeout_s)
-    inspection = Inspection(hosts, read(path), slow_s, frozenset(only), site.suite, site.plan)
+    inspection = Inspection(
+        hosts, lifeline, slow_s, frozenset(only), site.suite, site.plan, updates_lifeline=True
+    )
     began_s = time.monotonic()
     findings: list[Finding] = []
     for name, found in inspect(inspection):

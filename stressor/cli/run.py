@@ -40,12 +40,12 @@ from stressor.core import placement
 from stressor.core.effects import Finish
 from stressor.core.needs import Continued
 from stressor.engine import openstack
-from stressor.engine.abort_script import publish
+from stressor.engine.lifeline_update import publish
 from stressor.engine.lock import refuse_held_hosts
 from stressor.errors import Refused
 from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.client import connect as connect_kube
-from stressor.lifeline import journal_path, path_of, permission_warning, read, state_dir
+from stressor.lifeline import journal_path, path_of, permission_warning, state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.remote.connect import connect_any as connect
 from stressor.report.ending import ending
@@ -155,13 +155,15 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
         _say(f"NOTE  {text}")
     hosts, suite = source.inventory, source.suite
     # From here on `stressor abort` works from here too, also against somebody else's run.
-    path = publish(state, hosts.cluster, hosts.hosts, time.time())
+    lifeline = publish(state, hosts.cluster, hosts.hosts, time.time()).lifeline
     refuse_protected(hosts.cluster, hosts.hosts)
     refuse_held_hosts(hosts.hosts, connect)
     slow_s = slow_fsync_s(source.election_timeout_s)
     checks = frozenset(NAMES) - ASKED_BY_RUN
     notebook = Notebook()
-    inspection = Inspection(hosts, read(path), slow_s, checks, suite, source.plan, notebook)
+    inspection = Inspection(
+        hosts, lifeline, slow_s, checks, suite, source.plan, notebook, updates_lifeline=True
+    )
     kept = refuse_unfit(inspection, reasons, _say)
     storage = _storage(suite, hosts, options.accept_unknown_storage)
     kubeconfig = kubeconfig_for(hosts)

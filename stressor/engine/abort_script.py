@@ -16,8 +16,9 @@ from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.guard.script import kill_argv
-from stressor.lifeline import Lifeline, exclusive, path_of, read, refresh
+from stressor.lifeline import Lifeline, path_of
 from stressor.model import Host, Route, Transport
+from stressor.remote.base import UnreachableReason
 from stressor.remote.command import elevated
 from stressor.remote.fault import Fault, hops, require_literals
 from stressor.remote.openssh_config import known_hosts_text, open_config_text
@@ -32,19 +33,30 @@ def script_path(state: Path, cluster: str) -> Path:
     return path_of(state, cluster).with_name(f"abort-{cluster}.sh")
 
 
-def publish(state: Path, cluster: str, hosts: tuple[Host, ...], now_unix_s: float) -> Path:
-    """Write what is known of the cluster's hosts: the lifeline file, and the script beside it.
-    The lifeline file's path. Raises ConfigError as `lifeline.refresh`, and for a full disk."""
-    path = refresh(state, cluster, hosts, now_unix_s)
-    refresh_script(state, cluster)
-    return path
+def list_hosts_with_changed_keys(state: Path, lifeline: Lifeline) -> tuple[Host, ...]:
+    """The hosts that the existing script can log in to with other host keys than their known_hosts
+    files now have. The script embeds the keys, so rewriting it would change these routes."""
+    try:
+        script = script_path(state, lifeline.cluster).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ()  # A missing or unreadable script has no route to lose.
+    return tuple(
+        host
+        for host in lifeline.hosts
+        if host.transport is not Transport.LOCAL
+        and any(_has_changed_keys(route, script) for route in host.routes)
+    )
 
 
-def refresh_script(state: Path, cluster: str) -> Path:
-    """Write the script anew from the lifeline file, under that file's lock: of two that write at
-    the same moment, none leaves a script that is older than the file. Raises as `publish`."""
-    with exclusive(state, cluster) as path:
-        return write_script(state, read(path))
+def _has_changed_keys(route: Route, script: str) -> bool:
+    try:
+        config = shlex.quote(open_config_text(hops(route)).rstrip())
+    except Fault:
+        return False  # No script has ever had this route.
+    try:
+        return config in script and _format_route(route) not in script
+    except Fault:
+        return config in script
 
 
 def export_script(lifeline: Lifeline, path: Path) -> Path:
@@ -155,15 +167,20 @@ def _jump(hop: Route) -> str:
 
 def _way(number: int, route: Route, prefix: str) -> str:
     try:
-        chain = hops(route)
-        require_literals(hop.address for hop in chain)
-        trusts = tuple(required_trust(hop) for hop in chain)
-        if not all(trust.keys for trust in trusts):
-            return _impossible(number, "only a fingerprint of its host key is known")
-        config, known = open_config_text(chain), known_hosts_text(trusts)
+        return f"way {number} {_format_route(route)} {prefix}"
     except Fault as fault:
         return _impossible(number, fault.detail)
-    return f"way {number} {shlex.quote(config.rstrip())} {shlex.quote(known.rstrip())} {prefix}"
+
+
+def _format_route(route: Route) -> str:
+    """The route's ssh_config and known_hosts as two shell words. Raises Fault if it has neither."""
+    chain = hops(route)
+    require_literals(hop.address for hop in chain)
+    trusts = tuple(required_trust(hop) for hop in chain)
+    if not all(trust.keys for trust in trusts):
+        raise Fault(UnreachableReason.KEY_UNKNOWN, "only a fingerprint of its host key is known")
+    config, known = open_config_text(chain), known_hosts_text(trusts)
+    return f"{shlex.quote(config.rstrip())} {shlex.quote(known.rstrip())}"
 
 
 def _impossible(number: int, why: str) -> str:

@@ -25,6 +25,7 @@ from stressor.checks.base import (
 )
 from stressor.checks.blast_radius import Own
 from stressor.checks.routes import Door, judge_caught, standing_at
+from stressor.core.stored_hosts import SshLogin, list_logins
 from stressor.engine.abort import KILL_DEADLINE_S
 from stressor.engine.doors import Doors, Knock
 from stressor.engine.keys import locked
@@ -120,7 +121,8 @@ class Inspector:
     for all. `own` is this machine, to be told from the hosts (None: it is not asked), and
     `disposable` says that it may be one of them. `unix_s` is the wall clock, to which the hosts'
     clocks are compared; `now_s` measures spans. `limits` are what guards are to hold hosts to, and
-    `more` are checks of hosts that CHECKS has not."""
+    `more` are checks of hosts that CHECKS has not. `failed_logins` collects the routes that did
+    not work."""
 
     connect: Connect
     only: frozenset[str] = frozenset()
@@ -132,6 +134,7 @@ class Inspector:
     unix_s: Clock = time.time
     now_s: Clock = time.monotonic
     turns: Turns = field(default_factory=lambda: Turns(WORKING, PATIENCE_S))
+    failed_logins: set[SshLogin] = field(default_factory=set, init=False)
     _kernels: dict[Host, str] = field(default_factory=dict, init=False)
     _doors: Doors = field(init=False)
 
@@ -187,6 +190,8 @@ class Inspector:
         for route in range(len(host.routes)):
             known = any(visit.reached for visit in visits)
             visits.append(self._visit(host, route, budget, _nothing if known else Asking.scripts))
+        tried = zip(list_logins(host), visits, strict=True)
+        self.failed_logins.update(attempt for attempt, visit in tried if not visit.reached)
         found = [one for visit in visits for one in login.judge_login(visit.trial)]
         if host.transport is Transport.LOCAL:
             found = [Finding(login.NAME, host.name, Level.SKIP, "this machine: no login")]

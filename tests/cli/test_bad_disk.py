@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort_script import export_script, publish
+from stressor.engine.abort_script import export_script
+from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
 from stressor.journal import JournalWriter, read
@@ -100,7 +101,7 @@ def test_half_a_script_is_not_left(disk: Path) -> None:
 def test_the_lifeline_file_and_its_script_stay_as_they_were(
     disk: Path, fault: Callable[[Path], int]
 ) -> None:
-    folder = publish(disk, "c", HOSTS, 1.0).parent
+    folder = publish(disk, "c", HOSTS, 1.0).path.parent
     before = {path: path.read_bytes() for path in folder.iterdir()}
     why = os.strerror(fault(disk))
     with pytest.raises(ConfigError, match=f"c.json: cannot be written: {why}"):

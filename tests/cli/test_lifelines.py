@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
-from stressor.cli.lifelines import CLOCK_SLACK_S, choose, may_live
+from stressor.cli.lifelines import choose, may_live
 from stressor.cli.runs import entry_of
 from stressor.errors import ConfigError
-from stressor.lifeline import Lifeline, RunEntry
+from stressor.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry
 from stressor.model import Host, Route
 from tests.cli.child import run
 

@@ -8,7 +8,7 @@ import pytest
 
 from stressor.cli.manual import commands
 from stressor.config.inventory import load_inventory
-from stressor.lifeline import refresh
+from stressor.engine.lifeline_update import publish
 from stressor.main import main, stressor
 from tests.cli.child import run
 
@@ -49,7 +49,7 @@ def protected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         plain.replace("vars: {", "vars: {protected: true, ")
     )
     (tmp_path / "phases.yaml").write_text(PHASES)
-    refresh(tmp_path, "c", load_inventory(path).hosts, 0.0)
+    publish(tmp_path, "c", load_inventory(path).hosts, 0.0)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     monkeypatch.setenv("STRESSOR_INVENTORY", str(path))

@@ -18,7 +18,7 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.config.inventory import load_inventory
-from stressor.engine.abort_script import publish
+from stressor.engine.lifeline_update import publish
 from stressor.engine.profile_folder import root_of, store
 from stressor.lifeline import RunEntry, journal_path, record_run
 from stressor.main import VERBS

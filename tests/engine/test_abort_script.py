@@ -16,7 +16,8 @@ import pytest
 
 from stressor import lifeline
 from stressor.engine.abort import judge
-from stressor.engine.abort_script import by_hand, publish, script_path, script_text
+from stressor.engine.abort_script import by_hand, script_path, script_text
+from stressor.engine.lifeline_update import publish
 from stressor.lifeline import Lifeline
 from stressor.model import Host, HostState, Route, Transport
 from stressor.remote.base import Completed
@@ -272,7 +273,7 @@ def test_data_never_becomes_shell(tmp_path: Path) -> None:
 
 
 def test_it_is_written_beside_the_lifeline_file_for_its_owner_alone(tmp_path: Path) -> None:
-    path = publish(tmp_path, "lab", (PLAIN,), 1.0)
+    path = publish(tmp_path, "lab", (PLAIN,), 1.0).path
     script = script_path(tmp_path, "lab")
     assert script.parent == path.parent
     assert stat.S_IMODE(script.stat().st_mode) == 0o700

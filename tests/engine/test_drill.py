@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from stressor.engine.abort import ColdKiller
-from stressor.engine.abort_script import publish, script_path
+from stressor.engine.abort_script import script_path
 from stressor.engine.clock import BootClock
 from stressor.engine.drill import Drill
 from stressor.engine.drill_script import script_lines, script_proof
 from stressor.engine.drill_trial import Kill, Trial, Way, judge
+from stressor.engine.lifeline_update import publish
 from stressor.engine.sleeper import Place, Sleeper
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.remote.base import Completed, Outcome, Remote

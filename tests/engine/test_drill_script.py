@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort_script import export_script, publish, refresh_script
+from stressor.engine.abort_script import export_script
+from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError
 from stressor.lifeline import exclusive, read
 from stressor.model import Host, Route
@@ -20,11 +21,11 @@ def test_who_writes_the_script_holds_the_lock_of_the_file_that_it_is_made_from(
     """A drill that ends while another one publishes must not put an older script in its place."""
     publish(tmp_path, "lab", (PLAIN,), 1.0)
     with exclusive(tmp_path, "lab"), pytest.raises(ConfigError, match="another process holds"):
-        refresh_script(tmp_path, "lab")
+        publish(tmp_path, "lab", (PLAIN,), 2.0)
 
 
 def test_the_script_can_be_exported_to_a_file_or_into_a_folder(tmp_path: Path) -> None:
-    path = publish(tmp_path, "lab", (PLAIN,), 1.0)
+    path = publish(tmp_path, "lab", (PLAIN,), 1.0).path
     beside = path.with_name("abort-lab.sh").read_bytes()
     for target in (tmp_path / "mine.sh", tmp_path):
         written = export_script(read(path), target)

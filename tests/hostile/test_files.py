@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli import queried_file
-from stressor.engine.abort_script import publish
+from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalWriter
 from tests.report.journals import HEADER

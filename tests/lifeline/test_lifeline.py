@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
+from stressor.core.stored_hosts import list_logins
+from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError
 from stressor.lifeline import DrillEntry, Lifeline, ProvenWay, RunEntry
 from stressor.model import Host, Role, Route, Transport
@@ -97,7 +99,7 @@ def test_who_may_change_the_file_is_judged_by_owner_and_mode(tmp_path: Path) -> 
 
 
 def test_runs_are_recorded_replaced_closed_and_bounded(tmp_path: Path) -> None:
-    path = lifeline.refresh(tmp_path, "lab", FULL.hosts, 1.0)
+    path = publish(tmp_path, "lab", FULL.hosts, 1.0).path
     for n in range(25):
         lifeline.record_run(tmp_path, "lab", replace(LIVE, run=f"r{n}"))
     lifeline.record_run(tmp_path, "lab", replace(LIVE, run="r24", namespace="again"))
@@ -111,7 +113,7 @@ def test_runs_are_recorded_replaced_closed_and_bounded(tmp_path: Path) -> None:
 
 def test_a_new_preflight_keeps_the_runs(tmp_path: Path) -> None:
     lifeline.write(tmp_path, FULL)
-    path = lifeline.refresh(tmp_path, "lab", FULL.hosts[:1], 2e9)
+    path = publish(tmp_path, "lab", FULL.hosts[:1], 2e9, list_logins(FULL_HOST)).path
     assert lifeline.read(path) == Lifeline("lab", 2e9, FULL.hosts[:1], FULL.runs, (DRILL,))
 
 
@@ -139,7 +141,7 @@ def test_damage_is_told_with_the_way_out(tmp_path: Path, old: str, new: str) -> 
         lifeline.read(path)
     assert len(told.value.mistakes) == 1
     with pytest.raises(ConfigError, match="damaged"):
-        lifeline.refresh(tmp_path, "lab", FULL.hosts, 1.0)
+        publish(tmp_path, "lab", FULL.hosts, 1.0)
 
 
 def test_times_of_a_run_that_is_over_keep_no_abort_from_its_work(tmp_path: Path) -> None:
@@ -198,20 +200,20 @@ def test_a_run_has_its_folder() -> None:
 def test_hosts_of_an_open_run_outlive_a_plan_without_them(tmp_path: Path) -> None:
     lifeline.write(tmp_path, FULL)
     other = Host("node9", (Route("10.0.0.9"),))
-    path = lifeline.refresh(tmp_path, "lab", (other,), 2e9)
+    path = publish(tmp_path, "lab", (other,), 2e9, list_logins(other)).path
     assert [host.name for host in lifeline.read(path).hosts] == ["node9", "node1"]
 
 
 def test_drills_outlive_whatever_is_written_later(tmp_path: Path) -> None:
     plain = Host("plain", (Route("10.0.0.2"),))
-    path = lifeline.refresh(tmp_path, "lab", (FULL_HOST, plain), 1.0)
+    path = publish(tmp_path, "lab", (FULL_HOST, plain), 1.0).path
     other = replace(DRILL, host="plain")
     lifeline.record_drills(tmp_path, "lab", (DRILL, other))
     lifeline.record_run(tmp_path, "lab", LIVE)
     again = replace(DRILL, at_unix_s=2e9)
     lifeline.record_drills(tmp_path, "lab", (again,))
     assert set(lifeline.read(path).drills) == {again, other}
-    lifeline.refresh(tmp_path, "lab", (plain,), 3.0)
+    publish(tmp_path, "lab", (plain,), 3.0)
     assert set(lifeline.read(path).drills) == {again, other}
 
 

@@ -24,7 +24,7 @@ from bench.abort.processes import cpu_s, down, on_its_own_machine
 from bench.abort.trees import planted, population
 from stressor.checks.journal_room import journal_bytes
 from stressor.cli.planning import make_plan
-from stressor.engine.abort_script import publish
+from stressor.engine.lifeline_update import publish
 from stressor.journal import Journal, read
 from stressor.lifeline import journal_path
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport

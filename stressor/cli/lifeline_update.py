@@ -1,0 +1,37 @@
+"""Updates the lifeline file for the commands that are about to rely on it."""
+
+import time
+from collections.abc import Collection
+from pathlib import Path
+
+from stressor.checks.base import Finding, Level
+from stressor.checks.stored_routes import check_stored_routes
+from stressor.cli.wiring_ssh import cold_killer
+from stressor.core.stored_hosts import SshLogin
+from stressor.engine.lifeline_update import LifelineUpdate, verify_and_publish
+from stressor.errors import Refused
+from stressor.model import Inventory
+from stressor.report.preflight import finding_lines
+
+
+def update_lifeline(
+    state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()
+) -> LifelineUpdate:
+    """Store the inventory's routes as far as they work. `failed`: logins that have just failed."""
+    verify = cold_killer().rehearse
+    return verify_and_publish(
+        state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed
+    )
+
+
+def list_findings(update: LifelineUpdate) -> tuple[Finding, ...]:
+    """What the update left as it was, as preflight findings."""
+    return check_stored_routes(update.kept, update.script_blockers)
+
+
+def refuse_outdated_routes(findings: Collection[Finding]) -> None:
+    """Raise Refused if an abort would use other routes than the inventory's (I1)."""
+    lines = [line for f in findings if f.level is Level.FAIL for line in finding_lines(f)]
+    if lines:
+        head = "REFUSED: the lifeline file lacks the inventory's routes. Nothing was started."
+        raise Refused("\n".join((head, *lines)))

@@ -1,0 +1,100 @@
+"""Updates the lifeline file and the abort script from an inventory.
+
+A route in either file is replaced only after the new one has led to root (I11). The rules are in
+`core.stored_hosts`.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from stressor.core.stored_hosts import (
+    KeepReason,
+    RunHosts,
+    SshLogin,
+    list_logins,
+    list_logins_to_verify,
+    merge_hosts,
+)
+from stressor.engine.abort_script import list_hosts_with_changed_keys, write_script
+from stressor.lifeline import CLOCK_SLACK_S, Lifeline, exclusive, read_or_create, write
+from stressor.model import Host
+
+MAX_PARALLEL_LOGINS = 32
+
+VerifyLogin = Callable[[Host], str | None]
+"""Logs in to a host as an abort would. Returns None if that leads to root, else the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class LifelineUpdate:
+    """The lifeline file as written. `kept`: the hosts whose stored routes are not the inventory's.
+    `script_blockers`: the hosts whose unverified host keys kept the script from being rewritten."""
+
+    path: Path
+    lifeline: Lifeline
+    kept: Mapping[str, KeepReason]
+    script_blockers: tuple[str, ...] = ()
+
+
+def publish(
+    state: Path,
+    cluster: str,
+    hosts: Sequence[Host],
+    now_unix_s: float,
+    working: Collection[SshLogin] = (),
+) -> LifelineUpdate:
+    """Write both files without any login. New hosts are added; a stored route is replaced only by
+    one in `working`. Raises ConfigError if the lifeline file is damaged or cannot be written."""
+    with exclusive(state, cluster):
+        stored = read_or_create(state, cluster)
+        merged = merge_hosts(stored.hosts, hosts, _list_run_hosts(stored, now_unix_s), working)
+        lifeline = replace(stored, written_unix_s=now_unix_s, hosts=merged.hosts)
+        path = write(state, lifeline)
+        routes = {host.name: host.routes for host in merged.hosts}
+        blockers = tuple(
+            host.name
+            for host in list_hosts_with_changed_keys(state, stored)
+            if routes.get(host.name) == host.routes
+            and not any(login in working for login in list_logins(host))
+        )
+        if not blockers:
+            write_script(state, lifeline)
+    return LifelineUpdate(path, lifeline, merged.kept, blockers)
+
+
+def verify_and_publish(
+    state: Path,
+    cluster: str,
+    hosts: Sequence[Host],
+    now_unix_s: float,
+    verify: VerifyLogin,
+    *,
+    failed: Collection[SshLogin] = (),
+) -> LifelineUpdate:
+    """Try the routes that would change, then `publish`. The file is not locked during the logins.
+
+    The logins in `failed` are not tried again: OpenSSH 9.8 and later block an address after a few
+    refused logins (PerSourcePenalties), and that would block an abort too.
+    """
+    stored = read_or_create(state, cluster)
+    changed = list_logins_to_verify(stored.hosts, hosts, _list_run_hosts(stored, now_unix_s))
+    rekeyed_hosts = list_hosts_with_changed_keys(state, stored)
+    rekeyed = (login for host in rekeyed_hosts for login in list_logins(host))
+    logins = [login for login in dict.fromkeys((*changed, *rekeyed)) if login not in failed]
+    with ThreadPoolExecutor(MAX_PARALLEL_LOGINS, thread_name_prefix="verify-route") as pool:
+        errors = list(pool.map(verify, map(_build_single_route_host, logins)))
+    working = {login for login, error in zip(logins, errors, strict=True) if error is None}
+    return publish(state, cluster, hosts, now_unix_s, working)
+
+
+def _build_single_route_host(login: SshLogin) -> Host:
+    return Host(login.route.address, (login.route,), become=login.become, transport=login.transport)
+
+
+def _list_run_hosts(lifeline: Lifeline, now_unix_s: float) -> RunHosts:
+    runs = lifeline.open_runs
+    active = (run for run in runs if now_unix_s < run.deadline_unix_s + CLOCK_SLACK_S)
+    active_hosts = frozenset(name for run in active for name in run.hosts)
+    return RunHosts(active_hosts, frozenset(n for run in runs for n in run.hosts) - active_hosts)
