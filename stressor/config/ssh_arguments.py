@@ -97,6 +97,6 @@ def _parse_destination(destination: str) -> Jump:
     if match is None:
         raise ValueError("its jump host is not USER@HOST:PORT")
     # %r is the user of the target host, which is also the default of a jump.
-    user = None if match[1] == "%r" else match[1]
-    jump = {"address": match[2] or match[3], "user": user, "port": match[4] and int(match[4])}
+    login = None if match[1] == "%r" else match[1]
+    jump = {"address": match[2] or match[3], "user": login, "port": match[4] and int(match[4])}
     return {key: value for key, value in jump.items() if value is not None}
