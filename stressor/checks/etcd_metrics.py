@@ -33,7 +33,7 @@ def evaluate_host(
 ) -> Finding:
     """Return the finding for one host. `processes` is None if they could not be listed."""
     if is_watched(host):
-        return Finding(NAME, host.name, Level.PASS, f"gates read {host.etcd_metrics_url}")
+        return Finding(NAME, host.name, Level.PASS, f"metrics URL {host.etcd_metrics_url}")
     if not is_discovery_needed(host):
         return Finding(NAME, host.name, Level.SKIP, "not a control-plane, etcd or bystander host")
     gap = find_coverage_gap(host, inventory)

@@ -84,7 +84,7 @@ def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
     """
     mistakes: list[Mistake] = []
     found: list[tuple[int, Described]] = []
-    for number, line in enumerate(text.split("\n"), start=1):
+    for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
         if max(len(found), len(mistakes)) > MAX_HOSTS or len(line) > _LINE_LENGTH:
             limits = f"{MAX_HOSTS:,} hosts, and {_LINE_LENGTH:,} characters in a line"
             refuse(shown, (Mistake(number, f"the list exceeds a limit: {limits}"),))

@@ -122,3 +122,9 @@ def test_a_certificate_authority_is_reported_and_not_trusted(tmp_path):
     assert "has a @cert-authority line for cp1, but host certificates are not supported" in notes
     with pytest.raises(Fault, match="@cert-authority"):
         required_trust(Route("192.0.2.11", known_hosts_path=str(known_hosts)))
+
+
+@pytest.mark.parametrize("newline", ["\r", "\r\n"])
+def test_a_host_list_may_have_any_line_ending(tmp_path, newline):
+    text = f"cp1 192.0.2.11 group=control_plane{newline}w1 192.0.2.21 group=workers{newline}"
+    assert [host.name for host in draft(tmp_path, text, "hosts")[0].hosts] == ["cp1", "w1"]

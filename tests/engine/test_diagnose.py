@@ -3,9 +3,12 @@
 import json
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberState, Sign, Try
 from stressor.engine.diagnose import Diagnoser
@@ -134,6 +137,17 @@ def test_three_healthy_members_over_their_second_route() -> None:
     assert found.cluster is ClusterState.HEALTHY
     assert {one.hashes[0].hash for one in facts} == {1084519789}
     assert {one.clock_offset_s for one in facts} == {0.0}
+
+
+@pytest.mark.parametrize(
+    "url",
+    ["https://127.0.0.1:9978/metrics", "http://[::1]:2381/metrics", "http://127.0.0.1:99999/x"],
+)
+def test_a_metrics_url_that_the_gates_cannot_read_does_not_break_the_diagnosis(url):
+    member = machine(1)
+    member = replace(member, host=replace(member.host, etcd_metrics_url=url))
+    diagnosis, _ = asked(member, machine(2), machine(3))
+    assert [finding.state for finding in diagnosis.members] == [MemberState.HEALTHY] * 3
 
 
 def progress(serve: Serve) -> Serve:
