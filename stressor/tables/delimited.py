@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from stressor.tables.model import Problem, Row, Table, TableError, count_required
+from stressor.tables.model import Problem, Row, Table, TableError, check_row_count, count_required
 
 DELIMITERS = {",": "commas", ";": "semicolons", "\t": "tabs"}
 MAX_TITLE_LINES = 100
@@ -22,6 +22,7 @@ class _Header(NamedTuple):
 
 def parse_delimited(text: str, required: Sequence[Sequence[str]]) -> Table:
     """Parse the rows below the header. Raises TableError if there is no header."""
+    check_row_count(text.count("\n"))
     lines = [f"{line}\n" for line in text.split("\n")]
     start, delimiter = _find_header(lines, required)
     problems: list[Problem] = []
@@ -63,11 +64,7 @@ def _find_header(lines: Sequence[str], required: Sequence[Sequence[str]]) -> _He
     scores: dict[_Header, tuple[int, bool, int]] = {}
     for index, line in enumerate(lines[: MAX_TITLE_LINES + 1]):
         for delimiter in DELIMITERS:
-            try:
-                cells = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
-            except csv.Error as error:
-                raise TableError(index + 1, f"cannot be read as CSV: {error}") from error
-            names = [name.strip() for name in cells if name.strip()]
+            names = _split_line(line, delimiter)
             if names:
                 count = count_required(names, required)
                 has_no_data = not any(re.fullmatch(r"\d[\d\s:./,TZ+-]*", name) for name in names)
@@ -83,6 +80,15 @@ def _find_header(lines: Sequence[str], required: Sequence[Sequence[str]]) -> _He
             "commas, semicolons or tabs between the columns",
         )
     return best
+
+
+def _split_line(line: str, delimiter: str) -> list[str]:
+    try:
+        cells = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
+    except csv.Error:
+        # With the wrong delimiter, a long line is one cell above the csv module's size limit.
+        cells = [line]
+    return [cell.strip() for cell in cells if cell.strip()]
 
 
 def _read_records(

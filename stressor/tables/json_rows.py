@@ -3,8 +3,19 @@
 import json
 import re
 from collections.abc import Iterator, Mapping
+from itertools import islice
 
-from stressor.tables.model import Cell, Problem, Row, Table, TableError, normalize_name, quote
+from stressor.tables.model import (
+    MAX_ROWS,
+    Cell,
+    Problem,
+    Row,
+    Table,
+    TableError,
+    check_row_count,
+    normalize_name,
+    quote,
+)
 from stressor.userfile import MAX_DEPTH
 from stressor.userfile import parse_json as check_depth
 
@@ -16,9 +27,10 @@ _SEPARATOR = re.compile(r"[\s,]*")
 def parse_json(text: str) -> Table:
     """Parse a sequence of JSON objects or arrays of objects. Raises TableError."""
     problems: list[Problem] = []
-    items = list(_read_items(text, problems))
+    items = list(islice(_read_items(text, problems), MAX_ROWS + 1))
     if len(items) == 1:
         items = _unwrap(items[0])
+    check_row_count(len(items))
     spellings: dict[str, str] = {}
     metrics: set[str] = set()
     rows: list[Row] = []

@@ -4,8 +4,11 @@ import re
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import NamedTuple
 
+MAX_ROWS = 2_000_000
+"""A row takes about 1 KiB of memory, however short it is in the file."""
 MAX_QUOTED_LENGTH = 40
 
 
@@ -77,11 +80,18 @@ class Table:
         return [Cell(row.line, row.cells.get(column)) for row in self.rows]
 
 
+def check_row_count(count: int) -> None:
+    """Raise TableError if a table has too many rows."""
+    if count > MAX_ROWS:
+        raise TableError(0, f"has more rows than the limit of {MAX_ROWS:,}. Remove old rows")
+
+
 def normalize_text(text: str) -> str:
     """Compose accents, which macOS stores as separate characters, so that equal names match."""
     return unicodedata.normalize("NFC", text)
 
 
+@lru_cache(maxsize=1024)
 def normalize_name(name: str) -> str:
     """Return the same key for `build_url`, `buildUrl` and `Build URL`."""
     return re.sub(r"[\s_@#-]+", "", name).casefold()

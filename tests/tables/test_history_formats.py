@@ -6,6 +6,7 @@ import pytest
 
 from stressor.cli.nights_file import HistoryFile, parse_history
 from stressor.core.changepoint import Rules
+from stressor.errors import ConfigError
 
 RUNS = [(16, 1201.9, 25.63), (17, 1584.3, 25.5), (18, 1590.0, 24.87)]
 LONG = [
@@ -81,6 +82,17 @@ def test_wide_form_separates_metrics_from_labels() -> None:
     )
     assert list(result.history.metrics) == ["etcd_commit", "pid", "unmeasured"]
     assert result.label_columns == ("commit", "ocpVersion", "Build ID", "cluster")
+
+
+def test_header_may_be_longer_than_the_limit_for_one_cell() -> None:
+    names = [f"{index}{'x' * 1000}" for index in range(140)]
+    result = parse(f"time,{','.join(names)}\n2026-03-17{',1' * len(names)}")
+    assert list(result.history.metrics) == names
+
+
+def test_too_many_rows_are_refused_before_they_are_parsed() -> None:
+    with pytest.raises(ConfigError, match="more rows than the limit of 2,000,000"):
+        parse(HEADER + "1,a,1\n" * 2_000_000)
 
 
 def test_time_beside_date_can_be_a_metric() -> None:
