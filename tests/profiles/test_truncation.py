@@ -6,7 +6,7 @@ from stressor.report.profiles import Difference, Named, diff_text, difference
 from tests.profiles.made import raw
 
 
-def build_profile(removed: range = range(0), new_work: int = 0) -> Profile:
+def build_profile(removed=(), new_work=0) -> Profile:
     """A server whose requests pass 70 filters, without those in `removed`."""
     calls = ("serve", *(f"filter{index}" for index in range(70) if index not in removed))
     stacks = {(*calls, "encode"): 600, ("gc", "scan"): 400}
@@ -26,8 +26,8 @@ def test_callers_that_come_into_view_are_not_slower() -> None:
     assert "stacks are truncated at 64 calls" in diff_text(result, None)
 
 
-def test_callers_that_come_into_view_at_the_edge_are_not_slower() -> None:
-    assert compare(build_profile(), build_profile(range(6, 10))).verdict != "slower"
+def test_outermost_recorded_call_may_be_the_removed_one() -> None:
+    assert compare(build_profile(), build_profile([7, 40, 41, 42])).verdict == "unknown"
 
 
 def test_stack_that_is_no_longer_truncated_is_not_slower() -> None:
