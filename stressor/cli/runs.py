@@ -41,6 +41,9 @@ def _by_path(given: Path) -> Path:
     path = given.absolute()
     try:
         path = path / "journal.jsonl" if path.is_dir() else path
+        # `<(zcat journal.gz)` is a pipe with a writer; a named pipe would block, a device not end.
+        if path.is_char_device() or (path.is_fifo() and not path.is_symlink()):
+            raise ConfigError((f"{path}: is not a regular file: name a journal or its folder",))
         path.open("rb").close()
     except PermissionError as error:
         why = "only its owner and root may read it: sudo, or their `stressor watch --serve`"

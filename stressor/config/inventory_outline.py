@@ -5,6 +5,7 @@ are expanded. It also has the assignments that Ansible would apply to no host. S
 left to the reader that follows.
 """
 
+import gc
 import math
 import re
 import string
@@ -92,11 +93,17 @@ def outline_inventory(path: Path, folders: tuple[Path, ...]) -> Outline:
 
 def compose_yaml(text: str) -> yaml.Node | None:
     """The node tree of text that passed `check_yaml`; None if it is empty or not YAML."""
+    # Garbage collection would take two thirds of the time for a large file, and free nothing.
+    was_enabled = gc.isenabled()
+    gc.disable()
     try:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         root: yaml.Node | None = yaml.compose(text, Loader=loader)
     except yaml.YAMLError:
         return None
+    finally:
+        if was_enabled:
+            gc.enable()
     return root
 
 

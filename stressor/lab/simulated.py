@@ -22,6 +22,7 @@ from stressor.journal import Header, JournalWriter, Record, read
 from stressor.model import Plan
 from stressor.report.lines import row
 from stressor.report.page.render import render
+from stressor.supervisor import supervise
 from stressor.testing.incident import NEIGHBOUR, incident
 from stressor.testing.recorded import records
 
@@ -42,7 +43,9 @@ def show(state: Path) -> None:
     journal = JournalWriter(
         path, header(sim.plan, clock.unix_s(), clock.anchor_s), clock=clock.now_s
     )
-    with subprocess.Popen((sys.executable, "-m", "stressor", "watch", str(path))) as watch:
+    with subprocess.Popen(
+        supervise((sys.executable, "-m", "stressor", "watch", str(path)))
+    ) as watch:
         try:
             _play(records(sim), journal, clock)
             if watch.wait(PATIENCE_S) != 0:
