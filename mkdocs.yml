@@ -53,6 +53,7 @@ nav:
       - phase-file.md
       - inventory.md
       - configuration.md
+      - file-limits.md
       - signals.md
       - journal.md
       - guard-protocol.md

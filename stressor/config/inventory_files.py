@@ -1,5 +1,6 @@
 """Finding and reading the files of an inventory, group_vars and host_vars included, with limits."""
 
+import codecs
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -27,6 +28,7 @@ class InventoryFile:
     path: Path
     text: str
     vars_folder: Path | None = None
+    has_byte_order_mark: bool = False
 
     @property
     def owner(self) -> str:
@@ -50,7 +52,8 @@ def read_inventory_files(path: Path, folders: tuple[Path, ...]) -> Iterator[Inve
         if total_bytes > MAX_TOTAL_BYTES:
             limit = f"{MAX_TOTAL_BYTES >> 20} MiB"
             raise ConfigError((f"{path}: its files are larger than {limit} together, at {file}",))
-        yield InventoryFile(file, userfile.decode_text(content, "replace"), vars_folder)
+        has_mark = content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        yield InventoryFile(file, userfile.decode_text(content, "replace"), vars_folder, has_mark)
 
 
 def read_regular_file(path: Path) -> bytes:

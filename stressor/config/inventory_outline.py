@@ -19,7 +19,12 @@ import yaml
 
 from stressor import userfile
 from stressor.config.ansible import Group, Groups
-from stressor.config.inventory_files import OTHER_SUFFIXES, InventoryFile, read_inventory_files
+from stressor.config.inventory_files import (
+    OTHER_SUFFIXES,
+    YAML_SUFFIXES,
+    InventoryFile,
+    read_inventory_files,
+)
 from stressor.errors import ConfigError
 
 MAX_HOSTS = 10_000
@@ -150,6 +155,9 @@ def _outline_file(
             _outline_yaml_group(outline, file, key.value, body)
     elif file.path.suffix == ".toml":
         _outline_toml(outline, file)
+    elif file.has_byte_order_mark and file.path.suffix not in YAML_SUFFIXES:
+        problem = "has a byte order mark, which Ansible cannot read in an INI inventory"
+        raise ConfigError((f"{file.path}:1: {problem}: save it as UTF-8 without one",))
     else:
         _outline_ini(outline, file, "ungrouped", "hosts")
 

@@ -18,6 +18,7 @@ from collections.abc import Mapping
 import yaml
 
 from stressor import userfile
+from stressor.config.yamlfile import suggest_syntax_fix
 from stressor.errors import ConfigError
 
 Fields = Mapping[str, yaml.Node]
@@ -92,7 +93,8 @@ def first_document(path: str, text: str) -> yaml.Node | None:
     try:
         return next(yaml.compose_all(text, Loader=_GoLoader), None)
     except yaml.YAMLError as error:
-        raise ConfigError((f"{path}:{_line(error)}: is not valid YAML",)) from error
+        hint = suggest_syntax_fix(text, _line(error))
+        raise ConfigError((f"{path}:{_line(error)}: is not valid YAML{hint}",)) from error
 
 
 def _line(error: yaml.YAMLError) -> int:

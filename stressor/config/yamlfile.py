@@ -144,11 +144,24 @@ def _line(mark: object) -> int:
     return line + 1 if isinstance(line, int) else 1
 
 
+def suggest_syntax_fix(text: str, line: int) -> str:
+    """A hint for a syntax error that is hard to see, or nothing. It quotes no content."""
+    lines = text.splitlines()[max(0, line - 2) : line]
+    for number, content in reversed(list(enumerate(lines, start=max(1, line - 1)))):
+        if content.startswith("```"):
+            return f" (line {number} is a Markdown code fence: remove it)"
+        if "\xa0" in content:
+            return f" (line {number} has a no-break space: replace it with a space)"
+        if content.lstrip(" ").startswith("\t"):
+            return f" (line {number} is indented with a tab: use spaces)"
+    return ""
+
+
 def _syntax_mistake(path: str, text: str, error: yaml.YAMLError) -> str:
     if isinstance(error, yaml.MarkedYAMLError):
         line = _line(error.problem_mark or error.context_mark)
         what = error.problem or error.context or "cannot be parsed"
-        return f"{path}:{line}: not valid YAML: {what}"
+        return f"{path}:{line}: not valid YAML: {what}{suggest_syntax_fix(text, line)}"
     position = getattr(error, "position", 0)
     line = text.count("\n", 0, position if isinstance(position, int) else 0) + 1
     return f"{path}:{line}: not valid YAML: {getattr(error, 'reason', 'cannot be parsed')}"

@@ -143,6 +143,30 @@ def test_comment_that_ansible_drops_is_accepted(tmp_path):
     assert inventory.hosts[0].routes[0].user == "CORP\\ops team"
 
 
+def test_ini_inventory_with_a_byte_order_mark_is_refused_by_name(tmp_path):
+    with pytest.raises(ConfigError, match=r"inv\.ini:1: has a byte order mark"):
+        load(tmp_path, {"inv.ini": "\ufeff" + INI % ""})
+
+
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ("```yaml\nall:\n```", "line 1 is a Markdown code fence"),
+        ("all:\n  a:\xa0b\n  c: d\n", "line 2 has a no-break space"),
+        ("all:\n\tvars:\n", "line 2 is indented with a tab"),
+    ],
+)
+def test_syntax_error_names_a_cause_that_is_hard_to_see(tmp_path, text, hint):
+    with pytest.raises(ConfigError, match=hint):
+        load(tmp_path, {"inv.yaml": text})
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_host_list_keeps_every_host_with_any_line_ending(end):
+    text = end.join(("n1 192.0.2.1", "# workers", "n2 192.0.2.2"))
+    assert [host.origin for host in parse_hosts("f", text)] == ["f:1", "f:3"]
+
+
 @pytest.mark.parametrize("name", ["=1+1", "+n1", "-n1", "@n1"])
 def test_host_name_that_is_a_formula_is_refused(tmp_path, name):
     with pytest.raises(ConfigError, match=r"inv.yaml:6: host name .* read as a formula"):
