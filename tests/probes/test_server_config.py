@@ -1,4 +1,4 @@
-"""Settings of RKE2 and k3s, read from files by the real script, and the facts that follow."""
+"""Member facts that depend on the distribution: RKE2 and k3s settings, certificate paths."""
 
 import json
 import shutil
@@ -7,9 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.core.member import ClientFiles, Executable
 from stressor.probes import site
 from stressor.probes.host_scripts import site_argv
 from stressor.probes.member_facts import Answers, facts
+from stressor.probes.processes import Look, Seen
 
 RANCHER = "config.yaml.d/50-rancher.yaml"
 SECRET = "K10secret"
@@ -71,3 +73,10 @@ def test_the_api_port_is_read_by_every_shell(tmp_path, shell):
 def test_a_stopped_k3s_with_its_own_data_directory_is_recognised():
     host = site.Site(units={"k3s.service": site.Unit("k3s.service", "failed")})
     assert facts("n1", Answers("/opt/kdata/server/db/etcd", site=host)).unit == "k3s.service"
+
+
+def test_client_files_keep_the_root_of_the_etcd_process():
+    process = Executable(812, "/usr/bin/etcd", 1, argv=("etcd", "--data-dir=/var/lib/etcd"))
+    look = Look(None, 0.0, None, None, (), (), (Seen(process),), sees_all=True)
+    answers = Answers("/var/lib/etcd", look=look, client_files=ClientFiles("/ca", "/crt", "/key"))
+    assert facts("n1", answers).client_files.root == "/proc/812/root"
