@@ -39,7 +39,8 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
         "and not all(map(scan.is_after, survivors))",
         "and False",
     ),
-    "any answer is a proof": ("state", " or self.proofs[h].state not in PROVEN", ""),
+    "any answer is a proof": ("state", " and self.proofs[host].state in PROVEN", ""),
+    "an unmarked pod's host is clean": ("state", "h in self.unseen_load or ", ""),
     "late pods are not waited for": ("stopping", "at_s >= state.arrivals_until_s", "True"),
     "no cold kill": ("stopping", "if _needs_cold(state, h, at_s)", "if False"),
     "guards quit without proof": (

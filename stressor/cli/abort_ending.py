@@ -169,6 +169,10 @@ def meaning(proof: HostProof, outcome: Outcome) -> Iterator[str]:
         case HostState.SURVIVORS:
             yield from (survived(one) for one in proof.survivors[:_SHOWN])
             yield from _stuck(proof, stops, outcome.now_unix_s)
+        case HostState.UNVERIFIED if "unseen-load" in proof.detail:
+            yield "a pod may run there that no scan finds: check with"
+            yield "crictl pods, then rm /run/stressor/RUN/unverified"
+            yield from _waiting(stops, outcome.now_unix_s)
         case HostState.UNVERIFIED:
             yield "it answered, and did not prove it: load may live there"
             yield from _waiting(stops, outcome.now_unix_s)

@@ -215,7 +215,8 @@ def _effect_line(effect: fx.Effect) -> str | None:
         case fx.StopLoad():
             return f"ABORT  {effect.reason}: {effect.detail}"
         case fx.ColdKill():
-            return f"abort  {effect.host}: no proof yet, going in by a new connection"
+            why = effect.unseen_load or "no proof yet, going in by a new connection"
+            return f"abort  {effect.host}: {why}"
         case fx.SkipPhase():
             return f"SKIP   phase {effect.phase}: {effect.why}"
         case _:

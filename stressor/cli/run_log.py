@@ -55,7 +55,7 @@ def say_event(log: Log, event: ev.Event) -> None:
         case ev.CleanupDone():
             say = log.info if event.ok else log.warning
             say("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
-        case ev.Tick() | ev.GuardAcknowledged():
+        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked():
             pass
 
 

@@ -97,12 +97,18 @@ class StopLoad:
     breach: Breach | None = None
 
 
-@wire.names("host", tag="ColdKill")
+@wire.names("host unseen_load? pod_uids? unverified_s?", tag="ColdKill")
 @dataclass(frozen=True, slots=True)
 class ColdKill:
-    """Kill on one host through a new connection: its guard has not acknowledged, or no proof."""
+    """Kill on one host through a new connection: its guard has not acknowledged, or no proof.
+
+    `unseen_load` is why no scan of this host counts as proof in this run; empty if scans count. The
+    host also kills the pods with `pod_uids`, and answers UNVERIFIED for the next `unverified_s`."""
 
     host: str
+    unseen_load: str = ""
+    pod_uids: tuple[str, ...] = ()
+    unverified_s: float = 0.0
 
 
 @wire.names("suspend_only", tag="CleanUp")

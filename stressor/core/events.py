@@ -2,6 +2,7 @@
 the run's anchor); the journal stores events as they are, so a run can be decided again later."""
 
 from dataclasses import dataclass
+from enum import StrEnum
 
 from stressor import wire
 from stressor.model import HostProof, LoadResult, Sample, StopReason
@@ -121,6 +122,29 @@ class PodsPending:
     pods: tuple[PendingPod, ...]
 
 
+class PodFinding(StrEnum):
+    """Whether a guard can find a node's pods. INVISIBLE: they have a mark, but run where the guard
+    has not seen them. NO_POD: the Job had none while load could still start."""
+
+    MARKED = "marked"
+    UNMARKED = "unmarked"
+    INVISIBLE = "invisible"
+    NO_POD = "no_pod"
+
+
+@wire.names("at_s step node finding pod_uids detail", tag="PodsChecked")
+@dataclass(frozen=True, slots=True)
+class PodsChecked:
+    """The stored pods of a node were compared with the request. Replaces the previous finding."""
+
+    at_s: float
+    step: int
+    node: str
+    finding: PodFinding
+    pod_uids: tuple[str, ...] = ()
+    detail: str = ""
+
+
 @wire.names("at_s host processes commands", tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
@@ -197,6 +221,7 @@ Event = (
     | LoadCreated
     | StartDropped
     | PodsPending
+    | PodsChecked
     | LoadSeen
     | LoadFinished
     | LeaderMoved

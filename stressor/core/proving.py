@@ -12,6 +12,7 @@ from stressor.core.needs import pass_over
 from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage
 from stressor.core.stopping import PROOF_AFTER_S, Decision, stop
+from stressor.core.unseen import describe_unseen_load, find_unseen_load
 from stressor.core.verdict import merge
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
 
@@ -72,6 +73,8 @@ def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
     state = state.noting(proof, at_s)
     if state.unproven(state.plan.guarded):
         return state, ()
+    if loads := find_unseen_load(state):
+        return stop(state, at_s, StopReason.LEFTOVERS, describe_unseen_load(loads))
     return cool(state, at_s)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
-from stressor.core import api_load, leadership, pod_start, proving, stopping
+from stressor.core import api_load, leadership, pod_start, proving, stopping, unseen
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.needs import give_up
@@ -65,6 +65,7 @@ def step(state: RunState, event: ev.Event) -> Decision:
     """What changes and what is to be done when `event` arrives. Total: no event raises."""
     if state.stage is Stage.ENDED:
         return state, ()
+    state = unseen.record_evidence(state, event)
     if state.stage in STOPPED:
         return stopping.step(state, event)
     return _running(state, event)
@@ -82,8 +83,8 @@ def _running(state: RunState, event: ev.Event) -> Decision:
             return _acknowledged(state, event.host, event.at_s), ()
         case ev.LoadCreated() | ev.StartDropped() | ev.LoadSeen() | ev.LoadFinished():
             return _load(state, event)
-        case ev.PodsPending():
-            return pod_start.handle_pending_pods(state, event)
+        case ev.PodsPending() | ev.PodsChecked():
+            return _handle_pods(state, event)
         case ev.LeaderMoved():
             return _led(state, event)
         case ev.HostProven():
@@ -261,11 +262,20 @@ def _not_led(state: RunState, at_s: float, why: str) -> Decision:
 def _start(state: RunState, at_s: float) -> Decision:
     state = replace(state.entering(Stage.STARTING, at_s), started=True, seen=frozenset())
     state = replace(state, finished=(), proofs={}, load_since_s=at_s, looked_s=None)
-    state = replace(state, pending_pods=(), blocked_since_s={})
+    state = replace(unseen.expect_pods(state), pending_pods=(), blocked_since_s={})
     # Requests come from here: none arrives at a host behind anybody's back.
     until_s = None if api_load.is_api(state.step) else at_s + stopping.START_BY_S
     state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
     return state.watching(state.step.gates, at_s), (fx.StartLoad(state.step, at_s),)
+
+
+def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked) -> Decision:
+    if isinstance(event, ev.PodsPending):
+        return pod_start.handle_pending_pods(state, event)
+    if loads := unseen.find_unmarked_load(state):
+        why = unseen.describe_unseen_load(loads)
+        return stopping.stop(state, event.at_s, StopReason.START_FAILED, why)
+    return state, ()
 
 
 def _supervise(state: RunState, at_s: float) -> Decision:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from stressor.core.events import PendingPod
+from stressor.core.events import PendingPod, PodsChecked
 from stressor.core.leadership import Lead
 from stressor.core.proof_order import ScanTime, has_survivors
 from stressor.core.thresholds import Watch, watches
@@ -52,6 +52,15 @@ class Stop:
 
 
 @dataclass(frozen=True, slots=True)
+class UnseenLoad:
+    """Load that a scan for marks may miss. `is_findable`: a scan for `pod_uids` does find it."""
+
+    reason: str
+    pod_uids: tuple[str, ...] = ()
+    is_findable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class RunState:
     """Everything that the decider knows.
 
@@ -68,6 +77,8 @@ class RunState:
     the last clean-up of the API side has ended. `survivor_scans`: by host, the scans that found
     survivors since its last clean proof. `pending_pods` is the API's last report on pods of the
     current step that have not started; `blocked_since_s` is when each node was first blocked.
+    `unseen` are the nodes that may have a pod of this step which no scan or kill has found, and
+    `pod_checks` is what the API showed of them. Hosts in `unseen_load` stay unproven in this run.
     """
 
     plan: Plan
@@ -91,6 +102,9 @@ class RunState:
     pods: int = 1
     pending_pods: tuple[PendingPod, ...] = ()
     blocked_since_s: Mapping[str, float] = field(default_factory=dict)
+    unseen: frozenset[str] = frozenset()
+    pod_checks: Mapping[str, PodsChecked] = field(default_factory=dict)
+    unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
     granted: int = 0
     kill_acked: frozenset[str] = frozenset()
     cold_s: Mapping[str, float] = field(default_factory=dict)
@@ -154,4 +168,7 @@ class RunState:
 
     def unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
         """Those of `hosts` without proof that their load is dead (I5)."""
-        return tuple(h for h in hosts if h not in self.proofs or self.proofs[h].state not in PROVEN)
+        return tuple(h for h in hosts if h in self.unseen_load or not self._has_clean_scan(h))
+
+    def _has_clean_scan(self, host: str) -> bool:
+        return host in self.proofs and self.proofs[host].state in PROVEN

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
+from stressor.core import unseen
 from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage, Stop
 from stressor.core.verdict import exit_code, merge, refusal_code, stop_code
@@ -34,6 +35,8 @@ BUDGET_S = 30.0
 START_BY_S = 62.0
 """A start is void 2 s after its order, and the entry point refuses to start load 60 s after the
 creation of its Job (design.md): until then, a host that is clean may still receive load."""
+POD_CHECK_S = 6.0
+"""After START_BY_S, for the API to show that a Job had no pod: one poll and two requests of 2 s."""
 CLEANING_LIMIT_S = 40.0
 """The clean-up child has its own, shorter budget; this only bounds a child that cannot be ended."""
 
@@ -106,8 +109,21 @@ def step(state: RunState, event: ev.Event) -> Decision:
             state = replace(state, cleaned=True)
         case _:
             pass
+    state, kills = _flag_unseen_load(state, event.at_s)
     state, effects = _onward(state, event)
-    return state, (*again, *effects)
+    return state, (*again, *kills, *effects)
+
+
+def _flag_unseen_load(state: RunState, at_s: float) -> Decision:
+    """Give up the proof of hosts whose scans may miss a pod, and inform them by a cold kill. An
+    unmarked pod counts at once, the others when no evidence is to be expected any more."""
+    is_final = state.arrivals_until_s is None and at_s - state.stage_since_s > POD_CHECK_S
+    loads = (unseen.find_unseen_load if is_final else unseen.find_unmarked_load)(state)
+    changed = {host: load for host, load in loads.items() if state.unseen_load.get(host) != load}
+    if not changed:
+        return state, ()
+    state = replace(state, unseen_load={**state.unseen_load, **changed})
+    return _go_cold(state, tuple(changed), at_s)
 
 
 def finish(state: RunState, at_s: float) -> Decision:
@@ -180,16 +196,30 @@ def _press(state: RunState, at_s: float) -> Decision:
     if state.arrivals_until_s is not None:
         if at_s >= state.arrivals_until_s:
             return _prove_again(state, at_s)
-    elif not state.unproven(state.plan.guarded) or at_s - state.stage_since_s > BUDGET_S:
+    elif _is_proven(state) or at_s - state.stage_since_s > BUDGET_S:
         return _clean(state, at_s)
     hosts = tuple(h for h in state.unproven(state.plan.guarded) if _needs_cold(state, h, at_s))
     return _go_cold(state, hosts, at_s)
 
 
+def _is_proven(state: RunState) -> bool:
+    return not state.unproven(state.plan.guarded) and not unseen.find_unseen_load(state)
+
+
 def _go_cold(state: RunState, hosts: tuple[str, ...], at_s: float) -> Decision:
     cold_s = {**state.cold_s, **dict.fromkeys(hosts, at_s)}
     state = replace(state, cold_s=cold_s, cold_open=state.cold_open.union(hosts))
-    return state, tuple(fx.ColdKill(h) for h in hosts)
+    return state, tuple(_build_cold_kill(state, host, at_s) for host in hosts)
+
+
+def _build_cold_kill(state: RunState, host: str, at_s: float) -> fx.ColdKill:
+    """Where no scan can find the load, the host stays unverified until the pod's deadline."""
+    load = state.unseen_load.get(host)
+    if load is None:
+        return fx.ColdKill(host)
+    left_s = (state.load_since_s or 0.0) + START_BY_S + state.step.deadline_s - at_s
+    unverified_s = 0.0 if load.is_findable else max(0.0, left_s)
+    return fx.ColdKill(host, load.reason, load.pod_uids, unverified_s)
 
 
 def _prove_again(state: RunState, at_s: float) -> Decision:
@@ -216,6 +246,8 @@ def _verdict(state: RunState) -> tuple[int, str]:
         why = (
             "load showed up after all steps had ended" if state.stop is None else state.stop.detail
         )
+        cause = unseen.describe_unseen_load(dict(state.unseen_load)) if state.unseen_load else ""
+        why = why if cause in why else f"{why}; {cause}"
         return int(ExitCode.NOT_PROVEN_DEAD), f"NOT PROVEN DEAD on {', '.join(missing)}: {why}"
     if state.stop is None:
         verdict = merge((*state.verdicts, *(() if state.lead.whole else (Verdict.UNKNOWN,))))

@@ -17,6 +17,7 @@ from stressor.engine.fleet import Fleet
 from stressor.engine.loop import EventQueue
 from stressor.engine.reports import since
 from stressor.engine.start import Starter
+from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
 
 DISARM_DEADLINE_S = 3.0
@@ -62,7 +63,7 @@ class Performer:
             case fx.StopLoad():
                 self._stop(effect)
             case fx.ColdKill():
-                self._go_cold(effect.host)
+                self._go_cold(effect)
             case fx.CleanUp():
                 # Without a thread for it the decider gives it up in time.
                 in_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
@@ -101,16 +102,17 @@ class Performer:
         self.starter.halted.set()
         self.fleet.order(f"kill {effect.reason}")
 
-    def _go_cold(self, name: str) -> None:
+    def _go_cold(self, effect: fx.ColdKill) -> None:
         """Each order gets an answer: the decider counts those that are open."""
-        if not in_thread(partial(self._cold_kill, name), "cold-kill"):
-            proof = HostProof(name, HostState.UNREACHABLE, detail=NO_THREAD)
+        if not in_thread(partial(self._cold_kill, effect), "cold-kill"):
+            proof = HostProof(effect.host, HostState.UNREACHABLE, detail=NO_THREAD)
             self.events.put(ev.HostProven(self.clock.now_s(), proof, cold=True))
 
-    def _cold_kill(self, name: str) -> None:
+    def _cold_kill(self, effect: fx.ColdKill) -> None:
         left_s = max(0.0, self.plan.deadline_s - self.clock.now_s())
         asked_s = self.clock.now_s()
-        proof = self.killer.kill(self.hosts[name], self.plan.run, "cold", left_s)
+        unseen = build_unseen_args(effect.pod_uids, effect.unverified_s)
+        proof = self.killer.kill(self.hosts[effect.host], self.plan.run, "cold", left_s, unseen)
         at_s = self.clock.now_s()
         self.events.put(ev.HostProven(at_s, since(proof, asked_s, at_s), cold=True))
 

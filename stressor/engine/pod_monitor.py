@@ -16,6 +16,7 @@ from stressor.engine import pod_causes
 from stressor.engine.clock import Clock
 from stressor.engine.looks import Watch
 from stressor.engine.loop import EventQueue
+from stressor.engine.pod_checks import PodChecker
 from stressor.errors import KubeError
 from stressor.kube.base import JobFacts, Kube, KubeRefused, PodFacts
 from stressor.kube.events import EventFacts
@@ -37,6 +38,7 @@ class JobInspector:
     kube: Kube
     run: str
     clock: Clock
+    jobs_with_pods: set[str] = field(default_factory=set, init=False)
     _lookup_s: float | None = field(default=None, init=False)
     _events_forbidden: bool = field(default=False, init=False)
     _had_pods: set[str] = field(default_factory=set, init=False)
@@ -98,6 +100,7 @@ class JobInspector:
 
     def _look_up(self, podless: Mapping[str, str]) -> dict[str, ev.PendingPod]:
         jobs = [j for j in self.kube.jobs(self.run, deadline_s=DEADLINE_S) if j.name in podless]
+        self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
         lost = [job for job in jobs if job.name in self._had_pods or job.failed]
         evictions = self._list_events(lost, pod_causes.TAINT_EVICTION)
         refusals = self._list_events([j for j in jobs if j not in lost], pod_causes.FAILED_CREATE)
@@ -131,8 +134,9 @@ class JobInspector:
 
 @dataclass(slots=True)
 class PodMonitor:
-    """Sends PodsPending for the nodes on which the controller waits for load. `observe` runs in the
-    controller's thread and only stores a value; `report` runs in the thread that polls pods."""
+    """Sends PodsPending for the nodes on which the controller waits for load, and PodsChecked.
+    `observe` runs in the controller's thread and only stores values; `report` runs in the thread
+    that polls pods."""
 
     plan: Plan
     clock: Clock
@@ -141,10 +145,16 @@ class PodMonitor:
     hostname: Callable[[str], str]
     _awaited: tuple[Step, tuple[str, ...], float] | None = field(default=None, init=False)
     _has_reported: bool = field(default=False, init=False)
+    _state: RunState | None = field(default=None, init=False)
+    _checker: PodChecker = field(init=False)
+
+    def __post_init__(self) -> None:
+        kube, jobs_with_pods = self.inspector.kube, self.inspector.jobs_with_pods
+        self._checker = PodChecker(kube, self.clock, self.events, self.hostname, jobs_with_pods)
 
     def observe(self, state: RunState) -> None:
         """Store the current step, its nodes without load, and when it was ordered."""
-        nodes = list_awaited_nodes(state)
+        self._state, nodes = state, list_awaited_nodes(state)
         self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
 
     def wrap(self, watch: Watch) -> Watch:
@@ -159,6 +169,8 @@ class PodMonitor:
     def report(self, pods: Sequence[PodFacts]) -> None:
         """Evaluate a fresh list of all pods of the run. An empty report is sent once, to withdraw
         the one before it."""
+        if (state := self._state) is not None:
+            self._checker.check_pods(state, pods)
         awaited = self._awaited
         if awaited is None or on_host(awaited[0]):
             return

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# The one-shot kill: RUN|all REASON [LEFT_S]. Used cold by abort, by the host timer, and from
-# /run/stressor/<run>/kill.sh by somebody at the console: sh /run/stressor/<run>/kill.sh
+# The one-shot kill: RUN|all REASON [LEFT_S [UNSEEN...]]. Used cold by abort, by the host timer, and
+# from /run/stressor/<run>/kill.sh by somebody at the console: sh /run/stressor/<run>/kill.sh
 
 # pass SEQ WHAT: the child's answer, as the protocol has it. -> PROOF, the last state
 pass_on() {
@@ -214,7 +214,8 @@ kill_words() {
     RUN=${1:-} STAY=''
     token "${2:-console}"
     REASON=$TOKEN
-    LEFT_S=${3:--}
+    LEFT_S=${3:--} POD_UIDS='' UNVERIFIED_FOR='' BAD_UNSEEN=no
+    [ "$#" -le 3 ] || { shift 3 && parse_unseen "$@"; }
     [ "$RUN" = all ] || run_id "$RUN" || return 1
     [ "$LEFT_S" = - ] || { centis "$LEFT_S" && STAY=$CENTIS; }
 }
@@ -308,6 +309,7 @@ kill_main() {
         late_loop "${STAY:-0}"
     fi
     put "$DIR/proof" ''
+    store_unseen
     if [ "$RUN" = all ]; then bury_all; else bury; fi
     record ''
     reports

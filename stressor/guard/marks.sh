@@ -294,6 +294,8 @@ scan() {
         HOW=builtin CAND=$sc_cand UNCLEAR=''
         look_builtin
     fi
+    # shellcheck disable=SC2086
+    scan_pods $sc_cand
     sc_doubts=$UNCLEAR UNCLEAR=''
     [ -z "$sc_doubts" ] || pause 0.03
     for sc_entry in $sc_doubts; do

@@ -185,6 +185,8 @@ report() {
     re_detail=$HOW
     if [ "$QUIET" = yes ] && ! is_root; then
         re_state=UNVERIFIED re_detail=$HOW,not-root
+    elif [ "$QUIET" = yes ] && has_unseen_load; then
+        re_state=UNVERIFIED re_detail=$HOW,unseen-load
     elif [ "$QUIET" = yes ]; then
         re_state=CLEAN
         [ $re_killed -eq 0 ] || re_state=STOPPED

@@ -4,6 +4,8 @@ The text travels as one argument, because a channel's stdin belongs to the proto
 host under abort should not have to read a file that somebody put there earlier.
 """
 
+import re
+from collections.abc import Sequence
 from enum import StrEnum
 from functools import cache
 from importlib.resources import files
@@ -12,7 +14,7 @@ from stressor.model import StopReason
 
 STATE_DIR = "/run/stressor"
 _PIECES = (
-    *("lib", "cgroups", "marks", "proof", "kill"),
+    *("lib", "cgroups", "marks", "unseen", "proof", "kill"),
     *("arm", "protect", "limits", "sample", "worker", "guard", "main"),
 )
 
@@ -54,6 +56,18 @@ def _launcher() -> str:
 def guard_argv(shell: Shell = Shell.AUTO, *, state_dir: str = STATE_DIR) -> tuple[str, ...]:
     """The resident guard: give it to `Remote.open_channel`; the protocol is on stdin and stdout."""
     return ("sh", "-c", _launcher(), "stressor-guard", shell.value, script_text(state_dir))
+
+
+def is_pod_uid(text: str) -> bool:
+    """Whether `text` is a UID that the kill script accepts."""
+    return re.fullmatch(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", text) is not None
+
+
+def build_unseen_args(pod_uids: Sequence[str], unverified_s: float) -> tuple[str, ...]:
+    """Arguments to append to `kill_argv`: pods to kill by UID, and for how long a clean scan is no
+    proof. The host applies both to every later scan of the run."""
+    hold = (f"unverified={unverified_s:.2f}",) if unverified_s > 0 else ()
+    return (*(f"pod={uid}" for uid in pod_uids), *hold)
 
 
 def kill_argv(

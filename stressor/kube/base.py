@@ -87,6 +87,8 @@ class PodFacts:
     `exit_code` None: not ended, or the API does not know. `deleting` says that deletion was asked
     for. `ip` is empty until it has an address. That a pod is gone from the API proves nothing about
     its processes (I5). `nominated_node` is where the scheduler is preempting other pods for it.
+    `marked`: its load container has at least one of the run's two marks; None if the answer has no
+    containers. `hostname` is the one in its node selector.
     """
 
     namespace: str
@@ -106,6 +108,9 @@ class PodFacts:
     ip: str = ""
     times: PodTimes = field(default_factory=PodTimes)
     nominated_node: str = ""
+    marked: bool | None = None
+    hostname: str = ""
+    runtime_class: str = ""
 
     @property
     def finished(self) -> bool:
@@ -132,6 +137,11 @@ class JobFacts:
     reason: str = ""
     deleting: bool = False
     started: bool = False
+
+    @property
+    def has_pods(self) -> bool:
+        """Whether its status counts a pod, running or ended."""
+        return bool(self.active or self.succeeded or self.failed)
 
 
 @dataclass(frozen=True, slots=True)

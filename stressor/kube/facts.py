@@ -12,6 +12,7 @@ from typing import Any
 
 from stressor.kube.base import JobFacts, Lease, Leftover, NodeFacts, PodFacts
 from stressor.kube.pods import PodTimes
+from stressor.kube.rewritten import has_mark
 from stressor.model import Taint
 from stressor.quantity import quantity
 from stressor.workloads.job import (
@@ -84,6 +85,7 @@ def pod_facts(pod: Object) -> PodFacts:
     """A load Pod. The container's own reason (OOMKilled) comes before the pod's (Evicted)."""
     meta, status = metadata(pod), pod.get("status") or {}
     state, detail = _container(status)
+    spec = pod.get("spec") or {}
     return PodFacts(
         namespace=meta.get("namespace", ""),
         name=meta.get("name", ""),
@@ -91,7 +93,7 @@ def pod_facts(pod: Object) -> PodFacts:
         run=labels(pod).get(RUN_LABEL, ""),
         step=labels(pod).get(STEP_LABEL, ""),
         job=labels(pod).get("batch.kubernetes.io/job-name") or labels(pod).get("job-name", ""),
-        node=(pod.get("spec") or {}).get("nodeName") or "",
+        node=spec.get("nodeName") or "",
         phase=status.get("phase", ""),
         container_state=state,
         reason=detail.get("reason") or status.get("reason") or _unscheduled(status, "reason"),
@@ -102,6 +104,9 @@ def pod_facts(pod: Object) -> PodFacts:
         ip=status.get("podIP") or "",
         times=_times(meta, status, detail),
         nominated_node=status.get("nominatedNodeName") or "",
+        marked=has_mark(spec, labels(pod).get(RUN_LABEL, "")),
+        hostname=(spec.get("nodeSelector") or {}).get("kubernetes.io/hostname", ""),
+        runtime_class=spec.get("runtimeClassName") or "",
     )
 
 

@@ -7,7 +7,7 @@ affair. Deadlines, marks, command and node are not (I2, I5).
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from stressor.workloads.job import RUN_LABEL
+from stressor.workloads.job import CONTAINER, RUN_LABEL
 
 _OF_JOB = ("activeDeadlineSeconds", "backoffLimit", "completions", "parallelism")
 _OF_POD = ("activeDeadlineSeconds", "restartPolicy", "nodeSelector")
@@ -21,6 +21,20 @@ def rewritten(asked: Mapping[str, Any], stored: Mapping[str, Any]) -> str:
     names = ", ".join(dict.fromkeys(name for name, part in parts if not _has(stored, part)))
     remedy = f"exempt what has the label {RUN_LABEL} from that webhook or policy"
     return names and f"admission rewrites the Job's {names}: {remedy}"
+
+
+def has_mark(pod_spec: Mapping[str, Any], run: str) -> bool | None:
+    """Whether a stored pod's load container has a mark by which a guard finds it: the variable, or
+    a mount of the run's emptyDir volume. None if the spec lists no containers."""
+    if not pod_spec.get("containers"):
+        return None
+    load = _by_name(pod_spec["containers"]).get(CONTAINER)
+    if not isinstance(load, dict):
+        return False
+    volume = f"stressor-{run}"
+    has_volume = _has(pod_spec.get("volumes"), [{"name": volume, "emptyDir": {}}])
+    has_mount = has_volume and _has(load.get("volumeMounts"), [{"name": volume}])
+    return has_mount or _has(load.get("env"), [{"name": "STRESSOR_RUN", "value": run}])
 
 
 def _parts(job: Mapping[str, Any]) -> Iterator[tuple[str, object]]:

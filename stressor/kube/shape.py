@@ -36,7 +36,8 @@ _OBJECT: Mapping[str, Shape] = {
         "finalizers": (str,),
     },
     "spec": {
-        **_texts("nodeName podCIDR holderIdentity storageClassName"),
+        **_texts("nodeName podCIDR holderIdentity storageClassName runtimeClassName"),
+        "nodeSelector": _LABELS,
         **_SCOPES,
         "quota": _SCOPES,
         "selector": {"labels": _SELECTOR},

@@ -226,6 +226,9 @@ class _Fold:
         elif proof.state is HostState.SURVIVORS:
             self.proven_s.pop(proof.host, None)
 
+    def on_cold_kill(self, record: Record) -> None:
+        self.proofs.record_cold_kill(record)
+
     def on_cleaning(self, record: Record) -> None:
         self.suspend_only = record.data.get("suspend_only") is True
         self._reach("cleaning")
@@ -282,6 +285,7 @@ _HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
     "effect.WarnOperator": _Fold.on_warning,
     "effect.StopLoad": _Fold.on_stop,
     "event.HostProven": _Fold.on_proven,
+    "effect.ColdKill": _Fold.on_cold_kill,
     "effect.CleanUp": _Fold.on_cleaning,
     "event.CleanupDone": _Fold.on_cleaned,
     "effect.Finish": _Fold.on_end,
@@ -293,12 +297,12 @@ _PASSED_OVER = frozenset(
         "event.Tick",
         "event.StopRequested",
         "event.PodsPending",
+        "event.PodsChecked",
         "effect.Beat",
         "effect.SkipPhase",
         "effect.WatchLoad",
         "effect.MoveLeader",
         "event.LeaderMoved",
-        "effect.ColdKill",
         "effect.Disarm",
     }
 )
@@ -406,5 +410,6 @@ def _timed(state: _Fold) -> StopFact | None:
     if state.stop is None:
         return None
     hosts = dict.fromkeys((*state.guarded, *state.acked_s, *state.proven_s))
-    timings = tuple(HostTiming(h, state.acked_s.get(h), state.proven_s.get(h)) for h in hosts)
+    proven_s = {h: at_s for h, at_s in state.proven_s.items() if h not in state.proofs.unseen_load}
+    timings = tuple(HostTiming(h, state.acked_s.get(h), proven_s.get(h)) for h in hosts)
     return replace(state.stop, hosts=timings)

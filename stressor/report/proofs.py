@@ -2,16 +2,17 @@
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.core.proof_order import ScanTime
 from stressor.core.state import ORDER_SLACK_S
 from stressor.journal import Record
-from stressor.model import HostState
+from stressor.model import PROVEN, HostState
 from stressor.report import read
 from stressor.report.facts import ProofFact
 
 _SILENT = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
+_SCANNED = PROVEN | {HostState.UNVERIFIED}
 _SAME_REQUEST_S = 0.25
 """Journals of release 0.1.0 have no host uptimes. That release ordered reports by the time of their
 request, and took requests less than this apart for the same one."""
@@ -21,12 +22,19 @@ request, and took requests less than this apart for the same one."""
 class Proofs:
     """Those since the last start or stop. `asked_s`: by host, when an order was given to which
     no proof has come yet; `survivor_scans`: the scans that found survivors since the host's last
-    clean proof. `survived_s`: the last request that found survivors and has no host uptime."""
+    clean proof. `survived_s`: the last request that found survivors and has no host uptime.
+    `unseen_load`: by host, why the controller did not accept its scans as proof."""
 
     words: dict[str, ProofFact] = field(default_factory=dict)
     asked_s: dict[str, float] = field(default_factory=dict)
     survivor_scans: dict[str, list[ScanTime]] = field(default_factory=dict)
     survived_s: dict[str, float] = field(default_factory=dict)
+    unseen_load: dict[str, str] = field(default_factory=dict)
+
+    def record_cold_kill(self, record: Record) -> None:
+        """Note a host that may have load which its scans do not find."""
+        if reason := read.text(record.data, "unseen_load"):
+            self.unseen_load[read.text(record.data, "host")] = reason
 
     def ask(self, hosts: Iterable[str], at_s: float) -> None:
         """What they answer to earlier orders says nothing of now."""
@@ -75,6 +83,8 @@ class Proofs:
 
     def _of(self, host: str, accepted: bool) -> ProofFact:
         word = self.words.get(host)
+        if word is not None and host in self.unseen_load and word.state in _SCANNED:
+            return replace(word, state=HostState.UNVERIFIED, detail=self.unseen_load[host])
         if word is not None and (accepted or not word.proven or host not in self.asked_s):
             return word
         why = "no proof in the journal" if word is None else "no proof since the last order"

@@ -297,7 +297,7 @@ class MemoryApi:
                 "namespace": meta["namespace"],
                 "labels": labels,
             },
-            "spec": {"nodeName": node},
+            "spec": {**json.loads(json.dumps(template["spec"])), "nodeName": node},
             "status": {
                 "phase": "Running",
                 "podIP": f"10.244.0.{next(self._addresses)}",

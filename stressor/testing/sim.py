@@ -169,7 +169,7 @@ class SimCluster:
                 for name in self._hosts:
                     self._order(name, kill=True)
             case fx.ColdKill():
-                self._order(effect.host, kill=True, cold=True)
+                self._order(effect.host, kill=True, cold=True, by_uid=bool(effect.pod_uids))
             case _:
                 self._act_further(effect)
 
@@ -231,7 +231,7 @@ class SimCluster:
         if over_s is None or self.at_s < over_s + AFTERMATH_S:
             self._later(TICK_S, self._guards)
 
-    def _order(self, name: str, *, kill: bool, cold: bool = False) -> None:
+    def _order(self, name: str, *, kill: bool, cold: bool = False, by_uid: bool = False) -> None:
         host, sent_s = self._hosts[name], self.at_s
         # The guard gets its order late, and the answer of the new connection is held up longer.
         reordered = kill and name == self._lame and self._broken(Fault.PROOFS_REORDERED)
@@ -239,6 +239,7 @@ class SimCluster:
         def arrive() -> None:
             if host.frozen(self.at_s) or not (cold or host.reachable(self.at_s)):
                 return
+            host.unmarked = host.unmarked and not by_uid
             if kill and not cold:
                 self._tell(ev.GuardAcknowledged(self.at_s, name, "kill", self.at_s - sent_s))
             delay_s = 0.6 + host.proof_delay_s
@@ -261,13 +262,14 @@ class SimCluster:
         """Start an unkillable process after a clean scan whose answer is still on its way. Only
         where the guard's report arrives before that answer: otherwise no controller could know."""
         is_first = reported_s < self._stalled_until_s and host.name not in self._observer.proven
-        if is_first and self._running() and not host.cuts_proofs:
+        is_reported = not host.cuts_proofs and Fault.POD_UNMARKED not in self.faults
+        if is_first and is_reported and self._running():
             host.load_until_s = host.stuck_until_s = self.at_s + self.rng.uniform(5.0, 60.0)
 
     def _look(self, name: str) -> None:
         host = self._hosts[name]
         if host.reachable(self.at_s):
-            hidden = Fault.LOAD_NEVER_SEEN in self.faults
+            hidden = Fault.LOAD_NEVER_SEEN in self.faults or host.unmarked
             count = PROCESSES if host.loaded(self.at_s) and not hidden else 0
             self._tell(ev.LoadSeen(self.at_s, name, count, ("fio",) if count else ()))
 
@@ -282,6 +284,7 @@ class SimCluster:
                 self._tell(ev.StartDropped(self.at_s, index, "stopped", 0))
                 return
             for node in made.nodes:
+                self._admit_pod(index, node, is_first=node == made.nodes[0])
                 after_s = self.rng.uniform(0.2, 6.0 + made.stored_s)
                 if self._broken(Fault.POD_BLOCKED) and node == made.nodes[0]:
                     blocked_s, reports = simapi.block_pod(index, node, self.at_s, self.rng)
@@ -293,6 +296,12 @@ class SimCluster:
                 self._tell(word)
 
         self._later(made.after_s, create)
+
+    def _admit_pod(self, index: int, node: str, *, is_first: bool) -> None:
+        unmarked = self._hosts[node].unmarked = is_first and self._broken(Fault.POD_UNMARKED)
+        if (after_s := simapi.result_after_s(self._suffered(), self.rng)) is not None:
+            check = simapi.check_pod(self.at_s + after_s, index, node, unmarked=unmarked)
+            self._later(after_s, partial(self._tell, check))
 
     def _appear(self, name: str, effect: fx.StartLoad, last_s: float) -> None:
         host = self._hosts[name]
@@ -393,7 +402,7 @@ class SimCluster:
     def _check(self) -> None:
         for host in self._hosts.values():
             excused = host.frozen(self.at_s) or self.at_s < host.stuck_until_s + TICK_S
-            if excused or host.held or not host.loaded(self.at_s):
+            if excused or host.held or host.unmarked or not host.loaded(self.at_s):
                 continue
             gone_s = self.plan.beat_timeout_s + 1.0
             grace_s = gone_s if Fault.LOAD_OVERRUNS in self.faults else 0.0

@@ -15,6 +15,7 @@ from stressor.testing.simhost import Fault
 VOID_S = 2.0
 """A start whose API request is slower than this was sent, and cannot be called back."""
 GIVEN_UP_S = 5.0
+POD_UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
 DEAD = frozenset({Fault.API_REFUSES, Fault.API_SILENT, Fault.API_HALF_OPEN})
 """With these a clean-up achieves nothing."""
 
@@ -59,6 +60,13 @@ def block_pod(
     pod = ev.PendingPod(node, "Unschedulable", "untolerated taint", "tolerate it", blocked=True)
     reports = [ev.PodsPending(at_s + second, step, (pod,)) for second in range(blocked_s)]
     return blocked_s, [*reports, ev.PodsPending(at_s + blocked_s, step, ())]
+
+
+def check_pod(at_s: float, step: int, node: str, *, unmarked: bool) -> ev.PodsChecked:
+    """The finding for a node's pod in the first list that shows it."""
+    if unmarked:
+        return ev.PodsChecked(at_s, step, node, ev.PodFinding.UNMARKED, (POD_UID,), "no marks")
+    return ev.PodsChecked(at_s, step, node, ev.PodFinding.MARKED)
 
 
 def result_after_s(faults: Set[Fault], rng: random.Random) -> float | None:

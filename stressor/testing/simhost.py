@@ -45,13 +45,15 @@ class Fault(StrEnum):
     API_HALF_OPEN = "api_half_open"
     API_NONSENSE = "api_nonsense"
     POD_BLOCKED = "pod_blocked"
+    POD_UNMARKED = "pod_unmarked"
     PROOFS_REORDERED = "proofs_reordered"
 
 
 @dataclass(slots=True)
 class SimHost:
     """One machine: what runs there and what its guard knows. Times are absolute. `held`: the guard
-    of an earlier process lives there."""
+    of an earlier process lives there. `unmarked`: its load has no mark, and it has not been sent
+    the pod's UID; scans and kills miss that load."""
 
     name: str
     held: bool = False
@@ -70,6 +72,7 @@ class SimHost:
     proof_delay_s: float = 0.0
     cuts_proofs: bool = False
     clock_ahead_s: float = 0.0
+    unmarked: bool = False
     booted_s: float = -86400.0
 
     def suffer(self, fault: Fault, at_s: float, rng: random.Random) -> None:
@@ -97,7 +100,8 @@ class SimHost:
                 pass
 
     def inherited(self, at_s: float) -> "SimHost":
-        """The same machine for a process that begins at `at_s`, and counts its time from there."""
+        """The same machine for a process that begins at `at_s`, and counts its time from there.
+        Its load counts as marked: a run that dies before it sends a pod's UID is not simulated."""
         return SimHost(
             self.name,
             held=self.armed and not self.quit,
@@ -128,7 +132,7 @@ class SimHost:
         had = kill and self.kill(at_s)
         if self.cuts_proofs and not cold:
             return HostProof(self.name, HostState.UNVERIFIED, detail="half a line")
-        if self.loaded(at_s):
+        if self.loaded(at_s) and not self.unmarked:
             return HostProof(self.name, HostState.SURVIVORS, PROCESSES * had, (SURVIVOR,))
         return HostProof(self.name, HostState.STOPPED if had else HostState.CLEAN, PROCESSES * had)
 
@@ -149,7 +153,7 @@ class SimHost:
     def kill(self, at_s: float) -> bool:
         """Kill what can be killed; whether there was anything."""
         self.tombstone = True
-        had = self.load_until_s is not None
+        had = self.load_until_s is not None and not self.unmarked
         if had and at_s >= self.stuck_until_s:
             self.load_until_s = None
         elif had:

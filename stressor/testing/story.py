@@ -99,7 +99,10 @@ class Story:
     def to_starting(self) -> "Story":
         return self.arm().quiet(2.25)
 
-    def created(self, index: int = 0) -> "Story":
+    def created(self, index: int = 0, *, listed: bool = True) -> "Story":
+        """The Jobs exist. `listed`: the API has also shown their pods, with marks."""
+        for node in self.state.step.nodes if listed else ():
+            self.tell(ev.PodsChecked(self.at_s, index, node, ev.PodFinding.MARKED))
         return self.tell(ev.LoadCreated(self.at_s, index))
 
     def seen(self, *nodes: str) -> "Story":

@@ -187,10 +187,10 @@ def at_once(*shells: Shell) -> Callable[[Callable[..., None]], Callable[..., Non
 
 
 def cold_kill(
-    state: Path, run: str, shell: Shell, *, left_s: float | None = 0
+    state: Path, run: str, shell: Shell, *, left_s: float | None = 0, unseen: tuple[str, ...] = ()
 ) -> tuple[int, list[str], float]:
     """The one-shot kill: exit code, lines, seconds until it returned with its output closed."""
-    argv = kill_argv(run, "test", left_s, shell=shell, state_dir=str(state))
+    argv = (*kill_argv(run, "test", left_s, shell=shell, state_dir=str(state)), *unseen)
     start = time.monotonic()
     done = subprocess.run([*BOUND, *argv], capture_output=True, timeout=30, check=False)
     return done.returncode, done.stdout.decode().splitlines(), time.monotonic() - start

@@ -115,6 +115,12 @@ def test_i11_delayed_clean_proof_does_not_end_a_run_with_survivors() -> None:
     assert codes == {ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED}
 
 
+@pytest.mark.parametrize("api", [{}, {Fault.API_HALF_OPEN: 0.0}], ids=["listed", "not-listed"])
+def test_i11_unmarked_pod_ends_the_run_with_98(api) -> None:
+    for seed in range(3):
+        assert played(seed, {Fault.POD_UNMARKED: 0.0, **api}).exit_code == ExitCode.NOT_PROVEN_DEAD
+
+
 def test_same_seed_same_run() -> None:
     one, other = SimCluster.seeded(11), SimCluster.seeded(11)
     assert (one.run(), one.history) == (other.run(), other.history)

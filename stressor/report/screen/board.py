@@ -199,6 +199,9 @@ class Board:
             self._enter(Stage.COOLING, record.t)
             self._watch((self.step, *self.upcoming[:1]), record.t)
 
+    def on_cold_kill(self, record: Record) -> None:
+        self.proofs.record_cold_kill(record)
+
     def on_skip(self, record: Record) -> None:
         self.skipped.add(read.text(record.data, "phase"))
 
@@ -230,6 +233,7 @@ _HANDLERS: Mapping[str, Callable[[Board, Record], None]] = {
     "event.LoadSeen": Board.on_seen,
     "event.LoadFinished": Board.on_finished,
     "event.HostProven": Board.on_proven,
+    "effect.ColdKill": Board.on_cold_kill,
     "effect.MoveLeader": Board.on_move,
     "effect.StartLoad": Board.on_start,
     "effect.GrantRequests": Board.on_granted,

@@ -1,0 +1,131 @@
+"""Compares the stored pods of the current step with what was requested, for `core.unseen`.
+
+It reads the caller's pod list. Its only request is a list of Jobs at the end of an abort, where a
+node never had a pod. Without an answer it reports nothing, and the host stays unproven.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from stressor.core import events as ev
+from stressor.core.events import PodFinding
+from stressor.core.state import RunState, Stage
+from stressor.core.stopping import START_BY_S
+from stressor.core.unseen import has_pods
+from stressor.engine.clock import Clock
+from stressor.engine.loop import EventQueue
+from stressor.errors import KubeError
+from stressor.guard.script import is_pod_uid
+from stressor.kube.base import Kube, PodFacts
+from stressor.workloads.job import RUN_LABEL, job_name
+
+DEADLINE_S = 2.0
+INVISIBLE_AFTER_S = 10.0
+"""How long a pod may run without its guard seeing it. Guards scan every second, and after a kill
+they end a late pod within 5 s."""
+LIST_GAP_S = 5.0
+"""After a longer gap between two pod lists, a pod may have run and been deleted unnoticed."""
+UIDS_LIMIT = 256
+"""Pod UIDs per node. They travel as arguments of the kill command."""
+
+
+@dataclass(slots=True)
+class PodChecker:
+    """Sends PodsChecked when the finding for a node changes. `jobs_with_pods` are the Jobs whose
+    status has counted a pod, as others have looked it up."""
+
+    kube: Kube
+    clock: Clock
+    events: EventQueue
+    hostname: Callable[[str], str]
+    jobs_with_pods: set[str]
+    _listed_s: float | None = field(default=None, init=False)
+    _gap_ended_s: float = field(default=0.0, init=False)
+    _running_since_s: dict[str, float] = field(default_factory=dict, init=False)
+    _sent: dict[str, ev.PodsChecked] = field(default_factory=dict, init=False)
+
+    def check_pods(self, state: RunState, pods: Sequence[PodFacts]) -> None:
+        """Evaluate a fresh list of all pods of the run."""
+        now_s = self.clock.now_s()
+        if now_s - (self._listed_s or 0.0) > LIST_GAP_S:
+            self._gap_ended_s = now_s
+        self._listed_s = now_s
+        if not state.started or not has_pods(state.step):
+            return
+        by_job: dict[str, list[PodFacts]] = {}
+        for pod in pods:
+            by_job.setdefault(pod.job, []).append(pod)
+        self.jobs_with_pods.update(by_job)
+        run, index = state.plan.run, state.step.index
+        nodes = {job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
+        for job, node in nodes.items():
+            if job in by_job:
+                self._check_job(state, job, node, by_job[job])
+        for job in self._list_jobs_without_pods(state, nodes):
+            self._send(job, ev.PodsChecked(now_s, index, nodes[job], PodFinding.NO_POD))
+
+    def _check_job(self, state: RunState, job: str, node: str, pods: Sequence[PodFacts]) -> None:
+        """UNMARKED and INVISIBLE are final: a pod that ends or is deleted may leave processes."""
+        previous, is_unseen = self._sent.get(job), node in state.unseen
+        finding, detail = PodFinding.MARKED, ""
+        if previous is not None and previous.finding is not PodFinding.NO_POD:
+            finding, detail = previous.finding, previous.detail
+        if finding is not PodFinding.UNMARKED:
+            if unmarked := [pod for pod in pods if pod.marked is False]:
+                finding, detail = PodFinding.UNMARKED, _describe_unmarked(unmarked[0])
+            elif is_unseen and not detail and (detail := self._explain_invisible(node, pods)):
+                finding = PodFinding.INVISIBLE
+        uids: tuple[str, ...] = ()
+        if finding is not PodFinding.MARKED:
+            known = {*(previous.pod_uids if previous else ()), *(pod.uid for pod in pods)}
+            uids = tuple(sorted(filter(is_pod_uid, known)))[:UIDS_LIMIT]
+        elif not all(pod.marked for pod in pods):
+            return
+        now_s = self.clock.now_s()
+        self._send(job, ev.PodsChecked(now_s, state.step.index, node, finding, uids, detail))
+
+    def _explain_invisible(self, node: str, pods: Sequence[PodFacts]) -> str:
+        """Why the node's guard cannot be relied on to see these pods; empty if it can."""
+        now_s = self.clock.now_s()
+        for pod in pods:
+            name = f"pod {pod.namespace}/{pod.name}"
+            if pod.node and pod.hostname != self.hostname(node):
+                return f"admission changed the node selector of {name}. Check node {pod.node}"
+            if pod.node and pod.runtime_class:
+                cause = f"admission gave {name} the runtime class {pod.runtime_class}"
+                return f"{cause}, and the guard never saw it. Check the node with crictl pods"
+            if pod.container_state != "running":
+                continue
+            if now_s - self._running_since_s.setdefault(pod.uid, now_s) >= INVISIBLE_AFTER_S:
+                cause = f"{name} ran for {INVISIBLE_AFTER_S:g} s and the guard never saw it"
+                return f"{cause}. Check the node and its container runtime with crictl pods"
+        return ""
+
+    def _list_jobs_without_pods(self, state: RunState, nodes: dict[str, str]) -> list[str]:
+        """The Jobs that had no pod until it was too late for load to start. A Job that is missing
+        from the list is not among them: it may have lost its label."""
+        ordered_s = state.load_since_s or 0.0
+        is_due = state.stage is Stage.ABORTING and self.clock.now_s() >= ordered_s + START_BY_S
+        candidates = {job for job, node in nodes.items() if node in state.unseen}
+        candidates -= self.jobs_with_pods | self._sent.keys()
+        if not is_due or not candidates or self._gap_ended_s > ordered_s:
+            return []
+        try:
+            jobs = self.kube.jobs(state.plan.run, deadline_s=DEADLINE_S)
+        except KubeError:
+            return []
+        self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
+        return [job.name for job in jobs if job.name in candidates and not job.has_pods]
+
+    def _send(self, job: str, check: ev.PodsChecked) -> None:
+        last = self._sent.get(job)
+        if last is None or (last.finding, last.pod_uids) != (check.finding, check.pod_uids):
+            self._sent[job] = check
+            self.events.put(check)
+
+
+def _describe_unmarked(pod: PodFacts) -> str:
+    return (
+        f"admission removed STRESSOR_RUN and the run's volume from pod {pod.namespace}/{pod.name}. "
+        f"Exempt pods with the label {RUN_LABEL} from that webhook or policy"
+    )

@@ -1,0 +1,81 @@
+# shellcheck shell=sh
+# shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
+# Load that the marks do not cover. A run reports it with a cold kill, and the run's folder keeps it for
+# every later scan: `pods` lists pod UIDs, and `unverified` is the boot time until which a clean scan is
+# no proof. Builtins only.
+
+# parse_unseen ARG... -> POD_UIDS, UNVERIFIED_FOR (centiseconds). An invalid argument never stops the
+# kill: it sets BAD_UNSEEN, and the host is then not called clean.
+parse_unseen() {
+    for pu_arg in "$@"; do
+        case $pu_arg in
+        pod=*[!0-9a-f-]* | pod=*-*-*-*-*-*) BAD_UNSEEN=yes ;;
+        pod=????????-????-????-????-????????????) POD_UIDS="$POD_UIDS ${pu_arg#*=}" ;;
+        unverified=*) if centis "${pu_arg#*=}"; then UNVERIFIED_FOR=$CENTIS; else BAD_UNSEEN=yes; fi ;;
+        *) BAD_UNSEEN=yes ;;
+        esac
+    done
+}
+
+# store_unseen: write what parse_unseen read into the run's folder.
+store_unseen() {
+    read_pods
+    for su_uid in $POD_UIDS; do
+        case "$PODS " in *" $su_uid "*) continue ;; esac
+        { echo "$su_uid" >>"$DIR/pods"; } 2>/dev/null || BAD_UNSEEN=yes
+    done
+    now
+    [ -z "$UNVERIFIED_FOR" ] || put "$DIR/unverified" "$((NOW + UNVERIFIED_FOR))" || BAD_UNSEEN=yes
+}
+
+# list_run_files NAME -> RUN_FILES: that file of the run, or of every run for "all".
+list_run_files() {
+    RUN_FILES=$DIR/$1
+    [ "$RUN" = all ] || return 0
+    set +f
+    set -- "$BASE"/*/"$1"
+    set -f
+    RUN_FILES=$*
+}
+
+# read_pods -> PODS: the stored pod UIDs. A torn line would match other pods, and is skipped.
+read_pods() {
+    PODS=''
+    list_run_files pods
+    for rp_file in $RUN_FILES; do
+        [ -e "$rp_file" ] || continue
+        { while read -r rp_uid; do
+            case $rp_uid in ????????-????-????-????-????????????) PODS="$PODS $rp_uid" ;; esac
+        done <"$rp_file"; } 2>/dev/null
+    done
+}
+
+# scan_pods BASE...: take the processes whose cgroup is named after a stored pod. The kubelet writes the
+# UID with hyphens (cgroupfs driver) or with underscores (systemd driver).
+scan_pods() {
+    read_pods
+    [ -n "$PODS" ] || return 0
+    for sc_pod_base in "$@"; do
+        paths "$sc_pod_base" || continue
+        case $IN_ALL in *[/-]pod????????[-_]*) ;; *) continue ;; esac
+        sc_pod=${IN_ALL#*[/-]pod}
+        sc_uid=${sc_pod%%[!0-9a-f_-]*}
+        while :; do
+            case $sc_uid in *_*) sc_uid=${sc_uid%%_*}-${sc_uid#*_} ;; *) break ;; esac
+        done
+        case "$PODS " in *" $sc_uid "*) take "$sc_pod_base" && strike_early ;; esac
+    done
+}
+
+# has_unseen_load: may load live here that no scan finds? A file that cannot be read says yes.
+has_unseen_load() {
+    [ "${BAD_UNSEEN:-no}" = no ] || return 0
+    list_run_files unverified
+    for hu_file in $RUN_FILES; do
+        [ -e "$hu_file" ] || continue
+        line "$hu_file"
+        case $LINE in '' | *[!0-9]*) return 0 ;; esac
+        [ "$LINE" -le "$NOW" ] || return 0
+    done
+    return 1
+}

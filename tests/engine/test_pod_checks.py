@@ -1,0 +1,185 @@
+"""Pods that a guard cannot see: from the in-memory API through the controller to the report."""
+
+from contextlib import suppress
+
+import pytest
+
+from stressor.core import effects as fx
+from stressor.core import events as ev
+from stressor.core.state import Stage
+from stressor.core.unseen import has_pods
+from stressor.errors import ExitCode, KubeError
+from stressor.journal import kind_of
+from stressor.model import HostProof, HostState
+from stressor.report.fold import fold
+from stressor.testing.kube import Fault
+from stressor.testing.story import Story, a_plan, one_step
+from stressor.workloads import WORKLOADS, on_host
+from stressor.workloads.job import job_name
+from tests.engine.test_pod_monitor import TAINT, unschedulable
+from tests.engine.test_results import Bench
+from tests.report.journals import journal
+
+JOB = job_name("r1", 0, "n2")
+UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
+
+
+class RecordedStory(Story):
+    def __post_init__(self):
+        super().__post_init__()
+        self.records = [(0.0, "note.Plan", self.plan)]
+
+    def tell(self, *events):
+        for event in events:
+            super().tell(event)
+            if isinstance(event, ev.HostProven | ev.PodsChecked):
+                self.records.append((self.at_s, kind_of("event", event), event))
+            effects = (effect for effect in self.last if effect != fx.Beat())
+            self.records += [(self.at_s, kind_of("effect", effect), effect) for effect in effects]
+        return self
+
+
+class Run:
+    """A step whose load is seen on n1 only. Every scan of every host comes back clean."""
+
+    def __init__(self):
+        plan = a_plan(one_step(kind="cpu"))
+        self.bench, self.story = Bench(plan), RecordedStory(plan)
+        self.story.to_starting().created(listed=False).seen("n1")
+        self.bench.clock.advance(self.story.at_s)
+        self.api = self.bench.kube.api
+        self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
+        self.pod = self.api.objects[f"/api/v1/namespaces/n/pods/{JOB}-pod"]
+        self.pod["metadata"]["uid"] = UID
+        self.container = self.pod["spec"]["containers"][0]
+
+    def delete_pod(self, **job_status):
+        del self.api.objects[f"/api/v1/namespaces/n/pods/{JOB}-pod"]
+        self.job["status"] = job_status
+
+    def poll(self, seconds):
+        bench, story = self.bench, self.story
+        for _ in range(seconds):
+            bench.clock.advance(1.0)
+            story.at_s += 0.75
+            story.quiet(0.25)
+            bench.results.monitor.observe(story.state)
+            with suppress(KubeError):
+                bench.results.look(bench.loads, bench.startups)
+            while not bench.events.empty():
+                story.tell(bench.events.get())
+            if story.is_at(Stage.ABORTING) or story.is_at(Stage.PROVING):
+                story.proven()
+        return self
+
+    def finish(self):
+        while self.story.exit_code is None:
+            self.poll(1).story.cleaned()
+        return self.story.exit_code
+
+    def get_last_kill(self):
+        return [e for e in self.story.said if isinstance(e, fx.ColdKill) and e.host == "n2"][-1]
+
+
+def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
+    run = Run()
+    del run.container["env"], run.container["volumeMounts"]
+    assert "admission removed STRESSOR_RUN" in run.poll(1).story.state.stop.detail
+    assert (run.get_last_kill().pod_uids, run.get_last_kill().unverified_s) == ((UID,), 0.0)
+    run.delete_pod()
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
+    assert run.story.count(fx.Disarm) == 0
+    proofs = {proof.host: proof for proof in fold(journal(run.story.records)).proofs}
+    assert (proofs["n1"].state, proofs["n2"].state) == (HostState.CLEAN, HostState.UNVERIFIED)
+    assert f"pod n/{JOB}-pod" in proofs["n2"].detail
+
+
+def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
+    run = Run()
+    run.container["env"].append({"name": "STRESSOR_RUN", "value": "other"})
+    run.pod["spec"]["volumes"] = [{"name": "stressor-r1", "hostPath": {"path": "/tmp"}}]
+    run.story.seen("n2")
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
+
+
+@pytest.mark.parametrize("lost", ["env", "volumeMounts", "nothing"])
+def test_i11_abort_just_after_the_start_is_proven_if_the_pod_has_a_mark(lost):
+    run = Run()
+    run.container.pop(lost, None)
+    run.story.stop()
+    run.poll(1).delete_pod()
+    assert run.finish() == ExitCode.INTERRUPTED
+
+
+def test_i11_abort_before_any_pod_exists_is_proven():
+    run = Run()
+    run.delete_pod()
+    run.story.stop()
+    assert run.finish() == ExitCode.INTERRUPTED
+
+
+def test_i11_pod_that_cannot_start_keeps_exit_99():
+    run = Run()
+    del run.pod["spec"]["nodeName"]
+    run.pod["status"] = unschedulable(TAINT)
+    assert run.finish() == ExitCode.BREACH
+
+
+def test_i11_load_that_only_the_kill_found_was_seen():
+    run = Run()
+    run.api.fail(Fault("GET", "/pods", times=999))
+    killed = HostProof("n2", HostState.STOPPED, 4, took_s=0.0)
+    run.story.stop().tell(ev.HostProven(run.story.at_s, killed))
+    assert run.finish() == ExitCode.INTERRUPTED
+
+
+@pytest.mark.parametrize(
+    ("path", "failures"),
+    [("/pods", 999), ("/pods", 8), ("/jobs", 999)],
+    ids=["no-pod-list", "gap-in-pod-lists", "no-job-list"],
+)
+def test_i11_missing_list_is_no_evidence_that_no_pod_ran(path, failures):
+    run = Run()
+    run.delete_pod()
+    run.api.fail(Fault("GET", path, times=failures))
+    run.story.stop()
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
+    assert run.get_last_kill().unverified_s > 0
+
+
+def test_i11_pod_that_lost_its_label_leaves_its_host_unproven():
+    run = Run()
+    run.pod["metadata"]["labels"] = {}
+    run.poll(5).delete_pod()
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
+
+
+@pytest.mark.parametrize(
+    ("change", "seconds", "cause"),
+    [
+        ({}, 12, "ran for 10 s"),
+        ({"runtimeClassName": "kata"}, 1, "runtime class kata"),
+        ({"nodeSelector": {"pool": "batch"}}, 1, "node selector"),
+    ],
+)
+def test_i11_marked_pod_out_of_the_guards_sight_is_not_proven(change, seconds, cause):
+    run = Run()
+    run.pod["spec"] |= change
+    run.poll(seconds).api.finish(JOB, exit_code=0)
+    run.api.finish(job_name("r1", 0, "n1"), exit_code=0)
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
+    assert cause in run.story.said[-1].summary
+    assert run.get_last_kill().unverified_s > 0
+
+
+def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
+    run = Run()
+    run.pod["spec"]["runtimeClassName"] = "nvidia"
+    run.poll(2).story.seen("n2").stop()
+    assert run.finish() == ExitCode.INTERRUPTED
+
+
+@pytest.mark.parametrize("kind", [workload.KIND for workload in WORKLOADS])
+def test_controller_and_workloads_agree_on_which_steps_have_pods(kind):
+    step = one_step(kind=kind, params={})
+    assert has_pods(step) != on_host(step)

@@ -1,0 +1,58 @@
+"""Load without marks on a real host: killed by pod UID, or the host is not called clean."""
+
+import uuid
+
+import pytest
+
+from stressor.guard.protocol import proof_of
+from stressor.guard.script import Shell, build_unseen_args
+from stressor.model import HostState
+from tests.guard.client import cold_kill, guard
+from tests.guard.trees import FREEZER, cgroup, fresh_run, tree
+
+pytestmark = pytest.mark.slow
+
+
+def kill(state, run, shell, unseen=()):
+    return proof_of("host", cold_kill(state, run, shell, unseen=unseen)[1])
+
+
+@pytest.mark.parametrize("driver", ["cgroupfs", "systemd"])
+def test_i11_unmarked_pod_is_killed_by_uid_and_its_neighbour_is_not(state, shell, driver):
+    def name_cgroup(uid):
+        slice_name = f"kubepods-burstable-pod{uid.replace('-', '_')}.slice"
+        return slice_name if driver == "systemd" else f"pod{uid}"
+
+    run, uid = fresh_run(), str(uuid.uuid4())
+    with (
+        cgroup(FREEZER, name_cgroup(uid)) as ours,
+        cgroup(FREEZER, name_cgroup(str(uuid.uuid4()))) as theirs,
+        tree(cgroups=[theirs], count=1) as neighbour,
+    ):
+        with tree(cgroups=[ours], count=1) as load:
+            assert kill(state, run, shell, build_unseen_args([uid], 0)).state is HostState.STOPPED
+            assert load.pids == []
+        with tree(cgroups=[ours], count=1) as late:
+            assert kill(state, "all", shell).state is HostState.STOPPED, "the host keeps the UID"
+            assert late.pids == []
+        assert len(neighbour.pids) == 4
+
+
+def test_i11_host_stays_unverified_for_later_kills_until_the_pods_deadline(state, shell):
+    run = fresh_run()
+    with guard(state, shell) as client:
+        client.arm(run)
+        first = kill(state, run, shell, build_unseen_args([], 600.0))
+        client.ask("2 prove")
+        for proof in (first, client.proof(2), kill(state, "all", shell)):
+            assert proof.state is HostState.UNVERIFIED
+            assert proof.detail.endswith(",unseen-load")
+    assert (state / run / "proof").read_text() == "UNVERIFIED\n"
+    assert kill(state, run, shell, build_unseen_args([], 0.01)).state is HostState.CLEAN
+
+
+def test_i11_invalid_uid_stops_no_kill_and_allows_no_proof(state):
+    run = fresh_run()
+    with tree(env_run=run, count=1) as load:
+        assert kill(state, run, Shell.BASH, ("pod=*",)).state is HostState.UNVERIFIED
+        assert load.pids == []
