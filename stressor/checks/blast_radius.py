@@ -52,20 +52,26 @@ def judge_host(
     reading: Reading, roles: frozenset[Role], own: Own, *, disposable: bool
 ) -> tuple[Finding, ...]:
     """FAIL when this machine is that host: its load, its hanging disk and its death are ours. A
-    disposable cluster may be one on this very machine, as the lab is: WARN."""
+    disposable cluster may be one on this very machine, as the lab is: WARN. An unknown boot id
+    gets the same level."""
     theirs = reading.facts.one("boot")
+    level = choose_level(disposable=disposable)
     if theirs is None or own.boot_id is None:
         why = "whether this machine is that host"
         remedy = "cat /proc/sys/kernel/random/boot_id, here and there"
-        return (unknown(NAME, reading.host, Level.WARN, why, remedy),)
+        return (unknown(NAME, reading.host, level, why, remedy),)
     if theirs != own.boot_id:
         return (Finding(NAME, reading.host, Level.PASS, "another machine than this one"),)
     what = "a bystander" if Role.BYSTANDER in roles else "a node of the tested cluster"
     text = f"this machine runs {what}: one kernel"
     if disposable:
         text = f"{text}; allowed: disposable: true"
-    level = Level.WARN if disposable else Level.FAIL
     return (Finding(NAME, reading.host, level, text, _ELSEWHERE),)
+
+
+def choose_level(*, disposable: bool) -> Level:
+    """The level for a host that is, or may be, this machine."""
+    return Level.WARN if disposable else Level.FAIL
 
 
 def judge_own(own: Own) -> tuple[Finding, ...]:
@@ -81,7 +87,7 @@ def _own(own: Own) -> Iterator[Finding]:
         yield Finding(NAME, "", Level.FAIL, text, _ELSEWHERE)
     if own.filesystem is None:
         why = "what the state folder stands on"
-        yield unknown(NAME, "", Level.WARN, why, "findmnt -T STATE; or set STRESSOR_STATE")
+        yield unknown(NAME, "", Level.FAIL, why, "findmnt -T STATE; or set STRESSOR_STATE")
     elif is_network(own.filesystem):
         text = f"the journal stands on {own.filesystem} ({own.source}): suspect storage"
         remedy = "STRESSOR_STATE=/a/local/folder: a hanging journal stops the run"

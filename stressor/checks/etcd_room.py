@@ -7,11 +7,12 @@ NAME = "etcd-room"
 
 
 def judge(host: str, room: Room | None) -> Finding:
-    """Of one member, by its metrics; None: they could not be read. FAIL above 95 % of the quota,
-    WARN where more than half of a large file is empty (`core.room` has the sources)."""
+    """Of one member, by its metrics; None: they could not be read. FAIL above 95 % of the quota
+    or if that is unknown, WARN where more than half of a large file is empty (`core.room` has the
+    sources)."""
     if room is None or room.size is None or room.quota is None:
         why = "size or quota of its db"
-        return unknown(NAME, host, Level.WARN, why, "stressor etcd status")
+        return unknown(NAME, host, Level.FAIL, why, "stressor etcd status")
     if room.full:
         remedy = "stressor etcd compact, then defrag; or a larger quota"
         return Finding(NAME, host, Level.FAIL, told(room), remedy)

@@ -129,6 +129,8 @@ def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
 
 def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: bool) -> Outcome:
     troubles = _tidy_hosts(cluster, entry, log)
+    # As in `unlock`: the lock stays while load may be alive. It expires by itself.
+    keep_lock = keep_lock or any(troubles.values())
     deleted, left = _delete(cluster, entry, timeout, keep_lock)
     log.info("api cleaned", deleted=deleted, left=left)
     hosts = read(path_of(state_dir(os.environ), cluster)).hosts

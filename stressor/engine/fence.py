@@ -99,10 +99,17 @@ def quorum_at_stake(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> f
     )
     at_stake: set[str] = set()
     for group in groups:
-        away = [h for h in group if h.name in proofs and proofs[h.name].state in _AWAY]
+        away = [h for h in group if _may_be_down(proofs.get(h.name))]
         if len(away) > (len(group) - 1) // 2:
             at_stake |= {host.name for host in away}
     return frozenset(at_stake)
+
+
+def _may_be_down(proof: HostProof | None) -> bool:
+    """A host that gave no answer at all, as when its login hangs, may not vote either (I11)."""
+    if proof is None or proof.state in _AWAY:
+        return True
+    return proof.state is HostState.UNVERIFIED and proof.took_s is None
 
 
 def ready_line(host: Host) -> str:

@@ -333,9 +333,10 @@ class Asking:
     def _place(self, answer: Answer, own: Own) -> tuple[Finding, ...]:
         reading = read(blast_radius.NAME, answer)
         self._kernel(reading)
-        if isinstance(reading, str):
-            return (unknown(blast_radius.NAME, answer.host, Level.WARN, reading, "run it again"),)
         disposable = self.inspector.disposable
+        if isinstance(reading, str):
+            level = blast_radius.choose_level(disposable=disposable)
+            return (unknown(blast_radius.NAME, answer.host, level, reading, "run it again"),)
         return blast_radius.judge_host(reading, self.host.roles, own, disposable=disposable)
 
     def _answer(self, argv: tuple[str, ...], most_s: float = SCRIPT_DEADLINE_S) -> Answer:

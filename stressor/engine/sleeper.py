@@ -56,7 +56,10 @@ echo "start=$(cut -d' ' -f22 "/proc/${pid:-none}/stat" 2>/dev/null)"
 _LOOK = """\
 now=$(cut -d' ' -f22 "/proc/$1/stat" 2>/dev/null)
 state=$(cut -d' ' -f3 "/proc/$1/stat" 2>/dev/null)
-if [ "$now" = "$2" ] && [ "$state" != Z ]; then echo sleep=alive; else echo sleep=gone; fi
+if [ -z "$now" ] && [ -e "/proc/$1/stat" ]; then echo sleep=unknown
+elif [ "$now" = "$2" ] && [ "$state" != Z ]; then echo sleep=alive
+else echo sleep=gone
+fi
 """
 # All of it is in a session of its own (setsid), and timeout(1) leads a process group in any case.
 _END = (

@@ -40,6 +40,8 @@ from stressor.workloads.needs import PEER, Needs
 START_AGE_LIMIT_S = 2.0
 """A start effect older than this is void: what it was decided on may be true no longer."""
 API_DEADLINE_S = 5.0
+CLIENT_CLOSED_REQUEST = 499
+"""The status with which some proxies report a request that they cut off."""
 PEER_LIMIT_S = 30.0
 """For the pod that the others need to run and to have an address: a late kubelet took so long
 (core.run.APPEARING_LIMIT_S)."""
@@ -140,7 +142,8 @@ class Starter:
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except KubeRefused as error:
             # A server whose etcd is slow gives up waiting, and the Job is stored all the same.
-            refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR
+            timed_out = error.status in (HTTPStatus.REQUEST_TIMEOUT, CLIENT_CLOSED_REQUEST)
+            refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR and not timed_out
             return self._dropped(effect, str(error), created - refused)
         except (Dropped, KubeError) as error:
             return self._dropped(effect, str(error), created)

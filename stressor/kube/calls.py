@@ -65,6 +65,9 @@ class Calls:
         query = {"limit": str(PAGE_SIZE)} | {key: text for key, text in selectors.items() if text}
         while True:
             page = self._read(Request("GET", path, query), budget)
+            # An empty list may have `items: null`, which the shape check has removed.
+            if "items" not in page and not page.get("kind", "").endswith("List"):
+                raise KubeError(f"{budget.what}: the answer from {path} is not a list")
             yield from page.get("items") or []
             following = facts.metadata(page).get("continue")
             if not following:

@@ -209,10 +209,17 @@ class ApiKube(Survey):
         except KubeRefused as error:
             if error.status != CONFLICT:
                 raise
-            existing = self._read(Request("GET", item_of(manifest)), budget)
+            existing = self._read_existing(manifest, budget)
             if facts.labels(existing).get(RUN_LABEL) != facts.labels(manifest).get(RUN_LABEL):
                 raise
             return existing
+
+    def _read_existing(self, manifest: Mapping[str, object], budget: Budget) -> dict[str, Any]:
+        """Never raises KubeRefused, which callers would take to mean that nothing was created."""
+        try:
+            return self._read(Request("GET", item_of(manifest)), budget)
+        except KubeRefused as error:
+            raise KubeError(f"{budget.what}: it exists and cannot be read: {error}") from error
 
     def _await(self, path: str, ready: Callable[[Mapping[str, Any]], bool], budget: Budget) -> None:
         while True:

@@ -33,7 +33,7 @@ def said(boot: str) -> Reading:
         ("b-2", False, Level.PASS, "another machine"),
         ("b-1", False, Level.FAIL, "a node of the tested cluster: one kernel"),
         ("b-1", True, Level.WARN, "disposable: true"),
-        ("", False, Level.WARN, "unknown"),
+        ("", True, Level.WARN, "unknown"),
     ],
 )
 def test_complaint_50_a_host_that_is_this_machine(
@@ -42,6 +42,15 @@ def test_complaint_50_a_host_that_is_this_machine(
     (found,) = judge_host(said(boot), NODE, HERE, disposable=disposable)
     assert found.level is level
     assert text in found.text
+
+
+def test_i11_unknown_boot_id_or_state_filesystem_fails():
+    findings = (
+        *judge_host(said(""), NODE, HERE, disposable=False),
+        *judge_host(said("b-2"), NODE, replace(HERE, boot_id=None), disposable=False),
+        *judge_own(replace(HERE, filesystem=None)),
+    )
+    assert [(finding.level, finding.unknown) for finding in findings] == [(Level.FAIL, True)] * 3
 
 
 def test_a_bystander_on_this_machine_is_one_too() -> None:
@@ -67,7 +76,6 @@ def test_a_bystander_on_this_machine_is_one_too() -> None:
             "an iSCSI disk",
         ),
         (replace(HERE, disks=("/sys/devices/pci0/virtio1/block/vda",)), Level.PASS, "ext4"),
-        (replace(HERE, filesystem=None), Level.WARN, "unknown: what the state folder"),
         (replace(HERE, in_pod=True), Level.FAIL, "runs in a pod"),
     ],
 )

@@ -360,10 +360,14 @@ def test_load_that_may_cost_etcd_its_data_needs_a_snapshot(
         (Room(3 * 2**28, 2**28, 2**31), WARN, "stressor etcd defrag"),
         (Room(2**20, 2**19, 2**31), PASS, ""),
         (Room(2**20, 2**19, -1), PASS, ""),
-        (Room(2**20, 2**19, None), WARN, "stressor etcd status"),
-        (None, WARN, "stressor etcd status"),
     ],
 )
 def test_the_room_in_etcds_db(room: Room | None, level: Level, remedy: str) -> None:
     found = etcd_room.judge("n1", room)
     assert (found.level, found.remedy) == (level, remedy)
+
+
+@pytest.mark.parametrize("room", [None, Room(2**20, 2**19, None), Room(None, None, 2**31)])
+def test_i11_unknown_db_size_fails_like_a_full_db(room):
+    finding = etcd_room.judge("n1", room)
+    assert (finding.level, finding.unknown) == (FAIL, True)

@@ -137,6 +137,14 @@ def test_a_run_that_cleans_up_after_itself_keeps_its_lock(desk: Desk) -> None:
     assert kube.read_lease(deadline_s=5.0) is None
 
 
+def test_i11_lock_stays_while_a_host_is_not_proven(desk: Desk) -> None:
+    desk.knows("node1")
+    kube = ApiKube(desk.api)
+    kube.acquire_lease(holder="ops", run="r1", abort_command="", expires_s=60, deadline_s=5.0)
+    assert desk.stressor("cleanup", "--run", "r1").returncode == 4
+    assert kube.read_lease(deadline_s=5.0) is not None
+
+
 def test_complaint_11_a_run_is_kept_on_file_while_its_load_may_live(desk: Desk) -> None:
     desk.knows("node1")
     for words in (("abort", "--budget", "1"), ("cleanup",)):

@@ -133,15 +133,25 @@ MEMBER = frozenset({Role.CONTROL_PLANE})
 def test_a_quorum_of_etcd_keeps_its_power(members: int, away: int, at_stake: int) -> None:
     hosts = [host(f"n{n}", roles=MEMBER) for n in range(members)] + [host("w1"), host("w2")]
     states = [HostState.UNREACHABLE] * away + [HostState.UNVERIFIED] * (members - away)
-    proofs = {f"n{n}": proof(state, f"n{n}") for n, state in enumerate(states)}
+    proofs = {f"n{n}": replace(proof(s, f"n{n}"), took_s=0.3) for n, s in enumerate(states)}
     proofs |= {name: proof(HostState.UNREACHABLE, name) for name in ("w1", "w2")}
     assert quorum_at_stake(hosts, proofs) == {f"n{n}" for n in range(at_stake)}
+
+
+@pytest.mark.parametrize(
+    "silent", [{}, {"n1": proof(HostState.UNVERIFIED, "n1")}], ids=["not-asked", "login-hangs"]
+)
+def test_i11_member_without_an_answer_does_not_count_towards_the_quorum(silent):
+    hosts = [host(f"n{n}", roles=MEMBER) for n in range(3)]
+    proofs = {"n0": proof(HostState.UNREACHABLE, "n0"), "n2": proof(HostState.CLEAN, "n2")}
+    assert "n0" in quorum_at_stake(hosts, proofs | silent)
 
 
 def test_members_outside_of_the_control_plane_have_a_quorum_of_their_own() -> None:
     hosts = [host(f"n{n}", roles=MEMBER) for n in range(3)]
     hosts += [replace(host(f"e{n}"), etcd_data_dir="/var/lib/etcd") for n in range(3)]
-    proofs = {name: proof(HostState.UNREACHABLE, name) for name in ("n0", "e0", "e1")}
+    proofs = {one.name: proof(HostState.CLEAN, one.name) for one in hosts}
+    proofs |= {name: proof(HostState.UNREACHABLE, name) for name in ("n0", "e0", "e1")}
     assert quorum_at_stake(hosts, proofs) == {"e0", "e1"}
 
 

@@ -55,7 +55,7 @@ def test_i4_a_host_that_answers_nothing_useful_passes_no_check_but_its_login() -
         "login": Level.PASS,
         **{check.NAME: Level.FAIL for check in CHECKS},
         "sshd": Level.WARN,
-        "orchestrator": Level.WARN,
+        "orchestrator": Level.FAIL,
         "guard": Level.FAIL,
     }
     assert all(one.unknown for one in found if one.check != "login")

@@ -160,6 +160,14 @@ def test_i4_a_job_that_may_exist_is_counted(status: int, created: int) -> None:
     assert (dropped.created, bench.jobs()) == (created, created)
 
 
+@pytest.mark.parametrize("status", [408, 499, 409], ids=["timeout", "cut-off", "exists-unreadable"])
+def test_i11_job_that_was_stored_despite_a_4xx_answer_is_counted(status):
+    bench = Bench()
+    bench.kube.api.fail(Fault("POST", "/jobs", status, lands=True))
+    bench.kube.api.fail(Fault("GET", "/jobs/", 429))
+    assert (bench.start().created, bench.jobs()) == (1, 1)
+
+
 def test_load_on_a_host_is_no_job_and_is_begun_under_the_same_conditions() -> None:
     step = one_step(kind="control_plane", nodes=("n1",))
     bench = Bench(plan=a_plan(step), hosted=Hosted())
