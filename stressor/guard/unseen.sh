@@ -57,13 +57,21 @@ scan_pods() {
     [ -n "$PODS" ] || return 0
     for sc_pod_base in "$@"; do
         paths "$sc_pod_base" || continue
-        case $IN_ALL in *[/-]pod????????[-_]*) ;; *) continue ;; esac
-        sc_pod=${IN_ALL#*[/-]pod}
-        sc_uid=${sc_pod%%[!0-9a-f_-]*}
+        is_stored_pod "$IN_ALL" && take "$sc_pod_base" && strike_early
+    done
+}
+
+# is_stored_pod PATHS: does any part of these cgroup paths name a UID of PODS? A node that is itself a
+# container has other parts that begin with "pod" above those of its own pods.
+is_stored_pod() {
+    ip_rest=$1
+    while :; do
+        case $ip_rest in *[/-]pod*) ip_rest=${ip_rest#*[/-]pod} ;; *) return 1 ;; esac
+        ip_uid=${ip_rest%%[!0-9a-f_-]*}
         while :; do
-            case $sc_uid in *_*) sc_uid=${sc_uid%%_*}-${sc_uid#*_} ;; *) break ;; esac
+            case $ip_uid in *_*) ip_uid=${ip_uid%%_*}-${ip_uid#*_} ;; *) break ;; esac
         done
-        case "$PODS " in *" $sc_uid "*) take "$sc_pod_base" && strike_early ;; esac
+        case "$PODS " in *" $ip_uid "*) return 0 ;; esac
     done
 }
 

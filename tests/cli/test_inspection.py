@@ -138,7 +138,7 @@ def test_the_room_in_etcds_db_is_read_from_its_metrics() -> None:
         server.shutdown()
     assert found == [("cp1", Level.PASS, "db 0.0 MiB, 86% in use; 0% of its quota of 2048 MiB")]
     silent = rooms(f"http://127.0.0.1:{free_port()}/metrics")
-    assert silent == [("cp1", Level.WARN, "unknown: size or quota of its db")]
+    assert silent == [("cp1", Level.FAIL, "unknown: size or quota of its db")]
 
 
 def test_a_node_is_asked_for_its_configuration_also_without_an_api(

@@ -20,7 +20,7 @@ def kill(state, run, shell, unseen=()):
 @pytest.mark.parametrize("driver", ["cgroupfs", "systemd"])
 def test_i11_unmarked_pod_is_killed_by_uid_and_its_neighbour_is_not(state, shell, driver):
     def name_cgroup(uid):
-        slice_name = f"kubepods-burstable-pod{uid.replace('-', '_')}.slice"
+        slice_name = f"node-podman-kubepods-burstable-pod{uid.replace('-', '_')}.slice"
         return slice_name if driver == "systemd" else f"pod{uid}"
 
     run, uid = fresh_run(), str(uuid.uuid4())

@@ -151,6 +151,15 @@ def test_i2_admission_rewrites_the_second_step(site: Site) -> None:
         assert site.kubectl("get", "jobs", "-A", "-l", "stressor.dev/step=1", "-o", "name") == ""
 
 
+def test_i11_admission_removes_both_marks_from_the_pods_of_the_second_step(site: Site) -> None:
+    with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site, "pods"):
+        assert run.end(200.0) == 98, run.said()
+        assert "admission removed STRESSOR_RUN" in run.said()
+        for node in NODES:
+            commands = site.bed.ssh(node, "sh", "-c", "cat /proc/[0-9]*/cmdline 2>/dev/null; :")
+            assert "sleep\x00171" not in commands
+
+
 @pytest.mark.parametrize("what", ["token", "certificate"])
 def test_the_login_expires(site: Site, what: str) -> None:
     """After half a minute; a server is lenient with a token for a whole one."""

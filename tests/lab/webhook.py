@@ -1,4 +1,4 @@
-"""A real admission webhook, served from here, that patches the Jobs of runs."""
+"""A real admission webhook, served from here, that patches the Jobs or pods of runs."""
 
 import base64
 import json
@@ -16,12 +16,20 @@ PATCH = [
     {"op": "remove", "path": "/spec/activeDeadlineSeconds"},
     {"op": "replace", "path": "/spec/template/spec/restartPolicy", "value": "OnFailure"},
 ]
+UNMARK = [
+    {"op": "remove", "path": "/spec/containers/0/env"},
+    {"op": "remove", "path": "/spec/containers/0/volumeMounts"},
+    # The entry point refuses to start without STRESSOR_RUN.
+    {"op": "replace", "path": "/spec/containers/0/command", "value": ["sleep", "171"]},
+]
+_RESOURCES = {"jobs": ("batch", PATCH), "pods": ("", UNMARK)}
 
 
 class _Patching(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        patch = {"patchType": "JSONPatch", "patch": _packed(json.dumps(PATCH))}
+        _, changes = _RESOURCES[review["request"]["resource"]["resource"]]
+        patch = {"patchType": "JSONPatch", "patch": _packed(json.dumps(changes))}
         review["response"] = {"uid": review.pop("request")["uid"], "allowed": True, **patch}
         body = json.dumps(review).encode()
         self.send_response_only(200)
@@ -31,8 +39,8 @@ class _Patching(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def rewriting(site: Site) -> Iterator[None]:
-    """Jobs lose their deadline, and restart."""
+def rewriting(site: Site, resource: str = "jobs") -> Iterator[None]:
+    """Jobs lose their deadline, and restart; or pods lose both marks."""
     with socket.socket(type=socket.SOCK_DGRAM) as way:
         way.connect((site.group("control_plane")["node1"]["ansible_host"], 9))
         here = way.getsockname()[0]
@@ -44,7 +52,7 @@ def rewriting(site: Site) -> Iterator[None]:
     with HTTPServer((here, 0), _Patching) as server:
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        hook = _configuration(f"https://{here}:{server.server_port}", own.read_text())
+        hook = _configuration(f"https://{here}:{server.server_port}", own.read_text(), resource)
         site.kubectl("apply", "-f", "-", stdin=hook)
         try:
             yield
@@ -53,12 +61,13 @@ def rewriting(site: Site) -> Iterator[None]:
             server.shutdown()
 
 
-def _configuration(url: str, trusted: str) -> str:
-    jobs = {"apiGroups": ["batch"], "apiVersions": ["v1"], "resources": ["jobs"]}
+def _configuration(url: str, trusted: str, resource: str) -> str:
+    rule = {"apiGroups": [_RESOURCES[resource][0]], "apiVersions": ["v1"], "resources": [resource]}
     hook = {
         "name": "rewriting.stressor.invalid",
         "clientConfig": {"url": url, "caBundle": _packed(trusted)},
-        "rules": [{**jobs, "operations": ["CREATE"]}],
+        "rules": [{**rule, "operations": ["CREATE"]}],
+        "objectSelector": {"matchLabels": {"app.kubernetes.io/name": "stressor"}},
         "sideEffects": "None",
         "failurePolicy": "Ignore",
         "admissionReviewVersions": ["v1"],
