@@ -63,7 +63,9 @@ def assert_shared(result):
     assert "etcd path: /" in refusal
 
 
-def test_a_wal_in_the_data_directory_adds_nothing(root):
+@pytest.mark.parametrize("config", ["wal-dir:", 'wal-dir: ""', "wal-dir: # default"])
+def test_a_wal_in_the_data_directory_adds_nothing(root, config):
+    write(root / "etc/etcd/etcd.yml", config)
     (root.parent / "data/member/wal").mkdir()
     add_process(root, f"--data-dir={root.parent}/data")
     result = judge_load_on_shm(root)
