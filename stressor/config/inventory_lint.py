@@ -15,6 +15,7 @@ from stressor.config.variable_names import (
     KNOWN_VARIABLES,
     PROTECTED,
     describe_misspelling,
+    is_other_ansible_name,
     means_protection,
     parse_flag,
 )
@@ -41,7 +42,9 @@ def find_misspellings(outline: Outline) -> Iterator[Mistake]:
     """Misspelled variables of this inventory's groups and hosts, with file and line."""
     names = {"all", *outline.groups.groups, *outline.hosts}
     for item in outline.assignments:
-        if not item.nested and item.owner in names:
+        # Files of variables serve playbooks too, which have names such as `ansible_users`.
+        for_playbooks = item.file.vars_folder is not None and is_other_ansible_name(item.name)
+        if not item.nested and not for_playbooks and item.owner in names:
             message = describe_misspelling(item.name, item.value)
             if message is not None:
                 yield _locate(item, message)

@@ -13,8 +13,8 @@ KNOWN_VARIABLES = (*HOST_VARIABLES, *CLUSTER_VARIABLES)
 
 _SEPARATORS = re.compile(r"[\W_]+")
 _OWN_PREFIX = re.compile(r"\s*stressor[\W_]", re.IGNORECASE)
-_UNRELATED = frozenset({"projected"})
-"""One letter from `protected`, and a Kubernetes volume type."""
+_UNRELATED = frozenset({"projected", "ansiblescpextraargs", "ansiblesftpextraargs"})
+"""Close to a known name, and no misspelling: a Kubernetes volume type, and Ansible's own."""
 _PROTECTION_WORDS = re.compile(r"(is|stressor|cluster)*prot{1,2}ec?t(|s|ed|et|ion)(cluster)?")
 
 
@@ -28,6 +28,11 @@ def describe_misspelling(name: str, value: object) -> str | None:
     if _OWN_PREFIX.match(name):
         return f"unknown variable `{name}`{did_you_mean(name.lower(), KNOWN_VARIABLES)}"
     return None
+
+
+def is_other_ansible_name(name: str) -> bool:
+    """Whether the name has Ansible's prefix and is more than a known one in another case."""
+    return name.startswith("ansible_") and _normalize(name) not in _index_known_variables()
 
 
 def means_protection(name: str, value: object) -> bool:

@@ -119,9 +119,10 @@ def test_unrelated_variables_are_accepted(tmp_path):
     variables = (
         "protected_mode: true, projected: true, protection: strict, stressors: [cpu], "
         "etcd_metrics_port: 2381, etcd_events_data_dir: /x, ansible_python_interpreter: python3, "
-        "branch: {protected: true}, token: !vault abc"
+        "branch: {protected: true}, token: !vault abc, ansible_scp_extra_args: -O"
     )
     files = {"inv.yaml": format_yaml(all=variables), "group_vars/all.yml": f"{{{variables}}}"}
+    files["host_vars/n1.yml"] = "ansible_users: [ops]"
     assert load(tmp_path, files).cluster == "lab"
 
 
