@@ -11,7 +11,7 @@ import os
 import select
 import stat
 import time  # noqa: TID251 - bounds the wait for a pipe
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import IO, TYPE_CHECKING, Any
 
@@ -42,6 +42,7 @@ _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 
+Events = Iterable["yaml.Event"]
 FilePath = str | os.PathLike[str]
 
 
@@ -134,9 +135,10 @@ class YamlSize:
     depth: int = 0
 
 
-def check_yaml(name: str, text: str) -> YamlSize:
+def check_yaml(name: str, text: str, inspect: Callable[[Events], Events] = iter) -> YamlSize:
     """Raise ConfigError if the YAML exceeds a limit. Aliases are counted, never expanded.
 
+    The parser's events pass through `inspect`, which may enforce limits of its own.
     Text that is not YAML passes with size 0: the caller's own parser reports the syntax error.
     """
     import yaml  # Not at the top: the abort path reads known_hosts through this module.
@@ -144,13 +146,13 @@ def check_yaml(name: str, text: str) -> YamlSize:
     # libyaml is much faster, but rejects a few documents that the Python parser accepts.
     for loader in (getattr(yaml, "CSafeLoader", yaml.SafeLoader), yaml.SafeLoader):
         try:
-            return _measure_events(name, yaml.parse(text, Loader=loader))
+            return _measure_events(name, inspect(yaml.parse(text, Loader=loader)))
         except (yaml.YAMLError, UnicodeError):
             continue
     return YamlSize()
 
 
-def _measure_events(name: str, events: Iterable["yaml.Event"]) -> YamlSize:
+def _measure_events(name: str, events: Events) -> YamlSize:
     import yaml
 
     nodes = characters = 0

@@ -18,5 +18,7 @@ def read(path: str, parse: Callable[[str], T]) -> T:
         else:
             content = userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
         return parse(userfile.decode_text(content))
-    except (OSError, ValueError, KeyError, RecursionError) as error:
+    except OSError as error:
+        raise ConfigError((f"{path}: no answers of a playbook: {error.strerror}",)) from error
+    except (ValueError, KeyError, RecursionError) as error:
         raise ConfigError((f"{path}: no answers of a playbook: {error}",)) from error

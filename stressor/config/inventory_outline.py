@@ -13,6 +13,7 @@ import tomllib
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import yaml
@@ -85,7 +86,8 @@ def outline_inventory(path: Path, folders: tuple[Path, ...]) -> Outline:
     for file in read_inventory_files(path, folders):
         size = userfile.YamlSize()
         if file.path.suffix not in OTHER_SUFFIXES:
-            size = userfile.check_yaml(str(file.path), file.text)
+            inspect = iter if file.vars_folder else partial(_limit_hosts, file.path)
+            size = userfile.check_yaml(str(file.path), file.text, inspect)
         nodes += size.nodes if size.depth else file.text.count("\n")
         if nodes > userfile.MAX_NODES:
             problem = f"the inventory has more than {userfile.MAX_NODES:,} values with this file"
@@ -125,6 +127,26 @@ def _count_range(first: str, last: str, step: str | None) -> int:
         for bound in (first, last)
     )
     return max(1, (end - start) // max(1, int(step or 1)) + 1)
+
+
+def _limit_hosts(path: Path, events: userfile.Events) -> userfile.Events:
+    """Count hosts while the file is parsed: a large one takes seconds to compose."""
+    counted = Outline()
+    # For each open mapping, the key whose value is being read; None while a key is expected.
+    keys: list[str | None] = []
+    for event in events:
+        yield event
+        if isinstance(event, yaml.CollectionStartEvent):
+            keys.append(None)
+        elif isinstance(event, yaml.CollectionEndEvent):
+            keys[-2:] = [None] if len(keys) > 1 else []
+        elif keys and keys[-1] is not None:
+            keys[-1] = None
+        elif keys:
+            keys[-1] = name = str(getattr(event, "value", ""))
+            is_host = len(keys) % 2 and keys[-2:-1] == ["hosts"] and name not in ("", "<<")
+            if is_host and all(key == "children" for key in keys[1:-2:2]) and event.start_mark:
+                counted.add_host("all", name, f"{path}:{event.start_mark.line + 1}")
 
 
 def _check_expansion(path: Path, outline: Outline) -> None:

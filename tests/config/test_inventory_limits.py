@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from stressor.config import inventory_files
+from stressor.config import inventory_files, inventory_outline
 from stressor.config.ansible_inventory import read_inventory
 from stressor.config.hostlist import parse_hosts
 from stressor.config.inventory_outline import count_hosts, outline_inventory
@@ -59,6 +59,16 @@ def test_pipe_device_and_large_file_are_refused(tmp_path, name, kind):
         os.mkfifo(path) if kind == "pipe" else path.symlink_to("/dev/zero")
     with pytest.raises(ConfigError, match=f"{name}:1: is (not a regular file|larger than 16 MiB)"):
         read_inventory(tmp_path / "inv.yaml", fail_if_started, tmp_path)
+
+
+def test_hosts_are_counted_before_the_file_is_composed(tmp_path, monkeypatch):
+    monkeypatch.setattr(inventory_outline, "MAX_HOSTS", 2)
+    monkeypatch.setattr(inventory_outline, "compose_yaml", fail_if_started)
+    text = "all:\n  vars: {hosts: {x: 1, y: 2, z: 3}}\n  children:\n    a:\n      hosts:\n"
+    text += "".join(f"        h{n}: {{k: [1, 2, 3], l: m}}\n" for n in range(3))
+    write_files(tmp_path, {"inv.yaml": text})
+    with pytest.raises(ConfigError, match=r"inv\.yaml:8: with `h2` the inventory has more than 2"):
+        outline_inventory(tmp_path / "inv.yaml", ())
 
 
 def test_link_to_a_parent_folder_is_refused(tmp_path):
