@@ -41,6 +41,7 @@ class Observer:
     waiting: dict[str, int] = field(default_factory=dict)
     unseen: set[tuple[int, str]] = field(default_factory=set)
     survivors: dict[str, tuple[float, float]] = field(default_factory=dict)
+    has_unmarked_pod: bool = False
     starts: int = 0
     doubt_s: float = 0.0
     verdict_by_s: float = math.inf
@@ -60,6 +61,8 @@ class Observer:
                 self._proof(event.proof, event.at_s)
             case ev.LoadSeen() if event.processes and self.step is not None:
                 self.unseen.discard((self.step.index, event.host))
+            case ev.PodsChecked(finding=ev.PodFinding.UNMARKED):
+                self.has_unmarked_pod = True
             case ev.StartDropped(created=0):
                 self.starts -= 1
             case ev.GuardLost() | ev.GuardTripped() | ev.GuardRefused() | ev.StopRequested():
@@ -168,6 +171,8 @@ class Observer:
     def _ending(self, code: int) -> Iterator[str]:
         if self._unproven() and code != ExitCode.NOT_PROVEN_DEAD:
             yield f"exit {code} without proof of {self._unproven()} (I5)"
+        if self.has_unmarked_pod and code != ExitCode.NOT_PROVEN_DEAD:
+            yield f"exit {code} although a pod had no marks (I11)"
         if not self.through and not self.gone_cold >= set(self._unproven()):
             yield "a host was given up, and no new connection was tried (I5)"
         if code == ExitCode.PASS and (self.cause or self.unseen):
