@@ -91,6 +91,11 @@ class Host:
     no_etcd_reason: str | None = None
     ceph_secondary_pools: tuple[str, ...] = ()
 
+    @property
+    def is_dedicated_etcd(self) -> bool:
+        """Whether the host runs only external etcd: it is not a node, and never carries load."""
+        return self.roles == {Role.ETCD}
+
 
 @wire.names(
     "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",

@@ -107,7 +107,7 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
         raise ConfigError((f"--confirm {aim.confirm}: the cluster is {inventory.cluster}",))
     if aim.confirm is not None:
         refuse_protected(inventory.cluster, inventory.hosts)
-    hosts = _hosts(inventory, aim.names, spared | {Role.BYSTANDER})
+    hosts = select_hosts(inventory, aim.names, spared | {Role.BYSTANDER})
     program, config = shutil.which("kubectl"), kubeconfig_for(inventory)
     if program is None:
         raise ConfigError(("nodes are drained by kubectl, and there is none on PATH",))
@@ -125,12 +125,17 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
     return Ground(aim, inventory, hosts, chosen.state_dir, site, kubectl)
 
 
-def _hosts(inventory: Inventory, names: Sequence[str], spared: frozenset[Role]) -> tuple[Host, ...]:
+def select_hosts(
+    inventory: Inventory, names: Sequence[str], spared: frozenset[Role]
+) -> tuple[Host, ...]:
+    """Return the hosts to reboot. A dedicated etcd host has no kubelet, so it must be named."""
     able = [host for host in inventory.hosts if not host.roles & spared]
     if wrong := sorted({*names} - {host.name for host in able}):
         roles = " or ".join(sorted(spared))
         raise ConfigError((f"--host {', '.join(wrong)}: not in the inventory, or {roles}",))
-    return tuple(host for host in able if not names or host.name in names)
+    if names:
+        return tuple(host for host in able if host.name in names)
+    return tuple(host for host in able if not host.is_dedicated_etcd)
 
 
 def has_psi(boots: Mapping[Host, Boot]) -> dict[str, bool | None]:

@@ -41,7 +41,7 @@ def node_statuses(inventory: str | None, timeout_s: float) -> tuple[Status, ...]
     """Of each host of the inventory's cluster, asked for so long. Raises ConfigError; an API that
     cannot be asked leaves its part unknown."""
     hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
-    own = [host for host in hosts.hosts if Role.BYSTANDER not in host.roles]
+    own = [h for h in hosts.hosts if Role.BYSTANDER not in h.roles and not h.is_dedicated_etcd]
     kube: Kube | str
     try:
         kube = pinned(hosts)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 
+from stressor.core.quorum import etcd_hosts
 from stressor.engine.dialling import in_thread
 from stressor.model import PROVEN, Host, HostProof, HostState, Role, Transport
 from stressor.remote.child import run_child
@@ -76,6 +77,8 @@ def why_not(host: Host, proof: HostProof) -> str | None:
         return f"it is {proof.state}"
     if Role.BYSTANDER in host.roles:
         return "a bystander carries no load of ours"
+    if host.is_dedicated_etcd:
+        return "a dedicated etcd host carries no load"
     if host.transport is Transport.LOCAL:
         return "it is this machine"
     return None if host.fence else "no fence command in the inventory"
@@ -91,11 +94,11 @@ def quorum_at_stake(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> f
     """The members of etcd among `hosts` that must keep their power, because more are away than its
     quorum can lose: (members - 1) / 2 (etcd's FAQ, "What is failure tolerance?"). One that no login
     reaches may still vote. Whether a control-plane host is a member is not always known: they count
-    as one group, the hosts that name their etcd as a second, and the etcd hosts as a third."""
+    as one group, the hosts that name their etcd as a second, and the known members as a third."""
     groups = (
         [host for host in hosts if Role.CONTROL_PLANE in host.roles],
         [host for host in hosts if host.etcd_data_dir or host.etcd_metrics_url],
-        [host for host in hosts if Role.ETCD in host.roles],
+        list(etcd_hosts(hosts)),
     )
     at_stake: set[str] = set()
     for group in groups:

@@ -8,6 +8,7 @@ import pytest
 from stressor import lifeline
 from stressor.checks.base import Level
 from stressor.checks.cluster import Member, judge_bystanders, judge_nodes
+from stressor.cli import maintenance, psi_cluster
 from stressor.cli.init import make
 from stressor.cli.init_facts import Asked, distro_of_nodes
 from stressor.config.inventory import load_inventory
@@ -159,3 +160,13 @@ def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refuse
     )
     assert inventory.host("m").etcd_metrics_url == "https://127.0.0.1:9978/metrics"
     assert any("`run` will be refused" in note for note in drafted.notes)
+
+
+def test_psi_commands_leave_out_etcd_hosts_unless_they_are_named(tmp_path, monkeypatch):
+    inventory = load(tmp_path, NATIVE)
+    monkeypatch.setattr(psi_cluster, "pinned", lambda _: "no API")
+    monkeypatch.setattr(psi_cluster, "statuses", lambda hosts, *_: [host.name for host in hosts])
+    assert psi_cluster.node_statuses(str(tmp_path / "inventory.yaml"), 1.0) == ["cp1", "w1"]
+    for names, selected in (((), ["cp1", "w1"]), (("e1",), ["e1"])):
+        hosts = maintenance.select_hosts(inventory, names, frozenset({Role.BYSTANDER}))
+        assert [host.name for host in hosts] == selected

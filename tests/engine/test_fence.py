@@ -218,3 +218,19 @@ def test_a_rehearsal_that_hangs_is_bounded() -> None:
     assert found.works is False
     assert found.took_s is not None
     assert found.took_s < 20.0
+
+
+def test_an_etcd_host_is_fenced_only_if_it_may_carry_load():
+    unreachable = proof(HostState.UNREACHABLE)
+    assert "carries no load" in str(why_not(host(roles=frozenset({Role.ETCD})), unreachable))
+    assert why_not(host(roles=WORKER | {Role.ETCD}), unreachable) is None
+
+
+def test_external_and_stacked_members_count_towards_one_quorum():
+    hosts = [host(f"n{n}", roles=frozenset({Role.CONTROL_PLANE})) for n in range(3)]
+    hosts[0] = replace(hosts[0], etcd_metrics_url="http://127.0.0.1:2381/metrics")
+    hosts += [host(f"e{n}", roles=frozenset({Role.ETCD})) for n in range(2)]
+    hosts = [replace(member, etcd_data_dir="/var/lib/etcd") for member in hosts]
+    proofs = {member.name: proof(HostState.CLEAN, member.name) for member in hosts}
+    proofs |= {name: proof(HostState.UNREACHABLE, name) for name in ("n0", "e0")}
+    assert quorum_at_stake(hosts, proofs) == {"n0", "e0"}
