@@ -10,6 +10,7 @@ from stressor.checks.base import Finding, Level, unknown
 from stressor.core.etcd_coverage import (
     EtcdProcess,
     find_coverage_gap,
+    is_assumed_member,
     is_watched,
     suggest_variables,
 )
@@ -49,6 +50,10 @@ def evaluate_host(
     if processes is None:
         reason = "whether an etcd runs there: not all processes are visible"
         return unknown(NAME, host.name, Level.FAIL, reason, "log in as root, or set ansible_become")
+    if is_assumed_member(host, inventory):
+        text = "no etcd runs there, and the inventory names no member of this cluster's etcd"
+        remedy = "list external etcd hosts in the group etcd, or set stressor_etcd_none"
+        return Finding(NAME, host.name, Level.WARN, text, remedy)
     suffix = f": {host.no_etcd_reason}" if host.no_etcd_reason else ""
     return Finding(NAME, host.name, Level.PASS, f"no etcd runs there{suffix}")
 

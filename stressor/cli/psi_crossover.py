@@ -52,7 +52,7 @@ def crossover(aim: Aim, asked: Crossed) -> Ending:
     design = design_of([host.name for host in ground.hosts], asked, seed)
     if design.benchmarks:
         _refuse_undrilled(ground)
-        if gaps := tuple(list_coverage_gaps(ground.inventory)):
+        if gaps := tuple(list_coverage_gaps(ground.inventory, has_preflight=False)):
             raise Refused("\n".join(gaps))
     boots = ground.survey(on=None)
     plan = [

@@ -33,9 +33,18 @@ def find_coverage_gap(host: Host, inventory: Inventory) -> str | None:
         return None
     if Role.BYSTANDER in host.roles:
         return "the bystander has no etcd_metrics_url, so no gate reads its etcd"
-    if host in etcd_hosts(inventory.hosts):
+    if host in etcd_hosts(inventory.hosts) and not is_assumed_member(host, inventory):
         return "the etcd member has no etcd_metrics_url, so no gate reads it"
     return None
+
+
+def is_assumed_member(host: Host, inventory: Inventory) -> bool:
+    """Whether `host` counts as an etcd member only because the inventory names none.
+
+    Only its processes can tell: drafts of version 0.1.0 list external etcd under `bystanders`.
+    """
+    is_declared = host.etcd_metrics_url or host.etcd_data_dir or host.no_etcd_reason
+    return not is_declared and Role.ETCD not in host.roles and host in etcd_hosts(inventory.hosts)
 
 
 def suggest_variables(host: Host) -> str:
@@ -46,8 +55,14 @@ def suggest_variables(host: Host) -> str:
     return remedy
 
 
-def list_coverage_gaps(inventory: Inventory) -> Iterator[str]:
-    """Yield one refusal, with its remedy, for each host whose etcd no gate would read."""
+def list_coverage_gaps(inventory: Inventory, *, has_preflight: bool = True) -> Iterator[str]:
+    """Yield one refusal, with its remedy, for each host whose etcd no gate would read.
+
+    Without a preflight that looks for etcd processes, an assumed member counts as a member.
+    """
     for host in inventory.hosts:
-        if gap := find_coverage_gap(host, inventory):
+        gap = find_coverage_gap(host, inventory)
+        if not has_preflight and is_assumed_member(host, inventory):
+            gap = "the control-plane host may run etcd, and has no etcd_metrics_url"
+        if gap:
             yield f"{host.name}: {gap}; {suggest_variables(host)}"

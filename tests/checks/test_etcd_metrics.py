@@ -73,6 +73,17 @@ def test_i11_a_host_without_a_url_passes_only_if_it_is_seen_to_run_no_etcd(host,
     assert evaluate(host, processes).level is level
 
 
+def test_an_older_draft_with_external_etcd_in_bystanders_still_runs():
+    inventory = Inventory("c", (SECOND_CP, replace(BYSTANDER, etcd_metrics_url=DEFAULT_URL)))
+    assert not list(list_coverage_gaps(inventory))
+    finding = etcd_metrics.evaluate_host(SECOND_CP, inventory, ())
+    assert (finding.level, "group etcd" in finding.remedy) == (Level.WARN, True)
+    for processes in ((RKE2,), None):
+        assert etcd_metrics.evaluate_host(SECOND_CP, inventory, processes).level is Level.FAIL
+    (gap,) = list_coverage_gaps(inventory, has_preflight=False)
+    assert gap.startswith("cp2: ")
+
+
 def test_the_remedy_gives_the_url_and_data_directory_found_on_the_host():
     server = replace(RKE2, metrics_urls=("http://192.0.2.9:2390", "http://0.0.0.0:2391"))
     assert evaluate(WITHOUT_ETCD, (server,)).remedy == (
