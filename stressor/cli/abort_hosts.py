@@ -81,6 +81,8 @@ def _find_key_problem(path: str) -> str | None:
         return f"cannot use the key {path}: {error.strerror}"
     if "PRIVATE KEY-----" not in text:
         return f"cannot use the key {path}: it is not a private key in OpenSSH or PEM format"
+    if "-----END" not in text:
+        return f"cannot use the key {path}: it has no END line; copy the whole file again"
     kind = kind_of(text)
     if kind is not None and kind.locked:
         return f"{path} has a passphrase, and stressor never prompts for one"

@@ -40,7 +40,7 @@ from stressor.engine.lifeline_update import publish
 from stressor.engine.lock import refuse_held_hosts
 from stressor.engine.sleeper import SLEEP_S, Sleeper
 from stressor.errors import ConfigError, ExitCode
-from stressor.lifeline import read, record_drills
+from stressor.lifeline import record_drills
 from stressor.model import PROVEN, Host, HostProof, Inventory
 from stressor.remote.connect import connect_any as connect
 from stressor.remote.connect import preload
@@ -140,7 +140,7 @@ def _rehearse(asked: Asked) -> None:
     chosen = settings(os.environ, inventory_flag=asked.inventory)
     site = open_inventory(chosen.inventory_path)
     hosts, state = _hosts(site, asked.names), chosen.state_dir
-    path = publish(state, site.cluster, site.hosts, time.time()).path
+    publish(state, site.cluster, site.hosts, time.time())
     refuse_protected(site.cluster, site.hosts)
     refuse_held_hosts(hosts, connect)
     preload()
@@ -155,7 +155,7 @@ def _rehearse(asked: Asked) -> None:
     found = entries(hosts, results.trials, results.rehearsals, time.time())
     record_drills(state, site.cluster, found, failed(results.rehearsals))
     if asked.export_sh is not None:
-        written = export_script(read(path), asked.export_sh)
+        written = export_script(state, site.cluster, asked.export_sh)
         click.echo("\n".join(row("WRITTEN", str(written))), err=True)
     _end(site, hosts, results)
 

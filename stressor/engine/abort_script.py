@@ -59,11 +59,17 @@ def _has_changed_keys(route: Route, script: str) -> bool:
         return config in script
 
 
-def export_script(lifeline: Lifeline, path: Path) -> Path:
-    """Write the script to `path`, to be taken to another machine. Raises ConfigError."""
-    if path.is_dir():
-        path = path / f"abort-{lifeline.cluster}.sh"
-    return _write(path, script_text(lifeline))
+def export_script(state: Path, cluster: str, path: Path) -> Path:
+    """Copy the stored script to `path`, for use on another machine. Raises ConfigError.
+
+    It is not generated again: that would embed unverified host keys from known_hosts (I11).
+    """
+    source = script_path(state, cluster)
+    try:
+        text = source.read_text(encoding="utf-8", errors="replace")
+    except OSError as error:
+        raise ConfigError((f"{source}: cannot be read: {error.strerror}",)) from error
+    return _write(path / source.name if path.is_dir() else path, text)
 
 
 def write_script(state: Path, lifeline: Lifeline) -> Path:

@@ -49,14 +49,18 @@ def publish(
     one in `working`. Raises ConfigError if the lifeline file is damaged or cannot be written."""
     with exclusive(state, cluster):
         stored = read_or_create(state, cluster)
-        merged = merge_hosts(stored.hosts, hosts, _list_run_hosts(stored, now_unix_s), working)
+        runs = _list_run_hosts(stored, now_unix_s)
+        merged = merge_hosts(stored.hosts, hosts, runs, working)
         lifeline = replace(stored, written_unix_s=now_unix_s, hosts=merged.hosts)
         path = write(state, lifeline)
         routes = {host.name: host.routes for host in merged.hosts}
+        # A removed host of an expired run has no load left, and may never answer a login again.
+        retired = runs.expired - {host.name for host in hosts}
         blockers = tuple(
             host.name
             for host in list_hosts_with_changed_keys(state, stored)
             if routes.get(host.name) == host.routes
+            and host.name not in retired
             and not any(login in working for login in list_logins(host))
         )
         if not blockers:

@@ -15,7 +15,7 @@ from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
 from stressor.journal import JournalWriter, read
-from stressor.lifeline import Lifeline, journal_path
+from stressor.lifeline import journal_path
 from stressor.model import Host, Route
 from tests.history.runs import run
 from tests.report.journals import HEADER
@@ -91,10 +91,11 @@ def test_a_journal_that_runs_out_of_room_says_so_and_can_be_read(disk: Path, asi
 
 
 def test_half_a_script_is_not_left(disk: Path) -> None:
+    publish(disk, "c", HOSTS, 1.0)
     fill(disk)
     with pytest.raises(ConfigError, match="No space left"):
-        export_script(Lifeline("c", 1.0, HOSTS), disk / "abort.sh")
-    assert [path.name for path in disk.iterdir()] == ["fill"]
+        export_script(disk, "c", disk / "abort.sh")
+    assert {path.name for path in disk.iterdir()} == {"fill", "lifeline"}
 
 
 @FAULTS

@@ -5,14 +5,15 @@ import re
 import subprocess
 import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 import yaml
 
 from stressor.checks import pin
-from stressor.lifeline import RunEntry, close_run, path_of, read, record_run
+from stressor.engine.lifeline_update import publish
+from stressor.lifeline import CLOCK_SLACK_S, RunEntry, close_run, path_of, read, record_run
 from stressor.main import main
 from tests.sshd import Sshd, make_key, running_sshd
 
@@ -122,6 +123,25 @@ def test_i11_a_broken_known_hosts_file_does_not_reach_the_abort_script(site, has
     assert site.read_stored() == before
 
 
+def test_i11_a_failed_drill_exports_the_working_script(site):
+    script = site.read_stored()[1]
+    (site.folder / "known_hosts").write_text("")
+    assert site.call("drill --export-sh exported.sh") == 4, site.read_output()
+    assert (site.folder / "exported.sh").read_text() == script
+
+
+@pytest.mark.parametrize(("age_s", "code"), [(0, 3), (2 * CLOCK_SLACK_S, 0)])
+def test_a_removed_host_blocks_the_script_only_while_its_run_may_have_load(site, age_s, code):
+    (host,), start = site.read_stored()[0], time.time() - age_s
+    known_hosts = site.folder / "known_hosts_of_removed"
+    known_hosts.write_text((site.folder / "known_hosts").read_text())
+    route = replace(host.routes[0], user="removed", known_hosts_path=str(known_hosts))
+    publish(site.folder, "c", (host, replace(host, name="w1", routes=(route,))), start)
+    record_run(site.folder, "c", RunEntry("r1", start, start + 60, "/j", "ns", None, ("w1",)))
+    known_hosts.write_text("")
+    assert site.call(PREFLIGHT) == code, site.read_output()
+
+
 def test_an_added_host_key_reaches_the_abort_script(site):
     added = make_key(site.folder / "added")
     with (site.folder / "known_hosts").open("a") as file:
@@ -151,3 +171,10 @@ def test_abort_by_host_accepts_a_key_that_only_openssh_can_read(site):
         [sys.executable, "-m", "stressor", *words], capture_output=True, text=True, timeout=60
     )
     assert re.search(r"127.0.0.1 +CLEAN", done.stdout), done.stdout + done.stderr
+
+
+def test_a_truncated_key_is_refused_before_any_login(site):
+    (site.folder / "truncated").write_text(Path(site.sshd.key_path).read_text()[:150])
+    command = f"diagnose --host 127.0.0.1 --port {site.sshd.port} --key truncated"
+    assert site.call(f"{command} --host-key SHA256:{'A' * 43}") == 2
+    assert "it has no END line" in site.read_output()

@@ -8,7 +8,7 @@ import pytest
 from stressor.engine.abort_script import export_script
 from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError
-from stressor.lifeline import exclusive, read
+from stressor.lifeline import exclusive
 from stressor.model import Host, Route
 
 PLAIN = Host("node1", (Route("10.0.0.1", 22, "root", "/keys/id", "ssh-ed25519 AAAA"),))
@@ -28,9 +28,9 @@ def test_the_script_can_be_exported_to_a_file_or_into_a_folder(tmp_path: Path) -
     path = publish(tmp_path, "lab", (PLAIN,), 1.0).path
     beside = path.with_name("abort-lab.sh").read_bytes()
     for target in (tmp_path / "mine.sh", tmp_path):
-        written = export_script(read(path), target)
+        written = export_script(tmp_path, "lab", target)
         assert written.read_bytes() == beside
         assert stat.S_IMODE(written.stat().st_mode) == 0o700
     assert written == tmp_path / "abort-lab.sh"
     with pytest.raises(ConfigError, match="cannot be written"):
-        export_script(read(path), tmp_path / "nosuch" / "mine.sh")
+        export_script(tmp_path, "lab", tmp_path / "nosuch" / "mine.sh")
