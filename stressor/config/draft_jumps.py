@@ -57,10 +57,13 @@ class JumpConverter:
         return [*outer, jump]
 
     def _add_jumps(self, host: Described, default: Sequence[Jump]) -> Described:
-        """A host's own jumps take precedence over the bastion."""
+        """A host's own proxy takes precedence over the bastion, even if it is not supported."""
         if not host.variables.keys().isdisjoint(("stressor_jumps", *_SSH_ARGUMENTS)):
             return host
-        jumps = self._read_ssh_arguments(host) or list(default)
+        jumps = self._read_ssh_arguments(host)
+        has_other_proxy = any((name, host.name) in self.omissions for name in _SSH_ARGUMENTS)
+        if not jumps and not has_other_proxy:
+            jumps = list(default)
         if not jumps:
             return host
         addresses = ", ".join(str(jump["address"]) for jump in jumps)

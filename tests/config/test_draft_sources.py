@@ -128,3 +128,11 @@ def test_a_certificate_authority_is_reported_and_not_trusted(tmp_path):
 def test_a_host_list_may_have_any_line_ending(tmp_path, newline):
     text = f"cp1 192.0.2.11 group=control_plane{newline}w1 192.0.2.21 group=workers{newline}"
     assert [host.name for host in draft(tmp_path, text, "hosts")[0].hosts] == ["cp1", "w1"]
+
+
+def test_the_bastion_does_not_replace_a_proxy_that_cannot_be_converted(tmp_path):
+    text = with_arguments('-o ProxyCommand="nc -x 203.0.113.1:1080 %h %p"')
+    bastion = f"bastion: {{hosts: {{b1: {{ansible_host: {GATE}}}}}}}\n"
+    inventory, notes = draft(tmp_path, text + bastion)
+    assert list_jumps(inventory) == []
+    assert "the draft connects directly" in notes
