@@ -47,6 +47,7 @@ _PROTECTED_PREFIXES = (
     *("etcd", "stressor"),
     *("watchdog", "dead.?man"),
     *("ceph", "rook", "odf", "longhorn", "(kube)?persistentvolume"),
+    *("openebs", "portworx", "linstor", "drbd", "cinder"),
 )
 SAFETY = (
     Matcher("alertname", f"(?is:({'|'.join(_PROTECTED_PREFIXES)}).*)", is_regex=True),

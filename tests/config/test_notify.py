@@ -30,7 +30,7 @@ annotations:
 
 ALWAYS = [
     'alertname!~"(?is:(etcd|stressor|watchdog|dead.?man|ceph|rook|odf|longhorn'
-    '|(kube)?persistentvolume).*)"',
+    '|(kube)?persistentvolume|openebs|portworx|linstor|drbd|cinder).*)"',
     'job!~"(?is:.*(etcd|ceph).*)"',
     'type!="ceph_default"',
     'severity!="critical"',
