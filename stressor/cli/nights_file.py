@@ -8,7 +8,13 @@ from typing import TypeVar
 from stressor.core.changepoint import MOST, Rules, Worse
 from stressor.core.nights import History, Metric, Run
 from stressor.errors import ConfigError
-from stressor.tables.layout import REQUIRED, Layout, detect_layout, get_time_cells
+from stressor.tables.layout import (
+    REQUIRED,
+    Layout,
+    detect_layout,
+    get_time_cells,
+    list_unread_measurements,
+)
 from stressor.tables.model import Cell, Problem, Row, Table, TableError, quote
 from stressor.tables.numbers import DecimalMark, is_missing, list_readings, parse_numbers
 from stressor.tables.parse import parse_table
@@ -110,12 +116,14 @@ def _build_history(
     row_metrics = [_list_metrics(row, layout, problems) for row in table.rows]
     series: dict[str, list[Cell]] = {}
     for row, metrics in zip(table.rows, row_metrics, strict=True):
-        for metric, column in metrics.items():
-            series.setdefault(metric, []).append(Cell(row.line, row.cells.get(column)))
+        for metric in metrics:
+            value = row.cells.get(layout.values[0] if layout.metric else metric)
+            series.setdefault(metric, []).append(Cell(row.line, value))
     # No metric has an empty name, so that key is free for the precisions.
     series[""] = table.get_cells(layout.precision) if layout.precision else []
     numbers = parse_numbers(series, table.delimiter, options.decimal)
     problems += numbers.problems
+    series.clear()  # Frees one cell per value before the runs are built.
     values = {metric: iter(column) for metric, column in numbers.values.items()}
     builder = _HistoryBuilder(layout)
     for row, at_s, metrics in zip(table.rows, times.values, row_metrics, strict=True):
@@ -126,23 +134,31 @@ def _build_history(
                 builder.add_row(row, at_s, measured, precision)
         except ValueError as error:
             problems.append(Problem(row.line, str(error)))
-    warnings = tuple(_suggest_worse_column(table, layout))
+    warnings = (
+        *numbers.warnings[:MAX_ERRORS],
+        *_suggest_worse_column(table, layout),
+        *(
+            f"column {quote(name)} is read as a label, and is not evaluated. If it is a metric, "
+            "write plain numbers without units; otherwise pass it as --label"
+            for name in list_unread_measurements(table, layout)
+            if name not in options.labels
+        ),
+    )
     return HistoryFile(builder.build(defaults), layout.labels, warnings, times.is_calendar)
 
 
-def _list_metrics(row: Row, layout: Layout, problems: list[Problem]) -> dict[str, str]:
-    """Return the metrics of a row, each with the column that has its value."""
+def _list_metrics(row: Row, layout: Layout, problems: list[Problem]) -> tuple[str, ...]:
+    """Return the metrics that a row has a cell for."""
     if layout.metric is None:
-        present = [name for name in layout.values if name in row.cells]
-        return {name: name for name in present or layout.values}
+        return tuple(name for name in layout.values if name in row.cells) or layout.values
     metric, (column,) = row.cells.get(layout.metric), layout.values
     if not isinstance(metric, str) or not metric:
         problems.append(Problem(row.line, "the row has no metric name. Write it as text"))
     elif column not in row.cells:
         problems.append(Problem(row.line, "the row has no `value`. Write null if not measured"))
     else:
-        return {metric: column}
-    return {}
+        return (metric,)
+    return ()
 
 
 def _suggest_worse_column(table: Table, layout: Layout) -> list[str]:
@@ -168,6 +184,7 @@ class _HistoryBuilder:
     metrics: dict[str, None] = field(default_factory=dict)
     precisions: dict[str, float] = field(default_factory=dict)
     directions: dict[str, Worse] = field(default_factory=dict)
+    last_labels: dict[str, str] = field(default_factory=dict)
 
     def add_row(
         self, row: Row, at_s: float, values: Mapping[str, float | None], precision: float | None
@@ -177,11 +194,16 @@ class _HistoryBuilder:
         if precision is not None:
             written = _get_text(row, layout.precision)
             _set_rule(self.precisions, values, _check_precision(precision, written), "precision")
-        if not is_missing(worse := _get_text(row, layout.worse)):
+        if layout.worse and not is_missing(worse := _get_text(row, layout.worse)):
             _set_rule(self.directions, values, parse_worse(worse), "worse")
         name, build_url = _get_text(row, layout.run), _get_text(row, layout.build_url)
-        part = self.parts.setdefault(at_s, RunRows(row.line, at_s, at_s, name, build_url))
+        part = self.parts.get(at_s)
+        if part is None:
+            part = self.parts[at_s] = RunRows(row.line, at_s, at_s, name, build_url)
         labels = {column: _get_text(row, column) for column in layout.labels}
+        if labels == self.last_labels:
+            labels = self.last_labels  # The rows of a run share one copy.
+        self.last_labels = labels
         for metric in filter(part.measurements.__contains__, values):
             raise ValueError(_explain_duplicate(metric, part.measurements[metric], labels))
         if (name, build_url) != (part.name, part.build_url):

@@ -39,6 +39,7 @@ from stressor.remote.base import Outcome
 from stressor.remote.connect import connect_any
 from stressor.report.lines import row
 from stressor.report.maintenance import Ending, crossed, lot
+from stressor.tables.formulas import escape_formula
 
 SLOW_FSYNC_S = 0.5
 """Half of etcd's usual election time-out, as in a run."""
@@ -148,16 +149,10 @@ def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
                 if not file.tell():
                     rows.writerow(("host", "block", "period", "treatment", "value"))
                 treatment = "psi" if one.host in period.treated else "nopsi"
-                host = _escape_formula(one.host)
+                host = escape_formula(one.host)
                 rows.writerow((host, period.block, period.number, treatment, one.value))
     except OSError as error:
         raise Halted(f"{folder}: cannot be written: {error.strerror}") from error
-
-
-def _escape_formula(cell: str) -> str:
-    """Put an apostrophe before text that a spreadsheet would evaluate, and before text that has
-    one already, so that different names stay different."""
-    return f"'{cell}" if cell.lstrip().startswith(("=", "+", "-", "@", "'")) else cell
 
 
 def experiment_of(path: Path) -> Experiment | str:

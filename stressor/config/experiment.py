@@ -9,19 +9,21 @@ measured. Several values of one host in one period are averaged. Other columns a
 """
 
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.config.yamlfile import Mistake, did_you_mean, refuse
 from stressor.core.crossover import Experiment, Pair
+from stressor.tables.formulas import unescape_formula
 from stressor.tables.model import Table, TableError, quote
 from stressor.tables.numbers import DecimalMark, parse_numbers
 from stressor.tables.parse import parse_table
 
 COLUMNS = ("host", "period", "treatment", "value")
 BLOCK = "block"
-_PERIODS = {"1": 1, "2": 2, "1.0": 1, "2.0": 2}
+_PERIODS = {"1": 1, "2": 2}
 _LARGEST = 1e100
 """Its square, summed up, is still a number."""
 _TOLD = 20
@@ -128,14 +130,14 @@ def _entry(line: int, row: Mapping[str, object], value: float | None) -> _Entry:
     told: list[str] = []
     host, treatment = (_word(row, name, told) for name in ("host", "treatment"))
     block = _word(row, BLOCK, told) if BLOCK in row else "1"
-    period = _PERIODS.get(_shown(row["period"]).strip())
+    period = _PERIODS.get(re.sub(r"[.,]0+$", "", _shown(row["period"]).strip()))
     if period is None:
         told.append(f"period `{_shown(row['period'])}`: write 1 before the swap, 2 after it")
     if value is not None and not abs(value) < _LARGEST:
         told.append(f"value {quote(row['value'])} is not finite. Leave it empty if not measured")
     if told or period is None:
         raise _Wrong(*told)
-    return _Entry(line, host, block, period, treatment, value)
+    return _Entry(line, unescape_formula(host), block, period, treatment, value)
 
 
 def _word(row: Mapping[str, object], name: str, told: list[str]) -> str:

@@ -15,6 +15,7 @@ class DateOrder(StrEnum):
 
 
 _ZONE_HOURS = {"z": 0, "utc": 0, "gmt": 0, "cet": 1, "cest": 2, "eet": 2, "eest": 3, "jst": 9}
+_ZONE_HOURS |= {"mez": 1, "mesz": 2}
 _ZONE_HOURS |= {"est": -5, "edt": -4, "mst": -7, "mdt": -6, "pst": -8, "pdt": -7}
 """Abbreviations with several meanings (CST, IST, BST) are left out."""
 _MONTHS = {
@@ -27,7 +28,8 @@ _FILLERS = {name.lower() for name in (*calendar.day_name, *calendar.day_abbr, "a
 _CLOCK = re.compile(
     r"(?:(?<=\d)[t_]|(?<!\d))(?P<hour>\d{1,2}):(?P<minute>\d\d)"
     r"(?::(?P<second>\d\d)(?P<fraction>[.,]\d+)?)?\s*(?P<half>[ap]m)?\s*"
-    r"(?:(?:utc|gmt)?(?P<sign>[+-])(?P<hours>\d\d?)(?::?(?P<minutes>\d\d))?\b(?: \(?[a-z]+\)?$)?"
+    r"(?:(?:utc|gmt)?(?P<sign>[+-])(?P<hours>\d\d?)(?::?(?P<minutes>\d\d))?\b"
+    r"(?: [a-z]+$| \([a-z ]+\)$)?"
     rf"|(?P<zone>{'|'.join(_ZONE_HOURS)})\b)?"
 )
 _MAX_LENGTH = 80

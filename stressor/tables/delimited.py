@@ -2,8 +2,10 @@
 
 import csv
 import re
+import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 from stressor.tables.model import Problem, Row, Table, TableError, check_row_count, count_required
@@ -12,7 +14,12 @@ DELIMITERS = {",": "commas", ";": "semicolons", "\t": "tabs"}
 MAX_TITLE_LINES = 100
 MAX_COLUMNS = 20_000
 """A spreadsheet has at most 16,384."""
-_SUMMARY = re.compile(r"(grand )?totals?:?|sum:?|average:?|mean:?", re.IGNORECASE)
+_SUMMARY = re.compile(
+    r"((grand )?totals?|sum|average|avg|mean|median|min(imum)?|max(imum)?|count|std(ev)?"
+    r"|summe|gesamt|(gesamt)?ergebnis|mittelwert|somme|moyenne|total général) ?:?",
+    re.IGNORECASE,
+)
+_SEPARATOR_HINT = re.compile(r'"?sep=([^\w"\n])"?\s*', re.IGNORECASE)
 
 
 class _Header(NamedTuple):
@@ -35,18 +42,23 @@ def parse_delimited(text: str, required: Sequence[Sequence[str]]) -> Table:
         raise TableError(header_line, message)
     names = _name_columns(header)
     width = max(index for index, name in enumerate(header, 1) if name)
+    # In other columns, a leading `#` is data: the run `#12`, or the metric `# of pods`.
+    is_key_first = count_required(header[:1], required[:1]) > 0
     rows: list[Row] = []
     for line, cells in records:
-        if cells == header or (not rows and _is_units_row(cells)):
+        is_comment = is_key_first and lines[line - 1].lstrip().startswith("#")
+        if is_comment or cells == header or (not rows and _is_units_row(cells)):
             continue
-        if len(cells) == len(header) or (len(cells) >= width and not any(cells[width:])):
+        if delimiter == "," and len(cells) == len(header) and _is_number_split(cells, width):
+            problems.append(Problem(line, _explain_split(width)))
+        elif len(cells) == len(header) or (len(cells) >= width and not any(cells[width:])):
             rows.append(Row(line, dict(zip(names, cells, strict=False))))
         elif not cells[0].startswith("#"):
             problems.append(Problem(line, _explain_width(len(cells), len(header), delimiter)))
-    if rows and _is_summary(rows[-1], rows[:-1], required):
+    while rows and _is_summary(rows[-1], rows[:-1], required):
         rows.pop()
     unnamed = {name for name, original in zip(names, header, strict=True) if not original}
-    empty = unnamed - {name for row in rows for name, cell in row.cells.items() if cell}
+    empty = {name for name in unnamed if not any(row.cells.get(name) for row in rows)}
     return Table(
         columns=tuple(name for name in names if name not in empty),
         rows=tuple(rows),
@@ -62,8 +74,9 @@ def _find_header(lines: Sequence[str], required: Sequence[Sequence[str]]) -> _He
     """Choose the line with the most required columns. Among equals choose the widest, because a
     title row such as `Date,2026-03-01` may contain a column name."""
     scores: dict[_Header, tuple[int, bool, int]] = {}
+    hint = _SEPARATOR_HINT.fullmatch(lines[0])
     for index, line in enumerate(lines[: MAX_TITLE_LINES + 1]):
-        for delimiter in DELIMITERS:
+        for delimiter in (*DELIMITERS, *(hint.groups() if hint else ())):
             names = _split_line(line, delimiter)
             if names:
                 count = count_required(names, required)
@@ -76,8 +89,8 @@ def _find_header(lines: Sequence[str], required: Sequence[Sequence[str]]) -> _He
         names_text = ", ".join(f"`{aliases[0]}`" for aliases in required)
         raise TableError(
             0,
-            f"no header found: no line names any of the columns {names_text}. Add a header, with "
-            "commas, semicolons or tabs between the columns",
+            f"no header found: no line names any of the columns {names_text}. Add or rename the "
+            "header, with commas, semicolons or tabs between the columns",
         )
     return best
 
@@ -99,7 +112,8 @@ def _read_records(
     line = start + 1
     try:
         for record in reader:
-            cells = [cell.strip() for cell in record]
+            # Times and names repeat in most rows; one copy of each saves much memory.
+            cells = list(map(sys.intern, map(str.strip, record)))
             if any(cells):
                 yield line, cells
             line = start + reader.line_num + 1
@@ -127,7 +141,23 @@ def _explain_width(cells: int, columns: int, delimiter: str) -> str:
     message = f"the row has {cells} cells, but the header has {columns}"
     if cells > columns and delimiter == ",":
         return f"{message}. Put quotes around values that contain a comma"
-    return f"{message}. Write one cell per column, separated by {DELIMITERS[delimiter]}"
+    separator = DELIMITERS.get(delimiter, f"`{delimiter}`")
+    return f"{message}. Write one cell per column, separated by {separator}"
+
+
+def _is_number_split(cells: Sequence[str], width: int) -> bool:
+    """Whether an unquoted `1,600` may have pushed a cell beyond the last named column. A header
+    with a trailing comma has room for that cell, so the number of cells does not show it."""
+    return any(cells[width:]) and any(
+        re.fullmatch(r"[+-]?\d+,\d+(\.\d+)?", f"{left},{right}") for left, right in pairwise(cells)
+    )
+
+
+def _explain_split(width: int) -> str:
+    return (
+        f"the row has a value after column {width}, the last one with a name. Put quotes around "
+        "numbers that contain a comma, or name the column"
+    )
 
 
 def _is_units_row(cells: Sequence[str]) -> bool:
@@ -137,14 +167,17 @@ def _is_units_row(cells: Sequence[str]) -> bool:
 
 
 def _is_summary(row: Row, others: Sequence[Row], required: Sequence[Sequence[str]]) -> bool:
-    """Whether the last row is a spreadsheet's totals row. A host or a metric may be named `total`,
-    so the word must be new, and be the only cell that is not a number."""
+    """Whether the last row is a spreadsheet's totals row. A host, run or metric may be named
+    `total`, so the word must be new, be the only cell that is not a number, and stand in the place
+    of the time or host (the first of `required`) unless that is empty."""
     words = [str(cell) for cell in row.cells.values() if re.search(r"[^\d\s.,eE+-]", str(cell))]
     if len(words) != 1 or not _SUMMARY.fullmatch(words[0]):
         return False
-    column, first = next(iter(row.cells.items()))
-    is_new = all(other.cells.get(column) != first for other in others)
-    return first == words[0] and is_new and not _has_all(row, required)
+    column = next(name for name, cell in row.cells.items() if cell == words[0])
+    is_new = all(other.cells.get(column) != words[0] for other in others)
+    filled = [name for name, cell in row.cells.items() if cell and name != column]
+    has_key = count_required(filled, required[:1]) > 0
+    return is_new and not has_key and not _has_all(row, required)
 
 
 def _has_all(row: Row, required: Sequence[Sequence[str]]) -> bool:

@@ -19,10 +19,15 @@ REQUIRED = (TIME_NAMES, METRIC_NAMES, ("value",))
 
 _LABEL_NAMES = frozenset(
     "build buildnumber runnumber job jobnumber pipeline commit gitcommit pr pullrequest index row "
-    "attempt seed release tag kernel note notes comment comments".split()
+    "attempt iteration n° seed release tag kernel note notes comment comments".split()
 ) | {"", *map(normalize_name, TIME_NAMES[1:])}
-_LABEL_SUFFIXES = frozenset("version id uuid sha hash revision branch url timestamp".split())
+_LABEL_SUFFIXES = frozenset("no nr version id uuid sha hash revision branch url timestamp".split())
 _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+|\d+")
+_PANDAS_INDEX = re.compile(r"Unnamed: \d+(\.\d+)?|level_\d+")
+_QUANTITY = re.compile(r"[<>~]?[+-]?\d[\d\s.,:]*[a-zA-Zµ/%°]{0,12}|(\d[\d.]*[hms]){2,3}")
+"""Such as `12`, `512 MiB`, `0:20:01` and `1m20s`."""
+_MIN_DISTINCT_QUANTITIES = 3
+"""A setting, such as a size of `8Gi` and later `16Gi`, has fewer values than a measurement."""
 _CLOCK_ONLY = re.compile(r"\d\d?:\d\d.*")
 
 
@@ -84,6 +89,26 @@ def get_time_cells(table: Table, layout: Layout) -> list[Cell]:
     ]
 
 
+def list_unread_measurements(table: Table, layout: Layout) -> list[str]:
+    """Return the labels of the wide form that look like measurements: numbers with units, numbers
+    among mostly text, or nested JSON. A regression in them would go unnoticed."""
+    if layout.metric or table.metrics:
+        return []
+    return [
+        name
+        for name in layout.labels
+        if not _is_identifier(name)
+        and len({str(cell.value) for cell in table.get_cells(name) if _has_quantity(cell.value)})
+        >= _MIN_DISTINCT_QUANTITIES
+    ]
+
+
+def _has_quantity(value: object) -> bool:
+    if isinstance(value, dict):
+        return any(map(is_numeric, value.values()))
+    return bool(_QUANTITY.fullmatch(str(value)))
+
+
 def _find_long_form(table: Table) -> tuple[str | None, str | None]:
     if table.metrics:
         return None, None
@@ -114,7 +139,7 @@ def _find_row_index(table: Table) -> list[str]:
     """Return the unnamed columns that have row numbers, as pandas and R write them."""
     indexes = []
     for name in table.columns:
-        if name in table.unnamed or name == "Unnamed: 0":
+        if name in table.unnamed or _PANDAS_INDEX.fullmatch(name):
             readings = [list_readings(cell.value) for cell in table.get_cells(name)]
             numbers = [reading.get(DecimalMark.POINT, math.nan) for reading in readings]
             is_counting = all(later - earlier == 1 for earlier, later in pairwise(numbers))
@@ -128,9 +153,12 @@ def _is_metric(table: Table, name: str) -> bool:
     a label: both must be reported."""
     if table.metrics:
         return name in table.metrics
-    last_word = "".join(_WORD.findall(name)[-1:]).lower()
-    is_identifier = last_word in _LABEL_SUFFIXES or normalize_name(name) in _LABEL_NAMES
-    if is_identifier or name in table.unnamed:
+    if _is_identifier(name) or name in table.unnamed:
         return False
     values = [cell.value for cell in table.get_cells(name) if not is_missing(cell.value)]
     return 2 * sum(map(is_numeric, values)) >= len(values)
+
+
+def _is_identifier(name: str) -> bool:
+    last_word = "".join(_WORD.findall(name)[-1:]).lower()
+    return last_word in _LABEL_SUFFIXES or normalize_name(name) in _LABEL_NAMES

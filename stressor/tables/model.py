@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 MAX_ROWS = 2_000_000
-"""A row takes about 1 KiB of memory, however short it is in the file."""
+"""A row takes up to 1 KiB of memory, however short it is in the file."""
 MAX_QUOTED_LENGTH = 40
 
 

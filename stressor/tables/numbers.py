@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from stressor.tables.model import Cell, Problem, TableError, quote
 
-MISSING = frozenset({"", "null", "none", "na", "n/a", "#n/a", "<na>", "-", "–", "—"})
+MISSING = frozenset({"", "null", "none", "na", "n/a", "#n/a", "#nv", "<na>", "-", "–", "—"})
 """Spellings of "not measured", in lower case."""
 
 
@@ -27,6 +27,8 @@ _PATTERNS = {
     DecimalMark.COMMA: _compile_pattern(",", "."),
 }
 _NOT_FINITE = re.compile(r"[+-]?(nan|inf|infinity)", re.IGNORECASE)
+_PLAIN = re.compile(r"-?[0-9]+(\.(?![0-9]{3}$)[0-9]+)?")
+"""The usual case, with a fast path: an integer, or a point that cannot separate thousands."""
 _TYPOGRAPHIC = str.maketrans("\u00a0\u202f\u2009’−．，", "   '-.,")
 _WITH_UNIT = re.compile(r"[+-]?\d[\d.,]*\s*(%|[nuµμm]?s)")
 
@@ -38,6 +40,7 @@ class Numbers:
 
     values: dict[str, list[float | None]] = field(default_factory=dict)
     problems: list[Problem] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 def is_missing(value: object) -> bool:
@@ -54,6 +57,9 @@ def list_readings(value: object) -> dict[DecimalMark, float]:
     """Return what the cell means with each decimal mark that it can have."""
     if isinstance(value, bool) or not isinstance(value, int | float | str):
         return {}
+    if isinstance(value, str) and (plain := _PLAIN.fullmatch(value)):
+        number = float(value)
+        return {DecimalMark.POINT: number} if plain[1] else dict.fromkeys(_PATTERNS, number)
     text = str(value).strip().translate(_TYPOGRAPHIC).replace("∞", "inf")
     if not isinstance(value, str) or _NOT_FINITE.fullmatch(text):
         return dict.fromkeys(DecimalMark, float(text))
@@ -71,24 +77,43 @@ def parse_numbers(
 ) -> Numbers:
     """Convert every series of a table. Without `mark`, a cell such as `1,234` follows the other
     cells of its series, then those of the table. Raises TableError if they do not decide it."""
-    readings = {name: [list_readings(c.value) for c in cells] for name, cells in series.items()}
-    marks = {
-        name: {next(iter(reading)) for reading in column if len(reading) == 1}
-        for name, column in readings.items()
-    }
-    table_marks = {mark for evidence in marks.values() for mark in evidence}
     result = Numbers()
+    table_marks: set[DecimalMark] = set()
+    undecided: list[str] = []
+    # Readings take much memory, so they are held for one series at a time.
     for name, cells in series.items():
-        chosen = mark or _choose_mark(cells, readings[name], marks[name] or table_marks, delimiter)
-        values = result.values[name] = []
-        for cell, reading in zip(cells, readings[name], strict=True):
-            value = reading.get(chosen)
-            if value is None and mark is None:
-                value = next(iter(reading.values()), None)
-            if value is None and not is_missing(cell.value):
-                result.problems.append(Problem(cell.line, _explain_invalid(cell, mark)))
-            values.append(value)
+        readings = [list_readings(cell.value) for cell in cells]
+        marks = {next(iter(reading)) for reading in readings if len(reading) == 1}
+        table_marks |= marks
+        if mark or marks:
+            chosen = mark or _choose_mark(cells, readings, marks, delimiter, result.warnings)
+            result.values[name] = _convert(cells, readings, chosen, mark, result.problems)
+        else:
+            undecided.append(name)
+    for name in undecided:
+        cells = series[name]
+        readings = [list_readings(cell.value) for cell in cells]
+        chosen = _choose_mark(cells, readings, table_marks, delimiter, result.warnings)
+        result.values[name] = _convert(cells, readings, chosen, mark, result.problems)
     return result
+
+
+def _convert(
+    cells: Sequence[Cell],
+    readings: Sequence[Mapping[DecimalMark, float]],
+    chosen: DecimalMark,
+    forced: DecimalMark | None,
+    problems: list[Problem],
+) -> list[float | None]:
+    values = []
+    for cell, reading in zip(cells, readings, strict=True):
+        value = reading.get(chosen)
+        if value is None and forced is None:
+            value = next(iter(reading.values()), None)
+        if value is None and not is_missing(cell.value):
+            problems.append(Problem(cell.line, _explain_invalid(cell, forced)))
+        values.append(value)
+    return values
 
 
 def _choose_mark(
@@ -96,6 +121,7 @@ def _choose_mark(
     readings: Sequence[Mapping[DecimalMark, float]],
     evidence: set[DecimalMark],
     delimiter: str,
+    warnings: list[str],
 ) -> DecimalMark:
     if len(evidence) == 1:
         return next(iter(evidence))
@@ -118,6 +144,11 @@ def _choose_mark(
             cell.line,
             f"value {quote(cell.value)} is ambiguous: it can mean {point} or {comma}. Pass "
             f"--decimal point for {point}, or --decimal comma for {comma}",
+        )
+    if has_hundreds:
+        warnings.append(
+            f"value {quote(cell.value)} on line {cell.line} is read as {point}. If it means "
+            f"{comma}, pass --decimal comma"
         )
     return DecimalMark.POINT
 

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from stressor.config.experiment import parse_experiment
 from stressor.core.crossover import Pair
 from stressor.errors import ConfigError
+from stressor.tables.formulas import escape_formula
 
 HEAD = "host,period,treatment,value"
 GOOD = f"{HEAD}\na,1,psi=0,5.2\na,2,psi=1,5.6\nb,1,psi=1,5.5\nb,2,psi=0,5.1\n"
@@ -161,3 +162,22 @@ def test_any_rows_are_read_or_refused(rows: list[dict[str, object]]) -> None:
         with contextlib.suppress(ConfigError):
             found = parse_experiment("m", text)
             assert found.treatment != found.baseline
+
+
+@pytest.mark.parametrize("host", ["=1+1", "-a", "#a", "'a", "'=1", "''", "a'"])
+def test_an_escaped_host_name_is_read_back(host: str) -> None:
+    experiment = parse_experiment("m.csv", GOOD.replace("\na,", f"\n{escape_formula(host)},"))
+    assert experiment.pairs[0].host == host
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{GOOD}#c,1,psi=1,99\n#c,2,psi=0,1\n",
+        f"{GOOD}Total,,,21.4\nAverage,,,5.35\n",
+        GOOD.replace(",", ";").replace(".", ",").replace(";1;", ";1,00;"),
+    ],
+    ids=["commented out", "summary rows", "period with a decimal comma"],
+)
+def test_spreadsheet_forms_give_the_result_of_the_clean_file(text: str) -> None:
+    assert parse_experiment("m.csv", text) == parse_experiment("m.csv", GOOD)

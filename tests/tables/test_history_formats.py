@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stressor.cli.nights_file import HistoryFile, parse_history
+from stressor.cli.nights_file import HistoryFile, ReadOptions, parse_history
 from stressor.core.changepoint import Rules
 from stressor.errors import ConfigError
 
@@ -42,6 +42,15 @@ FORMS = {
     "tabs": CLEAN.replace(",", "\t"),
     "title rows": f'Nightly "report,,,\nDate,2026-03-19\n,,,\n{CLEAN}',
     "separator hint": "sep=;\n" + CLEAN.replace(",", ";"),
+    "other separator": "sep=|\n" + CLEAN.replace(",", "|"),
+    "several summary rows": f"{CLEAN}Summe,,4452.2,\n,Max,1590,\n",
+    "row that is commented out": f"{CLEAN}#2026-03-19T02:00:00Z,ready,9,r19\n",
+    "zone names": CLEAN.replace("T02:00:00Z,ready", " 03:00 MEZ,ready").replace(
+        "T02:00:00Z", " 03:00:00 GMT+0100 (Central European Standard Time)"
+    ),
+    "pandas index saved twice": build_wide(
+        "Unnamed: 0.1,level_0,time,run,ready,cpu", "{day},{day},202603{day}02,r{day},{ready},{cpu}"
+    ),
     "empty rows": f"{HEADER}  \n,,,\n{BODY},,,\n",
     "units row": f"{HEADER}(UTC),,[ms],\n{BODY}",
     "totals row": f"{CLEAN}Total,,4452.2,\n",
@@ -109,3 +118,32 @@ def test_rows_without_a_unique_run_name_are_grouped_by_time(name: str) -> None:
 
 def test_rows_of_a_named_run_may_be_hours_apart() -> None:
     assert parse(CLEAN.replace("02:00:00Z,cpu", "11:00:00Z,cpu")) == parse(CLEAN)
+
+
+@pytest.mark.parametrize("name", ["No.", "Nr", "Build No.", "Iteration"])
+def test_counter_is_not_a_metric(name: str) -> None:
+    assert parse(f"{name},time,cpu\n7,2026-03-17,2\n").label_columns == (name,)
+
+
+@pytest.mark.parametrize("run", ["#12", "total", "max"])
+def test_run_name_is_not_taken_for_a_comment_or_a_summary(run: str) -> None:
+    history = parse(f"run,time,cpu\nfirst,1773712800,1\n{run},1773799200,2\n").history
+    assert history.metrics["cpu"].values == (1, 2)
+
+
+def test_unquoted_comma_is_refused_below_a_header_with_a_trailing_comma() -> None:
+    with pytest.raises(ConfigError, match="f:3: the row has a value after column 2"):
+        parse("time,ready,\n2026-03-17,900,\n2026-03-18,1,600\n")
+
+
+def test_possible_thousands_separator_causes_a_warning() -> None:
+    (warning,) = parse("time,ready\n2026-03-17,900\n2026-03-18,1.600\n").warnings
+    assert warning.startswith("value `1.600` on line 3 is read as 1.6.")
+
+
+@pytest.mark.parametrize("cell", ["{ready} MiB", "0:20:{day}", "1m{day}s"])
+def test_measurement_that_is_read_as_a_label_causes_a_warning(cell: str) -> None:
+    text = build_wide("time,cpu,used,size,commit", f"2026-03-{{day}},1,{cell},8Gi,{{day}}abc")
+    (warning,) = parse(text).warnings
+    assert warning.startswith("column `used` is read as a label, and is not evaluated")
+    assert not parse_history(text, "f", Rules(), ReadOptions(labels=("used",))).warnings
