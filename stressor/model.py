@@ -69,7 +69,7 @@ class Host:
     `openstack_cloud`, an entry of the operator's clouds.yaml. `protected`: its inventory forbids
     changes; said by each host, because hosts are all that an emergency knows of an inventory.
     `no_etcd_reason` is the operator's statement that the host runs no etcd; preflight verifies it.
-    `ceph_secondary_pools` hold only parent images or metadata of its disks.
+    `ceph_secondary_pools` hold only parent images, metadata, or disks without load or etcd.
     """
 
     name: str

@@ -34,8 +34,8 @@ from stressor.system import exists
 from stressor.workloads import WORKLOADS
 
 SCHEMAS = (1, 2, 3)
-"""Version 2 adds tolerations; version 3 adds the etcd role and `no_etcd_reason`. A plan is written
-with the lowest version that can hold it."""
+"""Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
+`ceph_secondary_pools`. A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _BEGINNING = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -111,7 +111,10 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
-    if any(Role.ETCD in host.roles or host.no_etcd_reason for host in plan.footing.inventory.hosts):
+    if any(
+        Role.ETCD in host.roles or host.no_etcd_reason or host.ceph_secondary_pools
+        for host in plan.footing.inventory.hosts
+    ):
         return 3
     phases = plan.footing.suite.phases
     return 2 if any(phase.tolerations or phase.control_plane_nodes for phase in phases) else 1

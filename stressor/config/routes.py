@@ -56,7 +56,7 @@ class Way:
 
 @dataclass(frozen=True, slots=True)
 class CephPools:
-    """`stressor_ceph_pools`: the pools that take writes, and those of parents and metadata."""
+    """`stressor_ceph_pools`: the pools that take the writes of load and etcd, and the rest."""
 
     data: tuple[str, ...] = ()
     secondary: tuple[str, ...] = ()
@@ -83,14 +83,14 @@ def words(value: object) -> tuple[str, ...]:
 
 
 def pools(value: object) -> CephPools:
-    """Read a list of data pools, or a mapping with `data` and optionally `parents` and `metadata`.
-    Raises ValueError."""
+    """Read a list of data pools, or a mapping with `data` and optionally `parents`, `metadata` and
+    `other`. Raises ValueError."""
     if not isinstance(value, Mapping):
         return CephPools(_read_pool_names(value))
     names = dict[str, tuple[str, ...]]()
     for key, entry in value.items():
-        if key not in ("data", "parents", "metadata"):
-            raise ValueError(f"has the unknown key `{key}`: use data, parents or metadata")
+        if key not in ("data", "parents", "metadata", "other"):
+            raise ValueError(f"has the unknown key `{key}`: use data, parents, metadata or other")
         try:
             names[key] = _read_pool_names(entry)
         except ValueError as error:
@@ -99,7 +99,8 @@ def pools(value: object) -> CephPools:
         raise ValueError(
             "needs `data`, the pools that take writes: {data: [vms], parents: [images]}"
         )
-    return CephPools(names["data"], (*names.get("parents", ()), *names.get("metadata", ())))
+    data = names.pop("data")
+    return CephPools(data, tuple(pool for group in names.values() for pool in group))
 
 
 def _read_pool_names(value: object) -> tuple[str, ...]:

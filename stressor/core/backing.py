@@ -18,15 +18,20 @@ OF_OTHERS = ("/rbd", "/nbd", "/loop", "/drbd", "/ublk", "/session", "/rport-", "
 (iSCSI, Fibre Channel), of storage that is none of its own disks."""
 FABRICS = ("tcp", "rdma", "fc", "loop")
 """Transports of NVMe that are no bus of the host (transport in /sys/class/nvme)."""
+POOL_LIST_HINT = (
+    "in stressor_ceph_pools, move pools that take no writes of load or etcd to `parents` or `other`"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Disk:
     """A disk or volume. `data_pool` is the Ceph pool that takes its writes. `store` names a set of
-    physical disks outside of Ceph's terms, such as a Cinder backend pool. Empty means unknown."""
+    physical disks outside of Ceph's terms, such as a Cinder backend pool. Empty means unknown.
+    `is_declared`: only the inventory names the pool, so it may be that of a parent image."""
 
     data_pool: str = ""
     store: str = ""
+    is_declared: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,8 +97,8 @@ def compare(
 
 
 def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict:
-    """SHARED if the writes share storage whichever disks are used. DISJOINT if nothing is missing
-    and no pool of one side can share with a pool of the other."""
+    """SHARED if the writes share storage whichever disks are used, or every declared pool does.
+    DISJOINT if nothing is missing and no pool of one side can share with a pool of the other."""
     by_pools = {
         pair: osds.compare_pools(*pair, ceph)
         for pair in product(sorted(load.pools), sorted(etcd.pools))
@@ -102,6 +107,9 @@ def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict
     shared = [verdict for verdict in writes if verdict.isolation is Isolation.SHARED]
     if shared and len(shared) == len(writes):
         return shared[0]
+    if shared and _is_every_pool_shared(load, etcd, by_pools):
+        why = f"every listed pool shares with the other host: {_join_reasons(shared, 'and')}"
+        return Verdict(Isolation.SHARED, f"{why}; {POOL_LIST_HINT}")
     gaps = [
         Verdict(
             Isolation.UNKNOWN, f"{side}: {backing.gap or 'none is known'}", backing.query_failed
@@ -112,14 +120,41 @@ def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict
     if failures := [verdict for verdict in (*gaps, *writes) if verdict.query_failed]:
         return failures[0]
     if shared:
-        reasons = "; or ".join(list(dict.fromkeys(verdict.why for verdict in shared))[:2])
-        return Verdict(Isolation.UNKNOWN, f"perhaps shared, depending on the disk: {reasons}")
+        why = f"perhaps shared, depending on the disk: {_join_reasons(shared, 'or')}"
+        if _has_pool_list(load) or _has_pool_list(etcd):
+            why += f"; {POOL_LIST_HINT}"
+        return Verdict(Isolation.UNKNOWN, why)
     for verdict in (*gaps, *writes, *by_pools.values()):
         if verdict.isolation is Isolation.SHARED:
-            return Verdict(Isolation.UNKNOWN, f"parent images or metadata: {verdict.why}")
+            return Verdict(
+                Isolation.UNKNOWN, f"parent images, metadata or other disks: {verdict.why}"
+            )
         if verdict.isolation is Isolation.UNKNOWN:
             return Verdict(Isolation.UNKNOWN, verdict.why)
     return writes[0]
+
+
+def _join_reasons(verdicts: Iterable[Verdict], conjunction: str) -> str:
+    return f"; {conjunction} ".join(list(dict.fromkeys(verdict.why for verdict in verdicts))[:2])
+
+
+def _has_pool_list(backing: Backing) -> bool:
+    return len(backing.disks) > 1 and all(disk.is_declared for disk in backing.disks)
+
+
+def _is_every_pool_shared(
+    load: Backing, etcd: Backing, by_pools: Mapping[tuple[str, str], Verdict]
+) -> bool:
+    """A list in the inventory does not say which pool takes the writes, and its pools are usually
+    in use together: `[vms, images]`. It is shared if neither side has a pool to itself."""
+    if any(len(side.disks) > 1 and not _has_pool_list(side) for side in (load, etcd)):
+        return False
+    pairs = [pair for pair, verdict in by_pools.items() if verdict.isolation is Isolation.SHARED]
+    return all(
+        disk.data_pool in {pair[index] for pair in pairs}
+        for index, side in enumerate((load, etcd))
+        for disk in side.disks
+    )
 
 
 def _compare_disks(load: Disk, etcd: Disk, by_pools: Mapping[tuple[str, str], Verdict]) -> Verdict:

@@ -99,7 +99,8 @@ def _resolve_hosts(
     backends = {name: _list_backends(Cloud(name, deadline)) for name in clouds if name and cluster}
 
     def resolve(host: Host) -> Backing:
-        declared = Backing(tuple(map(Disk, host.ceph_pools)), frozenset(host.ceph_secondary_pools))
+        disks = tuple(Disk(pool, is_declared=True) for pool in host.ceph_pools)
+        declared = Backing(disks, frozenset(host.ceph_secondary_pools))
         server = servers.get(host.name)
         if server is None:
             return declared

@@ -119,7 +119,7 @@ ETCD = declare("etcd", "rancher")
         ("bench/ec-data", "rancher/clone", SHARED, "ecall and rancher are both on osd."),
         ("bench/plain", "rancher/etcd", DISJOINT, "bench can only be on osd.2, osd.3, osd.4"),
         ("bench/clone", "rancher/etcd", DISJOINT, "rancher can only be on osd.0, osd.1"),
-        ("bench/clone", "rancher/clone", UNKNOWN, "parent images or metadata"),
+        ("bench/clone", "rancher/clone", UNKNOWN, "parent images, metadata"),
         ("bench/moving", "rancher/etcd", UNKNOWN, "is being migrated"),
     ],
 )

@@ -219,6 +219,7 @@ class World:
         )
         place = Place("load", "/data", self.layout.class_pool and "c")
         with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("stressor.engine.own_clients.supervise", tuple)
             patch.setattr("stressor.engine.own_clients.run_child", self.run_child)
             patch.setattr(isolation, "connect", self.connect)
             patch.setattr(isolation, "open_cluster", lambda inventory: self)
@@ -288,3 +289,31 @@ def test_i11_sharing_stays_proven_by_the_answers_that_arrived(pools, declared, d
         needed += ["openstack", "ceph fsid"]
     optional = {query for query in healthy.queries if not query.startswith(tuple(needed))}
     assert is_shared(World(layout, draw_faults(data, optional)).judge())
+
+
+@pytest.mark.parametrize(
+    ("load", "etcd", "expected"),
+    [
+        ("rancher templates", "rancher templates", Isolation.SHARED),
+        ("templates vms", "rancher templates", Isolation.SHARED),
+        ("bench templates", "rancher templates", Isolation.UNKNOWN),
+        ("bench vms", "rancher", Isolation.UNKNOWN),
+    ],
+)
+def test_i11_a_parent_pool_in_a_plain_list_does_not_hide_a_sharing(load, etcd, expected):
+    layout = Layout(*(Machine(tuple(pools.split()), None) for pools in (load, etcd)))
+    result = World(layout, {}).judge()
+    (pair,) = result.pairs
+    assert (pair.isolation, "`parents`" in pair.why) == (expected, True)
+    assert bool(result.judgement.refusals) == (expected is Isolation.SHARED)
+
+
+def test_a_plain_list_is_compared_with_the_parents_that_rbd_reports():
+    clone = Machine((), (Image("rancher", parent_pool="templates"),))
+    assert is_shared(World(Layout(Machine(("vms", "templates"), None), clone), {}).judge())
+
+
+def test_volumes_that_cinder_reports_remain_alternatives():
+    machine = Machine((), (Image("vms"), Image("bench")))
+    (pair,) = World(Layout(machine, machine), {}).judge().pairs
+    assert pair.isolation is Isolation.UNKNOWN

@@ -49,8 +49,15 @@ def refused(path: Path) -> str:
     return line
 
 
-@pytest.mark.parametrize("fields", [{"roles": frozenset({Role.ETCD})}, {"no_etcd_reason": "none"}])
-def test_the_etcd_role_and_a_no_etcd_reason_need_version_3(tmp_path, fields):
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"roles": frozenset({Role.ETCD})},
+        {"no_etcd_reason": "none"},
+        {"ceph_pools": ("vms",), "ceph_secondary_pools": ("images",)},
+    ],
+)
+def test_new_host_fields_need_version_3(tmp_path, fields):
     hosts = (*INVENTORY.hosts, Host("extra", (Route("192.0.2.99"),), **fields))
     plan = replace(PLAN, footing=replace(FOOTING, inventory=replace(INVENTORY, hosts=hosts)))
     path = written(tmp_path, plan)

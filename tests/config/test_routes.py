@@ -215,6 +215,11 @@ def test_nothing_becomes_an_option_of_another_program(tmp_path: Path, line: str,
         read(tmp_path, line)
 
 
+def test_pools_of_other_disks_are_not_data_pools(tmp_path: Path) -> None:
+    host = read(tmp_path, "stressor_ceph_pools: {other: [vms], data: [bench]}")
+    assert (host.ceph_pools, host.ceph_secondary_pools) == (("bench",), ("vms",))
+
+
 def test_ceph_pools_may_be_declared_by_purpose(tmp_path: Path) -> None:
     host = read(tmp_path, "stressor_ceph_pools: {data: [ec], parents: [images], metadata: [vms]}")
     assert (host.ceph_pools, host.ceph_secondary_pools) == (("ec",), ("images", "vms"))

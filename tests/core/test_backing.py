@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.core.backing import Backing, Disk, Storage, compare, compare_backings
-from stressor.core.placement import Finding, Isolation, Mount, Place, judge
+from stressor.core.placement import Finding, Isolation, Mount, Place, etcd_places, judge
 from stressor.model import Host, Inventory, Role
 from tests.core.cephs import CEPH
 
@@ -155,3 +155,12 @@ def test_one_etcd_that_nobody_answers_for_forbids_the_load() -> None:
     assert refusals({**known, "mgmt": pools("rancher")}) == ()
     (shared,) = refusals({**known, "mgmt": pools("bench")})
     assert "etcd on mgmt: shared (both in Ceph pool bench)" in shared
+
+
+def test_i11_storage_of_external_etcd_hosts_is_compared() -> None:
+    hosts = (
+        Host("cp1", (), frozenset({Role.CONTROL_PLANE})),
+        Host("etcd1", (), frozenset({Role.ETCD})),
+        Host("mgmt", (), frozenset({Role.BYSTANDER})),
+    )
+    assert etcd_places(Inventory("c", hosts)) == (Place("etcd1", None), Place("mgmt", None))
