@@ -14,7 +14,7 @@ from types import MappingProxyType
 from stressor.config.ansible import Groups, Variable
 from stressor.config.draft_jumps import JumpConverter
 from stressor.config.hostlist import Described
-from stressor.config.routes import HOST_VARIABLES
+from stressor.config.routes import HOST_VARIABLES, CephPools
 from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, Reader, plain, port
 from stressor.config.yamlfile import did_you_mean, refuse
 from stressor.errors import ConfigError
@@ -190,8 +190,8 @@ class _Reading:
                 if name != "ansible_host":
                     self._leave_out(name, str(error), of)
                 continue
-            # Lists stay as they were written; everything else as the reader understands it.
-            kept = value if isinstance(known, tuple) else known
+            # Lists and mappings stay as they were written; the rest as the reader understands it.
+            kept = value if isinstance(known, tuple | CephPools) else known
             kept = str(kept) if isinstance(kept, str) else kept
             yield name, self._moved(name, kept)
 
