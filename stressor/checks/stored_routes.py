@@ -6,6 +6,7 @@ from stressor.checks.base import Finding, Level
 from stressor.core.stored_hosts import KeepReason
 
 NAME = "lifeline"
+PASSED = Finding(NAME, "", Level.PASS, "the lifeline file has the routes of the inventory")
 
 
 def check_stored_routes(

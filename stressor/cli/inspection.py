@@ -33,6 +33,7 @@ from stressor.checks import (
     routes,
     snapshot,
     sshd,
+    stored_routes,
 )
 from stressor.checks.base import Finding, Level, by_host, unknown
 from stressor.cli import cluster_asks, demand, hosted
@@ -92,6 +93,7 @@ OF_CLUSTER = (
     hosted.NAME,
     cluster.API,
     api_credentials.NAME,
+    stored_routes.NAME,
     *cluster_asks.NAMES,
 )
 NAMES = (*OF_HOSTS, *OF_CLUSTER)
@@ -171,7 +173,8 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
             update = update_lifeline(
                 state_dir(os.environ), inspection.inventory, inspector.failed_logins
             )
-            on_cluster = (*on_cluster, *list_findings(update))
+            passed = (stored_routes.PASSED,) if inspection.wants(stored_routes.NAME) else ()
+            on_cluster = (*on_cluster, *(list_findings(update) or passed))
         yield "", on_cluster
 
 

@@ -33,7 +33,7 @@ def find_coverage_gap(host: Host, inventory: Inventory) -> str | None:
         return None
     if Role.BYSTANDER in host.roles:
         return "the bystander has no etcd_metrics_url, so no gate reads its etcd"
-    if host in etcd_hosts(inventory.hosts) and not is_assumed_member(host, inventory):
+    if _is_member(host, inventory) and not is_assumed_member(host, inventory):
         return "the etcd member has no etcd_metrics_url, so no gate reads it"
     return None
 
@@ -44,7 +44,13 @@ def is_assumed_member(host: Host, inventory: Inventory) -> bool:
     Only its processes can tell: drafts of version 0.1.0 list external etcd under `bystanders`.
     """
     is_declared = host.etcd_metrics_url or host.etcd_data_dir or host.no_etcd_reason
-    return not is_declared and Role.ETCD not in host.roles and host in etcd_hosts(inventory.hosts)
+    return not is_declared and Role.ETCD not in host.roles and _is_member(host, inventory)
+
+
+def _is_member(host: Host, inventory: Inventory) -> bool:
+    # The roles come first: listing the members once for each worker takes quadratic time.
+    has_role = bool(host.roles & {Role.CONTROL_PLANE, Role.ETCD})
+    return has_role and host in etcd_hosts(inventory.hosts)
 
 
 def suggest_variables(host: Host) -> str:

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from stressor.checks import etcd_metrics
 from stressor.checks.base import Finding, Reading, script_argv
+from stressor.checks.etcd_metrics import NAME
 from stressor.model import Host, Inventory
 from stressor.probes.etcd_discovery import parse_processes
 from stressor.probes.host_scripts import shipped
@@ -14,12 +15,13 @@ class EtcdMetricsCheck:
     """A host check (`checks.base.Check`) that also needs the inventory."""
 
     inventory: Inventory
-    NAME: str = etcd_metrics.NAME
+    NAME: str = NAME
 
     def argv(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
-        is_needed = etcd_metrics.is_discovery_needed(host)
-        return script_argv(self.NAME, shipped("processes", "etcd_discovery") if is_needed else ":")
+        if etcd_metrics.is_discovery_needed(host):
+            return script_argv(NAME, shipped("processes", "etcd_discovery"))
+        return script_argv(NAME, ":")
 
     def judge(self, reading: Reading) -> tuple[Finding, ...]:
         """Return the host's finding."""

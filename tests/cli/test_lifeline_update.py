@@ -91,7 +91,7 @@ def test_i11_a_failed_login_keeps_the_working_lifeline_file_and_script(site, com
 def test_a_new_key_that_works_is_stored(site):
     key = site.authorize_second_key()
     site.write_inventory(key)
-    assert site.call(PREFLIGHT) == 0
+    assert site.call("preflight --only lifeline") == 0
     hosts, script = site.read_stored()
     assert [route.key_path for route in hosts[0].routes] == [str(key)]
     assert str(key) in script

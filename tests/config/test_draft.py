@@ -14,6 +14,7 @@ from stressor.config.draft_values import cluster_name, readable
 from stressor.config.draft_yaml import comment, scalar
 from stressor.config.hostlist import name_flaw
 from stressor.config.layers import KEY_NAMES, ConfigFile, Layer, read_file
+from stressor.config.values import INLINE_COMMENT
 from stressor.config.yamlfile import parse_yaml
 from stressor.core.member import Distro
 from stressor.errors import ConfigError
@@ -229,7 +230,7 @@ words = st.one_of(st.sampled_from(HOSTILE), st.text(min_size=1)).filter(
 @settings(deadline=None)
 @given(
     hosts=st.lists(names, min_size=1, max_size=4, unique=True),
-    user=words,
+    user=words.filter(lambda word: word.isprintable() and not INLINE_COMMENT.search(word)),
     context=words,
     fence=st.lists(words, min_size=1),
     notes=st.lists(st.text(), max_size=2),

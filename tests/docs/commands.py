@@ -60,8 +60,7 @@ NOT_RUN = {
     r"podman build": f"no engine runs where tests do: {_DIST} builds both files with buildah",
     r"sudo systemctl daemon-reload": "it would change the machine that the tests run on",
     r"kubectl -n monitoring port-forward": "the lab has no Prometheus inside of its cluster",
-    r"\(umask 077; oc whoami": "it needs an OpenShift",
-    r"amtool silence query": "no test starts an Alertmanager",
+    r"\(umask 077; oc whoami|oc -n openshift-": "it needs an OpenShift",
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))
 """Of stressor's own, these make a cluster or wait for ever."""
