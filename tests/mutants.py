@@ -55,9 +55,13 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
 _HUNT = """
 from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
-for seed in range(550):
+for seed in range(600):
     sim = SimCluster.seeded(seed)
-    if seed >= 500:
+    if seed >= 550:
+        # Few seeds pause the decider for longer than a tick may be late, but not until guards trip.
+        sim.faults = {Fault.DECIDER_PAUSED: 8.0}
+        seed = f"{seed}, with the decider paused"
+    elif seed >= 500:
         # An old proof comes again while the new one stays away: none of 3,000 seeds shows that.
         sim.faults = {Fault.PROOF_REPEATED: 0.0, Fault.PROOF_CUT: 22.0}
         seed = f"{seed}, with proofs repeated and cut"

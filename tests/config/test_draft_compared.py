@@ -9,6 +9,7 @@ from stressor.config.ansible_inventory import read_inventory
 from stressor.config.draft import Draft, inventory_text
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.hostlist import name_flaw
+from stressor.config.values import INLINE_COMMENT
 from stressor.core.member import Distro
 from stressor.model import Role
 from tests.config.test_ansible_compared import ansible_inventory, by_name, expected, installed
@@ -29,7 +30,7 @@ def hosts() -> tuple[DraftHost, ...]:
             address=f"2001:db8::{number:x}" if number % 3 else f"192.0.2.{number}",
             roles=(BOTH, frozenset({Role.WORKER}), frozenset({Role.BYSTANDER}))[number % 3],
             variables={
-                "ansible_user": name,
+                "ansible_user": INLINE_COMMENT.sub("", name),
                 "ansible_port": 22 + number,
                 "scratch_dir": f"/{name}",
             },

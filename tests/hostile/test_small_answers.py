@@ -149,7 +149,7 @@ def piece(said: str) -> None:
 
 
 def rbd(said: str) -> object:
-    readers = (ceph.fsid, ceph.default_data_pools, ceph.own_data_pools)
+    readers = (ceph.fsid, ceph.parse_cluster_defaults, ceph.parse_pool_defaults)
     return [*(read(said) for read in readers), ceph.image(said, "p")]
 
 
