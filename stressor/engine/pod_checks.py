@@ -45,7 +45,8 @@ class PodChecker:
     _sent: dict[str, ev.PodsChecked] = field(default_factory=dict, init=False)
 
     def check_pods(self, state: RunState, pods: Sequence[PodFacts]) -> None:
-        """Evaluate a fresh list of all pods of the run."""
+        """Evaluate a fresh list of all pods with the run's label. Only those that the step's Jobs
+        own are evidence or get killed by UID."""
         now_s = self.clock.now_s()
         if now_s - (self._listed_s or 0.0) > LIST_GAP_S:
             self._gap_ended_s = now_s
@@ -54,8 +55,9 @@ class PodChecker:
             return
         by_job: dict[str, list[PodFacts]] = {}
         for pod in pods:
-            by_job.setdefault(pod.job, []).append(pod)
-        self.jobs_with_pods.update(by_job)
+            self.jobs_with_pods.add(pod.job)
+            if pod.is_owned_by_job:
+                by_job.setdefault(pod.job, []).append(pod)
         run, index = state.plan.run, state.step.index
         nodes = {job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
         for job, node in nodes.items():

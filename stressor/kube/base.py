@@ -88,7 +88,8 @@ class PodFacts:
     for. `ip` is empty until it has an address. That a pod is gone from the API proves nothing about
     its processes (I5). `nominated_node` is where the scheduler is preempting other pods for it.
     `marked`: its load container has at least one of the run's two marks; None if the answer has no
-    containers. `hostname` is the one in its node selector.
+    containers. `hostname` is the one in its node selector. `job` comes from a label, which anyone
+    can copy; `is_owned_by_job` says that an owner reference names that Job too.
     """
 
     namespace: str
@@ -111,6 +112,7 @@ class PodFacts:
     marked: bool | None = None
     hostname: str = ""
     runtime_class: str = ""
+    is_owned_by_job: bool = False
 
     @property
     def finished(self) -> bool:

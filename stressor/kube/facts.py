@@ -86,13 +86,15 @@ def pod_facts(pod: Object) -> PodFacts:
     meta, status = metadata(pod), pod.get("status") or {}
     state, detail = _container(status)
     spec = pod.get("spec") or {}
+    job = labels(pod).get("batch.kubernetes.io/job-name") or labels(pod).get("job-name", "")
+    owners = [(owner.get("kind"), owner.get("name")) for owner in meta.get("ownerReferences") or ()]
     return PodFacts(
         namespace=meta.get("namespace", ""),
         name=meta.get("name", ""),
         uid=meta.get("uid", ""),
         run=labels(pod).get(RUN_LABEL, ""),
         step=labels(pod).get(STEP_LABEL, ""),
-        job=labels(pod).get("batch.kubernetes.io/job-name") or labels(pod).get("job-name", ""),
+        job=job,
         node=spec.get("nodeName") or "",
         phase=status.get("phase", ""),
         container_state=state,
@@ -107,6 +109,7 @@ def pod_facts(pod: Object) -> PodFacts:
         marked=has_mark(spec, labels(pod).get(RUN_LABEL, "")),
         hostname=(spec.get("nodeSelector") or {}).get("kubernetes.io/hostname", ""),
         runtime_class=spec.get("runtimeClassName") or "",
+        is_owned_by_job=("Job", job) in owners,
     )
 
 

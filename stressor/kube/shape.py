@@ -33,6 +33,7 @@ _OBJECT: Mapping[str, Shape] = {
         **_texts("name namespace uid resourceVersion continue deletionTimestamp"),
         "labels": _LABELS,
         "annotations": _LABELS,
+        "ownerReferences": (_texts("kind name"),),
         "finalizers": (str,),
     },
     "spec": {

@@ -296,6 +296,7 @@ class MemoryApi:
                 "name": f"{meta['name']}-{name}",
                 "namespace": meta["namespace"],
                 "labels": labels,
+                "ownerReferences": [{"kind": "Job", "name": meta["name"]}],
             },
             "spec": {**json.loads(json.dumps(template["spec"])), "nodeName": node},
             "status": {

@@ -1,6 +1,7 @@
 """Pods that a guard cannot see: from the in-memory API through the controller to the report."""
 
 from contextlib import suppress
+from copy import deepcopy
 
 import pytest
 
@@ -183,3 +184,30 @@ def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
 def test_controller_and_workloads_agree_on_which_steps_have_pods(kind):
     step = one_step(kind=kind, params={})
     assert has_pods(step) != on_host(step)
+
+
+def copy_pod(run, owners):
+    """Someone else's pod with the labels of the run's pod."""
+    copy = deepcopy(run.pod)
+    copy["metadata"] |= {"name": "copy", "uid": UID.replace("0b", "ff"), "ownerReferences": owners}
+    run.api.objects["/api/v1/namespaces/n/pods/copy"] = copy
+    return copy
+
+
+@pytest.mark.parametrize(
+    "owners", [[], [{"kind": "ReplicaSet", "name": JOB}], [{"kind": "Job", "name": "backup"}]]
+)
+def test_i11_pod_that_only_has_the_runs_labels_is_not_killed_by_uid(owners):
+    run = Run()
+    copy_pod(run, owners)["spec"]["containers"] = [{"name": "shell"}]
+    assert run.poll(1).story.state.stop is None
+    del run.container["env"], run.container["volumeMounts"]
+    assert run.poll(1).get_last_kill().pod_uids == (UID,)
+
+
+def test_i11_marked_copy_is_no_evidence_for_the_jobs_own_pod():
+    run = Run()
+    copy_pod(run, [])["status"] = {"phase": "Pending"}
+    run.delete_pod(active=1)
+    run.story.stop()
+    assert run.finish() == ExitCode.NOT_PROVEN_DEAD
