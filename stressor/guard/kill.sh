@@ -214,8 +214,8 @@ kill_words() {
     RUN=${1:-} STAY=''
     token "${2:-console}"
     REASON=$TOKEN
-    LEFT_S=${3:--} POD_UIDS='' UNVERIFIED_FOR='' BAD_UNSEEN=no
-    [ "$#" -le 3 ] || { shift 3 && parse_unseen "$@"; }
+    LEFT_S=${3:--} POD_UIDS='' UNVERIFIED_FOR='' BAD_UNSEEN=no UNSEEN_ARGS=''
+    [ "$#" -le 3 ] || { shift 3 && UNSEEN_ARGS=$* && parse_unseen "$@"; }
     [ "$RUN" = all ] || run_id "$RUN" || return 1
     [ "$LEFT_S" = - ] || { centis "$LEFT_S" && STAY=$CENTIS; }
 }
@@ -296,8 +296,9 @@ kill_main() {
     QUICK=no
     # From a file (host timer, console) it was whatever sh is. Only now, because this reads the disk.
     # An argument holds 128 KiB.
+    # shellcheck disable=SC2086
     [ -n "$STRESSOR_TEXT" ] || [ $LATE = yes ] || [ "${#KILLED}" -gt 100000 ] ||
-        better_shell "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S"
+        better_shell "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
     if can_fork; then
         limit
         [ $LATE = yes ] || hurry yes

@@ -1,13 +1,14 @@
 """Load without marks on a real host: killed by pod UID, or the host is not called clean."""
 
+import subprocess
 import uuid
 
 import pytest
 
 from stressor.guard.protocol import proof_of
-from stressor.guard.script import Shell, build_unseen_args
+from stressor.guard.script import Shell, build_unseen_args, script_text
 from stressor.model import HostState
-from tests.guard.client import cold_kill, guard
+from tests.guard.client import BOUND, cold_kill, guard
 from tests.guard.trees import FREEZER, cgroup, fresh_run, tree
 
 pytestmark = pytest.mark.slow
@@ -56,3 +57,14 @@ def test_i11_invalid_uid_stops_no_kill_and_allows_no_proof(state):
     with tree(env_run=run, count=1) as load:
         assert kill(state, run, Shell.BASH, ("pod=*",)).state is HostState.UNVERIFIED
         assert load.pids == []
+
+
+def test_i11_kill_from_a_file_keeps_its_arguments_when_it_changes_the_shell(state):
+    run, uid = fresh_run(), str(uuid.uuid4())
+    script = state / run / "kill.sh"
+    script.parent.mkdir(parents=True)
+    script.write_text(script_text(str(state)))
+    argv = (*BOUND, "dash", script, run, "console", "0", *build_unseen_args([uid], 600.0))
+    subprocess.run(argv, capture_output=True, timeout=30, check=False)
+    assert (state / run / "pods").read_text() == f"{uid}\n"
+    assert (state / run / "proof").read_text() == "UNVERIFIED\n"
