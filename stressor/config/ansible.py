@@ -5,7 +5,7 @@ Ansible's: all, then groups from the top down, by name within one depth, then th
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 
@@ -48,15 +48,15 @@ class Groups:
 
     def members(self, name: str) -> frozenset[str]:
         """The hosts in the group and in its children, or none when there is no such group."""
-        children = {group.name: group.children for group in self.groups.values()}
-        below = (self.groups[group] for group in _reach(children, (name,)) if group in self.groups)
+        names = _reach(lambda n: self.groups[n].children if n in self.groups else (), (name,))
+        below = (self.groups[group] for group in names if group in self.groups)
         return frozenset[str]().union(*(group.hosts for group in below))
 
     def variables(self, host: str) -> Mapping[str, Variable]:
         """What Ansible would give the host, nearest definition last and therefore valid."""
         merged: dict[str, Variable] = {}
         parents = self._index_parents()
-        above = _reach(parents, (g.name for g in self.groups.values() if host in g.hosts))
+        above = _reach(parents.get, (g.name for g in self.groups.values() if host in g.hosts))
         depths = _measure_depths({name: parents[name] for name in above})
         for name in ("all", *sorted(above - {"all"}, key=lambda n: (depths[n], n))):
             merged.update(self.groups[name].vars if name in self.groups else {})
@@ -123,14 +123,14 @@ def read_groups(document: Document) -> Groups:
     return found
 
 
-def _reach(edges: Mapping[str, list[str]], starts: Iterable[str]) -> set[str]:
+def _reach(get_edges: Callable[[str], Iterable[str] | None], starts: Iterable[str]) -> set[str]:
     """Visits each group once: groups with shared children have exponentially many paths."""
     waiting, seen = list(starts), set[str]()
     while waiting:
         name = waiting.pop()
         if name not in seen:
             seen.add(name)
-            waiting += edges.get(name, ())
+            waiting += get_edges(name) or ()
     return seen
 
 

@@ -6,7 +6,6 @@ left to the reader that follows.
 """
 
 import gc
-import math
 import re
 import string
 import tomllib
@@ -35,6 +34,9 @@ MAX_MERGED_VALUES = 10_000_000
 
 _SECTION = re.compile(r"\[([^:\]\s]+)(?::(\w+))?\]\s*(?:#.*)?")
 _RANGE = re.compile(r"\[([A-Za-z]|\d*):([A-Za-z]|\d+)(?::(\d+))?\]")
+_TOML_KEY_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+\."""
+_DEEP_TOML_KEY = re.compile(rf"(?m)(?:^|[\[{{,])(?:{_TOML_KEY_PART}){{{userfile.MAX_DEPTH}}}")
+"""tomllib's time and memory grow with the square of a dotted key's length."""
 _WRAPPERS = ("all", "vars", "stressor")
 """Keys under which a variable ends up when it is indented too far."""
 
@@ -84,11 +86,14 @@ def outline_inventory(path: Path, folders: tuple[Path, ...]) -> Outline:
     """
     outline, nodes = Outline(), 0
     for file in read_inventory_files(path, folders):
+        if file.text.startswith("$ANSIBLE_VAULT;"):
+            continue
         size = userfile.YamlSize()
         if file.path.suffix not in OTHER_SUFFIXES:
             inspect = iter if file.vars_folder else partial(_limit_hosts, file.path)
             size = userfile.check_yaml(str(file.path), file.text, inspect)
         nodes += size.nodes if size.depth else file.text.count("\n")
+        nodes += file.text.count(",") if file.path.suffix == ".toml" else 0
         if nodes > userfile.MAX_NODES:
             problem = f"the inventory has more than {userfile.MAX_NODES:,} values with this file"
             raise ConfigError((f"{file.path}: {problem}: remove unused variables",))
@@ -115,8 +120,14 @@ def compose_yaml(text: str) -> yaml.Node | None:
 
 
 def count_hosts(pattern: str) -> int:
-    """How many names Ansible makes of a pattern such as `rack[a:c]-node[01:40:2]`."""
-    return math.prod(_count_range(*match.groups()) for match in _RANGE.finditer(pattern))
+    """How many names Ansible makes of a pattern such as `rack[a:c]-node[01:40:2]`. Counting
+    stops above MAX_HOSTS."""
+    count = 1
+    for match in _RANGE.finditer(pattern):
+        count *= _count_range(*match.groups())
+        if count > MAX_HOSTS:
+            break
+    return count
 
 
 def _count_range(first: str, last: str, step: str | None) -> int:
@@ -254,6 +265,10 @@ def _outline_ini(outline: Outline, file: InventoryFile, group: str, kind: str) -
 
 
 def _outline_toml(outline: Outline, file: InventoryFile) -> None:
+    if deep_key := _DEEP_TOML_KEY.search(file.text):
+        line = file.text.count("\n", 0, deep_key.start()) + 1
+        limit = f"the limit is {userfile.MAX_DEPTH} levels"
+        raise ConfigError((f"{file.path}:{line}: nested too deeply to be read: {limit}",))
     try:
         groups = tomllib.loads(file.text)
     except (ValueError, RecursionError):

@@ -37,10 +37,10 @@ def is_other_ansible_name(name: str) -> bool:
 
 def means_protection(name: str, value: object) -> bool:
     """Whether the variable is `protected` in any spelling. A related word such as `protection`
-    counts only with a boolean value."""
+    counts only with a true value."""
     if _find_intended(name) == PROTECTED:
         return True
-    return bool(_PROTECTION_WORDS.fullmatch(_normalize(name))) and parse_flag(value) is not None
+    return bool(_PROTECTION_WORDS.fullmatch(_normalize(name))) and parse_flag(value) is True
 
 
 def parse_flag(value: object) -> bool | None:

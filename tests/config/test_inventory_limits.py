@@ -27,6 +27,9 @@ OVERSIZED = {
     "scalar-range": ({"inv.yaml": "all:\n  hosts: h[0:99999999]"}, ":2: .*10,000 hosts"),
     "ini-range": ({"inv.ini": "[a]\nh[0:999]-[a:z] x=1"}, "inv.ini:2: .*10,000 hosts"),
     "toml-range": ({"inv.toml": '[a.hosts]\n"h[0:99999]" = {}'}, "inv.toml: .*10,000 hosts"),
+    "toml-key": ({"inv.toml": "\n" + "a." * 200 + "a = 1"}, "inv.toml:2: nested too deeply"),
+    "toml-table": ({"inv.toml": "[" + '"a" . ' * 200 + "a]"}, "inv.toml:1: nested too deeply"),
+    "toml-array": ({"inv.toml": "x = [" + "1," * 500_001 + "]"}, "more than 500,000 values"),
     "group-depth": ({"inv.ini": CHAIN}, "groups are nested too deeply"),
     "variables-by-hosts": (
         {"inv.ini": "h[1:1000]", "group_vars/all": "b: [" + "x," * 10_001 + "]"},
@@ -115,3 +118,19 @@ def test_groups_that_share_children_are_visited_once(tmp_path):
 def test_host_list_with_an_overlong_line_is_refused():
     with pytest.raises(ConfigError, match="hosts:2: the list exceeds a limit"):
         parse_hosts("hosts", "n1 192.0.2.1\n" + "x " * 10_000)
+
+
+def test_lines_of_an_encrypted_inventory_are_not_counted_as_hosts(tmp_path):
+    lines = "".join(f"{n:080x}\n" for n in range(inventory_outline.MAX_HOSTS + 1))
+    write_files(tmp_path, {"inv.yaml": "$ANSIBLE_VAULT;1.1;AES256\n" + lines})
+    assert outline_inventory(tmp_path / "inv.yaml", ()).hosts == {}
+
+
+def test_counting_ranges_stops_above_the_limit():
+    assert count_hosts("h" + "[0:9]" * 1000) == 100_000
+
+
+def test_dots_in_toml_values_are_no_nesting(tmp_path):
+    addresses = ", ".join(f'"192.0.2.{n}"' for n in range(200))
+    write_files(tmp_path, {"inv.toml": f"[all.hosts.n1]\npeers = [{addresses}]\n"})
+    assert outline_inventory(tmp_path / "inv.toml", ()).hosts == {"n1": 1}

@@ -179,3 +179,9 @@ def test_host_name_that_is_a_formula_is_refused(tmp_path, name):
 @pytest.mark.parametrize("name", ["web-1", "_db", "n1@rack+2", "1st.example.org"])
 def test_other_host_names_still_load(tmp_path, name):
     assert load(tmp_path, {"inv.yaml": format_yaml(name=name)}).hosts[0].name == name
+
+
+def test_another_tools_protection_flag_is_accepted_when_false(tmp_path):
+    """Proxmox and Hetzner call their deletion lock `protection`."""
+    inventory = load(tmp_path, {"inv.yaml": format_yaml(host="protection: false")})
+    assert not inventory.hosts[0].protected
