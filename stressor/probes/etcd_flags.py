@@ -12,7 +12,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, urlsplit
 
-_LINE = re.compile(r"""^( *)([a-z][a-z0-9-]*):\s*(?:"([^"]*)"|'([^']*)'|(.*?))\s*$""")
+_LINE = re.compile(
+    r"""^( *)([a-z][a-z0-9-]*):\s*(?:"([^"]*)"|'([^']*)'|(.*?))\s*(?:(?<=\s)#.*)?$"""
+)
 _SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 ELECTION_MS = 1000.0
 HEARTBEAT_MS = 100.0
@@ -33,8 +35,9 @@ class EtcdFlags:
         return self.values.get(name, "")
 
     def urls(self, name: str) -> tuple[SplitResult, ...]:
-        """The addresses that a flag lists."""
-        return tuple(urlsplit(one.strip()) for one in self.get(name).split(",") if "://" in one)
+        """The valid URLs that a flag lists. A stopped member's manifest may have invalid ones."""
+        urls = (_parse_url(text.strip()) for text in self.get(name).split(",") if "://" in text)
+        return tuple(url for url in urls if url is not None)
 
     @property
     def election_timeout_s(self) -> float | None:
@@ -59,6 +62,15 @@ class EtcdFlags:
             return None
         text = self.get(name)
         return (float(text) if text.isdigit() else default_ms) / 1000.0
+
+
+def _parse_url(text: str) -> SplitResult | None:
+    try:
+        url = urlsplit(text)
+        _ = url.port  # Validated only when it is read.
+    except ValueError:
+        return None
+    return url
 
 
 def of_words(argv: Sequence[str], environment: Iterable[str] = ()) -> EtcdFlags:
@@ -101,8 +113,8 @@ def of_file(text: str) -> EtcdFlags:
 def _of_json(text: str) -> dict[str, str]:
     try:
         data = json.loads(text)
-    except ValueError:
-        return {}
+    except (ValueError, RecursionError):
+        return {}  # Empty flags mean "unknown": etcd's defaults are not applied to them.
     values: dict[str, str] = {}
     for name, value in data.items():
         inner = value.items() if isinstance(value, dict) else ()

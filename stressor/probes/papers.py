@@ -71,9 +71,12 @@ def certificates(path: str, pem: str) -> tuple[Certificate, ...]:
 def parse_place(text: str) -> Place | None:
     """None when the answer did not arrive whole, or says nothing about the directory."""
     facts = parse_facts("place", text)
-    if facts is not None and facts.one("missing") is not None:
+    if facts is None:
+        return None
+    is_db_unknown = facts.one("db_unknown") is not None
+    if facts.one("missing") is not None and not is_db_unknown:
         return Place(Storage(), has_db=False)
-    if facts is None or facts.one("folder") is None:
+    if facts.one("folder") is None:
         return None
     device, free_kib = _row(facts.all("k"))
     _, free_inodes = _row(facts.all("i"))
@@ -84,8 +87,7 @@ def parse_place(text: str) -> Place | None:
         Storage(None if free_kib is None else free_kib * 1024, free_inodes, device),
         None if on is None or inode is None else (on, inode),
         _seat(facts.one("replacing")),
-        # On a hung file system stat prints nothing either, but then neither does df.
-        True if inode is not None else None if free_kib is None else False,
+        True if inode is not None else None if is_db_unknown or free_kib is None else False,
     )
 
 

@@ -7,7 +7,13 @@ folder=$1
 [ -d "$folder/member" ] || [ ! -d "$2$1/member" ] || folder=$2$1
 [ -d "$folder" ] && echo "folder=$folder"
 [ -e "$folder" ] || echo missing=yes
-echo "db=$($limit stat -L -c '%d:%i' -- "$folder/member/snap/db" 2>/dev/null </dev/null)"
+if db=$($limit stat -L -c '%d:%i' -- "$folder/member/snap/db" 2>&1 </dev/null); then
+    echo "db=$db"
+else
+    echo db=
+    # A timeout, an I/O error or a denied permission does not show that the db is missing.
+    case $db in *'No such file or directory') ;; *) echo db_unknown=yes ;; esac
+fi
 # What a replacement of this member has noted (replace.sh).
 $limit sed -n '1s/^/replacing=/p' "$folder/stressor-replace" 2>/dev/null </dev/null
 for kind in k i; do

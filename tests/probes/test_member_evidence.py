@@ -8,6 +8,7 @@ import pytest
 
 from stressor.core.member import Alarm, Distro, Hash, PeerLink, Status
 from stressor.probes import counters, etcd_api, papers, played
+from stressor.probes.etcd_flags import of_file
 from stressor.probes.host_scripts import log_argv, place_argv
 
 METRICS = (Path(__file__).parent / "fixtures" / "member" / "metrics.txt").read_text()
@@ -115,3 +116,46 @@ def test_hash_from_etcd_3_5_is_of_the_requested_revision():
     response = b'{"header": {"revision": "95"}, "hash": 123, "compact_revision": "40"}'
     assert etcd_api.hash_of(response, 90) == Hash(90, 123, 40)
     assert etcd_api.hash_of(b'{"message": "required revision has been compacted"}', 90) is None
+
+
+@pytest.mark.parametrize("directory", ["", "missing"])
+@pytest.mark.parametrize(
+    "stat", ["kill -KILL $$", "echo 'stat: Permission denied' >&2; exit 1"], ids=["slow", "denied"]
+)
+def test_i11_db_that_cannot_be_examined_is_not_missing(tmp_path, stat, directory):
+    (tmp_path / "stat").write_text(f"#!/bin/sh\n{stat}\n")
+    (tmp_path / "stat").chmod(0o755)
+    # The script sets its own PATH, so the failing stat is called by its full path.
+    argv = place_argv(str(tmp_path / directory), "")
+    argv = [word.replace(" stat -L ", f" {tmp_path}/stat -L ") for word in argv]
+    place = papers.parse_place(run_script(argv))
+    assert place is None or place.has_db is None
+
+
+def test_comment_after_a_config_value_is_ignored():
+    flags = of_file(
+        "election-timeout: 5000 # slow disks\n"
+        "name: 'a #1' # quoted\n"
+        "data-dir: /srv/etcd#1\n"
+        "peer-transport-security: # TLS\n"
+        "  cert-file: /peer.crt\n"
+    )
+    assert flags.values == {
+        "election-timeout": "5000",
+        "name": "a #1",
+        "data-dir": "/srv/etcd#1",
+        "peer-cert-file": "/peer.crt",
+    }
+
+
+@pytest.mark.parametrize("text", ['{"name": "n1"', '{"a":' * 100_000], ids=["cut", "deep"])
+def test_unparsable_config_is_unknown_and_has_no_defaults(text):
+    flags = of_file(text)
+    assert (flags.election_timeout_s, flags.initial_corrupt_check) == (None, None)
+
+
+@pytest.mark.parametrize("url", ["https://[fd00::1:2379", "https://10.0.0.1:23799x"])
+def test_mistyped_url_in_the_manifest_of_a_stopped_member_is_ignored(url):
+    flags = (f"flag=--listen-{kind}-urls={url}" for kind in ("client", "peer", "metrics"))
+    site = make_frame("site", "manifest=/etc/kubernetes/manifests/etcd.yaml", *flags, "asked=yes")
+    assert played.member("n1", {"look": make_look() + site}, (), "/d").processes == ()
