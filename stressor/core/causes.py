@@ -18,7 +18,14 @@ from stressor.core.member import (
     MemberState,
 )
 from stressor.core.member_ids import format_member_id
-from stressor.core.membership import HostPair, get_reported_id, match_members
+from stressor.core.membership import (
+    HostPair,
+    find_list_mismatches,
+    get_reported_id,
+    get_voter_ids,
+    is_split,
+    match_members,
+)
 from stressor.core.rows import describe_lock_owner, utc
 
 MIN_FREE_BYTES = 128 * 2**20
@@ -48,7 +55,12 @@ def find_causes(
 ) -> tuple[Cause, ...]:
     """Return all causes in the facts. `states` has each member's state by host."""
     matches = match_members(facts)
-    causes = [*_find_member_list_causes(facts, states, matches), *_find_duplicate_ids(facts)]
+    causes: list[Cause] = []
+    # In a split, nobody knows which member list is the right one.
+    if not is_split(facts):
+        causes += _find_member_list_causes(facts, states, matches)
+        causes += _find_disagreements(facts, matches)
+    causes += _find_duplicate_ids(facts)
     for member in facts:
         state = states[member.host]
         cause = _find_membership_cause(member, facts, matches) or _find_start_failure(member, state)
@@ -98,7 +110,7 @@ def _describe_unstarted_voter(
     start = f"start the new member at {urls} with --initial-cluster-state=existing"
     has_quorum = any(map(symptoms.linearizable_answers, facts))
     if started_count < quorum and not has_quorum:
-        survivor = max(facts, key=lambda m: m.status[-1].raft_index if m.status else -1)
+        survivor = max(facts, key=_rank_as_survivor)
         reset = "start etcd once with --force-new-cluster"
         reset = _RESET_COMMANDS.get(survivor.distro, reset) if survivor.distro else reset
         step = (
@@ -113,6 +125,34 @@ def _describe_unstarted_voter(
     step = f"{start}, or remove it: etcdctl member remove {hex_id}"
     step += "" if has_quorum else " (needs a quorum)"
     return Cause(CauseKind.UNSTARTED_VOTER, message, hosts, entry.member_id, step)
+
+
+def _rank_as_survivor(member: MemberFacts) -> tuple[bool, int]:
+    if not member.status:
+        return False, -1
+    return not member.status[-1].is_learner, member.status[-1].raft_index
+
+
+def _find_disagreements(
+    facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]
+) -> Iterator[Cause]:
+    """Report members that contradict each other about who votes."""
+    messages = []
+    for first, second in find_list_mismatches(facts)[:1]:
+        disputed_ids = sorted(map(format_member_id, get_voter_ids(first) ^ get_voter_ids(second)))
+        messages.append(
+            f"{first.host} and {second.host} have different member lists: only one of them has "
+            f"{', '.join(disputed_ids)} as a voter"
+        )
+    for member in facts:
+        is_listed_as_voter = member.host in matches and not matches[member.host].is_learner
+        if is_listed_as_voter and member.status and member.status[-1].is_learner:
+            messages.append(f"{member.host} is listed as a voter, but reports that it is a learner")
+    step = (
+        "let any membership change finish, then: stressor diagnose. If this remains, compare "
+        "`etcdctl member list` on each member"
+    )
+    return (Cause(CauseKind.MEMBER_LIST_MISMATCH, message, (), None, step) for message in messages)
 
 
 def _find_duplicate_ids(facts: Sequence[MemberFacts]) -> Iterator[Cause]:
@@ -133,13 +173,14 @@ def _find_membership_cause(
         return None
     # Only a member with a quorum behind it is known to have the current list.
     current = symptoms.listed(peer for peer in facts if symptoms.linearizable_answers(peer))
+    current = None if is_split(facts) else current
     listed_ids = {entry.member_id for entry in current or ()}
     if current and member.replacing and member.replacing.member_id not in listed_ids:
         message = f"{host}: the replacement of its member was interrupted"
         step = "stressor recover --yes"
         return Cause(CauseKind.REPLACEMENT_INTERRUPTED, message, (host,), member_id, step)
     if member_id is not None:
-        is_unlisted = member_id not in listed_ids and len(symptoms.clusters(facts)) == 1
+        is_unlisted = member_id not in listed_ids
     else:
         other_ids = {entry.member_id for name, entry in matches.items() if name != host}
         is_unlisted = symptoms.runs(member) is not None and listed_ids <= other_ids

@@ -20,7 +20,7 @@ from stressor.core.member import (
     MemberState,
 )
 from stressor.core.member_ids import format_member_id
-from stressor.core.membership import check_pause
+from stressor.core.membership import check_pause, is_split
 from stressor.core.next_step import add_next_steps, get_default_step
 from stressor.core.peer_paths import find_down_paths
 from stressor.core.rows import ROWS, Found, Look, describe_counters, unknown
@@ -53,7 +53,7 @@ def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
     now_unix_s += _middle([one.clock_offset_s for one in facts])
     odd = s.odd_hashes(facts)
     skews = _skews(facts)
-    split = len(s.clusters(facts)) > 1 or s.disjoint(facts)
+    split = is_split(facts)
     down_paths = {} if split else find_down_paths(facts)
     findings = []
     for own in facts:
@@ -82,7 +82,11 @@ def _finding(look: Look, *, split: bool) -> MemberFinding:
         named = (
             f"cluster {format_member_id(look.own.status[-1].cluster_id)}: the members do not agree"
         )
-        found = Found(MemberState.SPLIT, (named,))
+        entries = ", ".join(
+            f"{format_member_id(entry.member_id)} ({entry.name or 'not started'})"
+            for entry in look.own.members or ()
+        )
+        found = Found(MemberState.SPLIT, (named, f"its member list: {entries or 'unknown'}"))
     else:
         found = next((hit for row in ROWS if (hit := row(look)) is not None), unknown(look))
     command = found.next_command or get_default_step(found.state, look.own.host)
@@ -130,5 +134,7 @@ def _cluster(
     if MemberState.NO_LEADER in states or CauseKind.MEMBER_ADD_TOOK_QUORUM in kinds:
         return ClusterState.NO_QUORUM
     total = len(findings) if voters is None else voters
-    lost = sum(state not in SERVING and state is not MemberState.UNKNOWN for state in states)
+    learners = {host for cause in causes if cause.kind is CauseKind.LEARNER for host in cause.hosts}
+    voter_states = (finding.state for finding in findings if finding.host not in learners)
+    lost = sum(state not in SERVING and state is not MemberState.UNKNOWN for state in voter_states)
     return ClusterState.NO_QUORUM if 2 * (total - lost) <= total and lost else ClusterState.UNKNOWN

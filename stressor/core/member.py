@@ -419,6 +419,7 @@ class CauseKind(StrEnum):
     MEMBER_REMOVED = "member_removed"
     REPLACEMENT_INTERRUPTED = "replacement_interrupted"
     DUPLICATE_MEMBER_ID = "duplicate_member_id"
+    MEMBER_LIST_MISMATCH = "member_list_mismatch"
     EMPTY_DATA_DIR = "empty_data_dir"
     DB_LOCKED = "db_locked"
     DISK_FULL = "disk_full"

@@ -19,6 +19,34 @@ def get_reported_id(member: MemberFacts) -> str | None:
     return member.status[-1].member_id if member.status else None
 
 
+def get_voter_ids(member: MemberFacts) -> frozenset[str]:
+    """Return the ids of the voters in this member's own member list."""
+    return frozenset(entry.member_id for entry in member.members or () if not entry.is_learner)
+
+
+def find_list_mismatches(facts: Sequence[MemberFacts]) -> list[tuple[MemberFacts, MemberFacts]]:
+    """Return the pairs of members that both have a quorum and list different voters."""
+    serving = [m for m in facts if m.members and symptoms.linearizable_answers(m)]
+    return [(a, b) for a, b in combinations(serving, 2) if get_voter_ids(a) != get_voter_ids(b)]
+
+
+def is_split(facts: Sequence[MemberFacts]) -> bool:
+    """Return whether the members belong to more than one cluster.
+
+    A member that was reset with `--force-new-cluster` keeps its cluster id. It is recognized by
+    serving under another leader, with other voters.
+    """
+    has_two_quorums = any(
+        len({_get_leader_id(member) for member in pair} - {None}) == 2
+        for pair in find_list_mismatches(facts)
+    )
+    return has_two_quorums or len(symptoms.clusters(facts)) > 1 or symptoms.disjoint(facts)
+
+
+def _get_leader_id(member: MemberFacts) -> str | None:
+    return member.status[-1].leader if member.status else None
+
+
 def match_members(facts: Sequence[MemberFacts]) -> dict[str, ListedMember]:
     """Map each host to its entry in the newest member list. No entry is used twice.
 
@@ -70,6 +98,8 @@ def check_pause(
     The other voters must be a majority, must each have served a linearizable read, and must reach
     each other. Callers read the result from `Diagnosis.get_pause_check`.
     """
+    if is_split(facts):
+        return PauseCheck(host, False, "the members are not of one cluster")
     serving = [member.host for member in facts if _is_serving_as_voter(member)]
     if symptoms.listed(facts) is None:
         if host in serving:

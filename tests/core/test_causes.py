@@ -346,3 +346,61 @@ def test_json_keeps_decimal_ids_and_adds_hex():
     assert document["causes"] == [document["cause_details"][0]["message"]]
     assert document["cause_details"][0]["member_id_hex"] == UNSTARTED_HEX
     assert document["hashes_compared"] is False
+
+
+def make_reset_cluster(raft_index):
+    """n3 was reset to a cluster of one while n1 and n2 kept their quorum. The cluster id stays."""
+    reset = status("n3", leader=IDS["n3"], raft_index=raft_index)
+    return member("n1"), member("n2"), member("n3", members=LIST[2:], status=(reset,))
+
+
+@pytest.mark.parametrize("raft_index", [10, 9000])
+def test_i11_two_quorums_with_one_cluster_id_are_a_split(raft_index):
+    facts = make_reset_cluster(raft_index)
+    diagnosis = evaluate(*facts)
+    assert diagnosis.cluster is ClusterState.SPLIT
+    assert not any(check.is_safe for check in diagnosis.pause_checks)
+    assert not diagnosis.cause_details
+    assert "its member list: 21 (n3)" in diagnosis.members[2].evidence
+    assert isinstance(plan_defrag(*facts), Refusal)
+
+
+@pytest.mark.parametrize("raft_index", [10, 9000])
+def test_i11_member_of_another_cluster_makes_no_host_removed_or_safe_to_pause(raft_index):
+    foreign_status = status("n4", cluster_id="c2", raft_index=raft_index)
+    foreign = member("n4", status=(foreign_status,), members=(ListedMember("99", "n4", ()),))
+    diagnosis = evaluate(member("n1"), member("n2"), make_down("n3"), foreign)
+    assert diagnosis.cluster is ClusterState.SPLIT
+    assert not diagnosis.cause_details
+    assert not any(check.is_safe for check in diagnosis.pause_checks)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"members": (*LIST, UNSTARTED)},
+        {"members": LIST[1:]},
+        {"status": (status("n3", is_learner=True),), "linearizable": ()},
+    ],
+)
+def test_i11_members_that_disagree_on_the_voters_are_not_healthy(changes):
+    facts = (member("n1"), member("n2"), member("n3", **changes))
+    diagnosis = evaluate(*facts)
+    assert diagnosis.cluster is ClusterState.DEGRADED
+    assert list_kinds(diagnosis) == [CauseKind.MEMBER_LIST_MISMATCH]
+    assert "etcdctl member list" in diagnosis.next_command
+    assert isinstance(plan_defrag(*facts), Refusal)
+
+
+def test_reset_after_a_member_add_is_not_suggested_on_a_learner():
+    listed = (LIST[0], UNSTARTED, ListedMember("99", "n4", (), is_learner=True))
+    learner_status = (status("n4", leader=None, is_learner=True),)
+    learner = make_leaderless("n4", members=listed, status=learner_status)
+    diagnosis = evaluate(learner, make_leaderless("n1", members=listed))
+    assert "or, on n1, copy the data directory" in diagnosis.next_command
+
+
+def test_learners_that_are_down_do_not_count_as_lost_voters():
+    learners = [ListedMember(f"9{n}", f"n{n}", (), is_learner=True) for n in (4, 5)]
+    voters = [member(host, members=(*LIST, *learners), linearizable=()) for host in IDS]
+    assert evaluate(*voters, make_down("n4"), make_down("n5")).cluster is ClusterState.UNKNOWN
