@@ -6,7 +6,7 @@ import uuid
 import pytest
 
 from stressor.guard.protocol import proof_of
-from stressor.guard.script import Shell, build_unseen_args, script_text
+from stressor.guard.script import Shell, build_unseen_args, kill_argv, script_text
 from stressor.model import HostState
 from tests.guard.client import BOUND, cold_kill, guard
 from tests.guard.trees import FREEZER, cgroup, fresh_run, tree
@@ -16,6 +16,14 @@ pytestmark = pytest.mark.slow
 
 def kill(state, run, shell, unseen=()):
     return proof_of("host", cold_kill(state, run, shell, unseen=unseen)[1])
+
+
+def kill_all_runs(state, shell):
+    """In a PID namespace, because `all` would also kill the load of other tests."""
+    unshare = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+    argv = (*BOUND, *unshare, *kill_argv("all", "test", 0, shell=shell, state_dir=str(state)))
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
+    return proof_of("host", done.stdout.splitlines())
 
 
 @pytest.mark.parametrize("driver", ["cgroupfs", "systemd"])
@@ -34,7 +42,7 @@ def test_i11_unmarked_pod_is_killed_by_uid_and_its_neighbour_is_not(state, shell
             assert kill(state, run, shell, build_unseen_args([uid], 0)).state is HostState.STOPPED
             assert load.pids == []
         with tree(cgroups=[ours], count=1) as late:
-            assert kill(state, "all", shell).state is HostState.STOPPED, "the host keeps the UID"
+            assert kill(state, run, shell).state is HostState.STOPPED, "the host keeps the UID"
             assert late.pids == []
         assert len(neighbour.pids) == 4
 
@@ -45,7 +53,7 @@ def test_i11_host_stays_unverified_for_later_kills_until_the_pods_deadline(state
         client.arm(run)
         first = kill(state, run, shell, build_unseen_args([], 600.0))
         client.ask("2 prove")
-        for proof in (first, client.proof(2), kill(state, "all", shell)):
+        for proof in (first, client.proof(2), kill_all_runs(state, shell)):
             assert proof.state is HostState.UNVERIFIED
             assert proof.detail.endswith(",unseen-load")
     assert (state / run / "proof").read_text() == "UNVERIFIED\n"
