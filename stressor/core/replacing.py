@@ -286,7 +286,12 @@ def by_hand(scene: Scene, member: Member) -> tuple[ByHand, ...]:
         where = f"{member.host}, once no etcd process runs there"
         steps.append(ByHand(where, shlex.join(("mv", data, aside))))
     steps += _build_join_steps(scene, member, entry)
-    return (*steps, ByHand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
+    steps.append(ByHand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
+    place = place_of(facts)
+    if place is None or not place.own_runtime:
+        where = "a healthy member, with the ID that `member add` printed"
+        steps.append(ByHand(where, "etcdctl member promote NEW_ID"))
+    return tuple(steps)
 
 
 def _build_join_steps(scene: Scene, member: Member, entry: ListedMember | None) -> list[ByHand]:
@@ -306,7 +311,8 @@ def _build_join_steps(scene: Scene, member: Member, entry: ListedMember | None) 
         return [ByHand(where, format_join_setting(facts, next(addresses, "A_HEALTHY_HOST")))]
     name = facts.member_name or (entry.name if entry else "") or member.host
     urls = ",".join(entry.peer_urls) if entry else "URL"
-    add = shlex.join(("etcdctl", "member", "add", name, f"--peer-urls={urls}"))
+    # A learner does not raise the quorum while it has not started.
+    add = shlex.join(("etcdctl", "member", "add", name, "--learner", f"--peer-urls={urls}"))
     flags = "--initial-cluster-state=existing --initial-cluster=AS_MEMBER_ADD_SAYS"
     return [
         ByHand("a healthy member", add),

@@ -191,7 +191,8 @@ def test_i7_a_member_that_is_replaced_by_hand_makes_no_cluster_of_its_own(distro
     bad = c.healthy("n1", distro, linearizable=(), log_tail=(line,))
     shown = c.decided(bad, c.healthy("n2", distro), c.healthy("n3", distro), yes=True)[-1]
     assert isinstance(shown, Refusal)
-    before_the_start = shown.by_hand[-2]
+    start = next(i for i, step in enumerate(shown.by_hand) if "systemctl start" in step.command)
+    before_the_start = shown.by_hand[start - 1]
     assert "else it starts a new cluster" in before_the_start.where
 
 

@@ -89,6 +89,7 @@ Refusal:
   - 'n2: systemctl stop kubelet.service'
   - 'a healthy member: etcdctl member remove 16'
   - 'n2, once no etcd process runs there: mv /var/lib/etcd /var/lib/etcd.stressor-r1'
-  - 'a healthy member: etcdctl member add n2 --peer-urls=https://10.0.0.2:2380'
+  - 'a healthy member: etcdctl member add n2 --learner --peer-urls=https://10.0.0.2:2380'
   - 'n2, in etcd''s flags: else it starts a new cluster: --initial-cluster-state=existing --initial-cluster=AS_MEMBER_ADD_SAYS'
   - 'n2: systemctl start --no-block kubelet.service'
+  - 'a healthy member, with the ID that `member add` printed: etcdctl member promote NEW_ID'
