@@ -14,6 +14,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
+import certifi
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
@@ -169,6 +170,8 @@ def prepare(line: str, desk: Path) -> None:
         with_workers(desk)
     if line.startswith("profile since"):
         with_profiles(desk)
+    if "ca-bundle.crt" in line:
+        shutil.copy(certifi.where(), desk / "ca-bundle.crt")
     if "--resume" in line:
         with_a_suite_half_done(desk)
     if line.startswith(("history show", "history list", "changepoints")):
