@@ -70,9 +70,7 @@ def run_command(name: str) -> None:
     """Run the experiment NAME."""
     experiments = load_experiments()
     if name not in experiments:
-        raise click.UsageError(
-            f"No experiment is named {name!r}. Set NAME to one of: {', '.join(experiments)}."
-        )
+        raise click.UsageError(f"No experiment is named {name!r}. Set NAME to one of: {', '.join(experiments)}.")
     sys.exit(run_experiment(experiments[name]))
 
 

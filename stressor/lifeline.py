@@ -211,9 +211,7 @@ def read_or_create(state: Path, cluster: str) -> Lifeline:
 
 def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:
     """Add the run, or replace what is known of it. Raises ConfigError as `read` and `write`."""
-    return _with_runs(
-        state, cluster, lambda runs: (*(r for r in runs if r.run != entry.run), entry)
-    )
+    return _with_runs(state, cluster, lambda runs: (*(r for r in runs if r.run != entry.run), entry))
 
 
 def close_run(state: Path, cluster: str, run: str, now_unix_s: float) -> Path:
@@ -221,9 +219,7 @@ def close_run(state: Path, cluster: str, run: str, now_unix_s: float) -> Path:
     return _with_runs(
         state,
         cluster,
-        lambda runs: tuple(
-            replace(r, closed_unix_s=now_unix_s) if r.run == run else r for r in runs
-        ),
+        lambda runs: tuple(replace(r, closed_unix_s=now_unix_s) if r.run == run else r for r in runs),
     )
 
 
@@ -378,12 +374,8 @@ def _host(data: dict[str, object]) -> Host:
 
 
 def _route(data: dict[str, object]) -> Route:
-    kept = _known(
-        Route, data, *(field.key for field in wire.get_fields(Route) if field.key != "jumps")
-    )
-    return wire.from_dict(
-        Route, {**kept, "jumps": tuple(map(_route, _list(kept.get("jumps", []))))}
-    )
+    kept = _known(Route, data, *(field.key for field in wire.get_fields(Route) if field.key != "jumps"))
+    return wire.from_dict(Route, {**kept, "jumps": tuple(map(_route, _list(kept.get("jumps", []))))})
 
 
 def _run(data: dict[str, object]) -> RunEntry:
@@ -400,9 +392,7 @@ def _drill(data: dict[str, object]) -> DrillEntry:
     kept = _known(DrillEntry, data)
     ways = _list(kept.pop("rehearsed", []))
     rehearsed = tuple(wire.from_dict(ProvenWay, _known(ProvenWay, one)) for one in ways)
-    return wire.from_dict(
-        DrillEntry, {**kept, "ways": tuple(_list(kept["ways"])), "rehearsed": rehearsed}
-    )
+    return wire.from_dict(DrillEntry, {**kept, "ways": tuple(_list(kept["ways"])), "rehearsed": rehearsed})
 
 
 def _list(value: object) -> list:  # type: ignore[type-arg]

@@ -137,9 +137,7 @@ class Verbs(click.Group):
             return super().invoke(ctx)
         except click.NoSuchOption as error:
             if any(error.option_name in param.opts for param in self.params):
-                raise click.UsageError(
-                    f"{error.option_name} goes before the verb.", error.ctx
-                ) from error
+                raise click.UsageError(f"{error.option_name} goes before the verb.", error.ctx) from error
             raise
         except (StressorError, click.ClickException, click.Abort, Exit, BrokenPipeError):
             raise

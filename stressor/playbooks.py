@@ -61,9 +61,7 @@ _TASK_FAILURE = re.compile(
     r"(?P<ignored>\n\.\.\.ignoring)?",
     re.MULTILINE,
 )
-_MESSAGE = re.compile(
-    r'"msg": "(?P<json>(?:[^"\\]|\\.)+)"|^ +msg: (?:[|>][-+]?\s+)?(?P<yaml>.+)', re.MULTILINE
-)
+_MESSAGE = re.compile(r'"msg": "(?P<json>(?:[^"\\]|\\.)+)"|^ +msg: (?:[|>][-+]?\s+)?(?P<yaml>.+)', re.MULTILINE)
 _ERROR = re.compile(r"^(?:ERROR!|\[ERROR\]:) (.+)", re.MULTILINE)
 _MAX_REASON_CHARS = 400
 

@@ -75,9 +75,7 @@ def _run_reaper(proxy: int, max_memory_bytes: int, keep_on_success: bool, argv: 
     os.setpgid(0, 0)
     defaults = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores both.
     try:
-        program = os.posix_spawnp(
-            argv[0], argv, os.environ, setpgroup=group, setsigmask=(), setsigdef=defaults
-        )
+        program = os.posix_spawnp(argv[0], argv, os.environ, setpgroup=group, setsigmask=(), setsigdef=defaults)
     except OSError as error:
         signal.signal(signal.SIGTTOU, signal.SIG_IGN)
         print(f"{argv[0]} cannot be started: {error.strerror}", file=sys.stderr)
@@ -138,6 +136,4 @@ def _exit_like_child(code: int) -> None:
 
 
 if __name__ == "__main__":
-    _exit_like_child(
-        _run_proxy(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3] == "1", sys.argv[4:])
-    )
+    _exit_like_child(_run_proxy(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3] == "1", sys.argv[4:]))

@@ -46,9 +46,7 @@ Events = Iterable["yaml.Event"]
 FilePath = str | os.PathLike[str]
 
 
-def read_bytes(
-    path: FilePath, max_bytes: int = MAX_BYTES, *, timeout_s: float = READ_TIMEOUT_S
-) -> bytes:
+def read_bytes(path: FilePath, max_bytes: int = MAX_BYTES, *, timeout_s: float = READ_TIMEOUT_S) -> bytes:
     """The content of a file, pipe or device. Raises OSError, also for an exceeded limit."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
     try:

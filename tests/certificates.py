@@ -12,9 +12,7 @@ from cryptography.hazmat.primitives import serialization as pem
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 
-def certificate(
-    path: Path, subject: str, life_s: float, address: str = "127.0.0.1", pki: Path | None = None
-) -> Path:
+def certificate(path: Path, subject: str, life_s: float, address: str = "127.0.0.1", pki: Path | None = None) -> Path:
     """One file with it and its key. Signed by the authority in the folder `pki`, or by itself."""
     key, name = rsa.generate_private_key(65537, 2048), x509.Name.from_rfc4514_string(subject)
     by = x509.load_pem_x509_certificate((pki / "ca.crt").read_bytes()).subject if pki else name

@@ -34,9 +34,7 @@ def hanging_program(path: Path) -> Iterator[str]:
 
 
 @contextmanager
-def frozen_disk(
-    folder: Path, limit_s: float = 90.0, *, size_mib: int = 32
-) -> Iterator[Callable[[], None]]:
+def frozen_disk(folder: Path, limit_s: float = 90.0, *, size_mib: int = 32) -> Iterator[Callable[[], None]]:
     """A disk of its own at `folder`, and what freezes it for `limit_s`: until then every write
     there waits, and no signal ends whoever makes it (fsfreeze(8)). Needs root."""
     with _own_disk(folder, size_mib):

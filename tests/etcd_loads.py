@@ -228,9 +228,7 @@ def _ranges(whole: Ground, number: int, amount: float, over: threading.Event) ->
     body = {"key": _b64("big-"), "range_end": _b64("big.")}
     path = "/v3/kv/range"
     threads = [
-        threading.Thread(
-            target=_again_and_again, args=(whole, number, path, body, over, 0.01), daemon=True
-        )
+        threading.Thread(target=_again_and_again, args=(whole, number, path, body, over, 0.01), daemon=True)
         for _ in range(int(amount))
     ]
     for thread in threads:

@@ -76,9 +76,7 @@ def issued(folder: Path, name: str, by: Paper, days: int = 30) -> Paper:
     return _written(folder, name, builder.sign(signer, hashes.SHA256()), key)
 
 
-def _written(
-    folder: Path, name: str, cert: x509.Certificate, key: ec.EllipticCurvePrivateKey
-) -> Paper:
+def _written(folder: Path, name: str, cert: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Paper:
     paper = Paper(folder / f"{name}.crt", folder / f"{name}.key")
     pem = serialization.Encoding.PEM
     paper.cert.write_bytes(cert.public_bytes(pem))
@@ -181,9 +179,7 @@ class Etcds:
         self.wait_for_leader()
         headers = [self.ask(one, "/v3/maintenance/status", {})["header"] for one in self.members]
         oldest = min(int(one["revision"]) for one in headers if isinstance(one, dict))
-        hashed = [
-            self.ask(one, "/v3/maintenance/hashkv", {"revision": oldest}) for one in self.members
-        ]
+        hashed = [self.ask(one, "/v3/maintenance/hashkv", {"revision": oldest}) for one in self.members]
         assert len({str(one["hash"]) for one in hashed}) == 1, hashed
         all_keys = self.ask(self.members[0], "/v3/kv/range", {"key": "AQ==", "range_end": "AA=="})
         return [one.data.stat().st_ino for one in self.members], all_keys.get("kvs")
@@ -225,9 +221,7 @@ class Etcds:
                     time.sleep(0.1)
 
     @contextlib.contextmanager
-    def started_again(
-        self, member: Member, *options: str, pipe: bool = False
-    ) -> Iterator[Callable[[], None]]:
+    def started_again(self, member: Member, *options: str, pipe: bool = False) -> Iterator[Callable[[], None]]:
         """Start a member again, with `options` after its own: the last of a name counts. `pipe`:
         its log goes to a pipe, which somebody reads until the function that is given is called:
         then it is full, and stays so."""

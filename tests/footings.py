@@ -21,9 +21,7 @@ from stressor.model import (
 )
 
 GATE = Gate("psi_io_full_ratio", Comparison.ABOVE, 0.4, 20.0, 60.0, GateAction.WARN)
-ROUTE = Route(
-    "10.0.0.3", 22, "root", "/k", "ssh-ed25519 AAAA", "/known", (Route("10.0.0.9", jumps=()),)
-)
+ROUTE = Route("10.0.0.3", 22, "root", "/k", "ssh-ed25519 AAAA", "/known", (Route("10.0.0.9", jumps=()),))
 NODE3 = Host(
     name="node3",
     routes=(ROUTE,),

@@ -47,9 +47,7 @@ def inbox(say: Callable[[Inbox, Received], bytes] | None = None) -> Iterator[Inb
         def _take(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             login = self.headers.get("Authorization")
-            received = Received(
-                self.command, self.path, login, body, self.headers.get("User-Agent")
-            )
+            received = Received(self.command, self.path, login, body, self.headers.get("User-Agent"))
             box.got.append(received)
             self.wfile.write(say(box, received) if say else answer(200))
             self.close_connection = True

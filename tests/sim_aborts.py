@@ -79,9 +79,7 @@ def _swept(host: SimHost, rng: random.Random) -> HostProof:
     machine = Machine(host, rng.choice(WAYS), rng)
     fake = FakeHost(Host(host.name, (Route("127.0.0.1"),)), commands={("sh",): machine.answer})
     killer, clock = ColdKiller(lambda _host, _route: FakeRemote(fake)), machine.clock
-    *_, last = Sweep(killer, clock.now_s, clock.advance, BUDGET_S, rng.random).run(
-        (fake.host,), *ORDER
-    )
+    *_, last = Sweep(killer, clock.now_s, clock.advance, BUDGET_S, rng.random).run((fake.host,), *ORDER)
     proven = last.proof.state in PROVEN
     well = machine.way in HONEST and max(host.frozen_until_s, host.stuck_until_s) < BUDGET_S / 2
     assert not (proven and host.loaded(last.at_s)), f"proven with load alive (I5): {machine}"

@@ -94,9 +94,7 @@ def declarations(sources):
         if "\n@wire.names(" in text:
             importlib.import_module(".".join(("stressor", *path.with_suffix("").parts)))
     return {
-        cls: declaration
-        for cls, declaration in wire.DECLARATIONS.items()
-        if cls.__module__.startswith("stressor.")
+        cls: declaration for cls, declaration in wire.DECLARATIONS.items() if cls.__module__.startswith("stressor.")
     }
 
 
@@ -114,9 +112,7 @@ def test_every_field_has_one_wire_name_at_its_own_position(declarations):
         keys = [key.removesuffix("?") for key in declaration.keys]
         assert len(set(keys)) == len(keys) == len(attributes), f"{cls}: {keys} for {attributes}"
         misplaced = [
-            key
-            for key, attribute in zip(keys, attributes, strict=True)
-            if key != attribute and key in attributes
+            key for key, attribute in zip(keys, attributes, strict=True) if key != attribute and key in attributes
         ]
         assert not misplaced, f"{cls}: list the wire names in the order of the fields"
 
@@ -145,8 +141,7 @@ def test_released_wire_names_are_still_declared(declarations):
     for line in (RELEASE / "wire-names.txt").read_text().splitlines():
         tag, _, keys = line.partition(":")
         if not any(
-            tag in ("-", current.tag)
-            and [k for k in current.keys if k in keys.split()] == keys.split()
+            tag in ("-", current.tag) and [k for k in current.keys if k in keys.split()] == keys.split()
             for current in declarations.values()
         ):
             missing.append(line)

@@ -44,9 +44,7 @@ def find_persisted_classes(tree):
 def find_foreign_names(tree, has_sql):
     """Yield the names that a module shares with a library, a command line option or a column."""
     nodes = list(ast.walk(tree))
-    libraries = {
-        alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names
-    }
+    libraries = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
     yield from libraries
     for node in nodes:
         match node:
@@ -64,9 +62,7 @@ def choose_names(trees):
     """Return the persisted classes and fields that can be renamed by name alone. A one-word
     field such as `name` cannot: that takes the type inference of a refactoring tool."""
     classes = [node for tree in trees.values() for node in find_persisted_classes(tree)]
-    fields = {
-        item.target.id for cls in classes for item in cls.body if isinstance(item, ast.AnnAssign)
-    }
+    fields = {item.target.id for cls in classes for item in cls.body if isinstance(item, ast.AnnAssign)}
     names = {cls.name for cls in classes} | {name for name in fields if "_" in name} | {"footing"}
     for path, tree in trees.items():
         names -= {path.stem, path.parent.name, *find_foreign_names(tree, "history" in path.parts)}
@@ -88,11 +84,7 @@ def rename_identifiers(tree, names):
 
 
 def collect_output(workspace, source, output):
-    commands = [
-        [*line.split(), "-o", "json"]
-        for name, line in COMMANDS.items()
-        if name not in NOT_REPEATABLE
-    ]
+    commands = [[*line.split(), "-o", "json"] for name, line in COMMANDS.items() if name not in NOT_REPEATABLE]
     results = workspace.run_batch(commands, PYTHONPATH=str(source))
     assert [stderr for _, stdout, stderr in results if not stdout] == []
     environment = workspace.build_environment(PYTHONPATH=str(source))

@@ -33,9 +33,7 @@ class Target:
 def clock(trials: Iterable[Document], name: str, value: str) -> tuple[float, ...]:
     """`value` (median_ms, p99_ms) of the clock `name` in each trial that has every host."""
     found = (trial.get(name) for trial in trials)
-    return tuple(
-        one[value] for one in found if one and not one["missing"] and one[value] is not None
-    )
+    return tuple(one[value] for one in found if one and not one["missing"] and one[value] is not None)
 
 
 def typical(trials: Iterable[Document], name: str = "acked") -> float | None:
@@ -92,9 +90,7 @@ def _of_size(name: str, count: int, size: Document) -> list[Target]:
     return found
 
 
-def _against(
-    what: str, own_ms: float | None, peer: tuple[str, float] | None, times: float
-) -> Target:
+def _against(what: str, own_ms: float | None, peer: tuple[str, float] | None, times: float) -> Target:
     wanted = f"at least {times:.0f} times faster than {peer[0] if peer else 'the best cold client'}"
     if own_ms is None or peer is None:
         return Target(what, wanted, "not measured", None)

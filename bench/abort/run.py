@@ -60,9 +60,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--repeats", type=int)
     parser.add_argument("--hosts", type=int, default=200, help="armed hosts of the part `cost`")
     parser.add_argument("--seconds", type=float, default=30.0, help="of beats in the part `cost`")
-    parser.add_argument(
-        "--quiet-s", type=float, default=0.0, help="wait so long for a quiet machine"
-    )
+    parser.add_argument("--quiet-s", type=float, default=0.0, help="wait so long for a quiet machine")
     parser.add_argument("--out", type=Path, default=results.PATH)
     return parser
 
@@ -99,9 +97,7 @@ def _part(what: str, asked: argparse.Namespace) -> None:
         _size(int(what), asked)
 
 
-def _with_hosts(
-    count: int, work: Callable[[Bed], dict[str, object]], *, weights: bool = False
-) -> dict[str, object]:
+def _with_hosts(count: int, work: Callable[[Bed], dict[str, object]], *, weights: bool = False) -> dict[str, object]:
     """Hosts for one scenario."""
     try:
         with up(FOLDER, count, weights=weights) as bed:

@@ -33,9 +33,7 @@ Found = dict[str, object]
 class WithHosts(Protocol):
     """Work on so many hosts; `weights`: their guards may take a CPU weight."""
 
-    def __call__(
-        self, count: int, work: Callable[[Bed], Found], *, weights: bool = False
-    ) -> Found: ...
+    def __call__(self, count: int, work: Callable[[Bed], Found], *, weights: bool = False) -> Found: ...
 
 
 REPEATS = 3

@@ -49,10 +49,7 @@ def _render_provenance(document: Document) -> str:
     commits = ", ".join(sorted({stamp["revision"] for stamp in stamps}))
     dates = ", ".join(sorted({stamp["at"][:10] for stamp in stamps}))
     machine = document["machine"]
-    hardware = (
-        f"{machine['cores']} cores ({machine['cpu']}), {machine['memory_gib']} GiB, "
-        f"Linux {machine['kernel']}"
-    )
+    hardware = f"{machine['cores']} cores ({machine['cpu']}), {machine['memory_gib']} GiB, Linux {machine['kernel']}"
     row = _format_row(("`make bench-abort`", commits, dates, hardware))
     return _format_table(("Command", "Commit", "Date", "Machine"), [row])
 

@@ -37,9 +37,7 @@ def nights(values: Sequence[float]) -> list[Night]:
     return [Night(86400.0 * at, value) for at, value in enumerate(values)]
 
 
-def nightly(
-    values: Sequence[float], rules: Rules, first: int = LEAST_NIGHTS
-) -> Iterator[Judgement]:
+def nightly(values: Sequence[float], rules: Rules, first: int = LEAST_NIGHTS) -> Iterator[Judgement]:
     """What is said after each night from the `first` on, as a nightly job hears it."""
     history, settled = nights(values), Settled()
     for count in range(first, len(values) + 1):
@@ -63,11 +61,7 @@ def false_alarms(kind: str, rules: Rules, series: int) -> Figures:
         told = list(nightly(quiet(kind, seed, NIGHTS + LEAST_NIGHTS - 1), rules))
         by = {
             is_suspect: alarms(
-                [
-                    one.first_after
-                    for one in judgement.changes
-                    if (one.standing is Standing.SUSPECT) is is_suspect
-                ]
+                [one.first_after for one in judgement.changes if (one.standing is Standing.SUSPECT) is is_suspect]
                 for judgement in told
             )
             for is_suspect in (True, False)

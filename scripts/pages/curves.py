@@ -27,9 +27,7 @@ def drawn(across: str, curves: Sequence[Curve]) -> str:
         f'<g transform="translate({PANEL * n + LEFT} {TOP})">{"".join(_panel(across, curve))}</g>'
         for n, curve in enumerate(curves)
     )
-    head = (
-        f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
-    )
+    head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
     return "\n".join((head, f'<rect {size} fill="#fff"/>', *panels, "</svg>\n"))
 
 

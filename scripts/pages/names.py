@@ -14,9 +14,7 @@ from stressor.probes import SIGNALS
 from stressor.report.exposition import HELP
 from stressor.workloads import WORKLOADS
 
-HEAD = (
-    "# Names\n\nAs the code has them; `make docs` writes this page. Each heading leads to more.\n"
-)
+HEAD = "# Names\n\nAs the code has them; `make docs` writes this page. Each heading leads to more.\n"
 PARTS: dict[str, type[schema.Strict]] = {
     "": schema.SuiteEntry,
     "guard.": schema.GuardEntry,

@@ -84,11 +84,7 @@ def slow_from(figures: Figures) -> int:
 def slower(figures: Figures) -> list[Told]:
     """Changes that slow kubelets made."""
     start = slow_from(figures)
-    return [
-        one
-        for one in changes(figures)
-        if THROUGH_KUBELET.fullmatch(one.metric) and one.first >= start - 1
-    ]
+    return [one for one in changes(figures) if THROUGH_KUBELET.fullmatch(one.metric) and one.first >= start - 1]
 
 
 def beside(figures: Figures) -> list[Told]:

@@ -31,10 +31,7 @@ def _hosts(seen: list[dict[str, Any]]) -> Iterator[str]:
     times = ("arming_s", "jitter_p99_s", "acknowledged_p99_s", "proven_p99_s")
     rows = [
         [str(one["hosts"]), f"{one['cores']:.0%}", _mib(one["sixths"][-1]["memory_bytes"])]
-        + [
-            f"not all: exit {one['exit_code']}" if one[name] is None else f"{one[name]:.3g} s"
-            for name in times
-        ]
+        + [f"not all: exit {one['exit_code']}" if one[name] is None else f"{one[name]:.3g} s" for name in times]
         for one in seen
     ]
     yield from table((*head, "Kill acknowledged, p99", "Proven, p99"), rows)
@@ -64,10 +61,7 @@ def _nodes(seen: list[dict[str, Any]]) -> Iterator[str]:
         "100 Jobs made",
     )
     times = ("plan_s", "ceilings_s", "create_s", "look_s")
-    rows = [
-        [f"{one['nodes']:,}", f"{one['pods']:,}", *(f"{one[name]} s" for name in times)]
-        for one in seen
-    ]
+    rows = [[f"{one['nodes']:,}", f"{one['pods']:,}", *(f"{one[name]} s" for name in times)] for one in seen]
     yield from table((*head, "One look at the pods"), rows)
 
 
@@ -75,9 +69,7 @@ def _mib(size_bytes: float) -> str:
     return f"{size_bytes / 2**20:,.1f} MiB"
 
 
-def _cost(
-    hosts: int, length_s: int, cores: float, journal_bytes: int, state_bytes: int
-) -> list[str]:
+def _cost(hosts: int, length_s: int, cores: float, journal_bytes: int, state_bytes: int) -> list[str]:
     length = f"{length_s} s" if length_s < 3600 else f"{length_s // 3600} h"
     journal = f"{journal_bytes / length_s * 3600 / 2**20:,.0f} MiB"
     return [f"{hosts:,}", length, f"{cores:.1%}", journal, f"{state_bytes / 1024:.1f} KiB"]

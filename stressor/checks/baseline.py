@@ -46,10 +46,7 @@ def _window(host: str, samples: Sequence[Sample]) -> tuple[Finding, ...]:
     if found:
         return found
     mean, p99 = values["etcd_wal_fsync_mean_s"], values["etcd_wal_fsync_p99_s"]
-    text = (
-        f"fsync mean {_format_latency(mean.value)},"
-        f" p99 <={_format_latency(p99.value)} of {p99.n}, has a leader"
-    )
+    text = f"fsync mean {_format_latency(mean.value)}, p99 <={_format_latency(p99.value)} of {p99.n}, has a leader"
     return (Finding(NAME, host, Level.PASS, text),)
 
 

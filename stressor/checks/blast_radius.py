@@ -48,9 +48,7 @@ def argv(host: Host) -> tuple[str, ...]:
     return script_argv(NAME, _SCRIPT)
 
 
-def judge_host(
-    reading: Reading, roles: frozenset[Role], own: Own, *, disposable: bool
-) -> tuple[Finding, ...]:
+def judge_host(reading: Reading, roles: frozenset[Role], own: Own, *, disposable: bool) -> tuple[Finding, ...]:
     """FAIL when this machine is that host: its load, its hanging disk and its death are ours. A
     disposable cluster may be one on this very machine, as the lab is: WARN. An unknown boot id
     gets the same level."""

@@ -45,9 +45,7 @@ class Now:
     backstops: tuple[tuple[str, str], ...] = ()
 
 
-def judge(
-    hosts: Sequence[Now], drills: Sequence[Drilled], *, now_unix_s: float
-) -> tuple[Finding, ...]:
+def judge(hosts: Sequence[Now], drills: Sequence[Drilled], *, now_unix_s: float) -> tuple[Finding, ...]:
     """One finding a host. FAIL: an abort that nobody has tried is no abort (I1)."""
     known = {drill.host: drill for drill in drills}
     return tuple(_host(host, known.get(host.host), now_unix_s) for host in hosts)
@@ -74,9 +72,7 @@ def _host(now: Now, drill: Drilled | None, now_unix_s: float) -> Finding:
     return Finding(NAME, now.host, Level.PASS, f"{len(WAYS)} ways proven {days:.1f} days ago")
 
 
-def judge_backstops(
-    hosts: Sequence[Now], drills: Sequence[Drilled], *, now_unix_s: float
-) -> tuple[Finding, ...]:
+def judge_backstops(hosts: Sequence[Now], drills: Sequence[Drilled], *, now_unix_s: float) -> tuple[Finding, ...]:
     """One finding for each host that was ever drilled and has backstops. WARN: the ways that a run
     stands on are proven, and what would have to do in their place was not tried lately."""
     known = {drill.host: drill for drill in drills}
@@ -86,11 +82,7 @@ def judge_backstops(
 
 def _backstops(now: Now, drill: Drilled, now_unix_s: float) -> Finding:
     known = {one.way: one for one in drill.rehearsed}
-    flaws = [
-        f"{way} {why}"
-        for way, access in now.backstops
-        if (why := _stale(known.get(way), access, now_unix_s))
-    ]
+    flaws = [f"{way} {why}" for way, access in now.backstops if (why := _stale(known.get(way), access, now_unix_s))]
     if flaws:
         text = f"not rehearsed in the last 30 days: {', '.join(flaws)}"
         return Finding(NAME, now.host, Level.WARN, text, f"{_REMEDY} --backstops")

@@ -18,9 +18,7 @@ from stressor.model import Host, Inventory, Role
 
 NAME = "etcd-metrics"
 _REACHABLE_LISTENER = re.compile(r"http://(?:127\.0\.0\.1|localhost|0\.0\.0\.0|\[::\]):(\d{1,5})/?")
-_ENABLE_METRICS = (
-    "add http://127.0.0.1:2381 to etcd's --listen-metrics-urls (kubespray: etcd_metrics_port: 2381)"
-)
+_ENABLE_METRICS = "add http://127.0.0.1:2381 to etcd's --listen-metrics-urls (kubespray: etcd_metrics_port: 2381)"
 
 
 def is_discovery_needed(host: Host) -> bool:
@@ -29,9 +27,7 @@ def is_discovery_needed(host: Host) -> bool:
     return not is_watched(host) and bool(may_run_etcd or host.etcd_metrics_url)
 
 
-def evaluate_host(
-    host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None
-) -> Finding:
+def evaluate_host(host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None) -> Finding:
     """Return the finding for one host. `processes` is None if they could not be listed."""
     if is_watched(host):
         return Finding(NAME, host.name, Level.PASS, f"metrics URL {host.etcd_metrics_url}")
@@ -66,9 +62,7 @@ def _describe_unexpected_etcd(host: Host, server: EtcdProcess) -> str:
 
 def _suggest_discovered(host: Host, server: EtcdProcess) -> str:
     """Return the inventory variables for `server`, and what must change before they work."""
-    ports = [
-        match[1] for url in server.metrics_urls if (match := _REACHABLE_LISTENER.fullmatch(url))
-    ]
+    ports = [match[1] for url in server.metrics_urls if (match := _REACHABLE_LISTENER.fullmatch(url))]
     steps = []
     if not server.in_host_network:
         steps.append("this etcd runs in a pod network: publish its metrics on 127.0.0.1:2381")

@@ -10,9 +10,7 @@ NAME = "pin"
 REMEDY = "check stressor_kubeconfig, stressor_context and the server"
 
 
-def judge(
-    asked: str | None, pinned: str | None, problem: str = "", *, known: str | None = None
-) -> tuple[Finding, ...]:
+def judge(asked: str | None, pinned: str | None, problem: str = "", *, known: str | None = None) -> tuple[Finding, ...]:
     """`asked`: the UID by the API's word, None when there was no answer and `problem` says why;
     `pinned`: the inventory's; `known`: the one that its name has meant so far, which counts where
     none is pinned. Another cluster, or an unknown one: FAIL. Not pinned: WARN."""

@@ -14,9 +14,7 @@ _ACCEPT = f'`run --accept "{NAME}=WHY"`'
 Windows = Sequence[Sequence[Sample]]
 
 
-def judge(
-    rates_per_s: Mapping[str, int], members: Mapping[str, Windows], *, disposable: bool
-) -> tuple[Finding, ...]:
+def judge(rates_per_s: Mapping[str, int], members: Mapping[str, Windows], *, disposable: bool) -> tuple[Finding, ...]:
     """`rates_per_s`: the pace of each phase that probes; `members`: each etcd's windows without
     load, the last of which counts. FAIL: more than MOST_SHARE of what the slowest one's disk can
     do, or nobody knows what that is. A disposable cluster may be harmed: WARN."""
@@ -39,9 +37,7 @@ def _mean_s(windows: Windows) -> float | None:
     return next((value for value in values if value and 0 < value < math.inf), None)
 
 
-def _paced(
-    phase: str, rate: int, means_s: Mapping[str, float], level: Level, allowed: str
-) -> Finding | None:
+def _paced(phase: str, rate: int, means_s: Mapping[str, float], level: Level, allowed: str) -> Finding | None:
     taken = share(rate, means_s)
     if taken is None:
         return None

@@ -147,9 +147,7 @@ def _of_quotas(steps: Sequence[StepDemand], quotas: Sequence[Quota], own: str) -
             yield from _template("quota", group[0].name, len(group), objections)
 
 
-def _of_ranges(
-    steps: Sequence[StepDemand], ranges: Sequence[LimitRange], own: str
-) -> Iterator[Finding]:
+def _of_ranges(steps: Sequence[StepDemand], ranges: Sequence[LimitRange], own: str) -> Iterator[Finding]:
     alike: dict[object, list[LimitRange]] = defaultdict(list)
     for one in ranges:
         if one.namespace == own:
@@ -172,9 +170,7 @@ def _said(name: str, objections: Iterator[_Objection], show: str) -> Iterator[Fi
             yield unknown(NAME, "", Level.WARN, text, show)
 
 
-def _template(
-    kind: str, name: str, count: int, objections: Iterator[_Objection]
-) -> Iterator[Finding]:
+def _template(kind: str, name: str, count: int, objections: Iterator[_Objection]) -> Iterator[Finding]:
     for objection in objections:
         text = f"{kind} {name} is in {count} namespaces, perhaps soon in the run's: "
         text += objection.text
@@ -349,15 +345,10 @@ def _crowded(room: Room, step: StepDemand) -> Iterator[Finding]:
         yield unknown(NAME, room.host, Level.WARN, text, remedy)
 
 
-def _short(
-    room: Room, what: str, wanted: float, there: float | None, asked: float | None
-) -> Iterator[Finding]:
+def _short(room: Room, what: str, wanted: float, there: float | None, asked: float | None) -> Iterator[Finding]:
     remedy = f"kubectl describe node {room.node}"
     if there is None or asked is None:
         yield unknown(NAME, room.host, Level.WARN, f"{what} left on node {room.node}", remedy)
     elif wanted - (there - asked) > _TOLERANCE:
-        text = (
-            f"node {room.node}: {format_number(there - asked)} {what} left,"
-            f" load requests {format_number(wanted)}"
-        )
+        text = f"node {room.node}: {format_number(there - asked)} {what} left, load requests {format_number(wanted)}"
         yield Finding(NAME, room.host, Level.FAIL, text, remedy)

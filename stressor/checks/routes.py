@@ -121,9 +121,7 @@ Door = tuple[str, int]
 """Address and port."""
 
 
-def judge_caught(
-    hosts: Sequence[Host], others: Mapping[Door, Host] = MappingProxyType({})
-) -> tuple[Finding, ...]:
+def judge_caught(hosts: Sequence[Host], others: Mapping[Door, Host] = MappingProxyType({})) -> tuple[Finding, ...]:
     """FAIL for each host whose every route leads over a node of the tested cluster. `others`: jump
     hosts that are hosts of the inventory without having an address of it."""
     return tuple(_caught(hosts, others))
@@ -139,9 +137,7 @@ def _caught(hosts: Sequence[Host], others: Mapping[Door, Host]) -> Iterator[Find
             yield Finding(NAME, host.name, Level.FAIL, text, remedy)
 
 
-def _node_on(
-    route: Route, host: Host, hosts: Sequence[Host], others: Mapping[Door, Host]
-) -> Host | None:
+def _node_on(route: Route, host: Host, hosts: Sequence[Host], others: Mapping[Door, Host]) -> Host | None:
     """The first node of the tested cluster that the route to `host` leads over."""
     met = (standing_at(j, hosts) or others.get((j.address, j.port)) for j in route.jumps)
     nodes = (one for one in met if one is not None and Role.BYSTANDER not in one.roles)

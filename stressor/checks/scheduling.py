@@ -32,9 +32,7 @@ def check_steps(host: Host, node: Node, steps: Sequence[Step]) -> tuple[Finding,
     phases_by_taints: dict[tuple[Taint, ...], list[str]] = {}
     for step in {step.phase: step for step in steps}.values():
         tolerations = taints.list_tolerations(step, host.name)
-        blocking = taints.find_blocking_taints(
-            node.taints, tolerations, cordoned=node.unschedulable
-        )
+        blocking = taints.find_blocking_taints(node.taints, tolerations, cordoned=node.unschedulable)
         phases_by_taints.setdefault(blocking, []).append(step.phase)
     problems = (
         problem
@@ -51,9 +49,7 @@ def check_worker(host: Host, node: Node) -> tuple[Finding, ...]:
     return tuple(Finding(NAME, host.name, Level.WARN, *problem) for problem in problems)
 
 
-def _describe_problems(
-    host: Host, node: Node, blocking: Sequence[Taint], subject: str
-) -> Iterator[tuple[str, str]]:
+def _describe_problems(host: Host, node: Node, blocking: Sequence[Taint], subject: str) -> Iterator[tuple[str, str]]:
     """Yield the text and the remedy of each problem."""
     for taint in blocking:
         if taint == taints.CORDON:

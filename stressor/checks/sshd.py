@@ -49,8 +49,7 @@ def judge(reading: Reading, load: Load) -> tuple[Finding, ...]:
         why = "sshd -T said nothing"
         return (unknown(NAME, reading.host, Level.WARN, why, "sshd -T as root: read the error"),)
     found = tuple(
-        Finding(NAME, reading.host, bad.level, bad.text, bad.remedy, bad.unknown)
-        for bad in _found(settings, load)
+        Finding(NAME, reading.host, bad.level, bad.text, bad.remedy, bad.unknown) for bad in _found(settings, load)
     )
     text = f"fits {load.handshakes} logins at once"
     return found or (Finding(NAME, reading.host, Level.PASS, text),)

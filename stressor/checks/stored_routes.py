@@ -9,9 +9,7 @@ NAME = "lifeline"
 PASSED = Finding(NAME, "", Level.PASS, "the lifeline file has the routes of the inventory")
 
 
-def check_stored_routes(
-    kept: Mapping[str, KeepReason], script_blockers: Sequence[str]
-) -> tuple[Finding, ...]:
+def check_stored_routes(kept: Mapping[str, KeepReason], script_blockers: Sequence[str]) -> tuple[Finding, ...]:
     """One finding for each host that the lifeline file or the abort script has not taken over from
     the inventory."""
     script_text = "the abort script was not rewritten: this host's keys in known_hosts have changed"
@@ -35,6 +33,4 @@ def _describe_kept_host(host: str, reason: KeepReason) -> Finding:
         remedy = "correct the inventory, then run stressor preflight"
         return Finding(NAME, host, Level.FAIL, text, remedy)
     text = "no longer in the inventory, but kept until every inventory host can be reached"
-    return Finding(
-        NAME, host, Level.WARN, text, "fix the failed logins, then run stressor preflight"
-    )
+    return Finding(NAME, host, Level.WARN, text, "fix the failed logins, then run stressor preflight")

@@ -121,9 +121,7 @@ def _by_file(
     return chosen, task_of(chosen.lifeline, run_name, reason, budget_s, fence)
 
 
-def task_of(
-    lifeline: Lifeline, run_name: str | None, reason: str, budget_s: float, fence: Fencing
-) -> Task:
+def task_of(lifeline: Lifeline, run_name: str | None, reason: str, budget_s: float, fence: Fencing) -> Task:
     """What to stop on that cluster: the run of that name, else the only one that may live. In doubt
     it is every run: an abort rather stops one too many."""
     live = may_live(lifeline.open_runs, time.time())

@@ -77,9 +77,7 @@ def others(proofs: Iterable[HostProof]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(run for proof in proofs for run in proof.instead or ()))
 
 
-def backstops_of(
-    lifeline: Lifeline, entry: RunEntry | None, host: str, silent_unix_s: float | None
-) -> Backstops:
+def backstops_of(lifeline: Lifeline, entry: RunEntry | None, host: str, silent_unix_s: float | None) -> Backstops:
     """The backstops of `host`: of `entry`, else of every open run. `silent_unix_s`: from when on no
     run beats any more; None where nothing says so."""
     runs = (entry,) if entry is not None else lifeline.open_runs

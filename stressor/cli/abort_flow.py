@@ -69,10 +69,7 @@ class Suspension:
             return None
         end_s = self._started_s + SUSPEND_WAIT_S
         try:
-            codes = [
-                self._ended.get(timeout=max(0.0, end_s - time.monotonic()))
-                for _ in range(self.asked)
-            ]
+            codes = [self._ended.get(timeout=max(0.0, end_s - time.monotonic())) for _ in range(self.asked)]
         except queue.Empty:
             screen.say("api    still being asked to suspend the jobs (20 s at most)")
             return None

@@ -50,9 +50,7 @@ def hosts_of(asked: Asked, env: Mapping[str, str]) -> tuple[Host, ...]:
     addresses = dict.fromkeys(asked.hosts)
     routes = tuple(_route(a, asked.user, asked.port, key, pin, home) for a in addresses)
     _require_trust(asked, (*jumps, *routes))
-    return tuple(
-        Host(route.address, (replace(route, jumps=jumps),), become=asked.sudo) for route in routes
-    )
+    return tuple(Host(route.address, (replace(route, jumps=jumps),), become=asked.sudo) for route in routes)
 
 
 def require_usable_keys(asked: Asked, hosts: tuple[Host, ...]) -> None:
@@ -121,9 +119,7 @@ def _jump(text: str, asked: Asked) -> tuple[str, str, int]:
     return address, user or asked.user, int(port)
 
 
-def _route(
-    address: str, user: str, port: int, key: str, pin: str | None, home: Path | None
-) -> Route:
+def _route(address: str, user: str, port: int, key: str, pin: str | None, home: Path | None) -> Route:
     try:
         ipaddress.ip_address(address)
     except ValueError as error:

@@ -77,9 +77,7 @@ class Race:
     _queue: "queue.SimpleQueue[_Item]" = field(default_factory=queue.SimpleQueue, init=False)
     _over: set[str] = field(default_factory=set, init=False)
     _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
-    _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(
-        default_factory=dict, init=False
-    )
+    _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)
     _gone: int = field(default=0, init=False)
 
     def run(self, hosts: tuple[Host, ...]) -> Iterator[Told]:

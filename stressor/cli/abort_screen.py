@@ -34,9 +34,7 @@ class Sink:
 
     descend: Callable[[], int]
     failure: str | None = field(default=None, init=False)
-    _waiting: "queue.SimpleQueue[bytes | threading.Event]" = field(
-        default_factory=queue.SimpleQueue, init=False
-    )
+    _waiting: "queue.SimpleQueue[bytes | threading.Event]" = field(default_factory=queue.SimpleQueue, init=False)
 
     def start(self) -> "Sink":
         threading.Thread(target=self._write, name="abort-out", daemon=True).start()

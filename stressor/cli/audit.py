@@ -35,11 +35,7 @@ def judge(path: str) -> NoReturn:
     answers = read(path, told)
     found = list[Finding]()
     for host, own in answers.items():
-        texts = {
-            name: one.stdout.decode("utf-8", "replace")
-            for name, one in own.items()
-            if isinstance(one, Completed)
-        }
+        texts = {name: one.stdout.decode("utf-8", "replace") for name, one in own.items() if isinstance(one, Completed)}
         lost = [one.detail for one in own.values() if isinstance(one, Unreachable)]
         found += findings(host, texts, "; ".join(dict.fromkeys(lost))[:200], LOAD, MORE)
     for finding in repeated(found):

@@ -36,10 +36,6 @@ def print_command(question: str, answers: str) -> NoReturn:
 def diagnose(inventory: str | None, answers: str | None, output: str) -> NoReturn:
     """Judge what a playbook has brought, and end; without `answers` play it. Raises ConfigError."""
     began_s = time.monotonic()
-    facts = (
-        stagehand(inventory).look()
-        if answers is None
-        else read(answers, lambda text: members(text, {}))
-    )
+    facts = stagehand(inventory).look() if answers is None else read(answers, lambda text: members(text, {}))
     found = judge(facts, now_unix_s=time.time())
     conclude(found, facts, None, output, time.monotonic() - began_s)

@@ -106,12 +106,8 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
 @click.argument("file", required=False)
 @rule_options
 @click.option("--metric", "names", multiple=True, metavar="METRIC", help="Only this one.")
-@click.option(
-    "--since", metavar="TIME|Nd", help="Only changes from then on; 14d: the last 14 days."
-)
-@click.option(
-    "--ack", metavar="FILE", help="Changes that are known: not counted, and good news told once."
-)
+@click.option("--since", metavar="TIME|Nd", help="Only changes from then on; 14d: the last 14 days.")
+@click.option("--ack", metavar="FILE", help="Changes that are known: not counted, and good news told once.")
 @click.option(
     "--time-format",
     metavar="FORMAT",
@@ -221,9 +217,7 @@ def _ruled(metric: Metric, **rules: Any) -> Metric:
     return replace(metric, rules=replace(metric.rules, **rules))
 
 
-def _rules(
-    option: str, words: Sequence[str], read: Callable[[object], T]
-) -> tuple[dict[str, T], T | None]:
+def _rules(option: str, words: Sequence[str], read: Callable[[object], T]) -> tuple[dict[str, T], T | None]:
     """What an option says of named metrics, and of all others."""
     named: dict[str, T] = {}
     every: T | None = None

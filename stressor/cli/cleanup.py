@@ -63,9 +63,7 @@ class Outcome:
 @click.option("--keep-lock", is_flag=True, hidden=True, help="The run still needs it.")
 @click.option("--timeout", default=60.0, show_default=True, help="Seconds for the API's part.")
 @output_option
-def cleanup(
-    run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str
-) -> None:
+def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
     """Remove what a run left in the cluster and on its hosts.
 
     Hosts are killed and proven first, and only proven ones are tidied. Exit 0: nothing is left.
@@ -184,9 +182,7 @@ def _unlock(kube: Kube, run: str) -> None:
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
 
 
-def _delete(
-    cluster: str, entry: RunEntry, timeout: float, keep_lock: bool
-) -> tuple[int | None, tuple[str, ...]]:
+def _delete(cluster: str, entry: RunEntry, timeout: float, keep_lock: bool) -> tuple[int | None, tuple[str, ...]]:
     """How many objects the API had of the run, and what would not go."""
     try:
         kube = open_cluster_of(entry)
@@ -218,10 +214,7 @@ def as_json(outcome: Outcome) -> str:
     data = {
         "cluster": outcome.cluster,
         "run": outcome.run,
-        "hosts": [
-            {"host": host, "tidied": text is None, "detail": text}
-            for host, text in outcome.troubles.items()
-        ],
+        "hosts": [{"host": host, "tidied": text is None, "detail": text} for host, text in outcome.troubles.items()],
         "objects_deleted": outcome.deleted,
         "objects_left": list(outcome.left),
     }

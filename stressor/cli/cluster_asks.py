@@ -123,9 +123,7 @@ class ClusterAsks:
 
     def _nodes(self, kube: Kube) -> tuple[Finding, ...]:
         nodes = kube.nodes(deadline_s=API_DEADLINE_S)
-        members = (
-            cluster.Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes
-        )
+        members = (cluster.Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
         return cluster.judge_nodes(self.inventory, tuple(members))
 
     def _check_scheduling(self, kube: Kube) -> tuple[Finding, ...]:
@@ -156,8 +154,7 @@ class ClusterAsks:
         answers = kube.may(tuple(map(_question, wanted)), deadline_s=API_DEADLINE_S)
         return rbac.judge(
             tuple(
-                rbac.Answered(need, answer.allowed, answer.reason)
-                for need, answer in zip(wanted, answers, strict=True)
+                rbac.Answered(need, answer.allowed, answer.reason) for need, answer in zip(wanted, answers, strict=True)
             )
         )
 
@@ -166,9 +163,7 @@ class ClusterAsks:
         workers = nodes_of(self.inventory.with_role(Role.WORKER), all_nodes)
         names = {node.name: host for host, node in workers.items()}
         nodes = tuple(
-            failure_domain.Node(
-                node.name, node.taints, node.unschedulable, names.get(node.name, "")
-            )
+            failure_domain.Node(node.name, node.taints, node.unschedulable, names.get(node.name, ""))
             for node in all_nodes
             if node.control_plane
         )
@@ -226,9 +221,7 @@ class ClusterAsks:
                 raise
             return storage_class.judge((), None)
         classes = tuple(
-            storage_class.StorageClass(
-                one.name, one.provisioner, one.binding, one.reclaim, one.default
-            )
+            storage_class.StorageClass(one.name, one.provisioner, one.binding, one.reclaim, one.default)
             for one in found
         )
         return storage_class.judge(wanted, classes)
@@ -309,9 +302,7 @@ def _no_answer(error: KubeError) -> Finding:
     return unknown(pin.NAME, "", Level.FAIL, f"which cluster is it? {error}", remedy)
 
 
-def _guarded(
-    name: str, ask: Callable[[Kube], tuple[Finding, ...]], kube: Kube
-) -> tuple[Finding, ...]:
+def _guarded(name: str, ask: Callable[[Kube], tuple[Finding, ...]], kube: Kube) -> tuple[Finding, ...]:
     try:
         return ask(kube)
     except KubeError as error:

@@ -108,9 +108,7 @@ def as_json(found: Resolved, warnings: Iterable[str]) -> str:
             ),
             {"key": "state", "value": str(found.state_dir), **_origin(found.state_origin)},
         ],
-        "files": [
-            {"layer": f.layer, "path": _text(f.path), "exists": f.exists} for f in found.files
-        ],
+        "files": [{"layer": f.layer, "path": _text(f.path), "exists": f.exists} for f in found.files],
         "warnings": list(warnings),
     }
     return document("pass", ExitCode.PASS, _next(found), facts)

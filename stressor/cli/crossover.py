@@ -12,15 +12,11 @@ from stressor.tables.numbers import DecimalMark
 
 @click.command()
 @click.argument("file")
-@click.option(
-    "--baseline", metavar="NAME", help="Of the two treatments; default: the file's first."
-)
+@click.option("--baseline", metavar="NAME", help="Of the two treatments; default: the file's first.")
 @decimal_option
 @output_option
 @click.pass_context
-def crossover(
-    ctx: click.Context, file: str, baseline: str | None, decimal: DecimalMark | None, output: str
-) -> None:
+def crossover(ctx: click.Context, file: str, baseline: str | None, decimal: DecimalMark | None, output: str) -> None:
     """What a setting does, measured on two groups of hosts that swapped it half-way.
 
     FILE (-: standard input) is CSV with the columns host, period (1 or 2), treatment, value and, if

@@ -63,9 +63,7 @@ def probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
     return found
 
 
-def manifests(
-    plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]
-) -> tuple[dict[str, object], ...]:
+def manifests(plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]) -> tuple[dict[str, object], ...]:
     """The run's namespace as it would be, and a Job of each step as it would be in `namespace`,
     for a dry run: the times in them lie far ahead. `taints` are those of each host's node."""
     needs = [needs_of(step) for step in plan.steps]
@@ -81,9 +79,7 @@ def manifests(
     return (dict(own), *_jobs(plan, namespace, taints))
 
 
-def _jobs(
-    plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]
-) -> Iterator[dict[str, object]]:
+def _jobs(plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]) -> Iterator[dict[str, object]]:
     far_unix_s = 4_000_000_000
     for step in plan.steps:
         if on_host(step):

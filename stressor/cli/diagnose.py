@@ -35,9 +35,7 @@ class Patients:
 
 @click.command()
 @click.option("--cluster", help="The cluster; needed only when several are known.")
-@click.option(
-    "--host", "names", multiple=True, metavar="NAME|IP", help="Only this one; without a file, too."
-)
+@click.option("--host", "names", multiple=True, metavar="NAME|IP", help="Only this one; without a file, too.")
 @click.option("--prove", is_flag=True, help="Take up to 60 s: may a silent member be ended?")
 @click.option("--user", default="root", show_default=True, help="Without a file: the user.")
 @click.option("--port", default=22, type=click.IntRange(1, 65535), help="Without a file: sshd's.")

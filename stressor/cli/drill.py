@@ -81,9 +81,7 @@ def _options(command: Any) -> Any:
             is_flag=True,
             help="Each backstop, the fence check and a real Job, too: about a minute.",
         ),
-        click.option(
-            "--host", "names", multiple=True, metavar="NAME", help="Only this host; repeatable."
-        ),
+        click.option("--host", "names", multiple=True, metavar="NAME", help="Only this host; repeatable."),
         click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY."),
     ):
         command = option(command)

@@ -19,9 +19,7 @@ from stressor.remote.connect import connect
 API_DEADLINE_S = 5.0
 
 
-def rehearse_job(
-    site: Inventory, hosts: Sequence[Host], name: str, crew: Crew, state: Path
-) -> Iterable[Rehearsal]:
+def rehearse_job(site: Inventory, hosts: Sequence[Host], name: str, crew: Crew, state: Path) -> Iterable[Rehearsal]:
     """On each of `hosts` that carries load. Whatever the API lacks is said of each of them."""
     workers = [host for host in hosts if Role.WORKER in host.roles]
     if not workers:

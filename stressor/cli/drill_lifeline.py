@@ -92,9 +92,7 @@ def _reached(host: Host, dialled: Sequence[Dialled]) -> Reached:
     return Reached(host.name, len(mine), sum(one.why is None for one in mine), reach_s)
 
 
-def _compared(
-    path: Path, known: Lifeline, inventory: str | None
-) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _compared(path: Path, known: Lifeline, inventory: str | None) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """In what the file is out of date, and what else is worth a line."""
     warning = permission_warning(path)
     notes = () if warning is None else (f"the lifeline file {warning}",)
@@ -118,11 +116,7 @@ def changes(known: Lifeline, site: Inventory) -> tuple[str, ...]:
     """In what an abort by this file would go elsewhere than the inventory says."""
     filed = {host.name: host for host in known.hosts}
     missing = [host.name for host in site.hosts if host.name not in filed]
-    moved = [
-        host.name
-        for host in site.hosts
-        if host.name in filed and access_of(filed[host.name]) != access_of(host)
-    ]
+    moved = [host.name for host in site.hosts if host.name in filed and access_of(filed[host.name]) != access_of(host)]
     texts = [f"the lifeline file lacks {name}: an abort would not go there" for name in missing]
     texts += [f"{name}: routes, keys or sudo are others in the inventory" for name in moved]
     return tuple(texts)

@@ -19,9 +19,7 @@ _WORDS = {
 }
 
 
-def code_of(
-    hosts: Sequence[Host], trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]
-) -> ExitCode:
+def code_of(hosts: Sequence[Host], trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]) -> ExitCode:
     """False beats unknown beats true: something that was tried and is not proven, something that
     could not be tried, or neither."""
     proven = {(trial.host, trial.way) for trial in trials if trial.proven}
@@ -36,10 +34,7 @@ def trial_line(trial: Trial) -> str:
     """A way's result on one host."""
     state = "PROVEN" if trial.proven else "FAILED"
     text = _killed(trial) if trial.proven else trial.detail
-    return (
-        f"{_took(trial.took_s)}  {ascii_only(trial.host):<14} {trial.way:<7} {state:<7} "
-        f"{ascii_only(text)}"
-    )
+    return f"{_took(trial.took_s)}  {ascii_only(trial.host):<14} {trial.way:<7} {state:<7} {ascii_only(text)}"
 
 
 def rehearsal_line(one: Rehearsal) -> str:
@@ -58,9 +53,7 @@ def _killed(trial: Trial) -> str:
     return f"{trial.stopped} processes killed, none left{where}"
 
 
-def ending(
-    site: Inventory, trials: Sequence[Trial], rehearsals: Sequence[Rehearsal], code: ExitCode
-) -> str:
+def ending(site: Inventory, trials: Sequence[Trial], rehearsals: Sequence[Rehearsal], code: ExitCode) -> str:
     """What went wrong, how long an abort takes on each host, the verdict, and what comes next."""
     bad = [trial for trial in trials if not trial.proven]
     lines = [RULE]
@@ -103,9 +96,7 @@ def document(
     return json.dumps(data, indent=2, allow_nan=False)
 
 
-def _times(
-    trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]
-) -> dict[str, dict[str, float | None]]:
+def _times(trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]) -> dict[str, dict[str, float | None]]:
     found: dict[str, dict[str, float | None]] = {}
     for trial in trials:
         found.setdefault(trial.host, {})[trial.way] = trial.took_s

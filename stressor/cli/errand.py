@@ -53,8 +53,7 @@ def follow(argv: Sequence[str], limit_s: float, hear: Callable[[str], None]) -> 
 @contextlib.contextmanager
 def _taking_signals(interrupt: Callable[[], None]) -> Iterator[None]:
     kept = {
-        number: signal.signal(number, lambda _signal, _frame: interrupt())
-        for number in (signal.SIGINT, signal.SIGTERM)
+        number: signal.signal(number, lambda _signal, _frame: interrupt()) for number in (signal.SIGINT, signal.SIGTERM)
     }
     try:
         yield

@@ -17,9 +17,7 @@ from stressor.cli.recover import F, Site, site_of, typed
 from stressor.errors import ConfigError, ExitCode
 
 _CLUSTER = click.option("--cluster", help="The cluster; needed only when several are known.")
-_CONFIRM = click.option(
-    "--confirm", metavar="CLUSTER", help="Do it. Without this, only the plan is shown."
-)
+_CONFIRM = click.option("--confirm", metavar="CLUSTER", help="Do it. Without this, only the plan is shown.")
 
 
 def _aimed(command: F) -> F:
@@ -46,9 +44,7 @@ def status(output: str, **aim: Any) -> None:
 
 
 @etcd.command()
-@click.option(
-    "--out", type=click.Path(path_type=Path), help="Where to. Default: in the state folder."
-)
+@click.option("--out", type=click.Path(path_type=Path), help="Where to. Default: in the state folder.")
 @_aimed
 def snapshot(out: Path | None, output: str, **aim: Any) -> None:
     """Save a snapshot on this machine, taken from a follower, and prove that it is whole.

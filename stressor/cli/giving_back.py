@@ -56,9 +56,7 @@ class GivingBack:
 
     def _asked(self, verb: str, *words: str) -> Said:
         aim = ("--cluster", self.plan.cluster, *words, "--output", "json")
-        return self.follow(
-            (sys.executable, "-m", "stressor", "etcd", verb, *aim), LIMIT_S, self.say
-        )
+        return self.follow((sys.executable, "-m", "stressor", "etcd", verb, *aim), LIMIT_S, self.say)
 
 
 def _sizes(stdout: bytes) -> Iterator[dict[str, object]]:

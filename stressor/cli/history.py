@@ -131,9 +131,7 @@ def _read(path: Path, given: Job) -> Imported:
     return Imported(path, replace(run, job=job))
 
 
-last_option = click.option(
-    "--last", type=click.IntRange(1), default=30, show_default=True, help="So many runs."
-)
+last_option = click.option("--last", type=click.IntRange(1), default=30, show_default=True, help="So many runs.")
 
 
 @history.command(name="list")
@@ -147,10 +145,7 @@ def list_(last: int, store: str | None, output: str) -> None:
     if output != "json":
         _say(shown.listing(runs, width_of(output)))
         return
-    found = [
-        {k: v for k, v in as_dict(run).items() if k not in ("phases", "versions", "setup")}
-        for run in runs
-    ]
+    found = [{k: v for k, v in as_dict(run).items() if k not in ("phases", "versions", "setup")} for run in runs]
     click.echo(document("pass", ExitCode.PASS, "stressor history show", {"runs": found}), nl=False)
 
 
@@ -161,27 +156,18 @@ def list_(last: int, store: str | None, output: str) -> None:
 @last_option
 @store_option
 @table_output
-def show(
-    metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str
-) -> None:
+def show(metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str) -> None:
     """What became of METRIC: its name, or any part of it. Without one: all of them, a line each.
 
     A run that had the phase and did not measure it is shown as `?`, never as a value.
     """
     with opened(store) as kept:
-        found = [
-            one
-            for one in kept.metrics()
-            if cluster in (None, one.cluster) and suite in (None, one.suite)
-        ]
+        found = [one for one in kept.metrics() if cluster in (None, one.cluster) and suite in (None, one.suite)]
         series = [(one, kept.points(one, last=last)) for one in matching(found, metric)]
     if output != "json":
         _say(shown.series(series, width_of(output)))
         return
-    told = [
-        {**as_dict(one), "unit": one.unit, "points": [_point(point) for point in points]}
-        for one, points in series
-    ]
+    told = [{**as_dict(one), "unit": one.unit, "points": [_point(point) for point in points]} for one, points in series]
     click.echo(document("pass", ExitCode.PASS, "stressor history list", {"series": told}), nl=False)
 
 

@@ -25,8 +25,7 @@ def refuse_stranger(state: Path, site: Inventory, kube: Kube) -> None:
     first = site.cluster_uid is None and known is None
     if first and not nodes_of(site.hosts, kube.nodes(deadline_s=API_DEADLINE_S)):
         raise Refused(
-            f"REFUSED: unknown cluster {uid}: it is not pinned, and has no node of the inventory\n"
-            f"  {pin.REMEDY}"
+            f"REFUSED: unknown cluster {uid}: it is not pinned, and has no node of the inventory\n  {pin.REMEDY}"
         )
     if uid != known:
         remember(state, site.cluster, uid)

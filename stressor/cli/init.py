@@ -78,9 +78,7 @@ class Drafted:
     type=click.Choice(list(DISTROS_BY_NAME)),
     help="Default: detected from the nodes and the inventory.",
 )
-@click.option(
-    "--out", type=click.Path(path_type=Path), default=".", help="A folder. Default: here."
-)
+@click.option("--out", type=click.Path(path_type=Path), default=".", help="A folder. Default: here.")
 @click.option("--offline", is_flag=True, help="Ask no API: no network at all.")
 @click.option("--dry-run", is_flag=True, help="Print both files, write nothing.")
 @output_option
@@ -98,9 +96,7 @@ def init(output: str, **typed: Any) -> None:
     for note in drafted.notes:
         click.echo(f"NOTE      {note}", err=True)
     if asked.dry_run:
-        click.echo(
-            f"# {INVENTORY_NAME}\n{drafted.inventory}\n# {SETTINGS_NAME}\n{drafted.settings}"
-        )
+        click.echo(f"# {INVENTORY_NAME}\n{drafted.inventory}\n# {SETTINGS_NAME}\n{drafted.settings}")
         click.echo("nothing was written", err=True)
         return
     texts = {INVENTORY_NAME: drafted.inventory, SETTINGS_NAME: drafted.settings}
@@ -202,9 +198,7 @@ def _draft(
 ) -> tuple[Draft, tuple[str, ...]]:
     """Everything that is known, and notes on how hosts and nodes fit."""
     described = source.hosts if source.hosts is not None else described_nodes(api.nodes or ())
-    distro, distro_reason = distro_of_nodes(
-        asked.distro, api.nodes, is_kubespray=source.is_kubespray
-    )
+    distro, distro_reason = distro_of_nodes(asked.distro, api.nodes, is_kubespray=source.is_kubespray)
     joined = join(described, api.nodes, distro, keep_all=source.keep_all)
     files = tuple(known_hosts(env))
     hosts = tuple(with_trust(host, files) for host in joined.hosts)

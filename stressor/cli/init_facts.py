@@ -120,9 +120,7 @@ def source_of(asked: Asked, env: Mapping[str, str], ask: Ask | None) -> Source:
     if asked.from_lab:
         return _adopted(_lab(env), ask, chosen)
     if asked.offline:
-        told = (
-            "no hosts: name them with --hosts FILE or --from-ansible FILE, or leave out --offline"
-        )
+        told = "no hosts: name them with --hosts FILE or --from-ansible FILE, or leave out --offline"
         raise ConfigError((told,))
     return Source(None)
 
@@ -216,10 +214,7 @@ def _kubeconfig(asked: Asked, source: Source, env: Mapping[str, str]) -> Kubecon
     own = None if asked.kubeconfig else source.cluster.get("stressor_context")
     context = asked.context or (None if own is None else str(own))
     found = load_kubeconfig(path, env, context=context)
-    readable(
-        (f"{found.context.defined_at}: context", "stressor_context", name)
-        for name in (found.context.name,)
-    )
+    readable((f"{found.context.defined_at}: context", "stressor_context", name) for name in (found.context.name,))
     return found
 
 

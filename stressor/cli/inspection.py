@@ -156,9 +156,7 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
                 EtcdMetricsCheck(inspection.inventory),
             ),
         )
-        asked = [
-            pool.submit(ask) for name, ask in _asks(inspection).items() if inspection.wants(name)
-        ]
+        asked = [pool.submit(ask) for name, ask in _asks(inspection).items() if inspection.wants(name)]
         if any(map(inspection.wants, cluster_asks.NAMES)):
             site = inspection.inventory
             known = first_uid(state_dir(os.environ), site)
@@ -170,9 +168,7 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
             yield host.name, findings
         on_cluster = (*_answers(asked), *_snapshot(inspection, on_hosts))
         if inspection.updates_lifeline and not _is_other_cluster(on_cluster):
-            update = update_lifeline(
-                state_dir(os.environ), inspection.inventory, inspector.failed_logins
-            )
+            update = update_lifeline(state_dir(os.environ), inspection.inventory, inspector.failed_logins)
             passed = (stored_routes.PASSED,) if inspection.wants(stored_routes.NAME) else ()
             on_cluster = (*on_cluster, *(list_findings(update) or passed))
         yield "", on_cluster
@@ -237,9 +233,7 @@ def accepted(options: Sequence[str]) -> Mapping[str, str]:
     return found
 
 
-def refuse_unfit(
-    inspection: Inspection, reasons: Mapping[str, str], say: Callable[[str], None]
-) -> tuple[str, ...]:
+def refuse_unfit(inspection: Inspection, reasons: Mapping[str, str], say: Callable[[str], None]) -> tuple[str, ...]:
     """Say how many findings there are; what was accepted, for the report. Raises Refused with all
     failures when there is one without a reason."""
     findings = [finding for _, found in inspect(inspection) for finding in found]
@@ -252,9 +246,7 @@ def refuse_unfit(
         lines = [line for finding in bad for line in finding_lines(finding)]
         head = "REFUSED: preflight. No load was started."
         raise Refused("\n".join((head, *lines, *row("NEXT", "stressor preflight"))))
-    return tuple(
-        f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed
-    )
+    return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
 
 
 def _asks(inspection: Inspection) -> Mapping[str, Ask]:
@@ -285,9 +277,7 @@ def _check_api_credentials(inspection: Inspection) -> tuple[Finding, ...]:
     is_final = len(ends) == 1 and not kubeconfig.user.token_path
     run_s = 0.0 if inspection.plan is None else inspection.plan.deadline_s
     findings = tuple(
-        api_credentials.check_expiry(
-            end.kind, end.at_s, now_unix_s=time.time(), run_s=run_s, is_final=is_final
-        )
+        api_credentials.check_expiry(end.kind, end.at_s, now_unix_s=time.time(), run_s=run_s, is_final=is_final)
         for end in ends
     )
     skipped = Finding(api_credentials.NAME, "", Level.SKIP, "the kubeconfig sends no credential")
@@ -319,9 +309,7 @@ def _orchestrator(hosts: Inventory) -> tuple[Finding, ...]:
 
 
 def _drill(inspection: Inspection) -> tuple[Finding, ...]:
-    now = tuple(
-        drill.Now(host.name, access_of(host), expected(host)) for host in inspection.inventory.hosts
-    )
+    now = tuple(drill.Now(host.name, access_of(host), expected(host)) for host in inspection.inventory.hosts)
     known = tuple(
         drill.Drilled(
             one.host,

@@ -50,9 +50,7 @@ def possible_load(inventory: Inventory) -> tuple[placement.Place, ...]:
     return tuple(placement.Place(host.name, host.scratch_dir) for host in nodes)
 
 
-def ask(
-    load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason: str | None
-) -> Isolation:
+def ask(load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason: str | None) -> Isolation:
     """Ask the hosts over SSH, and the storage where the inventory says how. What could not be read
     is unknown."""
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:

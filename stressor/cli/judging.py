@@ -61,9 +61,7 @@ def record_verdict(journal: Path, finish: Finish) -> bool:
     return run_detached_write(argv, RECORD_LIMIT_S) is True
 
 
-def reported(
-    run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0
-) -> bytes:
+def reported(run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0) -> bytes:
     """The run's report as JSON, which a child makes, too: neither a disk that hangs nor a journal
     that cannot be read or judged may keep the exit code back. Without it there is the verdict."""
     with contextlib.suppress(*_SILENT):

@@ -37,8 +37,6 @@ def taken(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
     for soak in (phase for phase in suite.phases if phase.kind in SOAKS):
         names = soak.stands_on or tuple(dict.fromkeys(o.phase for o in sources(soak, known)))
         if why := held_back(replace(soak, stands_on=names), came_to):
-            raise Refused(
-                f"REFUSED: --levels-from: no {soak.name}, for {why}. Nothing was started."
-            )
+            raise Refused(f"REFUSED: --levels-from: no {soak.name}, for {why}. Nothing was started.")
     phases = (levelled(one, known) if one.kind in SOAKS else one for one in suite.phases)
     return replace(suite, phases=tuple(phases))

@@ -14,14 +14,10 @@ from stressor.model import Inventory
 from stressor.report.preflight import finding_lines
 
 
-def update_lifeline(
-    state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()
-) -> LifelineUpdate:
+def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()) -> LifelineUpdate:
     """Store the inventory's routes as far as they work. `failed`: logins that have just failed."""
     verify = cold_killer().rehearse
-    return verify_and_publish(
-        state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed
-    )
+    return verify_and_publish(state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed)
 
 
 def list_findings(update: LifelineUpdate) -> tuple[Finding, ...]:

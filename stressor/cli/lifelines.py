@@ -36,9 +36,7 @@ def read_each(state: Path) -> tuple[tuple[Choice, ...], tuple[str, ...]]:
     return tuple(sound), tuple(damaged)
 
 
-def choose(
-    state: Path, cluster: str | None, run: str | None, now_unix_s: float, verb: str = "abort"
-) -> Choice:
+def choose(state: Path, cluster: str | None, run: str | None, now_unix_s: float, verb: str = "abort") -> Choice:
     """The file of `cluster`; else the one that knows `run`; else the only one with a run that may
     live; else the only one there is. Raises ConfigError, with a ready line for each that it could
     be, when that is not one: `verb` is what they call."""

@@ -20,9 +20,7 @@ def given() -> Mapping[str, object]:
     return found if isinstance(found, Mapping) else {}
 
 
-def start(
-    chosen: Settings | Resolved, narrated: Screen | None = None
-) -> AbstractContextManager[Log]:
+def start(chosen: Settings | Resolved, narrated: Screen | None = None) -> AbstractContextManager[Log]:
     """The log that the settings ask for. `narrated`: where the verb tells people itself, so that
     the log comes beside it only when more was asked for. Raises ConfigError as `log.start`."""
     more = chosen.log_level in (Level.DEBUG, Level.INFO)

@@ -125,9 +125,7 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
     return Ground(aim, inventory, hosts, chosen.state_dir, site, kubectl)
 
 
-def select_hosts(
-    inventory: Inventory, names: Sequence[str], spared: frozenset[Role]
-) -> tuple[Host, ...]:
+def select_hosts(inventory: Inventory, names: Sequence[str], spared: frozenset[Role]) -> tuple[Host, ...]:
     """Return the hosts to reboot. A dedicated etcd host has no kubelet, so it must be named."""
     able = [host for host in inventory.hosts if not host.roles & spared]
     if wrong := sorted({*names} - {host.name for host in able}):

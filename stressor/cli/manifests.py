@@ -76,13 +76,9 @@ def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: b
 @manifests.command(name="cronjob")
 @click.option("--image", required=True, help="With stressor in it. None is published: make one.")
 @click.option("--schedule", required=True, metavar="CRON", help="When: '0 2 * * *' is at two.")
-@click.option(
-    "--time-zone", default="Etc/UTC", show_default=True, help="Of that, as Europe/Berlin."
-)
+@click.option("--time-zone", default="Etc/UTC", show_default=True, help="Of that, as Europe/Berlin.")
 @click.option("--max-duration", required=True, metavar="2h", help="As of `stressor run`.")
-@click.option(
-    "--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot end it."
-)
+@click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot end it.")
 @click.option("--namespace", default="stressor", show_default=True, help="Must be there already.")
 @_more_argument
 def nightly(
@@ -127,9 +123,7 @@ def units() -> None:
 @click.option("--max-duration", required=True, metavar="2h", help="As of `stressor run`.")
 @click.option("--user", default="stressor", show_default=True, help="Who can read its files.")
 @_more_argument
-def service(
-    phasefile: str, inventory: str, max_duration: str, user: str, more: tuple[str, ...]
-) -> None:
+def service(phasefile: str, inventory: str, max_duration: str, user: str, more: tuple[str, ...]) -> None:
     """The service, for /etc/systemd/system/NAME.service. Its state is in /var/lib/stressor."""
     suite = str(resolve_phase_file(phasefile))
     python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
@@ -138,9 +132,7 @@ def service(
         mistakes.append(f"--user {user!a}: is no name of a user")
     if mistakes:
         raise ConfigError(tuple(mistakes))
-    told = systemd.Service(
-        python, phases, hosts, max_duration, _seconds(max_duration), user, _more(more)
-    )
+    told = systemd.Service(python, phases, hosts, max_duration, _seconds(max_duration), user, _more(more))
     click.echo(systemd.service(told), nl=False)
 
 
@@ -220,6 +212,4 @@ def _seconds(max_duration: str) -> float:
 
 def as_yaml(documents: Iterable[Manifest]) -> str:
     """One file for kubectl, its keys in the order in which people write them."""
-    return yaml.safe_dump_all(
-        documents, sort_keys=False, explicit_start=True, default_flow_style=None, width=WIDTH
-    )
+    return yaml.safe_dump_all(documents, sort_keys=False, explicit_start=True, default_flow_style=None, width=WIDTH)

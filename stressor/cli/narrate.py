@@ -127,13 +127,9 @@ class Narrator:
                 self.say(at_s, f"abort  jobs may still arrive: last proof in {wait_s:.0f} s")
             if state.stage is Stage.PROVING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
-                self.say(
-                    at_s, f"wait   not all load was seen, and may yet begin for {wait_s:.0f} s"
-                )
+                self.say(at_s, f"wait   not all load was seen, and may yet begin for {wait_s:.0f} s")
             if state.stage is Stage.BASELINE:
-                self.say(
-                    at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s"
-                )
+                self.say(at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s")
         elif self._pulse_is_due(state, at_s) and state.stop is None and state.stage not in _OVER:
             self._pulse_s = at_s
             self.say(at_s, f"       {state.stage}: {_worst(state, at_s)}{_left(state, at_s)}")

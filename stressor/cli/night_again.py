@@ -135,10 +135,7 @@ def measured(run: PastRun, name: str) -> float | None:
     """What counts of a run's figure, called as `nights_store` calls it; None where nothing does, or
     where several sources have it and the name says of none."""
     counted = [
-        (f"{phase.phase}/{one.figure.name}", one)
-        for phase in run.phases
-        if not phase.doubt
-        for one in phase.figures
+        (f"{phase.phase}/{one.figure.name}", one) for phase in run.phases if not phase.doubt for one in phase.figures
     ]
     found = [
         one.figure.value

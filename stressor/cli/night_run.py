@@ -37,9 +37,7 @@ class Ran:
 
 
 @contextmanager
-def followed(
-    argv: Sequence[str], env: Mapping[str, str], stopped: Callable[[], bool] = lambda: False
-) -> Iterator[Ran]:
+def followed(argv: Sequence[str], env: Mapping[str, str], stopped: Callable[[], bool] = lambda: False) -> Iterator[Ran]:
     """Run `argv`, a `stressor run` that reports as JSON, to its end; then what is to be done with
     it. Signals that would end this process go to the run while there is one, and afterwards end the
     block by SystemExit. `stopped` is asked all the while: a yes is like a SIGTERM. Called in the

@@ -161,9 +161,7 @@ def _logged() -> dict[str, str]:
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 
-def night_of(
-    ran: Ran, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapping[str, str]
-) -> Night:
+def night_of(ran: Ran, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapping[str, str]) -> Night:
     """Keep the run in the store at `where`, and judge it. Where load may be alive, nobody is kept
     waiting by a history."""
     night = Night(ran.exit_code, ran.took_s, ran.run)

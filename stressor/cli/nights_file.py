@@ -49,9 +49,7 @@ class HistoryFile:
     has_dates: bool
 
 
-def parse_history(
-    text: str, name: str, defaults: Rules, options: ReadOptions = ReadOptions()
-) -> HistoryFile:
+def parse_history(text: str, name: str, defaults: Rules, options: ReadOptions = ReadOptions()) -> HistoryFile:
     """Parse the text of the file `name`. `defaults` apply to metrics without rules in the file.
     Raises ConfigError with each error and its line."""
     problems: list[Problem] = []
@@ -107,9 +105,7 @@ def _build_error(name: str, problems: Sequence[Problem]) -> ConfigError:
     return ConfigError(tuple(messages))
 
 
-def _build_history(
-    table: Table, defaults: Rules, options: ReadOptions, problems: list[Problem]
-) -> HistoryFile:
+def _build_history(table: Table, defaults: Rules, options: ReadOptions, problems: list[Problem]) -> HistoryFile:
     layout = detect_layout(table, options.metrics, options.labels)
     times = parse_times(get_time_cells(table, layout), options.time_format)
     problems += times.problems
@@ -165,8 +161,7 @@ def _suggest_worse_column(table: Table, layout: Layout) -> list[str]:
     return [
         f"column {quote(name)} is read as a label. If it says which way is worse, name it `worse`"
         for name in layout.labels
-        if layout.worse is None
-        and all(str(cell.value).lower() in tuple(Worse) for cell in table.get_cells(name))
+        if layout.worse is None and all(str(cell.value).lower() in tuple(Worse) for cell in table.get_cells(name))
     ]
 
 
@@ -186,9 +181,7 @@ class _HistoryBuilder:
     directions: dict[str, Worse] = field(default_factory=dict)
     last_labels: dict[str, str] = field(default_factory=dict)
 
-    def add_row(
-        self, row: Row, at_s: float, values: Mapping[str, float | None], precision: float | None
-    ) -> None:
+    def add_row(self, row: Row, at_s: float, values: Mapping[str, float | None], precision: float | None) -> None:
         """Raises ValueError if the row is invalid or contradicts an earlier one."""
         layout = self.layout
         if precision is not None:
@@ -208,8 +201,7 @@ class _HistoryBuilder:
             raise ValueError(_explain_duplicate(metric, part.measurements[metric], labels))
         if (name, build_url) != (part.name, part.build_url):
             raise ValueError(
-                f"line {part.line} has the same time, but another `run` or `build_url`. "
-                "Give each run its own time"
+                f"line {part.line} has the same time, but another `run` or `build_url`. Give each run its own time"
             )
         for metric, value in values.items():
             part.measurements[metric] = Measurement(row.line, value, labels)

@@ -68,8 +68,7 @@ def _kept(found: Mapping[str, Any]) -> Kept:
         found["digest"],
         Judgement(
             tuple(
-                wire.from_dict(Change, {**one, "standing": Standing(one["standing"])})
-                for one in judgement["changes"]
+                wire.from_dict(Change, {**one, "standing": Standing(one["standing"])}) for one in judgement["changes"]
             ),
             tuple(judgement["outliers"]),
             judgement["unknown"],

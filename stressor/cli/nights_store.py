@@ -72,9 +72,7 @@ def read(store: Store, last: PastRun, defaults: Rules, known: Columns = NOTHING)
     return Nights(runs, History(told, metrics), young, columns)
 
 
-def causes(
-    store: Store, past: Sequence[PastRun], found: Mapping[str, Judgement]
-) -> dict[tuple[str, int], Between]:
+def causes(store: Store, past: Sequence[PastRun], found: Mapping[str, Judgement]) -> dict[tuple[str, int], Between]:
     """By metric and first run of each change what was another one then. `past` as in Nights."""
     places = {
         (name, one.first_after): (one.last_before, one.first_after)

@@ -44,9 +44,7 @@ class BoundedServer(ThreadingHTTPServer):
         self._places = threading.BoundedSemaphore(AT_ONCE)
         super().__init__(address, page)
 
-    def process_request(
-        self, request: socket | tuple[bytes, socket], client_address: object
-    ) -> None:
+    def process_request(self, request: socket | tuple[bytes, socket], client_address: object) -> None:
         """One thread for each connection, as long as there are few."""
         if not self._places.acquire(blocking=False):
             self.shutdown_request(request)
@@ -57,9 +55,7 @@ class BoundedServer(ThreadingHTTPServer):
             self._places.release()
             raise
 
-    def process_request_thread(
-        self, request: socket | tuple[bytes, socket], client_address: object
-    ) -> None:
+    def process_request_thread(self, request: socket | tuple[bytes, socket], client_address: object) -> None:
         """In that thread."""
         try:
             super().process_request_thread(request, client_address)

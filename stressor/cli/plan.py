@@ -35,12 +35,8 @@ from stressor.report import plan as planned
 @click.option("--phases", metavar="NAME,NAME", help="Only these phases, in the file's order.")
 @click.option("--max-duration", metavar="2h", help="Refuse when the worst-case end is later.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="A soak's levels: what RUN bore.")
-@click.option(
-    "--dry-run", type=click.Choice(["server"]), help="server: ask the API, change nothing."
-)
-@click.option(
-    "--out", type=click.Path(path_type=Path), help="Write the plan file that `run` carries out."
-)
+@click.option("--dry-run", type=click.Choice(["server"]), help="server: ask the API, change nothing.")
+@click.option("--out", type=click.Path(path_type=Path), help="Write the plan file that `run` carries out.")
 @click.option("--force", is_flag=True, help="Let --out replace a file.")
 @output_option
 def plan(

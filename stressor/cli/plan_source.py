@@ -143,9 +143,7 @@ def narrowed(source: Source, wanted: tuple[str, ...]) -> Source:
         source.max_duration_s,
         wanted,
     )
-    return replace(
-        source, suite=chosen.suite, phases=wanted, plan=chosen.plan, footing=chosen.footing
-    )
+    return replace(source, suite=chosen.suite, phases=wanted, plan=chosen.plan, footing=chosen.footing)
 
 
 def refuse_late(source: Source) -> None:
@@ -202,9 +200,7 @@ def _settings(asked: Asked, env: Mapping[str, str]) -> Settings:
     return settings(env, flags=given)
 
 
-def _agreed(
-    path: Path, asked: Asked, env: Mapping[str, str], known: Callable[[Inventory], None]
-) -> Source:
+def _agreed(path: Path, asked: Asked, env: Mapping[str, str], known: Callable[[Inventory], None]) -> Source:
     _refuse_fixed(path, asked)
     plan = read_plan(path)
     then = plan.footing
@@ -213,9 +209,7 @@ def _agreed(
     known(hosts)
     limits = (limit_s(asked.max_duration), plan.max_duration_s)
     lowest_s = min((limit for limit in limits if limit is not None), default=None)
-    source = _source(
-        path, then.suite, hosts, then.image, then.election_timeout_s, lowest_s, plan.phases
-    )
+    source = _source(path, then.suite, hosts, then.image, then.election_timeout_s, lowest_s, plan.phases)
     source = replace(source, phasefile=plan.phasefile, agreed=then.cluster)
     source = replace(source, fixed=True, levels_from=plan.levels_from)
     moved = drift(replace(then, cluster=None), source.footing)

@@ -69,9 +69,7 @@ def preflight(
     # are replaced only after the checks.
     lifeline = publish(state_dir(os.environ), hosts.cluster, hosts.hosts, time.time()).lifeline
     slow_s = slow_fsync_s(site.election_timeout_s)
-    inspection = Inspection(
-        hosts, lifeline, slow_s, frozenset(only), site.suite, site.plan, updates_lifeline=True
-    )
+    inspection = Inspection(hosts, lifeline, slow_s, frozenset(only), site.suite, site.plan, updates_lifeline=True)
     began_s = time.monotonic()
     findings: list[Finding] = []
     for name, found in inspect(inspection):
@@ -103,9 +101,7 @@ class _Site:
     notes: tuple[str, ...] = ()
 
 
-def _site(
-    path: Path | None, inventory: str | None, phases: str | None, election_timeout: float | None
-) -> _Site:
+def _site(path: Path | None, inventory: str | None, phases: str | None, election_timeout: float | None) -> _Site:
     if path is None:
         if phases is not None:
             raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))

@@ -23,9 +23,7 @@ _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _EITHER = click.Path(exists=True, path_type=Path)
 _OUT = click.Path(dir_okay=False, path_type=Path)
 _SVG = click.option("--svg", type=_OUT, help="Draw a flame graph into this file, for a browser.")
-_SPEEDSCOPE = click.option(
-    "--speedscope", type=_OUT, help="Write a file for speedscope.app, a viewer of profiles."
-)
+_SPEEDSCOPE = click.option("--speedscope", type=_OUT, help="Write a file for speedscope.app, a viewer of profiles.")
 _FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope replace a file.")
 _COMPONENT = click.Choice([str(one) for one in Component])
 MOST_S = 300

@@ -72,9 +72,7 @@ def collect(inventory: str | None, asked: Asked) -> Collected:
     with load_of(asked.phase, *where) if asked.phase else nullcontext(run_on(*where)) as run:
         began_unix_s = time.time()
         recordings, files = _recorded(wanted, _api(hosts), asked.seconds, began_unix_s)
-    collection = Collection(
-        hosts.cluster, began_unix_s, asked.seconds, run, asked.phase, recordings
-    )
+    collection = Collection(hosts.cluster, began_unix_s, asked.seconds, run, asked.phase, recordings)
     if not files:
         # It would only take the place of one that has some.
         return Collected(collection)

@@ -112,9 +112,7 @@ def run_on(state: Path, cluster: str) -> str:
 
 
 @contextmanager
-def load_of(
-    phase: str, state: Path, cluster: str, look_s: float = LOOK_S, begin_s: float = BEGIN_S
-) -> Iterator[str]:
+def load_of(phase: str, state: Path, cluster: str, look_s: float = LOOK_S, begin_s: float = BEGIN_S) -> Iterator[str]:
     """Wait until a run has its load of `phase`, and has warmed up; its name. Raises Refused when
     none begins, when it is stopped, when it ends without, and when that load has not lasted until
     the end of the block."""

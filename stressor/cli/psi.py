@@ -128,9 +128,7 @@ def _change(words: dict[str, Any], *, on: bool) -> None:
 
 @psi.command()
 @aim_options()
-@click.option(
-    "--blocks", type=click.IntRange(1, 20), help="[default: the fewest that can show an effect]"
-)
+@click.option("--blocks", type=click.IntRange(1, 20), help="[default: the fewest that can show an effect]")
 @duration("--washout", "5m", "From the last reboot until anything is measured.")
 @duration("--hold", "10m", "For so long the CPU load of the hosts' own work is watched.")
 @click.option(
@@ -147,9 +145,7 @@ def _change(words: dict[str, Any], *, on: bool) -> None:
     metavar="NAME=COMMAND",
     help="Run it as root, 60 s at most; its last line is a number. May be repeated.",
 )
-@click.option(
-    "--repeats", type=click.IntRange(1, 100), default=5, show_default=True, help="Of each of them."
-)
+@click.option("--repeats", type=click.IntRange(1, 100), default=5, show_default=True, help="Of each of them.")
 @click.option("--seed", type=click.IntRange(0), help="Of the lot.  [default: a new one]")
 @output_option
 def crossover(**words: Any) -> None:
@@ -168,9 +164,7 @@ def crossover(**words: Any) -> None:
 @psi.command()
 @aim_options()
 @source_options
-@click.option(
-    "--load", type=PHASE_FILE, metavar="PHASEFILE", help="Containers to add, before and after."
-)
+@click.option("--load", type=PHASE_FILE, metavar="PHASEFILE", help="Containers to add, before and after.")
 @duration("--settle", "1h", "Before each of the two spans.")
 @duration("--observe", "2h5m", "Each span; with --load, the hold of its last phase instead.")
 @output_option
@@ -211,9 +205,7 @@ def compare(before: str, after: str, **words: Any) -> None:
     type=click.IntRange(1),
     help="With --pods: cgroups of each, as its kubelet reports them (3 for one container).",
 )
-@click.option(
-    "--metrics", type=click.IntRange(1), default=6, show_default=True, help="Series of each cgroup."
-)
+@click.option("--metrics", type=click.IntRange(1), default=6, show_default=True, help="Series of each cgroup.")
 @click.option(
     "--churned",
     type=click.IntRange(0),

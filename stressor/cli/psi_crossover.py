@@ -124,18 +124,14 @@ def _cross(design: Design, boots: Mapping[Host, Boot], work: Maintenance) -> End
     return replace(ending, exit_code=stop.exit_code, result=str(stop))
 
 
-def _run(
-    work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
-) -> list[dict[Host, Outcome]]:
+def _run(work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]) -> list[dict[Host, Outcome]]:
     killer, course, ground = cold_killer(), work.course, work.ground
     until(course, lambda: work.mandate.doubts(hosts), ground.aim.timeout_s)
     work.announce(most_s(len(commands)))
     ways = (connect_any, killer.rehearse, guard_argv(), holder(), killer.dialling)
     fleet = Fleet(work.name, course.clock, queue.SimpleQueue(), *ways)
     limits = trip_limits(TRIP_LIMITS, SLOW_FSYNC_S)
-    return Guarded(fleet, killer, ground.site, course, _guarded(ground), limits).run(
-        hosts, commands
-    )
+    return Guarded(fleet, killer, ground.site, course, _guarded(ground), limits).run(hosts, commands)
 
 
 def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
@@ -158,9 +154,7 @@ def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
 def experiment_of(path: Path) -> Experiment | str:
     """What `keep` wrote there, or why it is nothing to judge."""
     try:
-        return parse_experiment(
-            path.name, userfile.decode_text(userfile.read_bytes(path, userfile.MAX_DATA_BYTES))
-        )
+        return parse_experiment(path.name, userfile.decode_text(userfile.read_bytes(path, userfile.MAX_DATA_BYTES)))
     except FileNotFoundError:
         return "nothing was measured"
     except (OSError, ConfigError) as error:

@@ -72,9 +72,7 @@ def taken(kind: type[_Options], words: dict[str, Any]) -> _Options:
 def duration(flag: str, default: str, meaning: str) -> Callable[[Verb], Verb]:
     """An option like `--hold 5m`, which the verb gets as `hold_s`."""
     name = f"{flag.removeprefix('--')}_s"
-    return click.option(
-        flag, name, type=_seconds, default=default, metavar="TIME", show_default=True, help=meaning
-    )
+    return click.option(flag, name, type=_seconds, default=default, metavar="TIME", show_default=True, help=meaning)
 
 
 def _seconds(value: object) -> float:

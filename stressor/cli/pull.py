@@ -34,13 +34,9 @@ SCHEMA_VERSION = 1
 @click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
 @click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
 @click.option("--host", multiple=True, metavar="NAME", help="May be repeated. Default: workers.")
-@click.option(
-    "--timeout", type=click.IntRange(1, 3600), default=300, help="For each node, s. Default: 300."
-)
+@click.option("--timeout", type=click.IntRange(1, 3600), default=300, help="For each node, s. Default: 300.")
 @output_option
-def pull(
-    inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str
-) -> None:
+def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str) -> None:
     """Start the load image once on each node, one after the other, and say how long its pull took.
 
     Exit 0: every node has it, and nothing is left in the cluster. 4: not so, or not known.

@@ -42,9 +42,7 @@ class Site:
 
 
 _TYPED = (
-    click.option(
-        "--host", "names", multiple=True, metavar="IP", help="Without a lifeline file: each member."
-    ),
+    click.option("--host", "names", multiple=True, metavar="IP", help="Without a lifeline file: each member."),
     click.option("--user", default="root", show_default=True, help="With --host."),
     click.option("--port", default=22, type=click.IntRange(1, 65535), help="With --host: sshd's."),
     click.option("--key", help="With --host: the private key. Default: ~/.ssh/id_*."),
@@ -75,15 +73,9 @@ def typed(command: F) -> F:
     metavar="HOST",
     help="Go on without this host or member (name, hex or decimal id); repeatable.",
 )
-@click.option(
-    "--yes", is_flag=True, help="Also what touches data: compact, defragment, replace a member."
-)
-@click.option(
-    "--accept", metavar="snapshot=WHY", help="Replace a member without a snapshot taken first."
-)
-@click.option(
-    "--majority-gone", is_flag=True, help="It is lost for good: with --confirm, show the restore."
-)
+@click.option("--yes", is_flag=True, help="Also what touches data: compact, defragment, replace a member.")
+@click.option("--accept", metavar="snapshot=WHY", help="Replace a member without a snapshot taken first.")
+@click.option("--majority-gone", is_flag=True, help="It is lost for good: with --confirm, show the restore.")
 @click.option("--prove", is_flag=True, help="Take 60 s a look: may a silent member be ended?")
 @click.option(
     "--hold",
@@ -92,9 +84,7 @@ def typed(command: F) -> F:
     metavar="SECONDS",
     help="Watch the quorum afterwards.",
 )
-@click.option(
-    "--budget", default=900.0, show_default=True, metavar="SECONDS", help="For all but the watch."
-)
+@click.option("--budget", default=900.0, show_default=True, metavar="SECONDS", help="For all but the watch.")
 @typed
 @click.option("--script", is_flag=True, help="Print what the steps run on the hosts, and end.")
 @click.option("--write-plan", metavar="FILE", help="For playbooks/etcd-recover.yml.")
@@ -165,9 +155,7 @@ def recover(
         typed_cluster=confirm or "",
         majority_gone=majority_gone,
     )
-    task = flow.Task(
-        site.hosts, options, state_dir(os.environ), budget, hold, prove, hands, write_plan
-    )
+    task = flow.Task(site.hosts, options, state_dir(os.environ), budget, hold, prove, hands, write_plan)
     as_json = output == "json"
     code = flow.show(task, as_json) if confirm is None else flow.run(task, as_json)
     sys.stdout.flush()

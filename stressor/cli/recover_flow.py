@@ -223,9 +223,7 @@ def begin_trail(folder: Path, options: Options, verb: str) -> Trail:
         pid=os.getpid(),
         whence=whence(os.environ),
     )
-    trail, path = open_trail(
-        folder, header, lambda: time.monotonic() - began_s, _unjournaled, aside=True
-    )
+    trail, path = open_trail(folder, header, lambda: time.monotonic() - began_s, _unjournaled, aside=True)
     narrate(f"journal   {path}")
     return trail
 

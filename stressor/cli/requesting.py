@@ -19,9 +19,7 @@ from stressor.probes import api_requests
 from stressor.probes.api_requests import ApiPage
 
 
-def api_loads(
-    plan: Plan, inventory: Inventory, login: Login, clock: Clock, events: EventQueue, note: Note
-) -> ApiLoads:
+def api_loads(plan: Plan, inventory: Inventory, login: Login, clock: Clock, events: EventQueue, note: Note) -> ApiLoads:
     """What carries out the API load of a plan, if it has any. Raises KubeError for a login that
     cannot be used."""
     known = credentials(login)

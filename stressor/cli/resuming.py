@@ -63,10 +63,7 @@ def onward(run: str, source: Source) -> str:
 
 
 def _levelled(source: Source, known: tuple[Borne, ...]) -> Source:
-    phases = (
-        levelled(one, known) if one.kind in SOAKS and one.stands_on else one
-        for one in source.suite.phases
-    )
+    phases = (levelled(one, known) if one.kind in SOAKS and one.stands_on else one for one in source.suite.phases)
     return replace(source, suite=replace(source.suite, phases=tuple(phases)))
 
 

@@ -83,9 +83,7 @@ class Options:
 @click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
 @click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
 @click.option("--reason", default="", help="Why you run this; kept in the journal.")
-@click.option(
-    "--accept-unknown-storage", metavar="REASON", help="Why unknown storage is not shared."
-)
+@click.option("--accept-unknown-storage", metavar="REASON", help="Why unknown storage is not shared.")
 @click.option(
     "--accept",
     multiple=True,
@@ -128,9 +126,7 @@ def run(detach: bool, **words: Any) -> None:
     sys.exit(finish.exit_code)
 
 
-def _execute(
-    request: wiring.Request, screen: Unwaited, *, plain: bool
-) -> tuple[Finish, RecoveryFact | None]:
+def _execute(request: wiring.Request, screen: Unwaited, *, plain: bool) -> tuple[Finish, RecoveryFact | None]:
     with contextlib.ExitStack() as stack:
         stack.callback(screen.drain)
         if not plain and takes_frames(sys.stderr, os.environ):
@@ -146,9 +142,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
     limits = (options.election_timeout, options.phases, options.max_duration)
     asked = Asked(options.inventory, options.image, *limits, options.levels_from)
     state = state_dir(os.environ)
-    source = open_source(
-        options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster))
-    )
+    source = open_source(options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster)))
     source, continued = resumed(options.resume, source)
     refuse_late(source)
     for text in source.notes:
@@ -161,9 +155,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
     slow_s = slow_fsync_s(source.election_timeout_s)
     checks = frozenset(NAMES) - ASKED_BY_RUN
     notebook = Notebook()
-    inspection = Inspection(
-        hosts, lifeline, slow_s, checks, suite, source.plan, notebook, updates_lifeline=True
-    )
+    inspection = Inspection(hosts, lifeline, slow_s, checks, suite, source.plan, notebook, updates_lifeline=True)
     kept = refuse_unfit(inspection, reasons, _say)
     storage = _storage(suite, hosts, options.accept_unknown_storage)
     kubeconfig = kubeconfig_for(hosts)
@@ -226,9 +218,7 @@ def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isol
     return found
 
 
-def _nodes(
-    suite: Suite, hosts: Inventory, kube: Kube
-) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
+def _nodes(suite: Suite, hosts: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
     """By host the label that load is placed by, and all nodes."""
     names = wiring.hostnames(hosts, kube, API_DEADLINE_S)
     wanted = {node for phase in suite.phases for node in phase.nodes}

@@ -32,9 +32,7 @@ def journal_of(run: str | None) -> Path:
 def name_of(journal: Path) -> str:
     """What `journal_of` finds it by, as a word for a shell."""
     name = journal.parent.name
-    return shlex.quote(
-        name if journal == journal_path(state_dir(os.environ), name) else str(journal)
-    )
+    return shlex.quote(name if journal == journal_path(state_dir(os.environ), name) else str(journal))
 
 
 def _by_path(given: Path) -> Path:

@@ -19,9 +19,7 @@ CLUSTER = "cluster"
 PLACEMENT = scheduling.NAME
 
 
-def server_findings(
-    plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None
-) -> tuple[Finding, ...]:
+def server_findings(plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None) -> tuple[Finding, ...]:
     """What the API says against `plan`, and for it. No answer is a failure that says unknown."""
     return (*_identity(inventory, kube, known_uid), *_nodes(plan, inventory, kube))
 
@@ -108,10 +106,7 @@ def _too_small(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
     for step in steps:
         needs = workload(step.kind).needs(step.params)
         if node.cpu_cores is not None and needs.cpu_limit_cores > node.cpu_cores:
-            yield (
-                f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, node {node.name} has "
-                f"{node.cpu_cores:g}"
-            )
+            yield (f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, node {node.name} has {node.cpu_cores:g}")
         if node.memory_bytes is not None and needs.memory_limit_bytes > node.memory_bytes:
             yield (
                 f"step {step.index} may use {needs.memory_limit_bytes} bytes of memory, node "

@@ -76,9 +76,7 @@ class Notebook:
         self._closed.set()
         names = {host: node.name for host, node in nodes_of(inventory.hosts, nodes).items()}
         for host in inventory.hosts:
-            self.note(
-                Topic.HYPERVISOR, host.name, {"": host.hypervisor} if host.hypervisor else None
-            )
+            self.note(Topic.HYPERVISOR, host.name, {"": host.hypervisor} if host.hypervisor else None)
         self.note(Topic.CLUSTER, CLUSTER, {"nodes": str(len(nodes))})
         for node in nodes:
             self.note(Topic.NODE, node.name, _of_node(node) or None)

@@ -18,9 +18,7 @@ from stressor.lifeline import journal_path, state_dir
 from stressor.report.past import past
 from stressor.system import exists
 
-store_option = click.option(
-    "--store", metavar="FILE", help="The history. Default: history.db in the state folder."
-)
+store_option = click.option("--store", metavar="FILE", help="The history. Default: history.db in the state folder.")
 
 
 def place(option: str | None) -> str:

@@ -29,9 +29,7 @@ BUDGET_S = 10.0
 URGENT_S = 2.0
 """The same where load may be alive: somebody waits for the exit code."""
 
-notify_option = click.option(
-    "--notify", metavar="FILE", help="Tell others, as FILE says: docs/notify.md."
-)
+notify_option = click.option("--notify", metavar="FILE", help="Tell others, as FILE says: docs/notify.md.")
 
 
 @dataclass(frozen=True, slots=True)

@@ -131,9 +131,7 @@ def _lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Outcome:
     if left is not None and left.run == run:
         text = f"{_holder(left)} is still there and has renewed it"
         return Outcome(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", left)
-    return Outcome(
-        ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease
-    )
+    return Outcome(ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease)
 
 
 def _of_another(lease: Lease, now_unix_s: float) -> Outcome:
@@ -155,9 +153,7 @@ def _lines(run: str, found: Mapping[str, Hold | None], outcome: Outcome) -> Iter
     for name, hold in found.items():
         yield f"  {ascii_only(name):<16} {hold or 'unknown'}"
     yield RULE
-    yield from row(
-        "UNLOCK" if outcome.code is ExitCode.PASS else "LOCKED", f"{run}: {outcome.text}"
-    )
+    yield from row("UNLOCK" if outcome.code is ExitCode.PASS else "LOCKED", f"{run}: {outcome.text}")
     yield from row("NEXT", outcome.next_command)
 
 

@@ -34,9 +34,7 @@ guards wait for it (model.GuardRules)."""
 @click.option("--once", is_flag=True, help="Print one frame, and end.")
 @click.option("--exit-code", is_flag=True, help="End with the run's exit code; 98 if it is gone.")
 @click.option("--plain", is_flag=True, help="Lines instead of a screen, as in a pipe.")
-@click.option(
-    "--serve", is_flag=True, help="Show it as a page, too: on loopback, by a secret link."
-)
+@click.option("--serve", is_flag=True, help="Show it as a page, too: on loopback, by a secret link.")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Of --serve. Default: any.")
 @click.option(
     "-o",
@@ -45,9 +43,7 @@ guards wait for it (model.GuardRules)."""
     default="text",
     help="wide: each gate at each host. jsonl: an object for each event.",
 )
-def watch(
-    run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool, port: int, output: str
-) -> None:
+def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool, port: int, output: str) -> None:
     """Follow RUN (default: the newest; or a journal's path) to its end. Ctrl-C stops no load."""
     if once and (serve or exit_code or output == "jsonl"):
         raise click.UsageError("--once goes without --serve, --exit-code and -o jsonl")

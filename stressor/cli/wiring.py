@@ -317,9 +317,7 @@ def _looking(request: Request, fact: Note, by: Starter, watch: Watch) -> Watch:
     return network.watched(watch)
 
 
-def _aloud(
-    note: Callable[[str, str], None], say: Callable[[str], None]
-) -> Callable[[str, str], None]:
+def _aloud(note: Callable[[str, str], None], say: Callable[[str], None]) -> Callable[[str, str], None]:
     """A run that gets no results ends at its deadline, and one whose pods do not start ends
     sooner: why is said, once."""
     unsaid = {"results"}
@@ -335,9 +333,7 @@ def _aloud(
     return both
 
 
-def _on_hosts(
-    request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter
-) -> HostLoads:
+def _on_hosts(request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter) -> HostLoads:
     members = etcd_hosts(request.inventory.hosts)
     known = (request.plan, clock, events, request.etcdctls, members)
     return HostLoads(*known, connect_any, _fact_noter(clock, journal))

@@ -52,9 +52,7 @@ def _import(names: Iterable[str]) -> None:
         importlib.import_module(name)
 
 
-def asks_of(
-    runs: Iterable[RunEntry], reason: str, limit_s: float
-) -> "tuple[Callable[[Hear], None], ...]":
+def asks_of(runs: Iterable[RunEntry], reason: str, limit_s: float) -> "tuple[Callable[[Hear], None], ...]":
     """For each run that says where it listens: a call that asks it to stop and tells what comes."""
     # Here and not above: the verb's first line does not pay for it.
     from stressor.engine import control

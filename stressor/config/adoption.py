@@ -107,9 +107,7 @@ def _unknown_groups(path: Path, groups: Groups, chosen: Chosen) -> Iterator[str]
                 yield f"{option}: {path} has no group `{name}`{hint}"
 
 
-def _mapped(
-    path: Path, roles: Mapping[Role, tuple[str, ...]], etcd: tuple[str, ...]
-) -> Iterator[str]:
+def _mapped(path: Path, roles: Mapping[Role, tuple[str, ...]], etcd: tuple[str, ...]) -> Iterator[str]:
     for role, names in roles.items():
         if names:
             yield f"{role.replace('_', ' ')}: group {', '.join(names)} of {path}"
@@ -195,9 +193,7 @@ class _Reading:
             kept = str(kept) if isinstance(kept, str) else kept
             yield name, self._moved(name, kept)
 
-    def _adopt_metrics_port(
-        self, host: str, variables: Mapping[str, Variable], adopted: dict[str, object]
-    ) -> None:
+    def _adopt_metrics_port(self, host: str, variables: Mapping[str, Variable], adopted: dict[str, object]) -> None:
         """Derive the metrics URL from kubespray's `etcd_metrics_port`."""
         for _, number in self.values(host, variables, {"etcd_metrics_port": port}):
             adopted.setdefault("etcd_metrics_url", f"http://127.0.0.1:{number}/metrics")

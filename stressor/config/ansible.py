@@ -99,8 +99,7 @@ def describe_unsafe_name(name: str) -> str | None:
     """Why a host must not have this name, or None."""
     if name.lstrip().startswith(("=", "+", "-", "@")):
         return (
-            f"begins with `{name.lstrip()[0]}`, which spreadsheets read as a formula: "
-            "begin it with a letter or a digit"
+            f"begins with `{name.lstrip()[0]}`, which spreadsheets read as a formula: begin it with a letter or a digit"
         )
     return None
 
@@ -116,9 +115,7 @@ def read_groups(document: Document) -> Groups:
         reading.wrong((), "an inventory is a mapping of groups; this is none")
     loop = found.cycle()
     if loop is not None:
-        found.mistakes.append(
-            Mistake(found.group_lines[loop], f"group `{loop}` is a child of itself")
-        )
+        found.mistakes.append(Mistake(found.group_lines[loop], f"group `{loop}` is a child of itself"))
         found.groups.clear()
     return found
 

@@ -49,11 +49,7 @@ _TOLD = re.compile(r"^ ?(?:\[(?:DEPRECATION )?(?:WARNING|ERROR)\]|ERROR!)", re.M
 _EXCERPT = re.compile(r"^Origin: .*\n[\s\S]*", re.MULTILINE)
 _RESULT = re.compile(r"^(\S+) \| (SUCCESS|FAILED!|UNREACHABLE!) => (?=\{)", re.MULTILINE)
 _PASSWORDS = (
-    *(
-        f"ansible_{kind}_{word}"
-        for kind in ("become", "ssh", "su", "sudo")
-        for word in ("pass", "password")
-    ),
+    *(f"ansible_{kind}_{word}" for kind in ("become", "ssh", "su", "sudo") for word in ("pass", "password")),
     "ansible_password",
 )
 _VAULT, _UNSAFE = "__ansible_vault", "__ansible_unsafe"
@@ -85,9 +81,7 @@ def read_foreign_groups(path: Path, ask: Ask | None) -> Groups:
     return groups
 
 
-def _read_sources(
-    path: Path, ask: Ask | None, working_folder: Path | None
-) -> tuple[Outline, Groups, bool]:
+def _read_sources(path: Path, ask: Ask | None, working_folder: Path | None) -> tuple[Outline, Groups, bool]:
     """The outline, the groups, and whether they were read without Ansible."""
     folders = (path if os.path.isdir(path) else path.parent, working_folder or Path())
     outline = outline_inventory(path, folders)
@@ -282,9 +276,7 @@ class _Shape:
         for name in sorted((n for n in bodies if n != "_meta"), key=lambda n: (n != "all", n)):
             body = _mapping(bodies[name], f"group {name}")
             found.group_lines[name] = 0
-            found.groups[name] = Group(
-                name, hosts=_names(body, "hosts"), children=_names(body, "children")
-            )
+            found.groups[name] = Group(name, hosts=_names(body, "hosts"), children=_names(body, "children"))
         for host in (*(h for g in found.groups.values() for h in g.hosts), *hostvars):
             found.host_lines.setdefault(host, 0)
         for host in found.host_lines:

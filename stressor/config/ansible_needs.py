@@ -33,9 +33,7 @@ _VAULT_FILE = b"$ANSIBLE_VAULT;"
 
 def is_unread(value: object) -> bool:
     """Whether a value is a vault's or a Jinja template, which only Ansible turns into a value."""
-    return isinstance(value, Opaque) or (
-        isinstance(value, str) and ("{{" in value or "{%" in value or "{#" in value)
-    )
+    return isinstance(value, Opaque) or (isinstance(value, str) and ("{{" in value or "{%" in value or "{#" in value))
 
 
 def ansible_needs(path: Path, folders: tuple[Path, ...]) -> tuple[Mistake, ...]:

@@ -68,9 +68,7 @@ LAYOUTS: Mapping[Distro, Layout] = MappingProxyType(
         ),
     }
 )
-DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
-    {layout.name: distro for distro, layout in LAYOUTS.items()}
-)
+DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType({layout.name: distro for distro, layout in LAYOUTS.items()})
 
 
 def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:

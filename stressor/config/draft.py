@@ -181,9 +181,7 @@ def _cluster(draft: Draft) -> Iterator[str]:
 
 def _api(draft: Draft) -> Iterator[str]:
     if draft.kubeconfig is not None:
-        yield from comment(
-            "The API that is meant. Switching contexts elsewhere changes nothing.", 4
-        )
+        yield from comment("The API that is meant. Switching contexts elsewhere changes nothing.", 4)
         yield from entry(4, "stressor_kubeconfig", draft.kubeconfig)
     else:
         yield from comment("No kubeconfig is fixed: what kubectl would use is used.", 4)
@@ -193,9 +191,7 @@ def _api(draft: Draft) -> Iterator[str]:
     else:
         yield example(4, "stressor_context: staging-1")
     if draft.uid is not None:
-        yield from comment(
-            "Pins the cluster: the UID of its namespace kube-system, as the API gave it.", 4
-        )
+        yield from comment("Pins the cluster: the UID of its namespace kube-system, as the API gave it.", 4)
         yield from entry(4, "stressor_cluster_uid", draft.uid)
     else:
         yield from comment(f"The cluster is not pinned: {draft.uid_problem}.", 4)
@@ -315,9 +311,7 @@ def _render_etcd_group(draft: Draft) -> Iterator[str]:
     yield from comment("Members of this cluster's etcd. Hosts that are not nodes carry no load.")
     yield "etcd:"
     yield from _hosts(draft, Role.ETCD, _whole(draft))
-    yield from (
-        f"    {scalar(h.name)}: {{}}" for h in draft.with_role(Role.CONTROL_PLANE) if h.etcd
-    )
+    yield from (f"    {scalar(h.name)}: {{}}" for h in draft.with_role(Role.CONTROL_PLANE) if h.etcd)
     yield ""
 
 
@@ -348,9 +342,7 @@ def _bystanders(draft: Draft) -> Iterator[str]:
         yield from comment("Empty: nobody has answered the question yet.", 4)
         yield from comment("This example is an RKE2 server, such as one of Rancher's.", 4)
         rke2 = LAYOUTS[Distro.RKE2]
-        variables = (
-            f'etcd_metrics_url: "{rke2.etcd_metrics_url}", etcd_data_dir: {rke2.etcd_data_dir}'
-        )
+        variables = f'etcd_metrics_url: "{rke2.etcd_metrics_url}", etcd_data_dir: {rke2.etcd_data_dir}'
         yield example(4, f"mgmt1: {{ansible_host: 198.51.100.11, {variables}}}")
 
 

@@ -200,9 +200,7 @@ class _Joining:
             return "etcd" in node.roles
         return Role.CONTROL_PLANE in roles
 
-    def _said_of(
-        self, one: Described, node: NodeFacts | None, roles: frozenset[Role]
-    ) -> Iterator[str]:
+    def _said_of(self, one: Described, node: NodeFacts | None, roles: frozenset[Role]) -> Iterator[str]:
         if node is None:
             yield from self._said_of_stranger(one, roles)
             return

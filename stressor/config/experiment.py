@@ -198,9 +198,7 @@ def _nothing_to_compare(names: Sequence[str], baseline: str | None) -> Iterator[
     if not names:
         yield Mistake(1, f"has no line with a value: write {', '.join(COLUMNS)}")
     elif len(names) == 1:
-        yield Mistake(
-            1, f"has one treatment only, `{_shown(names[0])}`: nothing to compare it with"
-        )
+        yield Mistake(1, f"has one treatment only, `{_shown(names[0])}`: nothing to compare it with")
     elif baseline is not None and baseline not in names:
         told = " and ".join(f"`{_shown(name)}`" for name in names)
         yield Mistake(0, f"has no treatment `{_shown(baseline)}` as the baseline, but {told}")

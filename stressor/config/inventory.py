@@ -230,14 +230,10 @@ def _misplaced(groups: Groups) -> Iterator[Mistake]:
                 yield Mistake(variables[name].line, message)
 
 
-def _whole(
-    groups: Groups, hosts: tuple[Host, ...], cluster: Mapping[str, object]
-) -> Iterator[Mistake]:
+def _whole(groups: Groups, hosts: tuple[Host, ...], cluster: Mapping[str, object]) -> Iterator[Mistake]:
     """What only shows when all hosts are looked at together."""
     if not any(Role.CONTROL_PLANE in host.roles for host in hosts):
-        yield Mistake(
-            groups.top_line, "no host is in group `control_plane`: nothing would be watched"
-        )
+        yield Mistake(groups.top_line, "no host is in group `control_plane`: nothing would be watched")
     for name in groups.groups:
         if name not in ROLES and get_close_matches(name, _SPELL_CHECKED_GROUPS, n=1, cutoff=0.8):
             hint = did_you_mean(name, ROLES)

@@ -15,9 +15,7 @@ VARS_FOLDERS = ("group_vars", "host_vars")
 YAML_SUFFIXES = (".yaml", ".yml", ".json")
 OTHER_SUFFIXES = (".ini", ".cfg", ".toml")
 
-IGNORED_SUFFIXES = (
-    *(".pyc", ".pyo", ".swp", ".bak", ".rpm", ".md", ".txt", ".rst", ".orig", ".cfg", ".retry"),
-)
+IGNORED_SUFFIXES = (*(".pyc", ".pyo", ".swp", ".bak", ".rpm", ".md", ".txt", ".rst", ".orig", ".cfg", ".retry"),)
 """Ansible's default for INVENTORY_IGNORE_EXTS."""
 
 

@@ -87,9 +87,7 @@ def _belongs_to_other_inventory(path: Path, item: Assignment, groups: Groups) ->
     return not path.is_dir() and any(
         mention.search(read_regular_file(other))
         for other in folder.iterdir()
-        if other.suffix in ("", *YAML_SUFFIXES, *OTHER_SUFFIXES)
-        and other.is_file()
-        and not other.samefile(path)
+        if other.suffix in ("", *YAML_SUFFIXES, *OTHER_SUFFIXES) and other.is_file() and not other.samefile(path)
     )
 
 

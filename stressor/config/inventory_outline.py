@@ -133,10 +133,7 @@ def count_hosts(pattern: str) -> int:
 def _count_range(first: str, last: str, step: str | None) -> int:
     if max(len(first), len(last), len(step or "")) > 18:
         return MAX_HOSTS + 1
-    start, end = (
-        string.ascii_letters.index(bound) if bound.isalpha() else int(bound or 0)
-        for bound in (first, last)
-    )
+    start, end = (string.ascii_letters.index(bound) if bound.isalpha() else int(bound or 0) for bound in (first, last))
     return max(1, (end - start) // max(1, int(step or 1)) + 1)
 
 
@@ -174,9 +171,7 @@ def _check_expansion(path: Path, outline: Outline) -> None:
             raise ConfigError((f"{path}: {problem}; {remedy}",))
 
 
-def _outline_file(
-    outline: Outline, file: InventoryFile, root: yaml.Node | None, nodes: int
-) -> None:
+def _outline_file(outline: Outline, file: InventoryFile, root: yaml.Node | None, nodes: int) -> None:
     if file.vars_folder is not None:
         if root is None:
             _outline_ini(outline, file, file.owner, "unread")
@@ -229,9 +224,7 @@ def _count_nodes(node: yaml.Node) -> int:
     return 1 + sum(map(_count_nodes, node.value)) if isinstance(node, yaml.SequenceNode) else 1
 
 
-def _outline_yaml_group(
-    outline: Outline, file: InventoryFile, name: str, body: yaml.Node | None
-) -> None:
+def _outline_yaml_group(outline: Outline, file: InventoryFile, name: str, body: yaml.Node | None) -> None:
     group = outline.add_group(name)
     for key, part in _list_pairs(body):
         if key.value == "vars":
@@ -275,8 +268,7 @@ def _outline_toml(outline: Outline, file: InventoryFile) -> None:
         return
     for group, body in groups.items():
         hosts, variables = (
-            body[key] if isinstance(body, dict) and isinstance(body.get(key), dict) else {}
-            for key in ("hosts", "vars")
+            body[key] if isinstance(body, dict) and isinstance(body.get(key), dict) else {} for key in ("hosts", "vars")
         )
         outline.add_group(group)
         for pattern in hosts:

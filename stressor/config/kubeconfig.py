@@ -52,9 +52,7 @@ class Kubeconfig:
         return _is_https(self.cluster.server)
 
 
-def load_kubeconfig(
-    explicit_path: str | None, env: Mapping[str, str], *, context: str | None = None
-) -> Kubeconfig:
+def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, context: str | None = None) -> Kubeconfig:
     """What kubectl would use with `--kubeconfig explicit_path --context context` in `env`.
 
     An explicit path is one file, which must exist. Without it, the files of KUBECONFIG (one to win
@@ -115,15 +113,11 @@ def _absolute(path: str) -> str:
 def _home_path(home: str) -> str:
     """kubectl copies ~/.kube/.kubeconfig, its place of old, to where it looks now; here it is
     read where it stands."""
-    now, of_old = (
-        _absolute(os.path.join(home, ".kube", name)) for name in ("config", ".kubeconfig")
-    )
+    now, of_old = (_absolute(os.path.join(home, ".kube", name)) for name in ("config", ".kubeconfig"))
     return of_old if not os.path.exists(now) and os.path.isfile(of_old) else now
 
 
-def _read_all(
-    wanted: tuple[str, ...], *, must_exist: bool
-) -> tuple[list[KubeconfigFile], tuple[str, ...]]:
+def _read_all(wanted: tuple[str, ...], *, must_exist: bool) -> tuple[list[KubeconfigFile], tuple[str, ...]]:
     """The files that are there, and the paths of those that are not. All mistakes are told."""
     files: list[KubeconfigFile] = []
     missing: list[str] = []
@@ -147,9 +141,7 @@ def _merged(parts: list[Mapping[str, T]]) -> dict[str, T]:
     return {name: entry for part in reversed(parts) for name, entry in part.items()}
 
 
-def _chosen_context(
-    contexts: Mapping[str, Context], flag: str | None, files: list[KubeconfigFile]
-) -> Context:
+def _chosen_context(contexts: Mapping[str, Context], flag: str | None, files: list[KubeconfigFile]) -> Context:
     current = next((file for file in files if file.current_context), None)
     name = flag or (current.current_context if current else "")
     known = f"contexts: {', '.join(sorted(contexts)) or 'none'}"
@@ -158,9 +150,7 @@ def _chosen_context(
         raise ConfigError((f"{paths}: no current-context: choose one with --context ({known})",))
     if name not in contexts:
         origin = "--context" if flag or not current else f"{current.path}: current-context"
-        raise ConfigError(
-            (f"{origin}: there is no context `{name}`{did_you_mean(name, contexts)} ({known})",)
-        )
+        raise ConfigError((f"{origin}: there is no context `{name}`{did_you_mean(name, contexts)} ({known})",))
     return contexts[name]
 
 

@@ -28,9 +28,7 @@ from stressor.errors import ConfigError
 
 T = TypeVar("T")
 EXEC_EXTENSION = "client.authentication.k8s.io/exec"
-_OLD_EXEC_VERSIONS = frozenset(
-    f"client.authentication.k8s.io/{version}" for version in ("v1alpha1", "v1beta1")
-)
+_OLD_EXEC_VERSIONS = frozenset(f"client.authentication.k8s.io/{version}" for version in ("v1alpha1", "v1beta1"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,9 +152,7 @@ class _Entries:
 
     path: str
 
-    def named(
-        self, node: yaml.Node | None, key: str, read: Callable[[str, str, Fields], T]
-    ) -> dict[str, T]:
+    def named(self, node: yaml.Node | None, key: str, read: Callable[[str, str, Fields], T]) -> dict[str, T]:
         entries: dict[str, T] = {}
         for item in items(node):
             found = fields(item)

@@ -31,8 +31,7 @@ _PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
 """In a URL as SQLAlchemy reads it, where a password may have any letter, or as one of libpq's
 parameters."""
 STATE_ELSEWHERE = (
-    "`state` is not read from files, because an abort reads none and would look elsewhere: "
-    "export STRESSOR_STATE=FOLDER"
+    "`state` is not read from files, because an abort reads none and would look elsewhere: export STRESSOR_STATE=FOLDER"
 )
 
 Value = str | float
@@ -150,9 +149,7 @@ class ConfigFile:
     trusted: bool = False
 
 
-def config_files(
-    env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE
-) -> tuple[ConfigFile, ...]:
+def config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE) -> tuple[ConfigFile, ...]:
     """The project's, the user's and the system's file, in this order. Raises ConfigError for a
     place that cannot be looked at."""
     user = _user_file(env)
@@ -260,9 +257,7 @@ def _blank(text: str) -> bool:
     return all(not line.strip() or line.lstrip().startswith("#") for line in text.splitlines())
 
 
-def _take(
-    document: Document, file: ConfigFile, env: Mapping[str, str], given: dict[str, Given]
-) -> Iterator[Mistake]:
+def _take(document: Document, file: ConfigFile, env: Mapping[str, str], given: dict[str, Given]) -> Iterator[Mistake]:
     """Puts what is right into `given`, and tells what is wrong."""
     if not isinstance(document.data, dict):
         yield Mistake(document.line(()), "the file must be a mapping of names to values")

@@ -93,9 +93,7 @@ class ProfileEntry(Strict):
 
     profile: Name
     step: Annotated[float, BeforeValidator(_step_s)]
-    variables: dict[str, Annotated[Variable, BeforeValidator(_variable)]] = Field(
-        default_factory=dict
-    )
+    variables: dict[str, Annotated[Variable, BeforeValidator(_variable)]] = Field(default_factory=dict)
     queries: list[QueryEntry] = Field(min_length=1)
 
 
@@ -134,9 +132,7 @@ def _given_step_s(text: str) -> float:
 def _profile(entry: ProfileEntry, tokens: Mapping[str, str]) -> Profile:
     """`$elapsed` stays: it is another one for each span."""
     filling = {**tokens, ELAPSED: f"${ELAPSED}"}
-    queries = (
-        Query(q.name, promql.filled(q.query, filling), q.instant, q.worse) for q in entry.queries
-    )
+    queries = (Query(q.name, promql.filled(q.query, filling), q.instant, q.worse) for q in entry.queries)
     return Profile(entry.profile, entry.step, tuple(queries))
 
 
@@ -177,9 +173,7 @@ def _across(document: Document) -> Iterator[Mistake]:
         name = entry.get("name")
         if isinstance(name, str) and seen.setdefault(name, index) != index:
             where = document.where(("queries", seen[name], "name"))
-            yield document.mistake(
-                ("queries", index, "name"), f"`{name}` is there already, {where}"
-            )
+            yield document.mistake(("queries", index, "name"), f"`{name}` is there already, {where}")
         used |= _used(entry.get("query"))
         for text in _unfilled(entry.get("query"), (*declared, ELAPSED)):
             yield document.mistake(("queries", index, "query"), text)

@@ -29,9 +29,7 @@ def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tupl
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])
 
 
-def select_control_plane_nodes(
-    placement: PlacementEntry, inventory: Inventory | None
-) -> tuple[str, ...]:
+def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
     """The control-plane hosts that the placement asks for by role or by name. Their Jobs tolerate
     the control-plane taints. `role: worker` asks for none, even if a worker has both roles."""
     if inventory is None or placement.role == Role.WORKER:

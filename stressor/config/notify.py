@@ -239,10 +239,7 @@ def _unfit(entry: SilenceEntry) -> Iterator[tuple[Place, str]]:
 
 def _notify(entry: NotifyEntry) -> Notify:
     return Notify(
-        tuple(
-            Webhook(one.format, _web(f"webhook {one.name}", one.url, one.ca_file))
-            for one in entry.webhooks
-        ),
+        tuple(Webhook(one.format, _web(f"webhook {one.name}", one.url, one.ca_file)) for one in entry.webhooks),
         None if entry.silence is None else _silence(entry.silence),
         None if entry.annotations is None else _grafana(entry.annotations),
     )

@@ -118,13 +118,8 @@ def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
     return not selected or str(phase_name) in selected
 
 
-def _suite(
-    entry: SuiteEntry, inventory: Inventory | None, selected: Collection[str], path: str
-) -> Suite:
-    phases = tuple(
-        _phase(phase, inventory if _is_selected(phase.name, selected) else None)
-        for phase in entry.phases
-    )
+def _suite(entry: SuiteEntry, inventory: Inventory | None, selected: Collection[str], path: str) -> Suite:
+    phases = tuple(_phase(phase, inventory if _is_selected(phase.name, selected) else None) for phase in entry.phases)
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     return Suite(entry.suite, entry.baseline, phases, path, guard, entry.recover)
 
@@ -233,13 +228,9 @@ class _Check:
         for index, name in enumerate(needs if isinstance(needs, list) else ()):
             if isinstance(name, str) and name not in earlier:
                 hint = did_you_mean(name, earlier)
-                yield self._at(
-                    (*place, index), f"no phase before this one is called `{name}`{hint}"
-                )
+                yield self._at((*place, index), f"no phase before this one is called `{name}`{hint}")
 
-    def _name(
-        self, place: Place, phase: dict[str, object], seen: dict[str, str]
-    ) -> Iterator[Mistake]:
+    def _name(self, place: Place, phase: dict[str, object], seen: dict[str, str]) -> Iterator[Mistake]:
         """`seen` has the names so far, and where they stand."""
         name = phase.get("name")
         if not isinstance(name, str):
@@ -259,9 +250,7 @@ class _Check:
             return
         yield from self._params(place, phase, self.workloads[kind])
 
-    def _params(
-        self, place: Place, phase: dict[str, object], workload: Workload
-    ) -> Iterator[Mistake]:
+    def _params(self, place: Place, phase: dict[str, object], workload: Workload) -> Iterator[Mistake]:
         """Each step's merged parameters, judged by their workload; a mistake that a step did not
         bring is told once, where the phase says it."""
         params, steps = phase.get("params", {}), phase.get("steps", [{}])
@@ -308,9 +297,7 @@ class _Check:
                 hint = did_you_mean(name, hosts)
                 yield self._at((*place, index), f"unknown node `{name}`{hint}")
             elif hosts is not None and not _may_carry_load(hosts[name]):
-                yield self._at(
-                    (*place, index), f"no load is placed on `{name}`: not in this cluster"
-                )
+                yield self._at((*place, index), f"no load is placed on `{name}`: not in this cluster")
 
     def _role(self, place: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
         if role not in PLACEMENT_ROLES:
@@ -321,9 +308,7 @@ class _Check:
             available = len(list_hosts(role, self.inventory))
             needed = count if isinstance(count, int) else 1
             if available < needed:
-                message = (
-                    f"the phase needs {needed} of role `{role}`, the inventory has {available}"
-                )
+                message = f"the phase needs {needed} of role `{role}`, the inventory has {available}"
                 group = "control_plane" if role == Role.CONTROL_PLANE else "workers"
                 remedies = [f"add hosts to the inventory's `{group}` group"]
                 if others := self._list_other_phases(name):

@@ -23,7 +23,4 @@ def recover_s(value: object) -> float | None:
 
 def not_allowed(cluster: str) -> str:
     """What is wrong with `auto` on a cluster whose inventory does not allow it."""
-    return (
-        f"`recover`: nobody allowed that for {cluster}: its inventory needs "
-        "`stressor_recover_unattended: true`"
-    )
+    return f"`recover`: nobody allowed that for {cluster}: its inventory needs `stressor_recover_unattended: true`"

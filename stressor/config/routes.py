@@ -96,9 +96,7 @@ def pools(value: object) -> CephPools:
         except ValueError as error:
             raise Several([f"{key}: {message}" for message in told(error)]) from error
     if "data" not in names:
-        raise ValueError(
-            "needs `data`, the pools that take writes: {data: [vms], parents: [images]}"
-        )
+        raise ValueError("needs `data`, the pools that take writes: {data: [vms], parents: [images]}")
     data = names.pop("data")
     return CephPools(data, tuple(pool for group in names.values() for pool in group))
 

@@ -127,9 +127,7 @@ _TYPES = {
 }
 
 
-def complaint(
-    error: ErrorDetails, parts: Mapping[tuple[str, ...], type[BaseModel]] = _PARTS
-) -> tuple[Place, str]:
+def complaint(error: ErrorDetails, parts: Mapping[tuple[str, ...], type[BaseModel]] = _PARTS) -> tuple[Place, str]:
     """Where a pydantic error stands and what it means, in the words of the file. `parts` are the
     models of the file by their place, without the numbers of items."""
     place = _without_unions(error["loc"])

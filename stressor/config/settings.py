@@ -29,8 +29,7 @@ from stressor.lifeline import state_dir
 from stressor.log import Level
 
 NO_INVENTORY = (
-    "no inventory: name one with --inventory FILE or $STRESSOR_INVENTORY, "
-    "or write `inventory: FILE` into stressor.yaml"
+    "no inventory: name one with --inventory FILE or $STRESSOR_INVENTORY, or write `inventory: FILE` into stressor.yaml"
 )
 _NO_FLAGS: Mapping[str, object] = MappingProxyType({})
 _LOUD = ("election_timeout", "image", "inventory")
@@ -162,9 +161,7 @@ def _cwd() -> Path | None:
         return None
 
 
-def _read_all(
-    files: tuple[ConfigFile, ...], env: Mapping[str, str], mistakes: list[str]
-) -> list[dict[str, Given]]:
+def _read_all(files: tuple[ConfigFile, ...], env: Mapping[str, str], mistakes: list[str]) -> list[dict[str, Given]]:
     layers: list[dict[str, Given]] = []
     for file in files:
         try:
@@ -184,9 +181,7 @@ def _environment(env: Mapping[str, str], mistakes: list[str]) -> dict[str, Given
     return _from(named, {key: env.get(key.variable) for key in KEYS}, mistakes)
 
 
-def _from(
-    origins: Mapping[Key, Origin], values: Mapping[Key, object], mistakes: list[str]
-) -> dict[str, Given]:
+def _from(origins: Mapping[Key, Origin], values: Mapping[Key, object], mistakes: list[str]) -> dict[str, Given]:
     given: dict[str, Given] = {}
     for key, value in values.items():
         if value in (None, ""):

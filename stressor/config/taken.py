@@ -74,9 +74,7 @@ class _Suite:
     origins: dict[Place, Origin] = field(default_factory=dict)
     mistakes: list[Mistake] = field(default_factory=list)
 
-    def put(
-        self, phase: object, lines: Mapping[Place, int], origins: Mapping[Place, Origin]
-    ) -> None:
+    def put(self, phase: object, lines: Mapping[Place, int], origins: Mapping[Place, Origin]) -> None:
         """One more phase; places are within it."""
         place = (_ITEMS, len(self.phases))
         self.phases.append(phase)
@@ -90,9 +88,7 @@ class _Suite:
             return
         self.mistakes += [Mistake(one.line, one.message, other.path) for one in other.mistakes]
         own = {key: value for key, value in item.items() if key not in (FROM, ONLY)}
-        own_lines = {
-            at: n for at, n in _below(self.document, place).items() if at[:1] and at[0] in own
-        }
+        own_lines = {at: n for at, n in _below(self.document, place).items() if at[:1] and at[0] in own}
         origin = Origin(other.path, f"{self.document.path}:{self.document.line((*place, FROM))}")
         for there, phase in self._chosen(place, item.get(ONLY), other):
             theirs = {at: n for at, n in _below(other, there).items() if not at or at[0] not in own}
@@ -109,9 +105,7 @@ class _Suite:
             return None
         return read_yaml(path)
 
-    def _chosen(
-        self, place: Place, wanted: object, other: Document
-    ) -> Iterator[tuple[Place, dict[str, object]]]:
+    def _chosen(self, place: Place, wanted: object, other: Document) -> Iterator[tuple[Place, dict[str, object]]]:
         """The phases of the other file that are wanted, all where nobody says which."""
         there = dict(self._phases(other))
         names = {str(phase.get("name")): at for at, phase in there.items()}

@@ -35,9 +35,7 @@ def turns(
     return Turns(blocks, seed, SHARED[kind](params, nodes))
 
 
-def limits(
-    blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False
-) -> Iterator[str]:
+def limits(blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False) -> Iterator[str]:
     """Why so many turns are too many, or too few to compare anything."""
     if move_leader and nodes != 1:
         yield f"`move_leader` leaves the load on one node, and there are {nodes}"

@@ -113,9 +113,7 @@ def cluster_name(value: object) -> str:
     """A name that can be a file's and a label's."""
     value = text(value)
     if not _CLUSTER.fullmatch(value):
-        raise ValueError(
-            f"`{value}` must be lower-case letters, digits, dashes and dots, at most 63"
-        )
+        raise ValueError(f"`{value}` must be lower-case letters, digits, dashes and dots, at most 63")
     return value
 
 

@@ -44,9 +44,7 @@ def suspects(found: Mapping[str, Judgement], newest: int) -> dict[str, Change]:
         name: change
         for name, one in found.items()
         for change in one.changes
-        if change.regression
-        and change.standing is Standing.SUSPECT
-        and change.first_after == newest
+        if change.regression and change.standing is Standing.SUSPECT and change.first_after == newest
     }
 
 

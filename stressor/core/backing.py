@@ -18,9 +18,7 @@ OF_OTHERS = ("/rbd", "/nbd", "/loop", "/drbd", "/ublk", "/session", "/rport-", "
 (iSCSI, Fibre Channel), of storage that is none of its own disks."""
 FABRICS = ("tcp", "rdma", "fc", "loop")
 """Transports of NVMe that are no bus of the host (transport in /sys/class/nvme)."""
-POOL_LIST_HINT = (
-    "in stressor_ceph_pools, move pools that take no writes of load or etcd to `parents` or `other`"
-)
+POOL_LIST_HINT = "in stressor_ceph_pools, move pools that take no writes of load or etcd to `parents` or `other`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,10 +97,7 @@ def compare(
 def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict:
     """SHARED if the writes share storage whichever disks are used, or every declared pool does.
     DISJOINT if nothing is missing and no pool of one side can share with a pool of the other."""
-    by_pools = {
-        pair: osds.compare_pools(*pair, ceph)
-        for pair in product(sorted(load.pools), sorted(etcd.pools))
-    }
+    by_pools = {pair: osds.compare_pools(*pair, ceph) for pair in product(sorted(load.pools), sorted(etcd.pools))}
     writes = [_compare_disks(*pair, by_pools) for pair in product(load.disks, etcd.disks)]
     shared = [verdict for verdict in writes if verdict.isolation is Isolation.SHARED]
     if shared and len(shared) == len(writes):
@@ -111,9 +106,7 @@ def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict
         why = f"every listed pool shares with the other host: {_join_reasons(shared, 'and')}"
         return Verdict(Isolation.SHARED, f"{why}; {POOL_LIST_HINT}")
     gaps = [
-        Verdict(
-            Isolation.UNKNOWN, f"{side}: {backing.gap or 'none is known'}", backing.query_failed
-        )
+        Verdict(Isolation.UNKNOWN, f"{side}: {backing.gap or 'none is known'}", backing.query_failed)
         for side, backing in (("the load's disks", load), ("etcd's disks", etcd))
         if backing.gap or not backing.disks
     ]
@@ -126,9 +119,7 @@ def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict
         return Verdict(Isolation.UNKNOWN, why)
     for verdict in (*gaps, *writes, *by_pools.values()):
         if verdict.isolation is Isolation.SHARED:
-            return Verdict(
-                Isolation.UNKNOWN, f"parent images, metadata or other disks: {verdict.why}"
-            )
+            return Verdict(Isolation.UNKNOWN, f"parent images, metadata or other disks: {verdict.why}")
         if verdict.isolation is Isolation.UNKNOWN:
             return Verdict(Isolation.UNKNOWN, verdict.why)
     return writes[0]
@@ -142,9 +133,7 @@ def _has_pool_list(backing: Backing) -> bool:
     return len(backing.disks) > 1 and all(disk.is_declared for disk in backing.disks)
 
 
-def _is_every_pool_shared(
-    load: Backing, etcd: Backing, by_pools: Mapping[tuple[str, str], Verdict]
-) -> bool:
+def _is_every_pool_shared(load: Backing, etcd: Backing, by_pools: Mapping[tuple[str, str], Verdict]) -> bool:
     """A list in the inventory does not say which pool takes the writes, and its pools are usually
     in use together: `[vms, images]`. It is shared if neither side has a pool to itself."""
     if any(len(side.disks) > 1 and not _has_pool_list(side) for side in (load, etcd)):
@@ -189,9 +178,7 @@ def _refine_finding(
         # A mount that could not be read may be on the host's own disks, where `verdict` holds.
         refused = verdict.isolation is Isolation.SHARED or verdict.query_failed
         return replace(finding, why=doubts[0], query_failed=refused and any(unreadable))
-    return replace(
-        finding, isolation=verdict.isolation, why=verdict.why, query_failed=verdict.query_failed
-    )
+    return replace(finding, isolation=verdict.isolation, why=verdict.why, query_failed=verdict.query_failed)
 
 
 def _is_unreadable(place: Place, mount: Mount | None) -> bool:

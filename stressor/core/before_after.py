@@ -219,10 +219,7 @@ def _flaws(rows: Mapping[str, Difference | str]) -> Iterator[str]:
     if unknown := [name for name in needed if not isinstance(rows.get(name), Difference)]:
         yield f"not measured: {', '.join(unknown)}"
     containers, measuring, memory = (rows.get(name) for name in needed)
-    if (
-        isinstance(containers, Difference)
-        and abs(containers.value) > SAME_RATIO * containers.before
-    ):
+    if isinstance(containers, Difference) and abs(containers.value) > SAME_RATIO * containers.before:
         yield "the number of containers changed, too"
     if isinstance(measuring, Difference) and measuring.value <= SAME_RATIO * measuring.before:
         yield "no more pressure is measured after than before: stressor psi status"

@@ -133,9 +133,7 @@ def _rank_as_survivor(member: MemberFacts) -> tuple[bool, int]:
     return not member.status[-1].is_learner, member.status[-1].raft_index
 
 
-def _find_disagreements(
-    facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]
-) -> Iterator[Cause]:
+def _find_disagreements(facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]) -> Iterator[Cause]:
     """Report members that contradict each other about who votes."""
     messages = []
     for first, second in find_list_mismatches(facts)[:1]:
@@ -226,9 +224,7 @@ def _find_start_failure(member: MemberFacts, state: MemberState) -> Cause | None
     return None
 
 
-def _find_crash_loop(
-    member: MemberFacts, state: MemberState, facts: Sequence[MemberFacts]
-) -> Cause | None:
+def _find_crash_loop(member: MemberFacts, state: MemberState, facts: Sequence[MemberFacts]) -> Cause | None:
     """Report a member that its unit keeps restarting in vain.
 
     Without a quorum k3s also exits in a loop, and stops doing so when its peers are back.
@@ -253,9 +249,7 @@ def _has_free_space(member: MemberFacts) -> bool:
     return storage.free_bytes >= MIN_FREE_BYTES and storage.free_inodes != 0
 
 
-def _find_expired_certificates(
-    member: MemberFacts, state: MemberState, now_unix_s: float
-) -> Iterator[Cause]:
+def _find_expired_certificates(member: MemberFacts, state: MemberState, now_unix_s: float) -> Iterator[Cause]:
     is_in_use = state is MemberState.CERTIFICATE_EXPIRED
     kind = CauseKind.CERTIFICATE_EXPIRED if is_in_use else CauseKind.CERTIFICATE_FILE_EXPIRED
     step = f"rotate the certificates of {member.host}; no restart helps" if is_in_use else ""

@@ -24,6 +24,5 @@ def orders(items: Sequence[_T], count: int, seed: int) -> tuple[tuple[_T, ...], 
     keys = numbers(seed, count * len(items))
     blocks = (keys[begin : begin + len(items)] for begin in range(0, len(keys), len(items)))
     return tuple(
-        tuple(item for _, item in sorted(zip(block, items, strict=True), key=itemgetter(0)))
-        for block in blocks
+        tuple(item for _, item in sorted(zip(block, items, strict=True), key=itemgetter(0))) for block in blocks
     )

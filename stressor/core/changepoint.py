@@ -158,9 +158,7 @@ def judge(nights: Sequence[Night], rules: Rules, settled: Settled = Settled()) -
     if starts_s != sorted(starts_s):
         raise ValueError("the nights are not in order of time")
     measured = {
-        at: night.value
-        for at, night in enumerate(nights)
-        if night.value is not None and abs(night.value) <= MOST
+        at: night.value for at, night in enumerate(nights) if night.value is not None and abs(night.value) <= MOST
     }
     places, values = list(measured), list(measured.values())
     if len(values) < LEAST_NIGHTS:
@@ -256,9 +254,7 @@ class _Metric:
         return [
             at
             for at, one in enumerate(found)
-            if is_open(one)
-            and (one.after > one.before) != up
-            and not self._is_worse(levels[at], now, max_p)
+            if is_open(one) and (one.after > one.before) != up and not self._is_worse(levels[at], now, max_p)
         ]
 
     def _change(self, before: Level, after: Level, nights: Sequence[int]) -> Change:

@@ -49,9 +49,7 @@ def revive(scene: Scene, stuck: Sequence[Member], orphans: Sequence[Member]) -> 
     `orphans`, which nobody looks after."""
     hand = Hand(scene.options, Rung.REVIVE)
     revived = tuple(
-        hand.go_on(one.own, etcd)
-        if Sign.STOPPED in one.finding.signs
-        else hand.drain(one.own, etcd)
+        hand.go_on(one.own, etcd) if Sign.STOPPED in one.finding.signs else hand.drain(one.own, etcd)
         for one in stuck
         if (etcd := one.etcd) is not None
     )
@@ -92,9 +90,7 @@ def restart_all(scene: Scene, members: Sequence[Member]) -> Plan:
     so one after the other would wait for ever at the first."""
     hand = Hand(scene.options, Rung.RESTART_ALL)
     owns = [one.own for one in members]
-    ends = tuple(
-        _ending(hand, one, one.target, together=True) for one in members if one.target is not None
-    )
+    ends = tuple(_ending(hand, one, one.target, together=True) for one in members if one.target is not None)
     servers = {one.host: server for one in members if (server := _api_server(one)) is not None}
     apis = tuple(hand.end_api(own, servers[own.host]) for own in owns if own.host in servers)
     limit_s = START_S + _wait_s(scene, members, left_alive=len(apis) < len(owns))

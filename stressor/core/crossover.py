@@ -254,9 +254,7 @@ def _signed_sum(pair: Pair) -> float:
 
 def _balanced(block: _Own, figure: Callable[[Pair], float]) -> float:
     """The mean of the means of both orders, however many hosts each has."""
-    orders = (
-        [figure(one) for one in block if one.treated_first is order] for order in (True, False)
-    )
+    orders = ([figure(one) for one in block if one.treated_first is order] for order in (True, False))
     return _mean([_mean(order) for order in orders])
 
 

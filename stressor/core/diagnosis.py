@@ -79,12 +79,9 @@ def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
 
 def _finding(look: Look, *, split: bool) -> MemberFinding:
     if split and look.own.status:
-        named = (
-            f"cluster {format_member_id(look.own.status[-1].cluster_id)}: the members do not agree"
-        )
+        named = f"cluster {format_member_id(look.own.status[-1].cluster_id)}: the members do not agree"
         entries = ", ".join(
-            f"{format_member_id(entry.member_id)} ({entry.name or 'not started'})"
-            for entry in look.own.members or ()
+            f"{format_member_id(entry.member_id)} ({entry.name or 'not started'})" for entry in look.own.members or ()
         )
         found = Found(MemberState.SPLIT, (named, f"its member list: {entries or 'unknown'}"))
     else:

@@ -101,9 +101,7 @@ def drift(then: Footing, now: Footing) -> tuple[Difference, ...]:
     ) + cluster_drift(then.cluster, now.cluster)
 
 
-def cluster_drift(
-    then: ClusterFooting | None, now: ClusterFooting | None
-) -> tuple[Difference, ...]:
+def cluster_drift(then: ClusterFooting | None, now: ClusterFooting | None) -> tuple[Difference, ...]:
     """`drift` of the part that only the API knows."""
     if then is None:
         return ()
@@ -139,9 +137,7 @@ def _records(place: str, then: object, now: object) -> Iterator[Difference]:
             yield from _different(f"{place} {field.key}", *_both(field.attribute, then, now))
 
 
-def _mappings(
-    place: str, then: Mapping[str, object], now: Mapping[str, object]
-) -> Iterator[Difference]:
+def _mappings(place: str, then: Mapping[str, object], now: Mapping[str, object]) -> Iterator[Difference]:
     for key in dict.fromkeys((*then, *now)):
         if key in then and key in now:
             yield from _different(f"{place} {key}", then[key], now[key])
@@ -154,9 +150,7 @@ def _many(then: Sequence[object], now: Sequence[object]) -> bool:
     return any(is_dataclass(item) or isinstance(item, Mapping) for item in (*then, *now))
 
 
-def _sequences(
-    place: str, then: tuple[object, ...], now: tuple[object, ...]
-) -> Iterator[Difference]:
+def _sequences(place: str, then: tuple[object, ...], now: tuple[object, ...]) -> Iterator[Difference]:
     """Items with names are matched by name, wherever they stand; others by their position."""
     # A host with one route has an address, not a first address.
     alone = place.endswith(" routes") and len(then) == len(now) == 1
@@ -177,9 +171,7 @@ def _order(place: str, then: list[str], now: list[str]) -> Iterator[Difference]:
 
 
 def _keyed(place: str, items: tuple[object, ...], alone: bool) -> dict[str, object]:
-    names = [
-        wire.to_shallow_dict(item).get("name") if is_dataclass(item) else None for item in items
-    ]
+    names = [wire.to_shallow_dict(item).get("name") if is_dataclass(item) else None for item in items]
     if None in names or len(set(names)) < len(names):
         return {place if alone else f"{place} {index}": item for index, item in enumerate(items)}
     return {f"{_NAMED.get(place, f'{place} ')}{n}": i for n, i in zip(names, items, strict=True)}

@@ -38,9 +38,7 @@ class Fabric:
     evidence: tuple[str, ...]
 
 
-def judge(
-    one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None
-) -> Fabric:
+def judge(one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None) -> Fabric:
     """Whether traffic between these nodes went through the fabric. `line_rate_bps`: of the slower
     NIC of the machines below, where somebody knows it."""
     same = tuple(_same(one, other, underlay, line_rate_bps))
@@ -53,17 +51,13 @@ def judge(
     return Fabric(False, (f"unknown: whether {who} are on one hypervisor",))
 
 
-def _same(
-    one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None
-) -> Iterator[str]:
+def _same(one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None) -> Iterator[str]:
     """Any of these is enough, whatever names say: nodes are moved while they run."""
     if one.boot_id is not None and one.boot_id == other.boot_id:
         yield "both nodes have one kernel"
     if underlay is not None and line_rate_bps and underlay.median_bps > line_rate_bps:
         fast, line = underlay.median_bps / 1e9, line_rate_bps / 1e9
-        yield (
-            f"{format_number(fast, 3)} Gbit/s do not go through a line of {format_number(line, 3)}"
-        )
+        yield (f"{format_number(fast, 3)} Gbit/s do not go through a line of {format_number(line, 3)}")
     if one.hypervisor is not None and one.hypervisor == other.hypervisor:
         yield f"both are on {one.hypervisor}, by the inventory"
     if one.host_id is not None and one.host_id == other.host_id:
@@ -88,9 +82,5 @@ def _apart(one: Machine, other: Machine) -> Iterator[str]:
 def _seats(one: Machine, other: Machine) -> Iterator[tuple[str, str, str]]:
     """What Nova says of both in words that can be compared: where, and each one's name. Once is
     enough: the shortest tells people most, a hash least."""
-    common = [
-        (where, mine, other.seats[where])
-        for where, mine in one.seats.items()
-        if where in other.seats
-    ]
+    common = [(where, mine, other.seats[where]) for where, mine in one.seats.items() if where in other.seats]
     yield from sorted(common, key=lambda each: len(each[1]))[:1]

@@ -64,9 +64,7 @@ def _map_hosts_to_ids(facts: Sequence[MemberFacts]) -> dict[str, str]:
     ids = {host: entry.member_id for host, entry in match_members(facts).items()}
     ids |= {member.host: member.status[-1].member_id for member in facts if member.status}
     hosts = [member.host for member in facts if member.host not in ids]
-    entries = [
-        entry for entry in symptoms.listed(facts) or () if entry.member_id not in ids.values()
-    ]
+    entries = [entry for entry in symptoms.listed(facts) or () if entry.member_id not in ids.values()]
     if len(hosts) == 1 and len(entries) == 1:
         ids[hosts[0]] = entries[0].member_id
     return ids

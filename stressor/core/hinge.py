@@ -37,9 +37,7 @@ class Hinge:
     f: float
 
 
-def find(
-    loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int
-) -> Hinge | None:
+def find(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int) -> Hinge | None:
     """The hinge of the loads' medians, or None where a level line does as well. `loads` ascend.
 
     The interval is a bootstrap percentile interval (Efron & Tibshirani, An Introduction to the

@@ -81,9 +81,7 @@ def window(
     `process` and `event` are the nouns of that reason ("etcd was restarted", "no fsync finished").
     """
     problem = (
-        restarted(before.process_start_s, after.process_start_s, process)
-        or _incomplete(before)
-        or _incomplete(after)
+        restarted(before.process_start_s, after.process_start_s, process) or _incomplete(before) or _incomplete(after)
     )
     if problem is not None:
         return problem
@@ -128,9 +126,7 @@ def together(windows: Iterable[Window]) -> Window | None:
 def summary(window: Window) -> Summary:
     """The figures that a window of this size carries."""
     p99 = quantile(window, 0.99) if window.count >= P99_MIN_COUNT else None
-    return Summary(
-        window.count, quantile(window, 0.5), quantile(window, 0.95), p99, largest(window)
-    )
+    return Summary(window.count, quantile(window, 0.5), quantile(window, 0.95), p99, largest(window))
 
 
 def quantile(window: Window, share: float) -> Latency:

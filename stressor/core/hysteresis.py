@@ -77,11 +77,7 @@ def _silence(after: Sequence[tuple[float, float | None]], end_s: float, period_s
     """Where nobody asked for longer than a signal may be silent; empty: nowhere."""
     times = [0.0, *(at_s for at_s, _ in after), end_s]
     longest_s = max(later - sooner for sooner, later in pairwise(times))
-    return (
-        f"no sample for {format_number(longest_s, 3)} s"
-        if longest_s > STALE_PERIODS * period_s
-        else ""
-    )
+    return f"no sample for {format_number(longest_s, 3)} s" if longest_s > STALE_PERIODS * period_s else ""
 
 
 def _calm_end(medians: Sequence[tuple[float, float]], limit_s: float) -> list[float]:

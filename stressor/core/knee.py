@@ -157,16 +157,11 @@ def _doubt(levels: Sequence[_Level], slo_ratio: float, named: Named) -> str:
         return "the ramp has one load only"
     lowest, highest = min(levels[0].medians_s), max(levels[0].medians_s)
     if highest > slo_ratio * lowest:
-        return (
-            f"the baseline itself went from {format_duration(lowest)} to {format_duration(highest)}"
-        )
+        return f"the baseline itself went from {format_duration(lowest)} to {format_duration(highest)}"
     top = levels[0]
     for level in levels:
         if top.ratio > slo_ratio * level.ratio:
-            fell = (
-                f"from {format_number(top.ratio, 2)} to"
-                f" {format_number(level.ratio, 2)} times the baseline's"
-            )
+            fell = f"from {format_number(top.ratio, 2)} to {format_number(level.ratio, 2)} times the baseline's"
             return f"latency fell {fell} while load grew: {named(top.load)}, {named(level.load)}"
         top = max(top, level, key=lambda each: each.ratio)
     return ""

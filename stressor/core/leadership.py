@@ -85,9 +85,7 @@ class Lead:
         if self.pending:
             return f"etcd may be led by {self.wanted} by now{before}"
         if self.now is None:
-            return (
-                f"nobody knows who leads etcd{f'; {self.first} did before' if self.first else ''}"
-            )
+            return f"nobody knows who leads etcd{f'; {self.first} did before' if self.first else ''}"
         return f"etcd is led by {self.now} by now{before}"
 
 

@@ -37,9 +37,7 @@ def levelled(phase: Phase, known: Iterable[Borne]) -> Phase:
     own = sources(phase, known)
     levels = [_level(phase, kind, [one for one in own if one.kind == kind]) for kind in _PARAMS]
     pairs = zip(levels, phase.levels or levels, strict=True)
-    return with_levels(
-        phase, tuple(old if old.params and not new.params else new for new, old in pairs)
-    )
+    return with_levels(phase, tuple(old if old.params and not new.params else new for new, old in pairs))
 
 
 def sources(phase: Phase, known: Iterable[Borne]) -> tuple[Borne, ...]:

@@ -502,8 +502,7 @@ class Diagnosis:
         return tuple(
             cause
             for cause in self.cause_details
-            if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM
-            or (cause.is_fault and host in cause.hosts)
+            if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM or (cause.is_fault and host in cause.hosts)
         )
 
     def can_restart_help(self, host: str) -> bool:

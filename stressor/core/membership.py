@@ -37,8 +37,7 @@ def is_split(facts: Sequence[MemberFacts]) -> bool:
     serving under another leader, with other voters.
     """
     has_two_quorums = any(
-        len({_get_leader_id(member) for member in pair} - {None}) == 2
-        for pair in find_list_mismatches(facts)
+        len({_get_leader_id(member) for member in pair} - {None}) == 2 for pair in find_list_mismatches(facts)
     )
     return has_two_quorums or len(symptoms.clusters(facts)) > 1 or symptoms.disjoint(facts)
 
@@ -90,9 +89,7 @@ def _parse_hostname(url: str) -> str | None:
         return None
 
 
-def check_pause(
-    facts: Sequence[MemberFacts], host: str, down_paths: Sequence[HostPair] = ()
-) -> PauseCheck:
+def check_pause(facts: Sequence[MemberFacts], host: str, down_paths: Sequence[HostPair] = ()) -> PauseCheck:
     """Decide whether the quorum survives while the member on `host` is stopped or busy.
 
     The other voters must be a majority, must each have served a linearizable read, and must reach
@@ -126,9 +123,7 @@ def _count_voters(facts: Sequence[MemberFacts], matches: Mapping[str, ListedMemb
     """Count every voter that an up-to-date member lists: membership may be changing right now."""
     lists = [symptoms.listed(facts) or ()]
     lists += [
-        member.members or ()
-        for member in facts
-        if member.host in matches and symptoms.linearizable_answers(member)
+        member.members or () for member in facts if member.host in matches and symptoms.linearizable_answers(member)
     ]
     return len({entry.member_id for entries in lists for entry in entries if not entry.is_learner})
 

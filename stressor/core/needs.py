@@ -43,9 +43,7 @@ def held_back(phase: Phase | Later, came_to: Mapping[str, Verdict]) -> str:
     return unmet((*phase.needs, *failed), came_to)
 
 
-def parted(
-    phases: Sequence[Phase], soaks: Collection[str]
-) -> tuple[tuple[Phase, ...], tuple[Later, ...]]:
+def parted(phases: Sequence[Phase], soaks: Collection[str]) -> tuple[tuple[Phase, ...], tuple[Later, ...]]:
     """The phases of one run, and those after its end: from the first on that stands on a phase of
     this run, or is of one of the kinds `soaks` and needs one."""
     for at, phase in enumerate(phases):
@@ -56,9 +54,7 @@ def parted(
     return tuple(phases), ()
 
 
-def pass_over(
-    plan: Plan, verdicts: tuple[Verdict, ...]
-) -> tuple[tuple[Verdict, ...], tuple[SkipPhase, ...]]:
+def pass_over(plan: Plan, verdicts: tuple[Verdict, ...]) -> tuple[tuple[Verdict, ...], tuple[SkipPhase, ...]]:
     """`verdicts`, one for each step so far, and after them UNKNOWN for each step that is passed
     over before the next one that may run; and the phases so skipped."""
     skipped: list[SkipPhase] = []
@@ -72,9 +68,7 @@ def pass_over(
     return verdicts, tuple(skipped)
 
 
-def give_up(
-    plan: Plan, verdicts: tuple[Verdict, ...], why: str
-) -> tuple[tuple[Verdict, ...], SkipPhase]:
+def give_up(plan: Plan, verdicts: tuple[Verdict, ...], why: str) -> tuple[tuple[Verdict, ...], SkipPhase]:
     """`verdicts` with UNKNOWN for each step that is left of the phase whose turn it is, and why."""
     first = plan.steps[len(verdicts)]
     steps = sum(one.phase == first.phase for one in plan.steps[len(verdicts) :])

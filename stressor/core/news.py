@@ -18,9 +18,7 @@ class News:
     expired: Ack | None = None
 
 
-def news(
-    history: History, found: Mapping[str, Judgement], expired: Sequence[Known]
-) -> tuple[News, ...]:
+def news(history: History, found: Mapping[str, Judgement], expired: Sequence[Known]) -> tuple[News, ...]:
     """Confirmed ones first, resolved ones last. `found` and `expired` are those of `Tonight`, so
     that nothing is in it that somebody has accepted."""
     told = {(one.metric, one.change.first_after): one for one in _back(history, expired)}

@@ -29,14 +29,10 @@ _RESTARTABLE = frozenset(
         MemberState.WEDGED_UNPROVEN,
     }
 )
-_WAITING_FOR_PEERS = frozenset(
-    {MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED}
-)
+_WAITING_FOR_PEERS = frozenset({MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED})
 _PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN}
 """The step of a member in one of these states comes after that of any other."""
-_KEEPS_DEFAULT_STEP = frozenset(
-    {MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW}
-)
+_KEEPS_DEFAULT_STEP = frozenset({MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW})
 _NEXT: Mapping[MemberState, str] = MappingProxyType(
     {
         MemberState.HEALTHY: "",
@@ -106,8 +102,7 @@ def get_default_step(state: MemberState, host: str) -> str:
 def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagnosis:
     """Return the diagnosis with the next step of each member and of the cluster."""
     findings = tuple(
-        replace(finding, next_command=_choose_member_step(finding, diagnosis, facts))
-        for finding in diagnosis.members
+        replace(finding, next_command=_choose_member_step(finding, diagnosis, facts)) for finding in diagnosis.members
     )
     # What a recovery can repair comes before manual work, unless the quorum needs that work.
     needs_manual_work = _is_quorum_blocked(diagnosis)
@@ -138,9 +133,7 @@ def _is_quorum_blocked(diagnosis: Diagnosis) -> bool:
     return diagnosis.cluster is ClusterState.NO_QUORUM and 2 * len(blocked) >= voter_count
 
 
-def _choose_member_step(
-    finding: MemberFinding, diagnosis: Diagnosis, facts: Sequence[MemberFacts]
-) -> str:
+def _choose_member_step(finding: MemberFinding, diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> str:
     if finding.state in _KEEPS_DEFAULT_STEP:
         return finding.next_command
     causes = diagnosis.get_restart_blockers(finding.host)

@@ -42,9 +42,7 @@ def judged(history: History) -> dict[str, Judgement]:
     return {name: judge(nights(history, one), one.rules) for name, one in history.metrics.items()}
 
 
-def flag_infinite_values(
-    history: History, results: Mapping[str, Judgement]
-) -> dict[str, Judgement]:
+def flag_infinite_values(history: History, results: Mapping[str, Judgement]) -> dict[str, Judgement]:
     """Mark a metric as unknown if its newest value, or more than one recent value, is infinite.
     A quantile above a histogram's last bucket is infinite, so this may hide a regression."""
     flagged = dict(results)

@@ -28,9 +28,7 @@ UPSTREAM: Mapping[str, str] = MappingProxyType(
 """evictionHard where a kubelet has a configuration file that says nothing of it
 (eviction.DefaultEvictionHard on Linux). Setting one of them drops all others."""
 _RANCHER = MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"})
-SHIPPED: Mapping[Distro, Mapping[str, str]] = MappingProxyType(
-    {Distro.RKE2: _RANCHER, Distro.K3S: _RANCHER}
-)
+SHIPPED: Mapping[Distro, Mapping[str, str]] = MappingProxyType({Distro.RKE2: _RANCHER, Distro.K3S: _RANCHER})
 """What a distribution sets by itself instead."""
 IGNORED = frozenset({"0%", "100%"})
 """Thresholds that the kubelet takes for none."""
@@ -160,9 +158,7 @@ def _reserved(config: NodeConfig, kubelet: Kubelet) -> Finding:
     if kept:
         return Finding(Severity.GOOD, "reserved", f"memory is kept back: {', '.join(kept)}")
     wanted = {"memory": RESERVE}
-    fix = kubelet_fix(
-        config.origin, "systemReserved", wanted, {**kubelet.system_reserved, **wanted}
-    )
+    fix = kubelet_fix(config.origin, "systemReserved", wanted, {**kubelet.system_reserved, **wanted})
     reason = "no memory is kept back: pods may take what kubelet and system need"
     return Finding(Severity.MINOR, "reserved", reason, fix)
 

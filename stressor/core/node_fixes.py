@@ -27,9 +27,7 @@ class Origin:
     flags: frozenset[str] = frozenset()
 
 
-def kubelet_fix(
-    origin: Origin, setting: str, missing: Mapping[str, str], whole: Mapping[str, str]
-) -> str:
+def kubelet_fix(origin: Origin, setting: str, missing: Mapping[str, str], whole: Mapping[str, str]) -> str:
     """What to write to add `missing` to a setting that shall be `whole` afterwards."""
     name, sign = _FLAGS[setting]
     # Blanks behind the commas: the kubelet takes them, and a terminal can fold the line.

@@ -208,9 +208,7 @@ def _reach(take: Take, ceph: Ceph) -> frozenset[int]:
     wanted = (None, take.device_class)
     classes = {number: ceph.tree.get(number, Node("")).device_class for number in seen}
     return frozenset(
-        number
-        for number, found in classes.items()
-        if number >= 0 and (take.device_class is None or found in wanted)
+        number for number, found in classes.items() if number >= 0 and (take.device_class is None or found in wanted)
     )
 
 

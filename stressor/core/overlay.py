@@ -136,9 +136,7 @@ class Attribution:
     evidence: tuple[str, ...]
 
 
-def attribute(
-    underlay: Throughput | None, overlay: Throughput | None, ends: Sequence[End]
-) -> Attribution:
+def attribute(underlay: Throughput | None, overlay: Throughput | None, ends: Sequence[End]) -> Attribution:
     """Why pods reach less than their nodes do. Traffic is that of the overlay's runs."""
     if underlay is None or overlay is None or underlay.least_bps <= 0.0:
         return Attribution(Cause.UNKNOWN, ("underlay and overlay were not both measured",))
@@ -164,11 +162,7 @@ def _limits(end: End, overlay: Throughput) -> Iterator[str]:
     for one in end.traffic.held if end.traffic else ():
         near = one.rate_bps is None or overlay.most_bps >= AT_LIMIT * one.rate_bps
         if one.kind in SHAPERS and one.overlimits > 0 and near:
-            rate = (
-                ""
-                if one.rate_bps is None
-                else f" at {format_number(one.rate_bps / _GBIT, 3)} Gbit/s"
-            )
+            rate = "" if one.rate_bps is None else f" at {format_number(one.rate_bps / _GBIT, 3)} Gbit/s"
             did = f"held packets {one.overlimits} times and dropped {one.drops}"
             yield f"{end.host}: {one.kind} on {one.device}{rate} {did}"
 

@@ -61,9 +61,7 @@ def _is_disconnected(member: MemberFacts, peer_id: str) -> bool:
         return False
     # etcd has no gauge for a peer that it has never reached, so a missing one counts as well,
     # provided that this version exports the gauge at all.
-    has_gauges = all(
-        any(link.is_active is not None for link in scrape.peers) for scrape in member.counters
-    )
+    has_gauges = all(any(link.is_active is not None for link in scrape.peers) for scrape in member.counters)
     has_new_failures = (links[-1].send_failures or 0) > (links[0].send_failures or 0)
     return has_gauges or has_new_failures
 

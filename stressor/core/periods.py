@@ -26,9 +26,7 @@ def dealt(hosts: Sequence[str], blocks: int, seed: int) -> tuple[Period, ...]:
     tosses = ([one < 0.5 for one in numbers(again, blocks)] for again in count(seed + 1))
     coins = next(toss for toss in tosses if len(set(toss)) == min(blocks, 2))
     return tuple(
-        Period(block, number, groups[(coin + number) % 2])
-        for block, coin in enumerate(coins, 1)
-        for number in (1, 2)
+        Period(block, number, groups[(coin + number) % 2]) for block, coin in enumerate(coins, 1) for number in (1, 2)
     )
 
 

@@ -87,9 +87,7 @@ class Judgement:
     notes: tuple[str, ...]
 
 
-def compare(
-    load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None]
-) -> tuple[Finding, ...]:
+def compare(load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None]) -> tuple[Finding, ...]:
     """Each load host's mount against each etcd's. A mount that could not be read is unknown, and so
     is a storage class, whatever mount was read for it."""
     return tuple(
@@ -101,9 +99,7 @@ def compare(
     )
 
 
-def judge(
-    findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: str | None
-) -> Judgement:
+def judge(findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: str | None) -> Judgement:
     """What the findings mean here. `unknown_reason` is the operator's written reason why storage
     that cannot be compared is not shared; it never lifts a proven sharing or a failed query."""
     refusals, notes = list(bystander_flaws(inventory)), []
@@ -147,9 +143,7 @@ def etcd_places(inventory: Inventory) -> tuple[Place, ...]:
     return tuple(
         Place(host.name, host.etcd_data_dir)
         for host in inventory.hosts
-        if (host.roles & roles and not host.no_etcd_reason)
-        or host.etcd_data_dir
-        or host.etcd_metrics_url
+        if (host.roles & roles and not host.no_etcd_reason) or host.etcd_data_dir or host.etcd_metrics_url
     )
 
 
@@ -174,9 +168,7 @@ def _classed(load_host: str, storage_class: str, etcd_host: str) -> Finding:
     return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
 
 
-def _compare_mounts(
-    load_place: Place, load: Mount | None, etcd_place: Place, etcd: Mount | None
-) -> Finding:
+def _compare_mounts(load_place: Place, load: Mount | None, etcd_place: Place, etcd: Mount | None) -> Finding:
     load_host, etcd_host = load_place.host, etcd_place.host
     if load is not None and etcd_place.path is None:
         why = f"etcd_data_dir of {etcd_host} is not set, or does not exist there"

@@ -77,9 +77,7 @@ class Cost:
     @property
     def unexplained_series(self) -> int:
         """How many more series it would take to fill what was observed."""
-        return max(
-            math.ceil(self.observed_bytes / FULL_BYTES) - self.series - (self.churned or 0), 0
-        )
+        return max(math.ceil(self.observed_bytes / FULL_BYTES) - self.series - (self.churned or 0), 0)
 
     def estimates(self) -> tuple[Estimate, ...]:
         """Steady, peak and observed bound."""

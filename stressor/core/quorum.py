@@ -45,17 +45,11 @@ def etcd_hosts(hosts: Iterable[Host]) -> tuple[Host, ...]:
     plane = [host for host in hosts if host.roles & {Role.CONTROL_PLANE, Role.ETCD}]
     if any(Role.ETCD in host.roles for host in plane):
         return tuple(host for host in plane if Role.ETCD in host.roles or host.etcd_metrics_url)
-    named = [
-        host
-        for host in plane
-        if host.etcd_metrics_url or (host.etcd_data_dir and not host.no_etcd_reason)
-    ]
+    named = [host for host in plane if host.etcd_metrics_url or (host.etcd_data_dir and not host.no_etcd_reason)]
     return tuple(named or plane)
 
 
-def sight(
-    members: Sequence[str], newest: Newest, periods_s: Mapping[str, float], at_s: float
-) -> Sight:
+def sight(members: Sequence[str], newest: Newest, periods_s: Mapping[str, float], at_s: float) -> Sight:
     """What `newest` says at `at_s` of the quorum of `members`. A majority has to know a leader and
     to write; where too few are left for that by their own word, it is lost."""
 
@@ -67,9 +61,7 @@ def sight(
     leaders = {member: fresh(LEADER, member) for member in members}
     lost = [name for name, one in leaders.items() if one is not None and not one.value]
     silent = [name for name, one in leaders.items() if one is None]
-    idle = [
-        name for name in members if name not in (*lost, *silent) and fresh(WRITES, name) is None
-    ]
+    idle = [name for name in members if name not in (*lost, *silent) and fresh(WRITES, name) is None]
     needed = len(members) // 2 + 1
     told = ((lost, "without a leader"), (silent, "silent"), (idle, "not seen to write"))
     why = "; ".join(f"{', '.join(names)} {what}" for names, what in told if names)

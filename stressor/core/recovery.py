@@ -49,9 +49,7 @@ def plan(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -
     return refusals.refuse_exhausted(scene)
 
 
-def outlook(
-    facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options
-) -> tuple[Decision, ...]:
+def outlook(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> tuple[Decision, ...]:
     """The decision, and those that would follow if none of them changed anything."""
     found: list[Decision] = []
     while len(found) < _OUTLOOK:
@@ -96,9 +94,7 @@ def _refuse_unstarted_voter(scene: Scene) -> Decision | None:
     """Only the added member, or a reset, brings the quorum back. Wait if that one is starting."""
     for cause in scene.diagnosis.cause_details:
         if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM and not scene.holds:
-            states = [
-                member.finding.state for member in scene.present() if member.host in cause.hosts
-            ]
+            states = [member.finding.state for member in scene.present() if member.host in cause.hosts]
             if MemberState.STARTING in states and not scene.tried(Rung.WAIT):
                 return climbs.wait(scene)
             return refusals.refuse_unstarted_voter(scene, cause)
@@ -286,9 +282,7 @@ GATES: tuple[Gate, ...] = (
 
 def _named(scene: Scene, states: set[MemberState], told: str) -> Refusal:
     lines = tuple(
-        f"{one.host}: {'; '.join(one.finding.evidence[:2])}"
-        for one in scene.members
-        if one.finding.state in states
+        f"{one.host}: {'; '.join(one.finding.evidence[:2])}" for one in scene.members if one.finding.state in states
     )
     nexts = [one.finding.next_command for one in scene.members if one.finding.state in states]
     return Refusal((told, *lines), nexts[0] if nexts else refusals.choose_next_step(scene))

@@ -14,9 +14,7 @@ from stressor.core.scene import Scene
 
 _RECOVER = re.compile(r"stressor recover.*")
 _DIAGNOSE = "stressor diagnose"
-_NEEDS_NEW_MEMBER = frozenset(
-    {CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA}
-)
+_NEEDS_NEW_MEMBER = frozenset({CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA})
 
 
 def choose_next_step(scene: Scene) -> str:
@@ -35,9 +33,7 @@ def choose_next_step(scene: Scene) -> str:
     if silence.silent(scene) and (not step or step.startswith(_DIAGNOSE)):
         # Only a recovery that has made the long observation itself may kill a silent member.
         return _DIAGNOSE if scene.options.prove else silence.PROVE
-    unhealthy = [
-        member for member in scene.present() if member.finding.state is not MemberState.HEALTHY
-    ]
+    unhealthy = [member for member in scene.present() if member.finding.state is not MemberState.HEALTHY]
     if step or not unhealthy:
         return step or _DIAGNOSE
     member = min(unhealthy, key=lambda member: member.finding.state is MemberState.NO_LEADER)
@@ -132,9 +128,7 @@ def refuse_unstarted_voter(scene: Scene, cause: Cause) -> Refusal:
         "one. It keeps its data and drops all other members",
     )
     start = _describe_first_start(scene, cause)
-    reset = (
-        restore.build_restore_steps(scene, survivor, snapshot_fallback=False) if survivor else ()
-    )
+    reset = restore.build_restore_steps(scene, survivor, snapshot_fallback=False) if survivor else ()
     steps = (
         ByHand(f"option 1, {start.where}", start.command),
         *(ByHand(f"option 2, {step.where}", step.command) for step in reset),

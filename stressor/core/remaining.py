@@ -47,7 +47,4 @@ def _step_s(state: RunState, at_s: float) -> float:
 
 
 def _planned_s(steps: Iterable[Step]) -> float:
-    return sum(
-        step.warm_up_s + step.hold_s + step.cool_down_s + (SETTLE_S if step.leader else 0.0)
-        for step in steps
-    )
+    return sum(step.warm_up_s + step.hold_s + step.cool_down_s + (SETTLE_S if step.leader else 0.0) for step in steps)

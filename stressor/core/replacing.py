@@ -130,9 +130,7 @@ def _case(scene: Scene, one: Member) -> Case | str:
 def _unknown_start(own: MemberFacts) -> str:
     place = place_of(own)
     if place is not None and place.own_runtime:
-        return (
-            f"{own.distro} writes etcd's flags anew at each start; its config.yaml says who joins"
-        )
+        return f"{own.distro} writes etcd's flags anew at each start; its config.yaml says who joins"
     return "not known who starts it, and with which data"
 
 

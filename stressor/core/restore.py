@@ -18,12 +18,8 @@ from stressor.framing import host_port
 _UNUSABLE_STATES = frozenset(
     {MemberState.BAD_RAFT_LOG, MemberState.CORRUPT, MemberState.WEDGED_DISK, MemberState.UNKNOWN}
 )
-_UNUSABLE_CAUSES = frozenset(
-    {CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA, CauseKind.CANNOT_JOIN}
-)
-_REPAIRABLE_CAUSES = frozenset(
-    {CauseKind.DB_LOCKED, CauseKind.DISK_FULL, CauseKind.BAD_CONFIGURATION}
-)
+_UNUSABLE_CAUSES = frozenset({CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA, CauseKind.CANNOT_JOIN})
+_REPAIRABLE_CAUSES = frozenset({CauseKind.DB_LOCKED, CauseKind.DISK_FULL, CauseKind.BAD_CONFIGURATION})
 _MANIFEST, _PARKED_MANIFEST = "/etc/kubernetes/manifests/etcd.yaml", "/root/etcd.yaml"
 _ALL_HOSTS = "every etcd host; keep lost hosts powered off"
 _SNAPSHOT_WARNING = "writes after the snapshot are lost"
@@ -70,9 +66,7 @@ def describe_survivor(survivor: Member | None) -> str:
     return f"{survivor.host} is reachable, but its etcd does not answer: its data is not verified"
 
 
-def build_restore_steps(
-    scene: Scene, survivor: Member | None, *, snapshot_fallback: bool = True
-) -> tuple[ByHand, ...]:
+def build_restore_steps(scene: Scene, survivor: Member | None, *, snapshot_fallback: bool = True) -> tuple[ByHand, ...]:
     """The distribution's procedure; empty if the distribution is not known.
 
     `snapshot_fallback` adds a snapshot restore for the case that the survivor's reset fails.
@@ -104,9 +98,7 @@ def format_join_setting(facts: MemberFacts, address: str) -> str:
     return f"server: https://{host_port(address, port)}"
 
 
-def _build_cluster_reset(
-    facts: MemberFacts, host: str | None, suffix: str, *, with_snapshot: bool
-) -> Iterator[ByHand]:
+def _build_cluster_reset(facts: MemberFacts, host: str | None, suffix: str, *, with_snapshot: bool) -> Iterator[ByHand]:
     program = str(facts.distro)
     unit = facts.unit or ("rke2-server" if facts.distro is Distro.RKE2 else "k3s")
     config, default_root = f"/etc/rancher/{program}/config.yaml", f"/var/lib/rancher/{program}"
@@ -136,8 +128,7 @@ def _build_cluster_reset(
     if with_snapshot:
         when = "only if that reset fails" if host else "restore it"
         yield ByHand(
-            f"{first}: {when}{unit_flags}. SNAPSHOT is the full path of a local file; "
-            f"{_SNAPSHOT_WARNING}",
+            f"{first}: {when}{unit_flags}. SNAPSHOT is the full path of a local file; {_SNAPSHOT_WARNING}",
             shlex.join((*reset, "--cluster-reset-restore-path=SNAPSHOT", "--etcd-s3=false")),
         )
     yield ByHand(f"{first}: wait until it is ready", shlex.join(("systemctl", "start", unit)))

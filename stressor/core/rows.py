@@ -322,9 +322,7 @@ def _no_leader(look: Look) -> Found | None:
     if s.has_leader(look.own) is not False:
         return None
     said = {True: "is away", None: "could not be asked"}
-    lines = [
-        f"{one.host} {said[s.absent(one)]}" for one in look.peers if s.absent(one) is not False
-    ]
+    lines = [f"{one.host} {said[s.absent(one)]}" for one in look.peers if s.absent(one) is not False]
     told = ("it answers, and knows no leader", *lines)
     return Found(MemberState.NO_LEADER, told, excluded=("wedged: it answers at once",))
 

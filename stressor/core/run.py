@@ -104,9 +104,7 @@ def _acknowledged(state: RunState, host: str, at_s: float) -> RunState:
 # --- guards
 
 
-def _guard(
-    state: RunState, event: ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped
-) -> Decision:
+def _guard(state: RunState, event: ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped) -> Decision:
     match event:
         case ev.GuardArmed():
             return _armed(state, event)
@@ -301,14 +299,10 @@ def _supervise(state: RunState, at_s: float) -> Decision:
     return replace(state, looked_s=at_s), (fx.WatchLoad(state.step.nodes),)
 
 
-def _load(
-    state: RunState, event: ev.LoadCreated | ev.StartDropped | ev.LoadSeen | ev.LoadFinished
-) -> Decision:
+def _load(state: RunState, event: ev.LoadCreated | ev.StartDropped | ev.LoadSeen | ev.LoadFinished) -> Decision:
     ours = isinstance(event, ev.LoadSeen) or event.step == state.step.index
     match event:
-        case ev.LoadCreated() if (
-            state.stage is Stage.STARTING and ours and api_load.is_api(state.step)
-        ):
+        case ev.LoadCreated() if state.stage is Stage.STARTING and ours and api_load.is_api(state.step):
             # Nothing will appear on a host: what is asked for is what the decider grants.
             state = replace(state, seen=frozenset(state.step.nodes))
             return proving.begin(state.entering(Stage.LOADING, event.at_s), event.at_s)

@@ -29,10 +29,7 @@ IDLE = frozenset({"inactive", "failed"})
 def has_quorum(facts: Iterable[MemberFacts]) -> bool:
     """Did any member answer a linearizable read? None can without a quorum. /health makes such a
     read, too, and needs no certificate where it has a port of its own."""
-    return any(
-        s.linearizable_answers(own) or (own.health is not None and own.health.ok is True)
-        for own in facts
-    )
+    return any(s.linearizable_answers(own) or (own.health is not None and own.health.ok is True) for own in facts)
 
 
 def quorum(facts: Sequence[MemberFacts]) -> bool | None:
@@ -173,16 +170,13 @@ class Scene:
         return tuple(
             member
             for member in self.present()
-            if (member.target is not None or member.down)
-            and self.diagnosis.can_restart_help(member.host)
+            if (member.target is not None or member.down) and self.diagnosis.can_restart_help(member.host)
         )
 
     def startable(self) -> tuple[Member, ...]:
         """Those of them that R4 can be for: not where the storage gave no answer to it."""
         whole = self.tried(Rung.RESTART_ALL)
-        return tuple(
-            one for one in self.broken() if whole or not self.tried(Rung.RESTART_ALL, one.host)
-        )
+        return tuple(one for one in self.broken() if whole or not self.tried(Rung.RESTART_ALL, one.host))
 
     def attainable(self) -> int:
         """How many members there can be once all that can be started was."""
@@ -196,10 +190,7 @@ class Scene:
         stuck = sum(
             member.target is not None
             or (member.down and member.idle)
-            or (
-                member.finding.state not in SERVING | WAITING
-                and not self.diagnosis.can_restart_help(member.host)
-            )
+            or (member.finding.state not in SERVING | WAITING and not self.diagnosis.can_restart_help(member.host))
             for member in self.present_voters()
         )
         return stuck + self.given_up

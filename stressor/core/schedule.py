@@ -82,9 +82,7 @@ def _rested(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
     """Each phase begins as the first one does, with the baseline's time without load before it:
     what it measures is compared with that."""
     rested = (
-        replace(step, cool_down_s=max(step.cool_down_s, baseline_s))
-        if step.phase != following.phase
-        else step
+        replace(step, cool_down_s=max(step.cool_down_s, baseline_s)) if step.phase != following.phase else step
         for step, following in pairwise(steps)
     )
     return (*rested, *steps[-1:])
@@ -108,9 +106,7 @@ def sources(
 ) -> Mapping[str, tuple[str, ...]]:
     """For each signal the guarded hosts that must report it."""
     hosts = [host for host in inventory.hosts if host.name in guarded]
-    return {
-        spec.name: tuple(h.name for h in hosts if _reports(h, spec.subject)) for spec in signals
-    }
+    return {spec.name: tuple(h.name for h in hosts if _reports(h, spec.subject)) for spec in signals}
 
 
 def worst_case_end_s(baseline_s: float, steps: Iterable[Step]) -> float:

@@ -128,8 +128,7 @@ def written(setup: Setup) -> dict[str, object]:
     names = sorted({node for one in setup for node in one.nodes})
     number = {name: at for at, name in enumerate(names)}
     groups = [
-        {"topic": one.topic, "on": [number[n] for n in one.nodes], "settings": dict(one.settings)}
-        for one in setup
+        {"topic": one.topic, "on": [number[n] for n in one.nodes], "settings": dict(one.settings)} for one in setup
     ]
     return {"nodes": names, "groups": groups}
 

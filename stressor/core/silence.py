@@ -30,9 +30,7 @@ def lines(scene: Scene) -> tuple[str, ...]:
         return ()
     if not scene.options.prove:
         words = ("stressor", "recover", *scene.options.aim, "--prove")
-        return (
-            f"{names}: not proven to be wedged; a longer look may do that: {shlex.join(words)}",
-        )
+        return (f"{names}: not proven to be wedged; a longer look may do that: {shlex.join(words)}",)
     if scene.holds:
         return (f"{names}: a longer look has not proven a wedge either",)
     why = "without a quorum no peer goes on, so silence proves nothing, however long"
@@ -44,9 +42,7 @@ def by_hand(scene: Scene) -> tuple[ByHand, ...]:
     if not scene.options.prove:
         return ()
     members = silent(scene)
-    looks = tuple(
-        ByHand(f"{one.host}: why is it silent?", format_log_command(one)) for one in members
-    )
+    looks = tuple(ByHand(f"{one.host}: why is it silent?", format_log_command(one)) for one in members)
     return (*looks, *(hand for one in members for hand in _restart(one)))
 
 

@@ -162,9 +162,7 @@ class RunState:
         if has_survivors(proof):
             scans = (*scans, ScanTime.from_proof(proof, at_s))
         proofs = {**self.proofs, proof.host: proof}
-        return replace(
-            self, proofs=proofs, survivor_scans={**self.survivor_scans, proof.host: scans}
-        )
+        return replace(self, proofs=proofs, survivor_scans={**self.survivor_scans, proof.host: scans})
 
     def unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
         """Those of `hosts` without proof that their load is dead (I5)."""

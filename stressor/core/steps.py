@@ -69,9 +69,7 @@ class Hand:
         words = (unit_of(own) or "", "0" if at_once else f"{STOP_S:.0f}")
         return self._step(own, Action.STOP, words, "done stopped", STOP_S)
 
-    def end(
-        self, own: MemberFacts, target: Target, signs: Sequence[Sign], *, with_shim: bool
-    ) -> Step:
+    def end(self, own: MemberFacts, target: Target, signs: Sequence[Sign], *, with_shim: bool) -> Step:
         """End a proven etcd that is as stuck as the first of `signs` says, and its own shim where
         nobody is left who would collect that."""
         deaf = Sign.STOPPED in signs or Sign.PIPE_WRITE in signs
@@ -134,9 +132,7 @@ class Hand:
         words = _api_server(own)
         return None if words is None else self._step(own, Action.READY, words, "done ready", 5.0)
 
-    def _step(
-        self, own: MemberFacts, action: Action, words: Sequence[str], expects: str, took_s: float
-    ) -> Step:
+    def _step(self, own: MemberFacts, action: Action, words: Sequence[str], expects: str, took_s: float) -> Step:
         options = self._options
         argv = ("sh", options.script, action.value, options.recovery, *words)
         return Step(own.host, self._rung, action, argv, expects, took_s + _MARGIN_S)

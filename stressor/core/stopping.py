@@ -41,9 +41,7 @@ CLEANING_LIMIT_S = 40.0
 """The clean-up child has its own, shorter budget; this only bounds a child that cannot be ended."""
 
 
-def stop(
-    state: RunState, at_s: float, reason: StopReason, detail: str, breach: Breach | None = None
-) -> Decision:
+def stop(state: RunState, at_s: float, reason: StopReason, detail: str, breach: Breach | None = None) -> Decision:
     """Stop the run for `reason`. Before any start effect: refuse. Afterwards: kill and prove.
 
     Where load may still arrive, the API side is asked at once to hold it back; the proof waits
@@ -243,9 +241,7 @@ def _needs_cold(state: RunState, host: str, at_s: float) -> bool:
 def _verdict(state: RunState) -> tuple[int, str]:
     missing = state.unproven(state.plan.guarded)
     if missing:
-        why = (
-            "load showed up after all steps had ended" if state.stop is None else state.stop.detail
-        )
+        why = "load showed up after all steps had ended" if state.stop is None else state.stop.detail
         cause = unseen.describe_unseen_load(dict(state.unseen_load)) if state.unseen_load else ""
         why = why if cause in why else f"{why}; {cause}"
         return int(ExitCode.NOT_PROVEN_DEAD), f"NOT PROVEN DEAD on {', '.join(missing)}: {why}"

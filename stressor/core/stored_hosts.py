@@ -49,16 +49,12 @@ def list_logins(host: Host) -> tuple[SshLogin, ...]:
     return tuple(SshLogin(route, host.become, host.transport) for route in host.routes)
 
 
-def list_logins_to_verify(
-    stored: Sequence[Host], wanted: Sequence[Host], runs: RunHosts
-) -> tuple[SshLogin, ...]:
+def list_logins_to_verify(stored: Sequence[Host], wanted: Sequence[Host], runs: RunHosts) -> tuple[SshLogin, ...]:
     """The logins whose results `merge_hosts` needs. Empty when the inventory has not changed."""
     return tuple(dict.fromkeys(_find_logins_to_verify(stored, wanted, runs)))
 
 
-def _find_logins_to_verify(
-    stored: Sequence[Host], wanted: Sequence[Host], runs: RunHosts
-) -> Iterator[SshLogin]:
+def _find_logins_to_verify(stored: Sequence[Host], wanted: Sequence[Host], runs: RunHosts) -> Iterator[SshLogin]:
     by_name = {host.name: host for host in stored}
     is_removing = bool(by_name.keys() - {host.name for host in wanted} - runs.active - runs.expired)
     for host in wanted:
@@ -120,9 +116,7 @@ def _is_reachable(host: Host, working: Collection[SshLogin]) -> bool:
     return any(login in working for login in list_logins(host))
 
 
-def _merge_host(
-    old: Host, new: Host, runs: RunHosts, working: Collection[SshLogin]
-) -> tuple[Host, KeepReason | None]:
+def _merge_host(old: Host, new: Host, runs: RunHosts, working: Collection[SshLogin]) -> tuple[Host, KeepReason | None]:
     old_logins, new_logins = list_logins(old), list_logins(new)
     if old_logins == new_logins:
         return new, None

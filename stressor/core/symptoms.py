@@ -330,15 +330,8 @@ def odd_hashes(facts: Sequence[MemberFacts]) -> dict[str, Hash]:
 
 def find_uncompared_hosts(facts: Sequence[MemberFacts]) -> tuple[str, ...]:
     """Return the hosts whose hash could not be compared with that of any other member."""
-    keys = {
-        member.host: {(value.revision, value.compact_revision) for value in member.hashes}
-        for member in facts
-    }
-    return tuple(
-        host
-        for host in keys
-        if not any(keys[host] & keys[other] for other in keys if other != host)
-    )
+    keys = {member.host: {(value.revision, value.compact_revision) for value in member.hashes} for member in facts}
+    return tuple(host for host in keys if not any(keys[host] & keys[other] for other in keys if other != host))
 
 
 def count_late_heartbeats(facts: MemberFacts) -> int | None:

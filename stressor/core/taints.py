@@ -22,9 +22,7 @@ CONTROL_PLANE_TOLERATIONS = tuple(
 """For any value and effect, because these differ between distributions and installations."""
 
 
-def list_tolerations(
-    step: Step, host: str, node_taints: Sequence[Taint] | None = None
-) -> tuple[Toleration, ...]:
+def list_tolerations(step: Step, host: str, node_taints: Sequence[Taint] | None = None) -> tuple[Toleration, ...]:
     """The tolerations of the step's Job on the inventory host `host`.
 
     Where the node's taints are known, it gets only the control-plane tolerations that it needs:
@@ -45,8 +43,7 @@ def find_blocking_taints(
     return tuple(
         taint
         for taint in dict.fromkeys((*taints, CORDON) if cordoned else taints)
-        if taint.effect in BLOCKING_EFFECTS
-        and not any(_tolerates(toleration, taint) for toleration in tolerations)
+        if taint.effect in BLOCKING_EFFECTS and not any(_tolerates(toleration, taint) for toleration in tolerations)
     )
 
 

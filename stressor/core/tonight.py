@@ -63,9 +63,7 @@ class Tonight:
     kept: Mapping[str, Kept] = field(default_factory=dict)
 
 
-def tonight(
-    history: History, acks: Sequence[Ack], earlier: Mapping[str, Kept] = MappingProxyType({})
-) -> Tonight:
+def tonight(history: History, acks: Sequence[Ack], earlier: Mapping[str, Kept] = MappingProxyType({})) -> Tonight:
     """Judge the history twice, with its newest run and without: what both say is no news. Whether
     an acceptance has expired goes by the start of the newest run. `earlier` is what an earlier
     night has kept: it saves time, and changes nothing."""
@@ -93,9 +91,7 @@ def tonight(
     )
 
 
-def find_unmatched_acks(
-    history: History, acks: Sequence[Ack], kept: Mapping[str, Kept]
-) -> tuple[UnmatchedAck, ...]:
+def find_unmatched_acks(history: History, acks: Sequence[Ack], kept: Mapping[str, Kept]) -> tuple[UnmatchedAck, ...]:
     """Return the acknowledgements that match no open regression. `kept` is `Tonight.kept`."""
     runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
     unmatched = []

@@ -57,9 +57,7 @@ class Chore(StrEnum):
     DEFRAG = "defrag"
 
 
-def plan(
-    chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options
-) -> Decision:
+def plan(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Decision:
     """What comes next; `options.tried` are the members that have had their turn. Everything is
     refused unless every member is healthy and no run may have load on the cluster."""
     scene = look(facts, diagnosis, options)
@@ -80,9 +78,7 @@ def plan(
             return NotNeeded("every member is defragmented")
 
 
-def outlook(
-    chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options
-) -> tuple[Decision, ...]:
+def outlook(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> tuple[Decision, ...]:
     """All plans in their order, if nothing happens meanwhile; or the refusal."""
     found = [plan(chore, facts, diagnosis, options)]
     while isinstance(last := found[-1], Plan):
@@ -97,11 +93,7 @@ def giver(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> MemberFacts | R
     scene = look(facts, diagnosis, Options("", ""))
     if diagnosis.cluster in (ClusterState.SPLIT, ClusterState.CORRUPT):
         return Refusal((f"{diagnosis.cluster}: whose data is right is for people to say",))
-    able = [
-        one
-        for one in scene.members
-        if one.finding.state in _GIVES and one.own.client_files and one.own.gateway
-    ]
+    able = [one for one in scene.members if one.finding.state in _GIVES and one.own.client_files and one.own.gateway]
     if not able:
         lines = (f"{one.host}: {_why_not(one)}" for one in scene.members)
         return Refusal(tuple(lines), "stressor diagnose")
@@ -139,9 +131,7 @@ def _vendors(scene: Scene) -> Refusal | None:
 def _ill(scene: Scene) -> Refusal | None:
     ill = [one for one in scene.members if one.finding.state is not MemberState.HEALTHY]
     lines = [f"{one.host}: {'; '.join((one.finding.state, *_first(one)))}" for one in ill]
-    lines += [
-        f"{one.host}: its unit is {one.own.unit_state}" for one in scene.members if one.orphaned
-    ]
+    lines += [f"{one.host}: its unit is {one.own.unit_state}" for one in scene.members if one.orphaned]
     if not lines and scene.diagnosis.cluster is ClusterState.HEALTHY:
         return None
     lines += scene.diagnosis.causes

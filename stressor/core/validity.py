@@ -19,9 +19,7 @@ def leaders(phase: PhaseEvidence, window: Window) -> frozenset[str]:
     """The hosts whose etcd said in that time that it leads: a bystander's, too, which has a leader
     of its own."""
     return frozenset(
-        one.source
-        for one in phase.of("etcd_is_leader")
-        if any(value == 1.0 for _, value in one.within(window))
+        one.source for one in phase.of("etcd_is_leader") if any(value == 1.0 for _, value in one.within(window))
     )
 
 

@@ -133,9 +133,7 @@ def client_limit(load: str, timed: Timed) -> str:
         return ""
     if timed.writes_s and any(timed.echoes_s) and shortfalls(_at_best(load, timed)):
         return ""
-    way = (
-        f"took up to {format_duration(max(timed.echoes_s))}" if timed.echoes_s else "was not timed"
-    )
+    way = f"took up to {format_duration(max(timed.echoes_s))}" if timed.echoes_s else "was not timed"
     return f"this machine or the SSH hop may have been the limit: {'; '.join(lines)}; the hop {way}"
 
 

@@ -96,18 +96,14 @@ class ColdKiller:
     dialling: Dialling = field(default_factory=Dialling)
     stagger_s: float = STAGGER_S
 
-    def kill(
-        self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()
-    ) -> HostProof:
+    def kill(self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()) -> HostProof:
         """Kill the load of `run` ("all": of any run) on `host`, and prove it. Late-comers are
         killed for `left_s` more; None: until the deadline that the host knows. Bounded by
         KILL_DEADLINE_S for each way from its turn at a handshake on, and ways begin `stagger_s`
         after each other at the latest; never raises. `unseen` is from `build_unseen_args`."""
         return self._try(host, run, (*kill_argv(run, reason, left_s), *unseen), 1).proof
 
-    def try_kill(
-        self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1
-    ) -> Killed:
+    def try_kill(self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1) -> Killed:
         """As `kill`, with what the next try needs to know. `attempt` counts from 1 and turns the
         detours."""
         return self._try(host, run, kill_argv(run, reason, left_s), attempt)

@@ -43,8 +43,7 @@ def list_hosts_with_changed_keys(state: Path, lifeline: Lifeline) -> tuple[Host,
     return tuple(
         host
         for host in lifeline.hosts
-        if host.transport is not Transport.LOCAL
-        and any(_has_changed_keys(route, script) for route in host.routes)
+        if host.transport is not Transport.LOCAL and any(_has_changed_keys(route, script) for route in host.routes)
     )
 
 
@@ -119,10 +118,7 @@ def _names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
     """How the script calls the hosts; by number, too, where names look alike on its screen: nobody
     may take one host's proof for another's."""
     names = [shown(host.name) for host in hosts]
-    return tuple(
-        f"{name}#{number}" if names.count(name) > 1 else name
-        for number, name in enumerate(names, 1)
-    )
+    return tuple(f"{name}#{number}" if names.count(name) > 1 else name for number, name in enumerate(names, 1))
 
 
 def _host(number: int, host: Host, name: str) -> Iterator[str]:

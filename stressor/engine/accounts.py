@@ -51,9 +51,7 @@ class Accounts:
 
         return read
 
-    def of_api(
-        self, host: str, scrape: Callable[[float], ApiScrape | str]
-    ) -> Callable[[float], ApiScrape | str]:
+    def of_api(self, host: str, scrape: Callable[[float], ApiScrape | str]) -> Callable[[float], ApiScrape | str]:
         """The same for an API server. A page is as old as the question for it."""
         last: tuple[float, ApiScrape] | None = None
 

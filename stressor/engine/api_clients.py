@@ -107,9 +107,7 @@ class Tally:
     busy_s: float = 0.0
     outcomes: Counter[Outcome] = field(default_factory=Counter)
     answers: Counter[str] = field(default_factory=Counter)
-    took_s: defaultdict[ApiVerb, Counter[float]] = field(
-        default_factory=lambda: defaultdict(Counter)
-    )
+    took_s: defaultdict[ApiVerb, Counter[float]] = field(default_factory=lambda: defaultdict(Counter))
     left: int = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
 

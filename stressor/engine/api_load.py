@@ -81,9 +81,7 @@ class ApiLoads:
     _on: dict[tuple[int, str], Grants] = field(default_factory=dict, init=False)
     _queues: dict[str, _Queues] = field(default_factory=dict, init=False)
 
-    def start(
-        self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float
-    ) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
         """Have clients ready for the server of `node`; why not, in words. They ask nothing yet.
         A LoadFinished comes when all that was granted is done. Nothing is asked once `halted` is
         set, nor beyond the step's deadline; what is on its way is cut within LOOK_S of a stop."""
@@ -130,9 +128,7 @@ class ApiLoads:
         mix, now_s = api.mix(step.params), self.clock.now_s
         run, namespace = self.plan.run, self.plan.namespace
         clients = [
-            Client(
-                api.config_map(run, namespace, step, node, n), mix, grants, tally, connect(), now_s
-            )
+            Client(api.config_map(run, namespace, step, node, n), mix, grants, tally, connect(), now_s)
             for n in range(api.clients(step.params))
         ]
         _all(clients, grants.halted)

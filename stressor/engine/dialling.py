@@ -111,8 +111,7 @@ class Handshakes:
         until_s = self._now_s() + wait_s
         with ExitStack() as stack:
             shown = [
-                stack.enter_context(turns.turn(max(0.0, until_s - self._now_s())))
-                for turns in self._needed(route)
+                stack.enter_context(turns.turn(max(0.0, until_s - self._now_s()))) for turns in self._needed(route)
             ]
             yield
             for alive in shown:

@@ -75,9 +75,7 @@ class Drill:
     def _run_of(self, way: Way) -> str:
         return f"{self.name}{way[0]}"
 
-    def _way(
-        self, hosts: Sequence[Host], way: Way, kill: Callable[[Sequence[Sleeper], Told], None]
-    ) -> Iterator[Trial]:
+    def _way(self, hosts: Sequence[Host], way: Way, kill: Callable[[Sequence[Sleeper], Told], None]) -> Iterator[Trial]:
         """Something to kill on each host, the kill, and the look afterwards."""
         begun = self.crew.each(lambda host: self._sleep(host, self._run_of(way)), hosts)
         for host, sleeper in zip(hosts, begun, strict=True):
@@ -117,9 +115,7 @@ class Drill:
         if futures.wait((working,), HASTE_S).done:
             working.result()
 
-    def _collected(
-        self, trials: "queue.SimpleQueue[Trial]", way: Way, sleepers: Sequence[Sleeper]
-    ) -> Iterator[Trial]:
+    def _collected(self, trials: "queue.SimpleQueue[Trial]", way: Way, sleepers: Sequence[Sleeper]) -> Iterator[Trial]:
         missing = {sleeper.host.name: sleeper for sleeper in sleepers}
         until_s = self.clock.now_s() + WAY_WAIT_S
         while missing:
@@ -152,9 +148,7 @@ class Drill:
             refused = self._arming(events, hosts)
             yield from refused.values()
             armed = [host for host in hosts if host.name not in refused]
-            yield from self._way(
-                armed, Way.GUARD, lambda found, tell: self._order(fleet, events, found, tell)
-            )
+            yield from self._way(armed, Way.GUARD, lambda found, tell: self._order(fleet, events, found, tell))
             wait_s = QUIT_WAIT_S
         except BaseException:
             fleet.order("kill interrupted")
@@ -177,9 +171,7 @@ class Drill:
                 refused[event.host] = _unarmed(event.host, event.reason)
         return refused | {name: _unarmed(name, "it did not arm in time") for name in waiting}
 
-    def _order(
-        self, fleet: Fleet, events: EventQueue, sleepers: Sequence[Sleeper], tell: Told
-    ) -> None:
+    def _order(self, fleet: Fleet, events: EventQueue, sleepers: Sequence[Sleeper], tell: Told) -> None:
         """The kill order to all at once, after each guard has seen its sleep; a proof as it comes,
         and the last word of a host that was not proven."""
         hosts = tuple(sleeper.host.name for sleeper in sleepers)

@@ -118,9 +118,7 @@ class Backstops:
         yield self._one(host, Backstop.CONSOLE, "k", self._console)
         yield self._one(host, Backstop.LATE, "a", self._late)
 
-    def _one(
-        self, host: Host, what: Backstop, letter: str, work: Callable[[Remote, str], Found]
-    ) -> Rehearsal:
+    def _one(self, host: Host, what: Backstop, letter: str, work: Callable[[Remote, str], Found]) -> Rehearsal:
         run = f"{self.name}{letter}"
         with self.crew.visit(self.connect(host)) as remote:
             try:

@@ -121,9 +121,7 @@ class Crew:
             self._begun.pop((host.name, run), None)
             self._asleep.pop((host.name, run), None)
 
-    def stop(
-        self, kill: Kills, end: Ends, wait_s: float = STOP_WAIT_S
-    ) -> tuple[tuple[str, HostProof | None], ...]:
+    def stop(self, kill: Kills, end: Ends, wait_s: float = STOP_WAIT_S) -> tuple[tuple[str, HostProof | None], ...]:
         """End what was begun and is not known to have ended, on all hosts at once, for `wait_s` at
         most: a sleep by its pid, and what is not known so well, or does not end so, by its marks.
         For each host and run the host's name and its proof; None: it came too late."""

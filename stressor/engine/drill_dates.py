@@ -32,8 +32,7 @@ def _routes(host: Host) -> tuple[tuple[str, str], ...]:
     if host.transport is Transport.LOCAL or len(host.routes) < 2:
         return ()
     return tuple(
-        (f"{Backstop.ROUTE} {label(route)}", route_access(host, number))
-        for number, route in enumerate(host.routes)
+        (f"{Backstop.ROUTE} {label(route)}", route_access(host, number)) for number, route in enumerate(host.routes)
     )
 
 
@@ -55,9 +54,7 @@ def entries(
     return tuple(one for one in made if one.ways or one.rehearsed or one.host in bad)
 
 
-def _entry(
-    host: Host, trials: Iterable[Trial], rehearsals: Iterable[Rehearsal], now_unix_s: float
-) -> DrillEntry:
+def _entry(host: Host, trials: Iterable[Trial], rehearsals: Iterable[Rehearsal], now_unix_s: float) -> DrillEntry:
     proven = {trial.way for trial in trials if trial.host == host.name and trial.proven}
     whole = tuple(sorted(Way)) if proven == set(Way) else ()
     bound = dict(expected(host))

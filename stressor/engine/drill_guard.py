@@ -100,9 +100,7 @@ class DrillGuard:
             return
 
 
-def arm(
-    remote: Remote, run: str, left_s: float, holder: str, clock: Clock, wait_s: float
-) -> DrillGuard:
+def arm(remote: Remote, run: str, left_s: float, holder: str, clock: Clock, wait_s: float) -> DrillGuard:
     """A guard of `run` on the host, armed for `left_s` seconds. Raises NotTried with the reason."""
     channel = remote.open_channel(guard_argv(), deadline_s=ARM_DEADLINE_S)
     if isinstance(channel, Unreachable):

@@ -136,9 +136,7 @@ class JobDrill:
         bad = [(host, why) for host, why in zip(hosts, said, strict=True) if why is not None]
         return tuple(word for host, why in bad for word in unknown([host], why))
 
-    def _loaded(
-        self, hosts: Sequence[Host], guards: Mapping[str, DrillGuard]
-    ) -> tuple[Rehearsal, ...]:
+    def _loaded(self, hosts: Sequence[Host], guards: Mapping[str, DrillGuard]) -> tuple[Rehearsal, ...]:
         try:
             end_by_unix_s = self._create(hosts)
             ended = tuple(self._ended(hosts, end_by_unix_s))
@@ -151,9 +149,7 @@ class JobDrill:
         """Both Jobs for each host; the end of those that end themselves, in Unix seconds."""
         run, bounds = self._run, self.bounds
         tolerations = fetch_node_tolerations(self.kube, bounds.api_s)
-        manifests = namespace_manifests(
-            run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False
-        )
+        manifests = namespace_manifests(run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False)
         self.kube.apply_namespace(manifests, deadline_s=bounds.api_s)
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED: now_unix_s + int(bounds.load_s), ENDING: now_unix_s + int(bounds.entry_s)}

@@ -84,9 +84,7 @@ class EtcdAsks:
         def look() -> None:
             at = self._pages()
             if at is not None:
-                self.sheet.note(
-                    **{name: self.tried(at, f"/{name}", None, self._full_s(), self.pages)}
-                )
+                self.sheet.note(**{name: self.tried(at, f"/{name}", None, self._full_s(), self.pages)})
 
         return look
 
@@ -140,9 +138,7 @@ class EtcdAsks:
     def hash_at(self, revision: int) -> None:
         """The hash of all keys at a revision that all members have."""
         at = self._client()
-        page = (
-            None if at is None else self._post(at, etcd_api.HASH, {"revision": revision}, QUICK_S)
-        )
+        page = None if at is None else self._post(at, etcd_api.HASH, {"revision": revision}, QUICK_S)
         found = etcd_api.hash_of(page.body, revision) if isinstance(page, Page) else None
         self.sheet.add("hashes", *([] if found is None else [found]))
 
@@ -151,9 +147,7 @@ class EtcdAsks:
         found = etcd_api.status(page.body) if isinstance(page, Page) else None
         self.sheet.add("status", *([] if found is None else [found]))
 
-    def tried(
-        self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None
-    ) -> Try | None:
+    def tried(self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None) -> Try | None:
         """None where there is no such page, and where the silence may be the host's and not etcd's:
         that would prove nothing."""
         page = self._post(at, path, body, most_s, remote)
@@ -172,9 +166,7 @@ class EtcdAsks:
             case Unreachable():
                 return None
 
-    def _post(
-        self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None
-    ) -> Fetched:
+    def _post(self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None) -> Fetched:
         data = None if body is None else json.dumps(body).encode()
         deadline_s = max(0.1, min(most_s, self._left_s()))
         return ask(remote or self.clients, at, path, data, deadline_s=deadline_s)
@@ -185,11 +177,7 @@ class EtcdAsks:
         url = urlsplit(self.metrics_url or "")
         if not flags and url.scheme == "http" and (port := parse_port(self.metrics_url)):
             return Endpoint(url.hostname or "", port)
-        return (
-            self._endpoint("listen-metrics-urls")
-            if flags.urls("listen-metrics-urls")
-            else (self._client())
-        )
+        return self._endpoint("listen-metrics-urls") if flags.urls("listen-metrics-urls") else (self._client())
 
     def _client(self) -> Endpoint | None:
         """The JSON gateway. None where it wants a certificate and there is none to show."""

@@ -127,15 +127,10 @@ def sizes(remote: Remote, ctl: Etcdctl, hosts: tuple[Host, ...]) -> tuple[DbSize
     said = _ask(remote, ctl, ASK_S, "endpoint", "status", "--cluster", "--command-timeout=2s")
     names = {route.address: host.name for host in hosts for route in host.routes}
     found = (None if said is None else etcdctl.sizes(said)) or ()
-    return tuple(
-        replace(one.size, member=names.get(one.address, one.address or one.size.member))
-        for one in found
-    )
+    return tuple(replace(one.size, member=names.get(one.address, one.address or one.size.member)) for one in found)
 
 
-def emptied(
-    remote: Remote, ctl: Etcdctl, prefix: str, stopped: Callable[[], bool] = lambda: False
-) -> int | None:
+def emptied(remote: Remote, ctl: Etcdctl, prefix: str, stopped: Callable[[], bool] = lambda: False) -> int | None:
     """Remove all keys below `prefix`, unless the run is `stopped` by then, and say how many are
     left by a read that the quorum answers; None: nobody knows. `check perf` removes them by itself
     unless it is ended early."""

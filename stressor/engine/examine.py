@@ -127,9 +127,7 @@ class Examination:
             remote.close()
         return outcome
 
-    def _said(
-        self, remote: Remote, what: str, argv: Sequence[str], most_s: float = SCRIPT_S
-    ) -> str:
+    def _said(self, remote: Remote, what: str, argv: Sequence[str], most_s: float = SCRIPT_S) -> str:
         """The output of a script, whole or as far as it came; why there is none is noted."""
         left_s = min(most_s, self.sheet.deadline.remaining_s())
         outcome = remote.run(argv, deadline_s=left_s)
@@ -226,9 +224,7 @@ class Examination:
                 self.sheet.add("certificates", *papers.certificates(path, text))
         return self._context(texts, offers, own)
 
-    def _context(
-        self, texts: dict[str, str], offers: Sequence[ClientFiles], own: ClientFiles
-    ) -> ssl.SSLContext | None:
+    def _context(self, texts: dict[str, str], offers: Sequence[ClientFiles], own: ClientFiles) -> ssl.SSLContext | None:
         trusted = "\n".join(texts[path] for path in (own.ca, own.cert) if path in texts)
         usable = [one for one in offers if one.cert in texts and one.key in texts]
         if not usable or not trusted:

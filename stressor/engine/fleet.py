@@ -130,9 +130,7 @@ class Fleet:
             if not in_thread(partial(self._arm, host, words), f"arm-{host.name}"):
                 self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, NO_THREAD))
 
-    def _arm_words(
-        self, host: Host, left_s: float, beat_s: float, limits: tuple[TripLimit, ...]
-    ) -> str:
+    def _arm_words(self, host: Host, left_s: float, beat_s: float, limits: tuple[TripLimit, ...]) -> str:
         words = ("arm", self.run, f"{left_s:.0f}", f"{beat_s:.0f}", self.holder)
         return " ".join((*words, *limit_words(limits, host.etcd_metrics_url)))
 

@@ -87,9 +87,7 @@ def _size(connect: Callable[[Host], Remote], of: Gateway) -> DbSize | None:
         return etcd_kv.size(of.host.name, _asked(remote, of, STATUS, {}, ASK_S))
 
 
-def emptied(
-    remote: Remote, by: Gateway, prefix: str, stopped: Callable[[], bool] = lambda: False
-) -> int | None:
+def emptied(remote: Remote, by: Gateway, prefix: str, stopped: Callable[[], bool] = lambda: False) -> int | None:
     """As `etcdctl.emptied`. What the deletion answers is believed by nobody: a read follows."""
     left = count(remote, by, prefix)
     if not left or stopped():
@@ -104,9 +102,7 @@ def count(remote: Remote, by: Gateway, prefix: str) -> int | None:
     return etcd_kv.key_count(_asked(remote, by, RANGE, question, ASK_S))
 
 
-def _asked(
-    remote: Remote, to: Gateway, path: str, body: Mapping[str, object], most_s: float
-) -> bytes:
+def _asked(remote: Remote, to: Gateway, path: str, body: Mapping[str, object], most_s: float) -> bytes:
     """The answer; empty without one, and for a no."""
     page = ask(remote, to.at, path, json.dumps(body).encode(), deadline_s=most_s)
     return page.body if isinstance(page, Page) and page.status == 200 else b""

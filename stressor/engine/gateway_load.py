@@ -47,9 +47,7 @@ class GatewayLoads:
     note: Callable[[int, str, Mapping[str, object]], None]
     _on: dict[int, Grants] = field(default_factory=dict, init=False)
 
-    def start(
-        self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float
-    ) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
         """Have clients ready for the member on `node`; why not, in words. Otherwise as
         `ApiLoads.start`."""
         if node not in self.gateways:
@@ -90,9 +88,7 @@ class GatewayLoads:
             lines.append(line)
         return None
 
-    def _run(
-        self, step: Step, node: str, remote: Remote, writers: Writers, lines: list[Stream]
-    ) -> None:
+    def _run(self, step: Step, node: str, remote: Remote, writers: Writers, lines: list[Stream]) -> None:
         with closing(remote):
             timed = writers.run(lines[0], lines[1:])
         halted = writers.grants.halted
@@ -125,9 +121,7 @@ class GatewayLoads:
     def _measure(self, step: Step, when: str) -> None:
         """How large etcd's files are, and which processes serve the API, if threads can be had."""
         with contextlib.suppress(RuntimeError):
-            found = [
-                wire.to_dict(one) for one in gateway.sizes(self.gateways.values(), self.connect)
-            ]
+            found = [wire.to_dict(one) for one in gateway.sizes(self.gateways.values(), self.connect)]
             about = {"cluster": self.plan.cluster, "run": self.plan.run}
             self.note(step.index, f"etcd_db_{when}", {**about, "members": found})
             members = tuple(one.host for one in self.gateways.values())

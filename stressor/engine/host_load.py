@@ -39,9 +39,7 @@ from stressor.workloads.job import checked_run
 
 SLACK_S = 5.0
 """Beyond the load's own end: for the login, and for its last words."""
-_PERHAPS_BEGUN = frozenset(
-    {UnreachableReason.LOST, UnreachableReason.SILENT, UnreachableReason.PROTOCOL}
-)
+_PERHAPS_BEGUN = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT, UnreachableReason.PROTOCOL})
 """The host may have the command, and no process for it yet: a proof would find nothing, and the
 next step begin. Such load has ended when it can start no more, and the guards see none."""
 AROUND_S = 90.0
@@ -119,9 +117,7 @@ class HostLoads:
     note: Callable[[int, str, Mapping[str, object]], None]
     state_dir: str = STATE_DIR
 
-    def start(
-        self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float
-    ) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
         """Begin, in a thread that ends with a LoadFinished; why not, in words, where nothing was
         begun. Once `halted` is set nothing more is sent to the host. The load's last start and its
         end count from `ordered_unix_s`, when the decider wanted it."""

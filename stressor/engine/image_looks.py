@@ -84,9 +84,7 @@ class ImageLooks:
         """By node, the messages about the step's pods."""
         events = self.kube.events_in(self.plan.namespace, reason, deadline_s=API_DEADLINE_S)
         jobs = {n: job_name(self.plan.run, step.index, self.hostname(n)) for n in step.nodes}
-        found = {
-            n: [e.message for e in events if e.name.startswith(job)] for n, job in jobs.items()
-        }
+        found = {n: [e.message for e in events if e.name.startswith(job)] for n, job in jobs.items()}
         return {node: texts for node, texts in found.items() if texts}
 
     def _note(self, step: Step, nodes: Mapping[str, Image]) -> None:

@@ -68,9 +68,7 @@ class Leadership:
                 stack.callback(remote.close)
                 members[name] = (ctl, remote)
             now, was, problem = self._moved(effect, members)
-            self.events.put(
-                ev.LeaderMoved(self.clock.now_s(), effect.to, was.leader, now.leader, problem)
-            )
+            self.events.put(ev.LeaderMoved(self.clock.now_s(), effect.to, was.leader, now.leader, problem))
 
     def _moved(self, effect: fx.MoveLeader, members: Members) -> tuple[Seen, Seen, str]:
         """Who leads now, who did before, and why it is not the one that was wanted."""

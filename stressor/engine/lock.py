@@ -44,21 +44,14 @@ def refuse_held_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) 
         raise LockHeld("\n".join(("another run is on; nothing was started", *lines)))
 
 
-def holds(
-    hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]
-) -> dict[str, leftovers.Hold | None]:
+def holds(hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]) -> dict[str, leftovers.Hold | None]:
     """What `run` is to each host, by that host's own word; None: it gave none."""
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
         readings = tuple(pool.map(lambda host: _reading(host, connect), hosts))
-    return {
-        name: None if reading is None else leftovers.hold(reading, run)
-        for name, reading in readings
-    }
+    return {name: None if reading is None else leftovers.hold(reading, run) for name, reading in readings}
 
 
-def _owners(
-    host: Host, connect: Callable[[Host], Remote]
-) -> tuple[str, tuple[leftovers.Owner, ...]]:
+def _owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[leftovers.Owner, ...]]:
     name, reading = _reading(host, connect)
     return name, () if reading is None else leftovers.owners(reading)
 
@@ -89,9 +82,7 @@ class ClusterLock:
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
 
     @classmethod
-    def take(
-        cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]
-    ) -> "ClusterLock":
+    def take(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> "ClusterLock":
         """Take the lock and keep it. Raises LockHeld or KubeError."""
         lease = kube.acquire_lease(
             holder=holder,
@@ -115,8 +106,6 @@ class ClusterLock:
     def _renew(self) -> None:
         while not self._stopping.wait(RENEW_S):
             try:
-                self.lease = self.kube.renew_lease(
-                    self.lease, expires_s=EXPIRES_S, deadline_s=API_DEADLINE_S
-                )
+                self.lease = self.kube.renew_lease(self.lease, expires_s=EXPIRES_S, deadline_s=API_DEADLINE_S)
             except StressorError as error:
                 self.note("lock", f"not renewed: {error}")

@@ -149,9 +149,7 @@ def _setup(text: str) -> tuple[Mapping[str, object], ...]:
     return tuple(
         {"severity": one.severity, "setting": one.setting, "reason": one.reason, "fix": one.fix}
         for one in found
-        if one.severity is Severity.SERIOUS
-        or one.setting == "kubelet"
-        or node_config.MEMORY in one.reason
+        if one.severity is Severity.SERIOUS or one.setting == "kubelet" or node_config.MEMORY in one.reason
     )
 
 

@@ -30,17 +30,13 @@ class Server(Protocol):
         ...
 
 
-def collect(
-    profile: Profile, spans: Iterable[Span], server: Server, timeout_s: float
-) -> tuple[Measured, ...]:
+def collect(profile: Profile, spans: Iterable[Span], server: Server, timeout_s: float) -> tuple[Measured, ...]:
     """Each query over each span, in their order, within `timeout_s` for all."""
     deadline = Deadline.after(timeout_s)
     asked = [(span, query) for span in spans for query in profile.queries]
     trouble = _trouble(server, profile.step_s, min(QUERY_S, timeout_s))
     if trouble:
-        return tuple(
-            Measured(query.name, span.name, "", problems=(trouble,)) for span, query in asked
-        )
+        return tuple(Measured(query.name, span.name, "", problems=(trouble,)) for span, query in asked)
     return tuple(_measure(query, profile.step_s, span, server, deadline) for span, query in asked)
 
 
@@ -59,9 +55,7 @@ def _trouble(server: Server, step_s: float, deadline_s: float) -> str:
     return f"its clock says {moment(there_s)}, and the one here {moment(after_s)}"
 
 
-def _measure(
-    query: Query, step_s: float, span: Span, server: Server, deadline: Deadline
-) -> Measured:
+def _measure(query: Query, step_s: float, span: Span, server: Server, deadline: Deadline) -> Measured:
     text = ""
     try:
         if span.problem:

@@ -123,9 +123,7 @@ class NetworkLooks:
         jobs = [job_name(self.plan.run, step.index, name) for name in names]
         return [
             Asked(host, _address(nodes.get(other)), pods.get(job, ""), *_own(nodes.get(name)))
-            for host, name, other, job in zip(
-                hosts, names, reversed(names), reversed(jobs), strict=True
-            )
+            for host, name, other, job in zip(hosts, names, reversed(names), reversed(jobs), strict=True)
         ]
 
 

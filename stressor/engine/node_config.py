@@ -47,9 +47,7 @@ class NodeCheck:
         return check.judge(reading.host, probe.of(reading.facts), self.live(reading.host))
 
 
-def live_kubelets(
-    kube: Kube, hosts: Inventory, deadline_s: float, note: Note | None = None
-) -> Mapping[str, Kubelet]:
+def live_kubelets(kube: Kube, hosts: Inventory, deadline_s: float, note: Note | None = None) -> Mapping[str, Kubelet]:
     """What the kubelet of each host runs with, by the host's name. Whoever the API says nothing of
     is missing. That right (get nodes/proxy) also runs commands in pods: it is used where it is
     granted, and asked for nowhere. `deadline_s` is for all of them together. `note` is told

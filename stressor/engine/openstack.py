@@ -51,9 +51,7 @@ def servers(hosts: Iterable[Host], deadline: Deadline) -> Mapping[str, Server | 
         return {host.name: told for host, told in zip(named, found, strict=True)}
 
 
-def seats(
-    plan: Plan, hosts: Iterable[Host], say: Callable[[str], None]
-) -> Mapping[str, Mapping[str, str]]:
+def seats(plan: Plan, hosts: Iterable[Host], say: Callable[[str], None]) -> Mapping[str, Mapping[str, str]]:
     """The hypervisors of the plan's network load, as `core.fabric` compares them. `say` gets a line
     for each host of which Nova was asked in vain."""
     loaded = {node for step in plan.steps if step.kind == network.KIND for node in step.nodes}

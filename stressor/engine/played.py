@@ -100,10 +100,7 @@ def told(text: str) -> Told:
     if not isinstance(document, dict) or document.get("schema_version") != SCHEMA:
         raise ValueError("these are no answers of a playbook")
     hosts = document["hosts"]
-    return {
-        host: {name: _outcome(host, one) for name, one in answers.items()}
-        for host, answers in hosts.items()
-    }
+    return {host: {name: _outcome(host, one) for name, one in answers.items()} for host, answers in hosts.items()}
 
 
 def _outcome(host: str, said: Mapping[str, object]) -> Outcome:

@@ -41,19 +41,16 @@ _PULL_THROTTLED = "pull QPS exceeded"
 _NAMESPACE_NOT_READY = re.compile(r"error looking up service account|status unknown for quota")
 
 _FIX_TAINT = (
-    "add the node's taint to `tolerations` in the phase, or use another node "
-    "(kubectl describe node lists taints)"
+    "add the node's taint to `tolerations` in the phase, or use another node (kubectl describe node lists taints)"
 )
 _FIX_CORDON = "uncordon the node (kubectl uncordon), or use another node"
 _FIX_CAPACITY = "free resources on the node, lower the phase's requests, or use another node"
 _FIX_PLACEMENT = "check the node's labels and conditions (kubectl describe node)"
 _FIX_IMAGE = (
-    "check the image name (--image or stressor_load_image) and that the node can pull it; "
-    "test with stressor pull"
+    "check the image name (--image or stressor_load_image) and that the node can pull it; test with stressor pull"
 )
 _FIX_CONTAINER = (
-    "check that the image is the stressor load image and that no webhook changes the pod, "
-    "then read the kubelet's log"
+    "check that the image is the stressor load image and that no webhook changes the pod, then read the kubelet's log"
 )
 _FIX_REJECTION = "check the node's conditions (kubectl describe node) and the kubelet's log"
 _FIX_VOLUME = "check the StorageClass and its provisioner (kubectl describe pvc)"
@@ -150,9 +147,7 @@ def diagnose_job(node: str, job: JobFacts, *, events_forbidden: bool) -> Pending
     return _build_cause(node, "NoPodCreated", message, remedy, blocked=refused and events_forbidden)
 
 
-def _build_cause(
-    node: str, reason: str, message: str, remedy: str, *, blocked: bool = True
-) -> PendingPod:
+def _build_cause(node: str, reason: str, message: str, remedy: str, *, blocked: bool = True) -> PendingPod:
     return PendingPod(node, _shorten(reason), _shorten(message), remedy, blocked)
 
 

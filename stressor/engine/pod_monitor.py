@@ -46,9 +46,7 @@ class JobInspector:
     _looked_up: dict[str, ev.PendingPod] = field(default_factory=dict, init=False)
     _final: dict[str, ev.PendingPod] = field(default_factory=dict, init=False)
 
-    def diagnose(
-        self, nodes: Mapping[str, str], pods: Sequence[PodFacts]
-    ) -> dict[str, ev.PendingPod]:
+    def diagnose(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, ev.PendingPod]:
         """The cause for each Job in `nodes` (Job name to node) that has no started pod. A Job with
         several pods is blocked only if all of them are."""
         by_job: dict[str, list[PodFacts]] = {}
@@ -110,9 +108,7 @@ class JobInspector:
             evicted = [event for event in evictions if event.name.startswith(f"{job.name}-")]
             messages = [event.message for event in refusals if event.name == job.name]
             if evicted:
-                cause = self._final[job.name] = pod_causes.diagnose_eviction(
-                    node, evicted[0].message
-                )
+                cause = self._final[job.name] = pod_causes.diagnose_eviction(node, evicted[0].message)
             elif messages and not job.active:
                 cause = pod_causes.diagnose_failed_create(node, messages)
             else:
@@ -176,19 +172,14 @@ class PodMonitor:
             return
         step, nodes, ordered_s = awaited
         jobs = {job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
-        causes = [
-            self._allow_capacity_wait(c, step, pods)
-            for c in self.inspector.diagnose(jobs, pods).values()
-        ]
+        causes = [self._allow_capacity_wait(c, step, pods) for c in self.inspector.diagnose(jobs, pods).values()]
         now_s = self.clock.now_s()
         pending = tuple(c for c in causes if c.blocked or now_s - ordered_s >= SLOW_START_S)
         if pending or self._has_reported:
             self.events.put(ev.PodsPending(now_s, step.index, pending))
         self._has_reported = bool(pending)
 
-    def _allow_capacity_wait(
-        self, cause: ev.PendingPod, step: Step, pods: Sequence[PodFacts]
-    ) -> ev.PendingPod:
+    def _allow_capacity_wait(self, cause: ev.PendingPod, step: Step, pods: Sequence[PodFacts]) -> ev.PendingPod:
         """A full node does not block a step that fills it on purpose, nor one that waits for the
         pods of an earlier step to release their resources."""
         if not pod_causes.is_capacity_shortage(cause):

@@ -92,9 +92,7 @@ class Budget:
         self.left_s -= took_s
         return outcome, took_s
 
-    def run(
-        self, remote: Remote, argv: tuple[str, ...], most_s: float, stdin: bytes = b""
-    ) -> tuple[Outcome, float]:
+    def run(self, remote: Remote, argv: tuple[str, ...], most_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
         """`argv` on the host, and how long it took; nothing is sent any more when the time is
         over."""
         if self.left_s <= 0.0:
@@ -152,9 +150,7 @@ class Inspector:
                 yield asked[done], done.result()
         yield from self._disguised(gates, hosts)
 
-    def _disguised(
-        self, gates: Iterable[Host], hosts: Sequence[Host]
-    ) -> Iterator[tuple[Host, tuple[Finding, ...]]]:
+    def _disguised(self, gates: Iterable[Host], hosts: Sequence[Host]) -> Iterator[tuple[Host, tuple[Finding, ...]]]:
         """Jump hosts that are hosts of the inventory under addresses that tell nobody so, and whose
         only way leads over them. Where all may be one machine, the latter says nothing."""
         who = {self._kernels[host]: host for host in reversed(hosts) if host in self._kernels}
@@ -211,9 +207,7 @@ class Inspector:
         """Log in on a route and, where that works, ask `then` over the same connection: a second
         handshake would tell nothing more."""
         way = host.routes[route]
-        blank = login.LoginTrial(
-            host.name, f"{way.user}@{way.address}:{way.port}", become=host.become
-        )
+        blank = login.LoginTrial(host.name, f"{way.user}@{way.address}:{way.port}", become=host.become)
         silent = self._knock(host, way, budget)
         if silent is not None:
             return Visit(replace(blank, reason=silent.value))
@@ -345,15 +339,11 @@ class Asking:
         sent_unix_s = unix_s()
         outcome, _ = self._as_root(argv, most_s)
         received_unix_s = unix_s()
-        said = (
-            None if isinstance(outcome, Unreachable) else outcome.stdout.decode("utf-8", "replace")
-        )
+        said = None if isinstance(outcome, Unreachable) else outcome.stdout.decode("utf-8", "replace")
         problem = "" if isinstance(outcome, Completed) else _reason(outcome)
         return Answer(self.host.name, said, sent_unix_s, received_unix_s, problem)
 
-    def _as_root(
-        self, argv: tuple[str, ...], most_s: float, stdin: bytes = b""
-    ) -> tuple[Outcome, float]:
+    def _as_root(self, argv: tuple[str, ...], most_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
         """As a backend does it where the inventory says `become`: what sudo says is no answer."""
         if not self.host.become:
             return self.budget.run(self.remote, argv, most_s, stdin)

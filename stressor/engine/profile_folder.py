@@ -61,9 +61,7 @@ def store(root: Path, collection: Collection, profiles: Mapping[str, bytes]) -> 
     try:
         part.mkdir(mode=0o700, parents=True)
         for name, data in texts.items():
-            with open(
-                os.open(part / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb"
-            ) as to:
+            with open(os.open(part / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as to:
                 to.write(data)
         part.rename(path)
     except OSError as error:

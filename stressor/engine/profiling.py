@@ -72,9 +72,7 @@ class _NoProfile(Exception):
         self.problem = problem
 
 
-def targets(
-    hosts: Sequence[Host], components: Collection[Component], names: Collection[str]
-) -> tuple[Target, ...]:
+def targets(hosts: Sequence[Host], components: Collection[Component], names: Collection[str]) -> tuple[Target, ...]:
     """What is profiled: each of `components` where it may run, on the hosts of these `names`
     (empty: on all). Bystanders belong to other clusters."""
     plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
@@ -155,9 +153,7 @@ class Recorder:
     def _kubelet(self, api: Api, host: Host) -> Profiled:
         node = api.node(host)
         if node is None:
-            told = (
-                api.nodes if isinstance(api.nodes, str) else "no node of the cluster is this host"
-            )
+            told = api.nodes if isinstance(api.nodes, str) else "no node of the cluster is this host"
             raise _NoProfile(Problem(told))
         path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._asked}"
         found = self._page(api, api.url, path)

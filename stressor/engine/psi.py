@@ -26,9 +26,7 @@ Connect = Callable[[Host, int], Remote]
 Gates = Mapping[str, bool]
 
 
-def statuses(
-    hosts: Sequence[Host], connect: Connect, kube: Kube | str, deadline_s: float
-) -> tuple[Status, ...]:
+def statuses(hosts: Sequence[Host], connect: Connect, kube: Kube | str, deadline_s: float) -> tuple[Status, ...]:
     """Of each host, in their order. `kube` is the cluster's API, or why there is none; `deadline_s`
     is for all hosts, and at the same time for all that the API is asked. Raises nothing: who does
     not answer is unknown."""
@@ -37,9 +35,7 @@ def statuses(
         told = pool.submit(kubelets, hosts, kube, deadline_s)
         support = list(pool.map(ask, hosts))
         known = told.result()
-    return tuple(
-        judge(host.name, own, known[host.name]) for host, own in zip(hosts, support, strict=True)
-    )
+    return tuple(judge(host.name, own, known[host.name]) for host, own in zip(hosts, support, strict=True))
 
 
 def _support(connect: Connect, handshakes: Handshakes, end: Deadline, host: Host) -> Support | str:
@@ -50,9 +46,7 @@ def _support(connect: Connect, handshakes: Handshakes, end: Deadline, host: Host
         with closing(connect(host, route)) as remote:
             if isinstance(remote, Gated):
                 remote.turn = handshakes.turn
-            outcome = remote.run(
-                psi_support.argv(), deadline_s=min(end.remaining_s(), HOST_DEADLINE_S)
-            )
+            outcome = remote.run(psi_support.argv(), deadline_s=min(end.remaining_s(), HOST_DEADLINE_S))
         if not isinstance(outcome, Unreachable) or end.passed():
             break
     if isinstance(outcome, Completed):
@@ -63,9 +57,7 @@ def _support(connect: Connect, handshakes: Handshakes, end: Deadline, host: Host
     return f"no answer within {outcome.after_s:g} s"
 
 
-def kubelets(
-    hosts: Sequence[Host], kube: Kube | str, deadline_s: float
-) -> Mapping[str, Kubelet | str]:
+def kubelets(hosts: Sequence[Host], kube: Kube | str, deadline_s: float) -> Mapping[str, Kubelet | str]:
     """What the API says of each host's kubelet, by the host's name, or why it says nothing."""
     if isinstance(kube, str):
         return {host.name: kube for host in hosts}

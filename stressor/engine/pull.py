@@ -62,9 +62,7 @@ class Puller:
         """`nodes`: each host's kubernetes.io/hostname label. After one whose pull may still be on,
         no other is begun. Raises KubeError. Whatever happens, `remove` has to follow."""
         tolerations = fetch_node_tolerations(self.kube, API_DEADLINE_S)
-        manifests = namespace_manifests(
-            run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False
-        )
+        manifests = namespace_manifests(run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         failed = ""
         for host, node in nodes.items():

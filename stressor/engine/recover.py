@@ -146,9 +146,7 @@ class Climber:
         it is left to those."""
         for stage in plan.stages:
             steps = [
-                step
-                for step in stage.steps
-                if step.action is Action.START and step.host in touched and stage.always
+                step for step in stage.steps if step.action is Action.START and step.host in touched and stage.always
             ]
             if steps:
                 self.tell(stage, self.crew.work(steps, steps[0].limit_s))
@@ -164,9 +162,7 @@ class Climber:
         self._tried(decision)
         return decide(facts, diagnosis, self.options)
 
-    def _stage(
-        self, plan: Plan, stage: Stage, steps: Sequence[Step]
-    ) -> tuple[tuple[StepEnded, ...], bool]:
+    def _stage(self, plan: Plan, stage: Stage, steps: Sequence[Step]) -> tuple[tuple[StepEnded, ...], bool]:
         """The answers, and whether the barrier holds."""
         if stage.until is Until.ANSWERED:
             answers = self.crew.work(steps, max(step.limit_s for step in steps))
@@ -224,11 +220,7 @@ class Climber:
 
 def _without_storage(performed: Performed) -> Tried:
     """The rung for those hosts alone whose storage was not proven to answer."""
-    silent = (
-        one
-        for one in performed.ended
-        if one.action is Action.PROBE and one.state is not StepState.DONE
-    )
+    silent = (one for one in performed.ended if one.action is Action.PROBE and one.state is not StepState.DONE)
     return frozenset((performed.plan.rung, one.host) for one in silent)
 
 

@@ -138,9 +138,7 @@ def hold_alone(folder: Path) -> int:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
         os.close(fd)
-        raise LockHeld(
-            f"another recovery of {folder.name}, or work on its db, runs on this machine"
-        ) from error
+        raise LockHeld(f"another recovery of {folder.name}, or work on its db, runs on this machine") from error
     return fd
 
 
@@ -204,9 +202,7 @@ def _stage(data: object) -> Stage:
     kept = _fields(data)
     steps = tuple(_step(one) for one in _many(kept["steps"]))
     wait_s = float(str(kept["wait_s"]))
-    return Stage(
-        str(kept["name"]), steps, Until(str(kept["until"])), wait_s, kept["always"] is True
-    )
+    return Stage(str(kept["name"]), steps, Until(str(kept["until"])), wait_s, kept["always"] is True)
 
 
 def _step(data: object) -> Step:

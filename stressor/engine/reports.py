@@ -55,9 +55,7 @@ class Reports:
             return (ev.GuardArmed(at_s, self.host, ack.facts),)
         return self._round_trip(ack.verb, asked, at_s)
 
-    def _refused(
-        self, refusal: protocol.Refusal, asked: Asked, at_s: float
-    ) -> tuple[ev.Event, ...]:
+    def _refused(self, refusal: protocol.Refusal, asked: Asked, at_s: float) -> tuple[ev.Event, ...]:
         if asked is None:
             return ()
         if asked[0] == "arm":

@@ -130,15 +130,9 @@ class Results:
             if pod.finished and pod.uid not in load.ended:
                 load.ended[pod.uid] = self._result(pod, load.step, load.node)
 
-    def _cut_short(
-        self, loads: Mapping[str, Load], found: Mapping[str, Collection[PodFacts]]
-    ) -> tuple[str, ...]:
+    def _cut_short(self, loads: Mapping[str, Load], found: Mapping[str, Collection[PodFacts]]) -> tuple[str, ...]:
         """The Jobs that ended before all of their pods did, and took the others with them."""
-        idle = [
-            job
-            for job, load in loads.items()
-            if load.seen and all(pod.finished for pod in found[job])
-        ]
+        idle = [job for job, load in loads.items() if load.seen and all(pod.finished for pod in found[job])]
         if not idle:
             return ()
         jobs = self.kube.jobs(self.plan.run, deadline_s=POLL_DEADLINE_S)
@@ -150,13 +144,9 @@ class Results:
 
     def _output(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
         try:
-            text = self.kube.pod_log(
-                pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S
-            )
+            text = self.kube.pod_log(pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S)
         except KubeError as error:
-            return LoadResult(
-                node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",)
-            )
+            return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
         requested_s = step.warm_up_s + step.hold_s
         return workload(step.kind).parse(text, pod.exit_code, requested_s, node)
 

@@ -52,9 +52,7 @@ class EtcdReader:
         before, self._before = self._before, after
         if before is None:
             return etcd.unanswered(self.source, at_s, "first scrape: a window needs two")
-        return etcd.difference(
-            before, after, source=self.source, at_s=at_s, slow_above_s=self.slow_above_s
-        )
+        return etcd.difference(before, after, source=self.source, at_s=at_s, slow_above_s=self.slow_above_s)
 
 
 @dataclass(slots=True)

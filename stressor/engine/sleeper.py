@@ -93,9 +93,7 @@ class Sleeper:
     place: Place = Place.SCOPE
 
 
-def begin(
-    remote: Remote, run: str, *, seconds: int = SLEEP_S, again: bool = False
-) -> Sleeper | str:
+def begin(remote: Remote, run: str, *, seconds: int = SLEEP_S, again: bool = False) -> Sleeper | str:
     """Start a sleep of `run` that ends by itself after so long; why there is none, in words.
     `again`: beside one that has died, whose scope systemd may not have collected yet."""
     part = "_again" if again else ""

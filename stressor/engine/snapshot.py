@@ -95,9 +95,7 @@ class Taker:
         assert gateway is not None
         remote, tls = self._way_in(host, files)
         at = Endpoint(gateway.address, gateway.port, tls)
-        lines = ask_for_lines(
-            remote, at, etcd_snapshot.PATH, b"{}", deadline_s=BUDGET_S, silence_s=SILENCE_S
-        )
+        lines = ask_for_lines(remote, at, etcd_snapshot.PATH, b"{}", deadline_s=BUDGET_S, silence_s=SILENCE_S)
         done = 0
         try:
             for got in _pieces(lines):
@@ -108,9 +106,7 @@ class Taker:
                 done += len(got.data)
                 self.tell(done, total)
         except (RemoteError, TimeoutError) as error:
-            raise NoSnapshot(
-                f"{own.host} did not send all of it: {error}{_by_hand(own)}"
-            ) from error
+            raise NoSnapshot(f"{own.host} did not send all of it: {error}{_by_hand(own)}") from error
         except OSError as error:
             raise NoSnapshot(f"{folder} cannot be written: {error.strerror}") from error
         finally:

@@ -66,9 +66,7 @@ class Answering(Protocol):
 class OnHosts(Protocol):
     """What starting needs for load that is no pod: it is begun, or why not."""
 
-    def start(
-        self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float
-    ) -> str | None: ...
+    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None: ...
 
 
 class Requesting(OnHosts, Protocol):

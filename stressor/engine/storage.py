@@ -31,9 +31,7 @@ def read_etcd_mounts(
     return dict(item for answer in answers.items() for item in _list_etcd_places(*answer))
 
 
-def _list_etcd_places(
-    place: Place, records: _Records | None
-) -> Iterator[tuple[Place, Mount | None]]:
+def _list_etcd_places(place: Place, records: _Records | None) -> Iterator[tuple[Place, Mount | None]]:
     if records is None:
         # Without etcd_data_dir, the search for running members is the query that failed.
         yield replace(place, path=place.path or "/proc"), None

@@ -51,9 +51,7 @@ class Sweep:
     budget_s: float
     chance: Callable[[], float] = random.random
 
-    def run(
-        self, hosts: tuple[Host, ...], run: str, reason: str, left_s: float | None
-    ) -> Iterator[Line]:
+    def run(self, hosts: tuple[Host, ...], run: str, reason: str, left_s: float | None) -> Iterator[Line]:
         """Kill on all hosts at once, and yield what happens as it happens. Where this machine has
         too few threads for that, on as many at once as it has threads for.
 
@@ -84,9 +82,7 @@ class Sweep:
         now_s = self.now_s()
         return sorted((one for one in waiting if one.due_s <= now_s), key=lambda one: one.attempt)
 
-    def _hear(
-        self, said: "queue.SimpleQueue[_Said]", waiting: list[_Try], busy: int
-    ) -> _Said | None:
+    def _hear(self, said: "queue.SimpleQueue[_Said]", waiting: list[_Try], busy: int) -> _Said | None:
         """What comes next; None when something else is due, or the budget is over."""
         now_s = self.now_s()
         dues_s = [one.due_s - now_s if one.due_s > now_s else SHORT_S for one in waiting]

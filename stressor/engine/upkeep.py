@@ -30,9 +30,7 @@ class Kept:
     diagnosis: Diagnosis
 
 
-def keep(
-    climber: Climber, chore: Chore, begins: Callable[[Plan], None], loaded: Callable[[], bool]
-) -> Kept:
+def keep(climber: Climber, chore: Chore, begins: Callable[[Plan], None], loaded: Callable[[], bool]) -> Kept:
     """Until it is done, or cannot go on. `begins` hears of each member before its turn; `loaded` is
     asked between two: may a run that has begun meanwhile have load there? Raises what the climber's
     `observe` does."""

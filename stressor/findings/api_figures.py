@@ -19,8 +19,7 @@ WAITED_S = 0.005
 def figures(step: StepEvidence, accounts: Sequence[Account]) -> Iterator[Figure]:
     """All of them, each with who said so."""
     made, asked = (
-        int(sum(one.metrics.get(f"requests_{what}_count", 0.0) for one in step.results))
-        for what in ("made", "asked")
+        int(sum(one.metrics.get(f"requests_{what}_count", 0.0) for one in step.results)) for what in ("made", "asked")
     )
     source = f"this run's clients, step {step.index}"
     yield Figure("requests_made_count", float(made), source, made, asked)
@@ -40,8 +39,7 @@ def queued(accounts: Sequence[Account]) -> Iterator[str]:
                 yield f"{account.server} refused {level.rejected} of priority level {level.name}"
             elif waited and level.waits is not None:
                 yield (
-                    f"on {account.server} those of priority level {level.name} waited up to "
-                    f"{span(level.waits.p99_s)}"
+                    f"on {account.server} those of priority level {level.name} waited up to {span(level.waits.p99_s)}"
                 )
 
 
@@ -123,9 +121,7 @@ def _level(step: StepEvidence, accounts: Sequence[Account], name: str) -> Iterat
         yield Figure("queue_wait_p99_s", found.p99_s, f"{server}, {where}", found.count)
     rejected = float(sum(level.rejected for _, level in same))
     complete = len(told) == len(accounts)
-    yield Figure(
-        "queue_rejected_count", rejected if complete else None, where, len(told), len(accounts)
-    )
+    yield Figure("queue_rejected_count", rejected if complete else None, where, len(told), len(accounts))
     yield _inqueue(step, accounts, name, where)
 
 

@@ -35,9 +35,7 @@ class _Counted:
         return sum(max(0.0, time_s) for time_s in inside) / own.length_s
 
 
-def record(
-    server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]
-) -> Mapping[str, object]:
+def record(server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]) -> Mapping[str, object]:
     """The fact of one window. All verbs are of one metric, so their edges are written once; the
     last count of each is that of +Inf."""
     edges_s = [edge_s for edge_s, _ in next(iter(verbs.values())).buckets[:-1]]
@@ -48,9 +46,7 @@ def record(
     return {"server": server, "from_s": from_s, "to_s": to_s, "edges_s": edges_s, "verbs": told}
 
 
-def figures(
-    phase: PhaseEvidence, spans: Sequence[Window], *, under: str = "", of: str = ""
-) -> Iterator[Figure]:
+def figures(phase: PhaseEvidence, spans: Sequence[Window], *, under: str = "", of: str = "") -> Iterator[Figure]:
     """p50 and p99 of each verb and scope that had LEAST_COUNT requests, between the edges of their
     buckets. `under` begins each name, `of` ends each source."""
     mostly = [one for one in _counted(phase) if one.share(spans) > 0.5]

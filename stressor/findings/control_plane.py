@@ -33,9 +33,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     """PASS: etcd carries the smallest load that was tried, each time, and no API server was out of
     service. A larger load that it does not carry is good to know. Where a load had to be stopped
     because of etcd's disk, no figure is needed for a FAIL."""
-    void = {
-        step.index: flaws(phase, step, seen=not by_gateway(step.params)) for step in phase.steps
-    }
+    void = {step.index: flaws(phase, step, seen=not by_gateway(step.params)) for step in phase.steps}
     tries = [(step, _measured(step)) for step in phase.steps if not void[step.index]]
     ready = readiness(phase)
     stalled = tuple(_stalled(phase))
@@ -82,10 +80,7 @@ def _told(found: Sequence[Measured]) -> str:
         rate = one.writes_per_s
         if rate is not None:
             lowest[one.asked_per_s] = min(rate, lowest.get(one.asked_per_s, rate))
-    return ", ".join(
-        f"{rate:.0f} of {asked} writes/s ({rate / asked:.0%})"
-        for asked, rate in sorted(lowest.items())
-    )
+    return ", ".join(f"{rate:.0f} of {asked} writes/s ({rate / asked:.0%})" for asked, rate in sorted(lowest.items()))
 
 
 def _limit(found: Sequence[Measured]) -> str:
@@ -172,10 +167,7 @@ def _own_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
     timed = [one.metrics for step in steps for one in step.results if "hop_mean_s" in one.metrics]
     if timed:
         mean_s, most_s = (max(one[n] for one in timed) for n in ("hop_mean_s", "hop_slowest_s"))
-        text += (
-            f", which took {format_duration(mean_s)} on average"
-            f" and {format_duration(most_s)} at most"
-        )
+        text += f", which took {format_duration(mean_s)} on average and {format_duration(most_s)} at most"
     yield Finding(Verdict.PASS, text)
 
 

@@ -66,9 +66,7 @@ class Cores:
 
     def __str__(self) -> str:
         had = "?" if self.had is None else format_number(self.had, 2)
-        return (
-            f"the load had {had} of the {format_number(self.asked, 2)} cores asked for on each node"
-        )
+        return f"the load had {had} of the {format_number(self.asked, 2)} cores asked for on each node"
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
@@ -110,9 +108,7 @@ def _ramp(phase: PhaseEvidence) -> PhaseResult:
     """Each API server has its own answer: load beside one of them may slow that one alone. The
     ramp's is the lowest knee."""
     servers = phase.of(CLIENT)
-    answers = {
-        one.source: find(tuple(_loads(phase, one)), seed=SEED, named=_named) for one in servers
-    }
+    answers = {one.source: find(tuple(_loads(phase, one)), seed=SEED, named=_named) for one in servers}
     had = _had(phase)
     server, answer = _first({name: _in_cores_had(one, had) for name, one in answers.items()})
     after = {one.source: afterwards.after(phase, one) for one in servers}
@@ -211,10 +207,7 @@ def _in_cores_had(answer: Answer, had: Mapping[float | None, float]) -> Answer:
 def _measured(answer: Answer) -> str:
     match answer:
         case Knee():
-            return (
-                f"API {answer.ratio:.1f} times slower from"
-                f" {format_number(answer.load, 2)} busy cores a node on"
-            )
+            return f"API {answer.ratio:.1f} times slower from {format_number(answer.load, 2)} busy cores a node on"
         case NoKnee():
             return f"no knee up to {format_number(answer.up_to, 2)} busy cores a node"
         case Inconclusive(calm_to=None):
@@ -239,9 +232,7 @@ def latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
 
 def judged_as_ramp(result: PhaseResult) -> bool:
     """Whether a CPU phase was judged as one, whatever came of it."""
-    return result.measured.startswith(("knee: ", "no knee ")) or any(
-        one.name == KNEE for one in result.figures
-    )
+    return result.measured.startswith(("knee: ", "no knee ")) or any(one.name == KNEE for one in result.figures)
 
 
 def no_knee_up_to(result: PhaseResult) -> float | None:
@@ -278,10 +269,7 @@ def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator
 def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> Figure:
     """The highest of the hosts' medians."""
     name, by = BESIDE[found[0].signal]
-    known = {
-        one.source: [v for window in windows for v in _values(one, window) if v is not None]
-        for one in found
-    }
+    known = {one.source: [v for window in windows for v in _values(one, window) if v is not None] for one in found}
     typical = {host: median(values) for host, values in known.items() if values}
     host = max(typical, key=lambda one: typical[one]) if typical else found[0].source
     expected = sum(int(window.length_s / found[0].period_s) for window in windows)
@@ -293,14 +281,9 @@ def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> F
 def _borne(phase: PhaseEvidence, server: str, answer: Answer) -> Iterator[Finding]:
     if not isinstance(answer, Knee):
         return
-    calm = (
-        f"{format_number(answer.calm_to, 2)} were borne" if answer.calm_to else "less was not tried"
-    )
+    calm = f"{format_number(answer.calm_to, 2)} were borne" if answer.calm_to else "less was not tried"
     times = f"waits {answer.ratio:.1f} times as long"
-    text = (
-        f"from {format_number(answer.load, 2)} busy cores a node on,"
-        f" a client of {server} {times}; {calm}"
-    )
+    text = f"from {format_number(answer.load, 2)} busy cores a node on, a client of {server} {times}; {calm}"
     nodes = ", ".join(phase.steps[0].nodes)
     advice = f"keep what pods may use on {nodes} below that: CPU limits, a quota or a taint"
     yield Finding(Verdict.PASS, text, advice)

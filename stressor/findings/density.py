@@ -107,9 +107,7 @@ def _burst(phase: PhaseEvidence, step: StepEvidence) -> _Burst:
         for name, said in pods.items() if isinstance(pods, Mapping) else ():
             known[str(data.get("node")), str(name)] = said if isinstance(said, Mapping) else {}
     found = tuple(_startup(node, said) for (node, _), said in known.items())
-    return _Burst(
-        step, found, each * len(step.nodes), tuple(_flaws(phase, step, found)), _late_s(found)
-    )
+    return _Burst(step, found, each * len(step.nodes), tuple(_flaws(phase, step, found)), _late_s(found))
 
 
 def _startup(node: str, said: Mapping[str, object]) -> Startup:
@@ -275,10 +273,7 @@ def _slow(legs: tuple[_Judged, ...], limit_s: float) -> Iterator[Finding]:
 def _ceilings(step: StepEvidence) -> Mapping[str, tuple[int, str]]:
     """By node, how many of these pods it had room for before the step, and what binds then."""
     found = (fact.data for fact in step.facts if fact.topic == "ceiling")
-    return {
-        str(data.get("node")): (int(_number(data.get("pods")) or 0), str(data.get("binds")))
-        for data in found
-    }
+    return {str(data.get("node")): (int(_number(data.get("pods")) or 0), str(data.get("binds"))) for data in found}
 
 
 def _binds(ceilings: Mapping[str, tuple[int, str]]) -> str:

@@ -23,10 +23,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     void = {step.index: found for step in phase.steps if (found := flaws(phase, step))}
     own_mean_s = quiet_means_s(phase)
     parts = [
-        _part(step, result, own_mean_s)
-        for step in phase.steps
-        for result in step.results
-        if step.index not in void
+        _part(step, result, own_mean_s) for step in phase.steps for result in step.results if step.index not in void
     ]
     felt = tuple(slowed(phase))
     findings = dict.fromkeys([*(one for part in parts for one in part.findings), *felt])

@@ -33,9 +33,7 @@ def figures(phase: PhaseEvidence) -> Iterator[Figure]:
     now = _now(phase, grown.member)
     yield Figure("etcd_db_before_bytes", float(grown.before_bytes), source)
     yield Figure("etcd_db_after_bytes", float(grown.after_bytes), source)
-    yield Figure(
-        "etcd_db_given_back_bytes", None if now is None else grown.after_bytes - now, source
-    )
+    yield Figure("etcd_db_given_back_bytes", None if now is None else grown.after_bytes - now, source)
 
 
 def findings(phase: PhaseEvidence) -> Iterator[Finding]:

@@ -76,9 +76,7 @@ def _prediction(
         least = f"{LEAST_PER_S:g} are the least, {BUSY_PER_S:g} for a busy cluster"
         agree = ", ".join(f"{span(own_s)} on {host}" for host, own_s in own.items())
         agree = f"; etcd's own counters agree: {agree}" if own else ""
-        yield Finding(
-            Verdict.FAIL, f"{who} storage-bound: {so}, so {commits}; {least}{agree}", _ADVICE
-        )
+        yield Finding(Verdict.FAIL, f"{who} storage-bound: {so}, so {commits}; {least}{agree}", _ADVICE)
     elif verdict is Verdict.FAIL:
         text = f"too slow for an etcd now and then: {so}; its p99 is to stay below"
         yield Finding(Verdict.FAIL, f"{text} {span(P99_LIMIT_S)}", _ADVICE)

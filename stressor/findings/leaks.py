@@ -67,10 +67,7 @@ class Growth:
 
 def record(least: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
     """The fact of what each program held at least, by program and host."""
-    return {
-        program: {host: int(size) for (of, host), size in least.items() if of == program}
-        for program in _WORDS
-    }
+    return {program: {host: int(size) for (of, host), size in least.items() if of == program} for program in _WORDS}
 
 
 def growths(step: StepEvidence, held: Window) -> tuple[Growth, ...]:
@@ -123,6 +120,4 @@ def _floors(told: Sequence[tuple[int, float]]) -> tuple[float, ...]:
 
 def _grew(one: Growth) -> str:
     first, last = (f"{size / 2**20:.0f} MiB" for size in (one.floors[0], one.floors[-1]))
-    return (
-        f"the memory of {one.what} grew all the time, from {first} to {last}, under the same load"
-    )
+    return f"the memory of {one.what} grew all the time, from {first} to {last}, under the same load"

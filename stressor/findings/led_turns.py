@@ -43,9 +43,7 @@ def judge(phase: PhaseEvidence, signal: str, flaws: Flaws) -> PhaseResult:
     )
 
 
-def _loaded(
-    phase: PhaseEvidence, step: StepEvidence, signal: str, flaws: Flaws
-) -> tuple[float | None, str]:
+def _loaded(phase: PhaseEvidence, step: StepEvidence, signal: str, flaws: Flaws) -> tuple[float | None, str]:
     """The latency under load; or None, and why the turn does not count."""
     why = "; ".join(flaws(step))
     if why or step.held is None:

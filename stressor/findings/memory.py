@@ -111,10 +111,7 @@ def _speed(phase: PhaseEvidence, series: Series, steps: Sequence[StepEvidence]) 
     slow = ""
     if isinstance(found, Knee):
         held = f"while {_size(found.load)} are held"
-        slow = (
-            f"a client of {series.source} waits"
-            f" {format_number(found.ratio, 2)} times as long {held}"
-        )
+        slow = f"a client of {series.source} waits {format_number(found.ratio, 2)} times as long {held}"
     return _Speed(series.source, slow, doubts, found.ratio)
 
 
@@ -141,10 +138,7 @@ def _not_back(phase: PhaseEvidence, series: Series, last: StepEvidence) -> Itera
     if found.state is Return.NOT_BACK:
         # As in a CPU phase: nobody can tell what the load has damaged from what came meanwhile.
         end_s = phase.after.to_s - last.held.to_s
-        still = (
-            f"answers take {format_number(found.ratio, 2)} times"
-            f" as long {end_s:.0f} s after the load"
-        )
+        still = f"answers take {format_number(found.ratio, 2)} times as long {end_s:.0f} s after the load"
         yield f"{still}: it was damaged, or something else slows it"
     elif found.state is Return.UNKNOWN:
         doubt = f"whether it is itself again afterwards is not known: {found.why}"
@@ -165,9 +159,7 @@ def _confidence(speeds: Sequence[_Speed]) -> str:
     return f"{len(known)} of {len(speeds)} API servers compared" if speeds else ""
 
 
-def _figures(
-    phase: PhaseEvidence, good: Sequence[StepEvidence], speeds: Sequence[_Speed]
-) -> Iterator[Figure]:
+def _figures(phase: PhaseEvidence, good: Sequence[StepEvidence], speeds: Sequence[_Speed]) -> Iterator[Figure]:
     for step in good:
         yield from _of_step(step)
     for one in speeds:

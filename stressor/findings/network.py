@@ -215,9 +215,7 @@ def _measured(legs: Sequence[Leg], worst: Cost | None) -> str:
         nodes = f"{format_number(below.median_bps / _GBIT, 3)} Gbit/s"
         return f"pods reach {_share(worst):.0%} of their nodes' {nodes}"
     fastest = _fastest(legs)
-    return (
-        "nothing" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
-    )
+    return "nothing" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
 
 
 def _binds(worst: Cost | None) -> str:

@@ -178,9 +178,6 @@ def _waits(latencies: Sequence[Figure]) -> Iterator[Finding]:
 
 def _slowest(series: Sequence[Series], spans: Sequence[Window]) -> tuple[float | None, int]:
     """The largest of the servers' medians, and how many readings are behind it."""
-    readings = [
-        [value for span in spans for _, value in one.within(span) if value is not None]
-        for one in series
-    ]
+    readings = [[value for span in spans for _, value in one.within(span) if value is not None] for one in series]
     medians = [(median(values), len(values)) for values in readings if values]
     return max(medians, default=(None, 0), key=lambda one: one[0] or 0.0)

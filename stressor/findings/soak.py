@@ -69,9 +69,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     drifted = (one.what for one in crept if one.drift.verdict is Verdict.FAIL)
     reasons = (*_reasons(phase, crept), *ready.reasons, *afterwards.stayed_slow(after))
     bad = any(one.severity is Verdict.FAIL for one in findings)
-    verdict = merge(
-        (Verdict.FAIL if bad else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
-    )
+    verdict = merge((Verdict.FAIL if bad else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS))
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -146,10 +144,7 @@ def _why(found: Drift) -> str:
     if found.ratio is None:
         return found.why
     low, high = found.ratio.low, found.ratio.high
-    return (
-        f"{format_number(low, 2)} to {format_number(high, 2)} times"
-        " as long in the end; a longer `hold` tells more"
-    )
+    return f"{format_number(low, 2)} to {format_number(high, 2)} times as long in the end; a longer `hold` tells more"
 
 
 def _gaps(phase: PhaseEvidence) -> bool:
@@ -241,9 +236,7 @@ def _figures(phase: PhaseEvidence, crept: Sequence[_Crept], ready: Readiness) ->
 
 def _pressure(at: str, found: Sequence[Series], window: Window) -> Figure:
     """Of the host where tasks waited most."""
-    known = {
-        one.source: [value for _, value in one.within(window) if value is not None] for one in found
-    }
+    known = {one.source: [value for _, value in one.within(window) if value is not None] for one in found}
     typical = {host: median(values) for host, values in known.items() if values}
     host = max(typical, key=lambda one: typical[one], default="")
     name = f"{at} third: {found[0].signal}"

@@ -22,10 +22,7 @@ from stressor.model import Verdict
 LEAST_READINGS = 3
 """Of a server in a turn: the median of three survives one answer that was slow by chance."""
 
-ADVICE = (
-    "keep CPU-hungry pods off the etcd leader's node; as any member may come to lead, best off all "
-    "of their nodes"
-)
+ADVICE = "keep CPU-hungry pods off the etcd leader's node; as any member may come to lead, best off all of their nodes"
 
 
 class Arm(StrEnum):
@@ -62,11 +59,7 @@ def judge(phase: PhaseEvidence, signal: str, flaws: Flaws) -> PhaseResult:
     blocks = _blocks(phase, shown)
     spread = contrast(blocks, Arm.LEADER, Arm.SPREAD)
     follower = contrast(blocks, Arm.LEADER, Arm.FOLLOWER)
-    void = tuple(
-        f"step {step.index}: {one.why}"
-        for step, one in zip(phase.steps, shown, strict=True)
-        if one.why
-    )
+    void = tuple(f"step {step.index}: {one.why}" for step, one in zip(phase.steps, shown, strict=True) if one.why)
     ratio = spread.ratio
     return PhaseResult(
         phase=phase.phase,
@@ -124,9 +117,7 @@ def _blocks(phase: PhaseEvidence, shown: Sequence[_Shown]) -> list[list[Turn]]:
     """As `core.schedule` plans them: each node alone and all together once, then backwards."""
     size = len({node for step in phase.steps for node in step.nodes}) + 1
     halves = [tuple(_half(shown[at : at + size])) for at in range(0, len(shown), size)]
-    return [
-        [turn for half in halves[at : at + 2] for turn in half] for at in range(0, len(halves), 2)
-    ]
+    return [[turn for half in halves[at : at + 2] for turn in half] for at in range(0, len(halves), 2)]
 
 
 def _half(half: Sequence[_Shown]) -> Iterator[Turn]:

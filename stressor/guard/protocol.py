@@ -12,9 +12,7 @@ from dataclasses import dataclass, replace
 
 from stressor.model import PROVEN, HostProof, HostState, Survivor
 
-PROOF_STATES = frozenset(
-    {HostState.CLEAN, HostState.STOPPED, HostState.SURVIVORS, HostState.UNVERIFIED}
-)
+PROOF_STATES = frozenset({HostState.CLEAN, HostState.STOPPED, HostState.SURVIVORS, HostState.UNVERIFIED})
 _ANSWER = re.compile(r"(\d{1,9}) (ok|err) ([a-z-]+)(?: (.*))?")
 _REPORT = re.compile(r"! (watch|survivor|proof) (\d{1,9}) (.+)")
 _TRIPPED = re.compile(r"! tripped ([\w.:+/-]+)", re.ASCII)
@@ -129,17 +127,7 @@ class Noise:
 
 
 Message = (
-    Ack
-    | Refusal
-    | GuardSample
-    | WatchReport
-    | SurvivorLine
-    | ProofLine
-    | Tripped
-    | LateComers
-    | Stays
-    | Before
-    | Noise
+    Ack | Refusal | GuardSample | WatchReport | SurvivorLine | ProofLine | Tripped | LateComers | Stays | Before | Noise
 )
 
 

@@ -52,8 +52,7 @@ class Columns:
     def encoded(self) -> str:
         """As text, to be given to `decoded` later."""
         figures = [
-            [*key, *(_text(part) for part in (one.runs, one.values, one.off))]
-            for key, one in self.figures.items()
+            [*key, *(_text(part) for part in (one.runs, one.values, one.off))] for key, one in self.figures.items()
         ]
         return json.dumps({"runs": self.runs, "figures": figures})
 
@@ -65,9 +64,7 @@ def decoded(text: str) -> Columns:
     """Raises ValueError, TypeError or KeyError for what is none."""
     found = json.loads(text)
     figures = {
-        (phase, name, place, source): Column(
-            _array("q", runs), _array("d", values), _array("d", off)
-        )
+        (phase, name, place, source): Column(_array("q", runs), _array("d", values), _array("d", off))
         for phase, name, place, source, runs, values, off in found["figures"]
     }
     return Columns(tuple(found["runs"]), figures)
@@ -83,9 +80,7 @@ def _array(kind: str, text: str) -> "array[Any]":
     return found
 
 
-def read(
-    connection: Connection, its: ColumnElement[bool], runs: Sequence[int], known: Columns
-) -> Columns:
+def read(connection: Connection, its: ColumnElement[bool], runs: Sequence[int], known: Columns) -> Columns:
     """All figures of `runs`, which `its` chooses. `known` saves time and changes nothing: where one
     of its runs is there no more, it is not used."""
     newest = known.runs[-1] if known.runs else 0
@@ -127,9 +122,7 @@ def series(
                 yield phase, name, source, _series(columns, at, doubtful[phase])
 
 
-def _told_apart(
-    place: str, sources: Mapping[str, Column]
-) -> Iterator[tuple[str, tuple[Column, ...]]]:
+def _told_apart(place: str, sources: Mapping[str, Column]) -> Iterator[tuple[str, tuple[Column, ...]]]:
     """One series for all sources, or one for each where some run has several."""
     every = [one.runs for one in sources.values()]
     if len(set(chain.from_iterable(every))) == sum(map(len, every)):

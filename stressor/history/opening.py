@@ -141,9 +141,7 @@ def _revision(connection: Connection) -> str | None:
         return connection.execute(text(asked)).scalar()
     if there:
         name = name_of(connection.engine)
-        raise HistoryError(
-            f"{name}: has tables of another program: a store is a database of its own"
-        )
+        raise HistoryError(f"{name}: has tables of another program: a store is a database of its own")
     return None
 
 
@@ -185,9 +183,7 @@ def _file(path: Path) -> Engine:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise HistoryError(f"{path}: {error.strerror}: {_FULL}") from error
-        raise ConfigError(
-            (f"{path}: no store can be there: {error.strerror}; {_LOCAL}",)
-        ) from error
+        raise ConfigError((f"{path}: no store can be there: {error.strerror}; {_LOCAL}",)) from error
     except sqlite3.Error as error:
         raise HistoryError(f"{path}: {_why(error)}") from error
     return _sqlite(path)

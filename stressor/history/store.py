@@ -115,10 +115,7 @@ class Store:
             for one in connection.execute(_of_run(FIGURES, row.id)):
                 figures.setdefault(one.phase, []).append(PastFigure(_figure(one), one.place))
             phases = connection.execute(_of_run(PHASES, row.id))
-            versions = {
-                (one.node, one.component): one.version
-                for one in connection.execute(_of_run(VERSIONS, row.id))
-            }
+            versions = {(one.node, one.component): one.version for one in connection.execute(_of_run(VERSIONS, row.id))}
             setup = _setup(versions.pop(_SETUP, ""))
             return replace(
                 _run(row),
@@ -291,9 +288,7 @@ def _setup(text: str) -> Setup:
 
 
 def _phase(row: Row[tuple[object, ...]], figures: Sequence[PastFigure]) -> PastPhase:
-    return PastPhase(
-        row.phase, row.kind, Verdict(row.verdict), row.measured, row.doubt, tuple(figures)
-    )
+    return PastPhase(row.phase, row.kind, Verdict(row.verdict), row.measured, row.doubt, tuple(figures))
 
 
 def _figure(row: Row[tuple[object, ...]]) -> Figure:

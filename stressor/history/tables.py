@@ -79,9 +79,7 @@ FIGURES = Table(
     Column("high", Double),
     Column("n", BigInteger),
     Column("expected", BigInteger),
-    ForeignKeyConstraint(
-        ["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"
-    ),
+    ForeignKeyConstraint(["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"),
 )
 JUDGEMENTS = Table(
     "judgements",

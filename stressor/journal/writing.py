@@ -176,9 +176,7 @@ class _Scribe:
         argv = (sys.executable, "-m", "stressor.journal", str(fd))
         pipe = subprocess.PIPE
         try:
-            self._child = subprocess.Popen(
-                argv, stdin=pipe, stdout=pipe, pass_fds=(fd,), start_new_session=True
-            )
+            self._child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, pass_fds=(fd,), start_new_session=True)
         except OSError as error:
             raise JournalError(f"{path}: nobody to write it: {error.strerror}") from error
         finally:

@@ -298,9 +298,7 @@ class Kube(Protocol):
         """
         ...
 
-    def dry_run(
-        self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float
-    ) -> tuple[DryRun, ...]:
+    def dry_run(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> tuple[DryRun, ...]:
         """What the API would say to each creation, in their order; nothing is created.
 
         Raises no KubeError: what got no answer within the deadline is undecided. ValueError for a
@@ -328,9 +326,7 @@ class Kube(Protocol):
         """The ResourceQuotas of all namespaces, by namespace and name."""
         ...
 
-    def cluster_quotas(
-        self, labels: Mapping[str, str], *, deadline_s: float
-    ) -> tuple[QuotaFacts, ...]:
+    def cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         """OpenShift's ClusterResourceQuotas that select a namespace with `labels` and without
         annotations. Empty where the API has no such thing."""
         ...
@@ -343,9 +339,7 @@ class Kube(Protocol):
         """The namespaces of any run that exist now, by name."""
         ...
 
-    def apply_namespace(
-        self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float
-    ) -> None:
+    def apply_namespace(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> None:
         """Create a run's namespace and what belongs in it, and wait until pods can start there.
 
         What exists already is left as it is when it belongs to the same run, and refused (409)
@@ -400,9 +394,7 @@ class Kube(Protocol):
         """The lock, whoever holds it, expired or not; None when there is none."""
         ...
 
-    def acquire_lease(
-        self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float
-    ) -> Lease:
+    def acquire_lease(self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float) -> Lease:
         """Take the lock for `expires_s` from now: it is free, expired, or held by this holder and
         run. Otherwise raises LockHeld with holder, run and abort command. Of several that race, one
         wins."""

@@ -47,9 +47,7 @@ class Calls:
         response = self._transport.send(request, deadline_s=budget.left_s())
         return document(request, response, deadline_s=budget.deadline_s)
 
-    def _list(
-        self, path: str, selector: str, budget: Budget, *, fields: str = ""
-    ) -> list[dict[str, Any]]:
+    def _list(self, path: str, selector: str, budget: Budget, *, fields: str = "") -> list[dict[str, Any]]:
         """All items, page by page; started again once when the server forgot the first page."""
         try:
             return list(self._pages(path, selector, fields, budget))
@@ -58,9 +56,7 @@ class Calls:
                 raise
         return list(self._pages(path, selector, fields, budget))
 
-    def _pages(
-        self, path: str, selector: str, fields: str, budget: Budget
-    ) -> Iterator[dict[str, Any]]:
+    def _pages(self, path: str, selector: str, fields: str, budget: Budget) -> Iterator[dict[str, Any]]:
         selectors = {"labelSelector": selector, "fieldSelector": fields}
         query = {"limit": str(PAGE_SIZE)} | {key: text for key, text in selectors.items() if text}
         while True:

@@ -109,15 +109,11 @@ class PoolTransport:
         try:
             answer = answers.get(timeout=deadline_s)
         except queue.Empty as error:
-            raise KubeError(
-                f"{request}: no answer within {format_number(deadline_s, 3)} s"
-            ) from error
+            raise KubeError(f"{request}: no answer within {format_number(deadline_s, 3)} s") from error
         if isinstance(answer, Response):
             return answer
         if isinstance(answer, HTTPError | OSError):
-            raise KubeError(
-                f"{request}: {answer} (deadline {format_number(deadline_s, 3)} s)"
-            ) from answer
+            raise KubeError(f"{request}: {answer} (deadline {format_number(deadline_s, 3)} s)") from answer
         raise answer
 
     def _ask(self, request: Request, deadline_s: float) -> Response:

@@ -61,18 +61,14 @@ def node_facts(node: Object) -> NodeFacts:
         unschedulable=bool(spec.get("unschedulable")),
         control_plane=f"{_ROLE}control-plane" in labels(node),
         addresses=tuple(a.get("address", "") for a in addresses),
-        taints=tuple(
-            Taint(t.get("key") or "", t.get("effect") or "", t.get("value") or "") for t in taints
-        ),
+        taints=tuple(Taint(t.get("key") or "", t.get("effect") or "", t.get("value") or "") for t in taints),
         cpu_cores=quantity(allocatable.get("cpu")),
         memory_bytes=None if memory is None else math.floor(memory),
         kubelet_version=info.get("kubeletVersion", ""),
         kernel_version=info.get("kernelVersion", ""),
         os_image=info.get("osImage", ""),
         runtime=info.get("containerRuntimeVersion", ""),
-        internal_ips=tuple(
-            a["address"] for a in addresses if a.get("type") == "InternalIP" and "address" in a
-        ),
+        internal_ips=tuple(a["address"] for a in addresses if a.get("type") == "InternalIP" and "address" in a),
         roles=tuple(sorted(k.removeprefix(_ROLE) for k in labels(node) if k.startswith(_ROLE))),
         labels=labels(node),
         pod_limit=None if pods is None else math.floor(pods),
@@ -189,9 +185,7 @@ def _condition(status: Mapping[str, Any], kind: str) -> Mapping[str, Any]:
     return next((one for one in conditions if one.get("type") == kind), {})
 
 
-def _times(
-    meta: Mapping[str, Any], status: Mapping[str, Any], container: Mapping[str, Any]
-) -> PodTimes:
+def _times(meta: Mapping[str, Any], status: Mapping[str, Any], container: Mapping[str, Any]) -> PodTimes:
     def since(kind: str) -> float | None:
         condition = _condition(status, kind)
         held = condition.get("status") == "True"

@@ -122,9 +122,7 @@ class Line:
             raise ValueError("the run was stopped")
         return self._stream
 
-    def _ask(
-        self, stream: ssl.SSLSocket, request: Request, end_s: float
-    ) -> http.client.HTTPResponse:
+    def _ask(self, stream: ssl.SSLSocket, request: Request, end_s: float) -> http.client.HTTPResponse:
         url = urlsplit(self.url)
         connection = http.client.HTTPConnection(url.hostname or "", url.port)
         connection.sock = Bounded(stream, end_s)

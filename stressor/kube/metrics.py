@@ -13,9 +13,7 @@ _LINE_BYTES = 64 * 1024
 _NOT_ALLOWED = frozenset({401, 403})
 
 
-def metrics(
-    endpoint_url: str, credentials: Credentials, deadline_s: float
-) -> Generator[bytes, None, None]:
+def metrics(endpoint_url: str, credentials: Credentials, deadline_s: float) -> Generator[bytes, None, None]:
     """Each line of the page, without its end, while it arrives. It is asked for uncompressed: to
     pack it would cost the server more than to send it.
 

@@ -165,9 +165,7 @@ def dial(host: str, port: int, credentials: Credentials, end_s: float) -> ssl.SS
     return _handshake(host, port, credentials.server_name, credentials, end_s)
 
 
-def _handshake(
-    host: str, port: int, name: str, credentials: Credentials, end_s: float
-) -> ssl.SSLSocket:
+def _handshake(host: str, port: int, name: str, credentials: Credentials, end_s: float) -> ssl.SSLSocket:
     plain = socket.create_connection((host, port), timeout=_left_s(end_s))
     try:
         plain.settimeout(_left_s(end_s))

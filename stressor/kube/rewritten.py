@@ -45,8 +45,7 @@ def _parts(job: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
     yield "labels", {"spec": {"template": {"metadata": {"labels": job["metadata"]["labels"]}}}}
     yield from ((name, {"spec": {name: job["spec"][name]}}) for name in _OF_JOB)
     of_pod = {name: {name: pod[name]} for name in _OF_POD} | {
-        name: {"containers": [{"name": load["name"], name: load.get(name)}]}
-        for name in _OF_CONTAINER
+        name: {"containers": [{"name": load["name"], name: load.get(name)}]} for name in _OF_CONTAINER
     }
     yield from ((name, {"spec": {"template": {"spec": part}}}) for name, part in of_pod.items())
 

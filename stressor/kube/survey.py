@@ -78,9 +78,7 @@ class Survey(Calls):
         with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="review") as pool:
             return tuple(pool.map(partial(self._may, budget), questions))
 
-    def dry_run(
-        self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float
-    ) -> tuple[DryRun, ...]:
+    def dry_run(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> tuple[DryRun, ...]:
         budget = Budget("dry run", deadline_s)
         return tuple(self._dry_run(manifest, budget) for manifest in manifests)
 
@@ -113,9 +111,7 @@ class Survey(Calls):
         quotas = self._facts("/api/v1/resourcequotas", found.quota, budget)
         return tuple(sorted(quotas, key=lambda one: (one.namespace, one.name)))
 
-    def cluster_quotas(
-        self, labels: Mapping[str, str], *, deadline_s: float
-    ) -> tuple[QuotaFacts, ...]:
+    def cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         budget = Budget("list cluster quotas", deadline_s)
         # Asked first: who may not list them is refused, whether the API has them or not.
         if CLUSTER_QUOTAS not in self._groups(budget):
@@ -133,9 +129,7 @@ class Survey(Calls):
         budget = Budget("list namespaces of runs", deadline_s)
         spaces = self._list(NAMESPACES, RUN_LABEL, budget)
         jobs = self._list(JOBS, RUN_LABEL, budget) if spaces else []
-        return tuple(
-            sorted((found.run_namespace(s, jobs) for s in spaces), key=lambda one: one.name)
-        )
+        return tuple(sorted((found.run_namespace(s, jobs) for s in spaces), key=lambda one: one.name))
 
     def _facts(self, path: str, read: Callable[[Mapping[str, Any]], T], budget: Budget) -> list[T]:
         return [read(thing) for thing in self._list(path, "", budget)]

@@ -50,9 +50,7 @@ class ApiKube(Survey):
         found = map(facts.node_facts, self._list("/api/v1/nodes", "", budget))
         return tuple(sorted(found, key=lambda node: node.name))
 
-    def apply_namespace(
-        self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float
-    ) -> None:
+    def apply_namespace(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> None:
         budget = Budget("create namespace", deadline_s)
         for manifest in manifests:
             self._create_or_own(manifest, budget)
@@ -133,9 +131,7 @@ class ApiKube(Survey):
     def read_lease(self, *, deadline_s: float) -> Lease | None:
         return self._lease(Budget("read lock", deadline_s))[0]
 
-    def acquire_lease(
-        self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float
-    ) -> Lease:
+    def acquire_lease(self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float) -> Lease:
         budget = Budget("acquire lock", deadline_s)
         current, now_s = self._lease(budget)
         wanted = lease_manifest(
@@ -181,11 +177,7 @@ class ApiKube(Survey):
 
     def _leftovers(self, run: str, budget: Budget) -> tuple[Leftover, ...]:
         kinds = (("Job", JOBS), ("Pod", PODS), ("Namespace", NAMESPACES))
-        return tuple(
-            facts.leftover(kind, thing)
-            for kind, path in kinds
-            for thing in self._of_run(path, run, budget)
-        )
+        return tuple(facts.leftover(kind, thing) for kind, path in kinds for thing in self._of_run(path, run, budget))
 
     def _delete(self, thing: Leftover, budget: Budget) -> str:
         """What went wrong, or nothing. Gone already, or replaced by another, is no failure."""
@@ -241,9 +233,7 @@ class ApiKube(Survey):
             return None, now_s
         return facts.lease(document(request, response, deadline_s=budget.deadline_s)), now_s
 
-    def _write_lease(
-        self, wanted: Mapping[str, Any], current: Lease | None, budget: Budget
-    ) -> Lease:
+    def _write_lease(self, wanted: Mapping[str, Any], current: Lease | None, budget: Budget) -> Lease:
         """Create the lock, or replace just what was read. Losing the race raises LockHeld."""
         request = Request("POST", _LEASES, {}, wanted)
         if current is not None:

@@ -61,9 +61,7 @@ def _pause(places: p.Places, say: Callable[[str], None]) -> Path:
     return target
 
 
-def _images(
-    places: p.Places, root: Path, pause: Path, programs: dict[str, Path]
-) -> tuple[images.Image, ...]:
+def _images(places: p.Places, root: Path, pause: Path, programs: dict[str, Path]) -> tuple[images.Image, ...]:
     """All images; the load image is the last one."""
     version = p.KUBERNETES_VERSION
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -76,9 +74,7 @@ def _images(
     )
 
 
-def _image_tars(
-    places: p.Places, wanted: tuple[images.Image, ...], say: Callable[[str], None]
-) -> Path:
+def _image_tars(places: p.Places, wanted: tuple[images.Image, ...], say: Callable[[str], None]) -> Path:
     """A folder with exactly one tar for each wanted image; older ones are deleted."""
     folder = places.cache / "lab" / "images"
     folder.mkdir(parents=True, exist_ok=True)

@@ -89,9 +89,7 @@ def copies(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
 
 def make(folder: Path) -> None:
     """Create one tree's top folder and hand it what it needs before processes may enter."""
-    if (folder.parent.parent / "cgroup.controllers").exists() and folder.parent.name == (
-        "stressor-lab"
-    ):
+    if (folder.parent.parent / "cgroup.controllers").exists() and folder.parent.name == ("stressor-lab"):
         folder.parent.mkdir(exist_ok=True)
         for above in (folder.parent.parent, folder.parent):
             names = (above / "cgroup.controllers").read_text().split()

@@ -22,9 +22,7 @@ _CONFIG = "etc/kubernetes/stressor-kubeadm.yaml"
 _INIT_LIMIT_S = 240.0
 """`kubeadm init` takes 7-9 s on an idle machine, a join 9-30 s."""
 _READY_LIMIT_S = 90.0
-_SHARED_PKI = (
-    "ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key"
-).split()
+_SHARED_PKI = ("ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key").split()
 """What every control plane node of a stacked cluster must have in common."""
 _ELSEWHERE = ("kube-controller-manager.yaml", "kube-scheduler.yaml")
 """Manifests that the further nodes do without, see `kubeadm.init_config`."""
@@ -50,9 +48,7 @@ def _hand_over(source: Path, target: Path, names: Iterable[str]) -> None:
         shutil.copy2(source / name, target / name)
 
 
-def start_members(
-    ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], whole: Capacity
-) -> None:
+def start_members(ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], whole: Capacity) -> None:
     """Certificates for etcds that are units of their own, and their start, all at once: the first
     is ready only when a second is there."""
     layout = ledger.layout
@@ -142,9 +138,7 @@ def sick_members(health: str, wanted: int) -> str:
     return ""
 
 
-def faults(
-    ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.Host, ...]
-) -> tuple[str, ...]:
+def faults(ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.Host, ...]) -> tuple[str, ...]:
     """Everything that is wrong with the cluster right now; empty when it is well."""
     nodes = tuple(host for host in hosts if host.kubernetes)
     found: list[str] = []
@@ -182,9 +176,7 @@ def _etcd_faults(ledger: Ledger, nodes: tuple[p.Host, ...]) -> list[str]:
     return ["etcd cannot be asked"]
 
 
-def wait_healthy(
-    ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.Host, ...]
-) -> None:
+def wait_healthy(ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.Host, ...]) -> None:
     """Wait until all nodes are Ready and all members healthy; raises LabSick after 90 s."""
     limit = time.monotonic() + _READY_LIMIT_S
     while found := faults(ledger, places, kubectl_path, hosts):

@@ -60,9 +60,7 @@ def lab() -> None:
 
 
 @lab.command()
-@click.option(
-    "--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Control-plane nodes."
-)
+@click.option("--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Control-plane nodes.")
 @click.option(
     "--flavour",
     type=click.Choice([one.value for one in Flavour]),

@@ -35,9 +35,7 @@ def link(path: str, target: str) -> Entry:
 
 def archive(entries: Iterable[Entry]) -> bytes:
     """The entries, with the folders that they stand in."""
-    written = b"".join(
-        _record(entry, number) for number, entry in enumerate(_with_folders(entries), 1)
-    )
+    written = b"".join(_record(entry, number) for number, entry in enumerate(_with_folders(entries), 1))
     return written + _record(Entry("TRAILER!!!", mode=0), 0)
 
 

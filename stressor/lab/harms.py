@@ -181,9 +181,7 @@ HARMS: Mapping[str, Harm] = MappingProxyType(
             lambda site: network.set_cable(site.host, False),
             lambda site: network.set_cable(site.host, True),
         ),
-        "partition": Harm(
-            lambda site: _partition(site, True), lambda site: _partition(site, False)
-        ),
+        "partition": Harm(lambda site: _partition(site, True), lambda site: _partition(site, False)),
         "fsfreeze": Harm(_fsfreeze, _fsthaw),
         "diskhang": Harm(
             _hang,

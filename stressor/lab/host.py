@@ -42,9 +42,7 @@ def _overlay(ledger: Ledger, places: p.Places, host: p.Host, kit: Kit) -> Path:
     return places.root(host)
 
 
-def _write_files(
-    ledger: Ledger, root: Path, host: p.Host, hosts: tuple[p.Host, ...], places: p.Places
-) -> None:
+def _write_files(ledger: Ledger, root: Path, host: p.Host, hosts: tuple[p.Host, ...], places: p.Places) -> None:
     layout = ledger.layout
     identity = hostfiles.Identity(
         host_key=keys.host_key(places, host).read_text(),
@@ -104,9 +102,7 @@ def _frozen_disk(ledger: Ledger, places: p.Places, host: p.Host) -> None:
     point.chmod(0o1777)
 
 
-def lay_out(
-    ledger: Ledger, places: p.Places, host: p.Host, hosts: tuple[p.Host, ...], kit: Kit
-) -> None:
+def lay_out(ledger: Ledger, places: p.Places, host: p.Host, hosts: tuple[p.Host, ...], kit: Kit) -> None:
     """Make everything on disk that `host` boots from."""
     places.node(host).mkdir(parents=True, exist_ok=True)
     root = _overlay(ledger, places, host, kit)

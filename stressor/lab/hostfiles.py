@@ -293,13 +293,9 @@ def _member_unit(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout) -> str
     )
 
 
-def _node(
-    host: p.Host, hosts: tuple[p.Host, ...], layout: Layout, profile: Profile
-) -> list[HostFile]:
+def _node(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout, profile: Profile) -> list[HostFile]:
     state = layout.runtime_socket.rpartition("/")[0]
-    containerd = _CONTAINERD.format(
-        root=layout.runtime_root, state=state, socket=layout.runtime_socket
-    )
+    containerd = _CONTAINERD.format(root=layout.runtime_root, state=state, socket=layout.runtime_socket)
     files = [
         HostFile("etc/containerd/config.toml", containerd),
         HostFile("etc/cni/net.d/10-stressor.conflist", cni_config(host, profile)),

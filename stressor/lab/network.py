@@ -82,10 +82,7 @@ def _tunnel(host: p.Host, others: tuple[p.Host, ...]) -> list[str]:
 
 def tunnel_ends(host: p.Host, others: tuple[p.Host, ...]) -> list[str]:
     """`bridge` lines that say behind which host the other ends of the tunnel are."""
-    return [
-        f"fdb append {_inner_mac(other)} dev {_OVERLAY} dst {other.address}"
-        for other in _peers(host, others)
-    ]
+    return [f"fdb append {_inner_mac(other)} dev {_OVERLAY} dst {other.address}" for other in _peers(host, others)]
 
 
 def host_commands(host: p.Host, others: tuple[p.Host, ...], *, overlay: bool = False) -> list[str]:

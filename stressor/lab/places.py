@@ -174,8 +174,7 @@ def places(environ: Mapping[str, str] | None = None) -> Places:
     state = env.get("STRESSOR_STATE")
     return Places(
         cache=Path(cache).absolute() if cache else _base(env, "XDG_CACHE_HOME", ".cache"),
-        state=(Path(state).absolute() if state else _base(env, "XDG_STATE_HOME", ".local/state"))
-        / "lab",
+        state=(Path(state).absolute() if state else _base(env, "XDG_STATE_HOME", ".local/state")) / "lab",
         cache_chosen=bool(cache),
         image_folder=shipped.folder("image"),
     )

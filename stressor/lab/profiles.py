@@ -24,9 +24,7 @@ class ProfileName(StrEnum):
     REPORT_003 = "report-003"
 
 
-_EVICTION = MappingProxyType(
-    {"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"}
-)
+_EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})
 """Upstream's for memory; the disk is the machine's, and may be as full as it likes."""
 
 
@@ -62,9 +60,7 @@ class Profile:
 
 PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
     {
-        ProfileName.PLAIN: Profile(
-            about=("an ordinary small cluster: flushes of 1 ms, and nothing that is wrong",)
-        ),
+        ProfileName.PLAIN: Profile(about=("an ordinary small cluster: flushes of 1 ms, and nothing that is wrong",)),
         ProfileName.STOCK: Profile(
             about=(
                 "a cluster as kubeadm installs it by default:",

@@ -40,12 +40,8 @@ def show(state: Path) -> None:
     sim.run()
     path, clock = state / "simulated" / sim.plan.run / "journal.jsonl", BootClock.start()
     click.echo(MADE_UP)
-    journal = JournalWriter(
-        path, header(sim.plan, clock.unix_s(), clock.anchor_s), clock=clock.now_s
-    )
-    with subprocess.Popen(
-        supervise((sys.executable, "-m", "stressor", "watch", str(path)))
-    ) as watch:
+    journal = JournalWriter(path, header(sim.plan, clock.unix_s(), clock.anchor_s), clock=clock.now_s)
+    with subprocess.Popen(supervise((sys.executable, "-m", "stressor", "watch", str(path)))) as watch:
         try:
             _play(records(sim), journal, clock)
             if watch.wait(PATIENCE_S) != 0:

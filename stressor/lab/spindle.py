@@ -29,12 +29,9 @@ HELD_S = 0.05
 """How often a flush that hangs looks whether it may go on."""
 
 _STAT_FIELDS = (
-    "st_atime_ns st_ctime_ns st_mtime_ns st_gid st_mode st_nlink st_size st_uid st_ino "
-    "st_blocks st_blksize st_rdev"
+    "st_atime_ns st_ctime_ns st_mtime_ns st_gid st_mode st_nlink st_size st_uid st_ino st_blocks st_blksize st_rdev"
 ).split()
-_STATVFS_FIELDS = (
-    "f_bavail f_bfree f_blocks f_bsize f_favail f_ffree f_files f_flag f_frsize f_namemax"
-).split()
+_STATVFS_FIELDS = ("f_bavail f_bfree f_blocks f_bsize f_favail f_ffree f_files f_flag f_frsize f_namemax").split()
 
 
 def read_delay_ms(path: Path) -> float:

@@ -119,9 +119,7 @@ def _without_offloads(ledger: Ledger, node: p.Host) -> None:
         hosting.inside(ledger, node, argv)
 
 
-def _start(
-    ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], kit: building.Kit, say: Say
-) -> None:
+def _start(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], kit: building.Kit, say: Say) -> None:
     nodes = tuple(host for host in hosts if host.kubernetes)
     whole = _capacity()
     share = kubeadm.memory_share_bytes(whole.memory_bytes, len(nodes))
@@ -169,9 +167,7 @@ def health(ledger: Ledger, places: p.Places) -> tuple[str, ...]:
     return cluster.faults(ledger, places, Path(record.facts["programs"]["kubectl"]), record.hosts)
 
 
-def _wait_well(
-    ledger: Ledger, places: p.Places, say: Say, found: tuple[str, ...]
-) -> tuple[str, ...]:
+def _wait_well(ledger: Ledger, places: p.Places, say: Say, found: tuple[str, ...]) -> tuple[str, ...]:
     """What is still wrong after up to 60 s; members and leases need a while after a fault."""
     say("it runs, but is not well yet: " + "; ".join(found))
     limit = time.monotonic() + _RECOVERY_LIMIT_S
@@ -202,9 +198,7 @@ def _refresh(ledger: Ledger, places: p.Places, shape: Shape, say: Say) -> bool:
     return False
 
 
-def _write_inventory(
-    ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], load_image: str
-) -> None:
+def _write_inventory(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], load_image: str) -> None:
     hypervisor = ledger.profile.hypervisor
     text = inventory.text(places, hosts, load_image, ledger.layout, hypervisor)
     write_atomic(places.inventory, text)

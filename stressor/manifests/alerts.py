@@ -28,8 +28,7 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         # A process that was only stopped for a moment looks like one that was killed.
         "30s",
         "critical",
-        "Load may be alive on {{ $labels.cluster }}: run "
-        "`stressor abort --cluster {{ $labels.cluster }}` now",
+        "Load may be alive on {{ $labels.cluster }}: run `stressor abort --cluster {{ $labels.cluster }}` now",
         "A run of {{ $labels.suite }} is over (exit code 98, or it was killed), and nobody has "
         "proven its load dead. An abort needs no Kubernetes API. Repeat it until it ends with 0. "
         "Then write its textfile anew, if it has one: "
@@ -37,8 +36,7 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
     )
     yield _alert(
         "StressorRunOverdue",
-        f"{_BY} (stressor_run_deadline_timestamp_seconds) < time() "
-        f"and {_BY} (stressor_run_running) == 1",
+        f"{_BY} (stressor_run_deadline_timestamp_seconds) < time() and {_BY} (stressor_run_running) == 1",
         # A run that is stopped at its deadline has two minutes to prove and clean.
         "5m",
         "critical",
@@ -56,16 +54,14 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "warning",
         "No run of {{ $labels.suite }} on {{ $labels.cluster }} has ended for "
         "{{ $value | humanizeDuration }}: see why none began",
-        "Look at the timer or the CI job that starts it. `stressor preflight` says whether a run "
-        "would be refused now.",
+        "Look at the timer or the CI job that starts it. `stressor preflight` says whether a run would be refused now.",
     )
     yield _alert(
         "StressorNightNotPassed",
         f'{_BY} (stressor_run_verdict{{verdict!="pass"}}) == 1',
         "1m",
         "warning",
-        "The last run of {{ $labels.suite }} on {{ $labels.cluster }} did not pass: see why by "
-        "`stressor report`",
+        "The last run of {{ $labels.suite }} on {{ $labels.cluster }} did not pass: see why by `stressor report`",
         "It failed, was stopped, or measured nothing that counts.",
     )
     yield _alert(
@@ -84,15 +80,12 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "max(stressor_unreadable_journals) > 0",
         "5m",
         "warning",
-        "The journal of a run is damaged, and nobody is told how that run stands: see why by "
-        "`stressor status`",
+        "The journal of a run is damaged, and nobody is told how that run stands: see why by `stressor status`",
         "No other alert goes by that run. `stressor abort` needs no journal, if load may be alive.",
     )
 
 
-def _alert(
-    name: str, query: str, lasting: str, severity: str, summary: str, description: str
-) -> Manifest:
+def _alert(name: str, query: str, lasting: str, severity: str, summary: str, description: str) -> Manifest:
     return {
         "alert": name,
         "expr": query,

@@ -282,13 +282,9 @@ def _panel(number: int, panel: Panel, place: Manifest) -> Manifest:
 def _defaults(panel: Panel) -> Manifest:
     """Every panel sets its thresholds: Grafana's default is green, and red from 80 on."""
     options = {
-        f"{value:d}": {"text": f"{value:d}: {text}", "color": color}
-        for value, (text, color) in panel.meanings.items()
+        f"{value:d}": {"text": f"{value:d}: {text}", "color": color} for value, (text, color) in panel.meanings.items()
     }
-    steps = [
-        {"value": value, "color": color}
-        for value, color in ((None, panel.color), *panel.thresholds)
-    ]
+    steps = [{"value": value, "color": color} for value, color in ((None, panel.color), *panel.thresholds)]
     return {
         "unit": panel.unit,
         "mappings": [{"type": "value", "options": options}] if options else [],

@@ -58,9 +58,7 @@ def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, .
     )
 
 
-def _role(
-    name: str, place: str, wanted: Sequence[Need], account: Mapping[str, str]
-) -> Iterator[Manifest]:
+def _role(name: str, place: str, wanted: Sequence[Need], account: Mapping[str, str]) -> Iterator[Manifest]:
     """The role for a namespace, or for the cluster where `place` is empty, and its binding."""
     here = [need for need in wanted if need.namespace == place and not _is_covered(need, wanted)]
     if not here:

@@ -18,9 +18,7 @@ _ID = re.compile(r"[0-9A-Za-z-]{1,64}")
 _WORDS = 200
 
 
-def silence(
-    matchers: Iterable[Matcher], comment: str, from_unix_s: float, to_unix_s: float
-) -> bytes:
+def silence(matchers: Iterable[Matcher], comment: str, from_unix_s: float, to_unix_s: float) -> bytes:
     """The body of a silence that begins at once and ends by itself."""
     document = {
         "matchers": [
@@ -60,10 +58,7 @@ def require_negative_matchers(status: int, body: bytes) -> None:
 def describe_status(status: int) -> str:
     """Describe an HTTP error of an Alertmanager, or of a proxy before it, and what to check."""
     if status in (401, 403):
-        hint = (
-            "set `token` to one that may edit silences"
-            " (on OpenShift: the role monitoring-alertmanager-edit)"
-        )
+        hint = "set `token` to one that may edit silences (on OpenShift: the role monitoring-alertmanager-edit)"
     elif 300 <= status < 400:
         hint = "redirects are not followed; set `alertmanager` to the final address, or set `token`"
     elif status == 404:

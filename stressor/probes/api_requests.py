@@ -107,9 +107,7 @@ def waiting(lines: Iterable[bytes]) -> Mapping[str, int]:
 class _Tally:
     """Sums over all series of a verb or a level: by series, part of the histogram and its edge."""
 
-    sums: defaultdict[tuple[Series, bytes, bytes], float] = field(
-        default_factory=lambda: defaultdict(float)
-    )
+    sums: defaultdict[tuple[Series, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
     rejected: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     refused: int | None = None
     process_start_s: float | None = None
@@ -176,9 +174,7 @@ def _latencies(before: ApiPage, after: ApiPage, series: Series) -> Latencies | N
     """None: there was no such request in between. Raises ValueError where its counters do not fit
     together."""
     now = after.latencies[series]
-    zero = Histogram(
-        now.metric, tuple((edge, 0) for edge, _ in now.buckets), 0.0, 0, now.process_start_s
-    )
+    zero = Histogram(now.metric, tuple((edge, 0) for edge, _ in now.buckets), 0.0, 0, now.process_start_s)
     then = before.latencies.get(series, zero)
     if now.count is not None and now.count == then.count:
         return None
@@ -188,9 +184,7 @@ def _latencies(before: ApiPage, after: ApiPage, series: Series) -> Latencies | N
     return Latencies.of(found)
 
 
-def _levels(
-    before: ApiPage, after: ApiPage, found: Mapping[Series, Latencies | None]
-) -> tuple[Level, ...] | None:
+def _levels(before: ApiPage, after: ApiPage, found: Mapping[Series, Latencies | None]) -> tuple[Level, ...] | None:
     """None: the server has no flow control, or does not tell."""
     names = sorted(name for metric, name in found if metric == _WAIT)
     if not names:

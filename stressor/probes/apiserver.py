@@ -18,18 +18,14 @@ SIGNALS = (
         PERIOD_S,
         "1 when /readyz answered 200, 0 when it answered otherwise",
     ),
-    SignalSpec(
-        "apiserver_readyz_s", Subject.APISERVER, PERIOD_S, "time that /readyz took to answer"
-    ),
+    SignalSpec("apiserver_readyz_s", Subject.APISERVER, PERIOD_S, "time that /readyz took to answer"),
 )
 
 # The server refused the question, which says nothing about its health.
 _NOT_ASKED = frozenset({401, 403, 404})
 
 
-def parse(
-    status: int, body: bytes | str, took_s: float, *, source: str, at_s: float
-) -> tuple[Sample, ...]:
+def parse(status: int, body: bytes | str, took_s: float, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """The two signals of an answered request: HTTP `status`, `body` and how long it took."""
     return (
         _ready(status, body, source, at_s),

@@ -102,9 +102,7 @@ def parse(lines: Iterable[bytes]) -> ApiScrape | str:
     return tally.scrape()
 
 
-def difference(
-    before: ApiScrape, after: ApiScrape, *, source: str, at_s: float
-) -> tuple[Sample, ...]:
+def difference(before: ApiScrape, after: ApiScrape, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """All signals of the window between two scrapes of one server. Without a single request of a
     kind, and across a restart, its latencies are None."""
     found = {
@@ -149,9 +147,7 @@ class _Tally:
     bucket edge. `figures` remembers what each set of labels counts towards, because it stands in
     some 25 lines."""
 
-    sums: defaultdict[tuple[str, bytes, bytes], float] = field(
-        default_factory=lambda: defaultdict(float)
-    )
+    sums: defaultdict[tuple[str, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
     figures: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
     throttled: float | None = None
     process_start_s: float | None = None
@@ -195,9 +191,7 @@ class _Tally:
         except ValueError as error:
             return f"not a bucket: {error}"
         throttled = None if self.throttled is None else int(self.throttled)
-        return ApiScrape(
-            latencies, throttled, self.process_start_s, self.size_bytes, verbs, self.resident_bytes
-        )
+        return ApiScrape(latencies, throttled, self.process_start_s, self.size_bytes, verbs, self.resident_bytes)
 
     def _histogram(self, figure: str) -> Histogram:
         buckets = sorted(
@@ -243,9 +237,7 @@ def _is_throttled(labels: bytes) -> bool:
     return b'code="429"' in labels and b'subresource="eviction"' not in labels
 
 
-def _latencies(
-    figure: Figure, window: Window | str, source: str, at_s: float
-) -> tuple[Sample, ...]:
+def _latencies(figure: Figure, window: Window | str, source: str, at_s: float) -> tuple[Sample, ...]:
     p50, p99, mean = (f"apiserver_{figure}_{part}" for part in ("p50_s", "p99_s", "mean_s"))
     if isinstance(window, str):
         return tuple(Sample(at_s, name, source, None, None, window) for name in (p50, p99, mean))

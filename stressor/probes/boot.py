@@ -40,9 +40,7 @@ END
 update-grub
 """,
         Loader.GRUBBY: "grubby --update-kernel=ALL --args=psi={bit}\n",
-        Loader.RPM_OSTREE: (
-            "rpm-ostree kargs --delete-if-present=psi={other} --append-if-missing=psi={bit}\n"
-        ),
+        Loader.RPM_OSTREE: ("rpm-ostree kargs --delete-if-present=psi={other} --append-if-missing=psi={bit}\n"),
     }
 )
 """What is printed to paste is what is run. Sources: grubby(8); rpm-ostree(1); Debian's

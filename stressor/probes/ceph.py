@@ -108,9 +108,7 @@ def parse_pool_defaults(text: str) -> ImageDefaults | None:
 
     def parse(settings: Any) -> ImageDefaults:
         rows = {row["name"]: row for row in settings}
-        data, journal = (
-            frozenset({str(rows[name]["value"])}) - {""} for name in (_DATA_POOL, _JOURNAL_POOL)
-        )
+        data, journal = (frozenset({str(rows[name]["value"])}) - {""} for name in (_DATA_POOL, _JOURNAL_POOL))
         return ImageDefaults(data, journal, enforced=rows[_DATA_POOL]["source"] == "pool")
 
     return read(text, parse)

@@ -30,9 +30,7 @@ _RESIDENT = re.compile(rb"\nprocess_resident_memory_bytes (\S+)\r?\n")
 QUANTILE_MIN_COUNT = 100
 
 FSYNC_SIGNALS = (
-    SignalSpec(
-        "etcd_wal_fsync_slow_count", Subject.ETCD, 2.0, "fsyncs beyond half the election time-out"
-    ),
+    SignalSpec("etcd_wal_fsync_slow_count", Subject.ETCD, 2.0, "fsyncs beyond half the election time-out"),
     SignalSpec("etcd_wal_fsync_p99_s", Subject.ETCD, 2.0, "99th percentile of the WAL fsyncs"),
     SignalSpec("etcd_wal_fsync_mean_s", Subject.ETCD, 2.0, "mean of the WAL fsyncs"),
 )

@@ -10,11 +10,7 @@ _FLAGS = ("data-dir", "listen-metrics-urls")
 def parse_processes(facts: Facts) -> tuple[EtcdProcess, ...] | None:
     """Return the etcd servers. None: none was seen, but the process list was incomplete."""
     pids = [counted(word) for word in facts.all("pid")]
-    servers = tuple(
-        _parse_process(facts, pid)
-        for pid in pids
-        if pid is not None and facts.one(f"other:{pid}") is None
-    )
+    servers = tuple(_parse_process(facts, pid) for pid in pids if pid is not None and facts.one(f"other:{pid}") is None)
     is_complete = facts.one("complete") is not None and None not in pids
     return servers if servers or is_complete else None
 

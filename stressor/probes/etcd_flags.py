@@ -12,9 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, urlsplit
 
-_LINE = re.compile(
-    r"""^( *)([a-z][a-z0-9-]*):\s*(?:"([^"]*)"|'([^']*)'|(.*?))\s*(?:(?<=\s)#.*)?$"""
-)
+_LINE = re.compile(r"""^( *)([a-z][a-z0-9-]*):\s*(?:"([^"]*)"|'([^']*)'|(.*?))\s*(?:(?<=\s)#.*)?$""")
 _SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 ELECTION_MS = 1000.0
 HEARTBEAT_MS = 100.0

@@ -78,9 +78,7 @@ def identify(
     if look is None:
         return Identity(None, left, wanted)
     near = [one for one in look.etcds if one.in_host_network is not False]
-    mine = [
-        one for one in near if _fits(one, flags_of(one, configs, data_dir), wanted, look, len(near))
-    ]
+    mine = [one for one in near if _fits(one, flags_of(one, configs, data_dir), wanted, look, len(near))]
     owner = lock_owner(look, place, [one.run.pid for one in mine])
     mine += [one for one in look.etcds if one.run.pid == owner and one not in mine]
     mine.sort(key=lambda one: (one.run.pid != owner, one.run.start_ticks))
@@ -90,9 +88,7 @@ def identify(
     none = look.sees_all and read and (wanted is not None or not near)
     rivals = [] if mine else _on_ports(look, near, {*_ports(left), metrics_port})
     known = tuple(mine) if mine or (none and not rivals) else None
-    folders = (
-        flags_of(one, configs, data_dir).get("data-dir") for one in rivals if wanted is not None
-    )
+    folders = (flags_of(one, configs, data_dir).get("data-dir") for one in rivals if wanted is not None)
     other = next((folder for folder in folders if folder), None)
     return Identity(known, flags, wanted or flags.get("data-dir") or None, owner, other)
 
@@ -143,9 +139,7 @@ def config_paths(look: Look | None, site: Site | None, data_dir: str | None) -> 
         path = "" if site is None else site.flags.get("config-file")
         return {path: ""} if path else {}
     return {
-        path: f"/proc/{process.run.pid}/root"
-        for process in near
-        for path in _list_config_candidates(process, data_dir)
+        path: f"/proc/{process.run.pid}/root" for process in near for path in _list_config_candidates(process, data_dir)
     }
 
 

@@ -88,9 +88,7 @@ def facts(host: str, told: Answers) -> MemberFacts:
     found, site = told.identity, told.site or Site()
     if found.other_data_dir is not None:
         # What was answered there may be another etcd's word.
-        told = Answers(
-            told.data_dir, site=told.site, problems=told.problems, addresses=told.addresses
-        )
+        told = Answers(told.data_dir, site=told.site, problems=told.problems, addresses=told.addresses)
     main = found.main
     distro, evidence = told.distro
     unit = site.units.get(told.unit or "")
@@ -166,9 +164,7 @@ def _serves_api(told: Answers) -> bool | None:
         setting = (told.site or Site()).get_server_setting(distro, "disable-apiserver")
         flag = of_words(() if main is None else main.run.argv).get("disable-apiserver")
         return (flag or setting).lower() not in _TRUE
-    return (
-        None if told.site is None or told.look is None else bool(API_MANIFESTS & told.site.places)
-    )
+    return None if told.site is None or told.look is None else bool(API_MANIFESTS & told.site.places)
 
 
 def _unread(found: Identity) -> bool:

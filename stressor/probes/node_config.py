@@ -56,9 +56,7 @@ def of(facts: Facts) -> NodeConfig:
     """What the script has found. Settings that could not be read whole are unknown."""
     runs = tuple(_processes(facts))
     seen = len(runs) or (0 if facts.one("looked") else None)
-    config = NodeConfig(
-        seen, swap_kib=_swap(facts.all("swap")), sysctls=_sysctls(facts.all("sysctl"))
-    )
+    config = NodeConfig(seen, swap_kib=_swap(facts.all("swap")), sysctls=_sysctls(facts.all("sysctl")))
     if len(runs) != 1:
         return replace(config, problem=f"which kubelet is meant: {len(runs)} are seen")
     try:
@@ -146,9 +144,7 @@ def _distro(run: _Process, facts: Facts) -> Distro | None:
     return Distro.KUBEADM if all(path in words for path in _KUBEADM) else None
 
 
-def _settings(
-    flags: Mapping[str, str], texts: Mapping[str, str], folders: Sequence[str]
-) -> Settings:
+def _settings(flags: Mapping[str, str], texts: Mapping[str, str], folders: Sequence[str]) -> Settings:
     """Raises ValueError for a file that could not be read, or says nothing that could be meant."""
     path, folder = flags.get("config"), flags.get("config-dir")
     settings: Settings = {}
@@ -232,8 +228,4 @@ def _swap(lines: Sequence[str]) -> int | None:
 
 def _sysctls(lines: Sequence[str]) -> dict[str, int]:
     found = (line.partition(" ") for line in lines)
-    return {
-        name.replace("/", "."): number
-        for name, _, value in found
-        if (number := whole(value)) is not None
-    }
+    return {name.replace("/", "."): number for name, _, value in found if (number := whole(value)) is not None}

@@ -87,9 +87,7 @@ def rbd_pools(text: str) -> Mapping[str, RbdPool | None] | None:
 
 def is_from_old_client(text: str) -> bool:
     """Whether a list of backend pools lacks the `Capabilities` column."""
-    return bool(
-        read(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows))
-    )
+    return bool(read(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows)))
 
 
 def _seats(found: Mapping[str, Any], cloud: str) -> Mapping[str, str]:

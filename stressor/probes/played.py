@@ -62,9 +62,7 @@ def command(question: Question, texts: Texts, data_dir: str | None, metrics_url:
     return shlex.join(argv)
 
 
-def member(
-    host: str, texts: Texts, problems: tuple[str, ...], data_dir: str | None = None
-) -> MemberFacts:
+def member(host: str, texts: Texts, problems: tuple[str, ...], data_dir: str | None = None) -> MemberFacts:
     """The facts in the answers; `problems`: why some are missing."""
     told = answers(texts, data_dir)
     return facts(host, replace(told, problems=(*problems, *told.problems)))

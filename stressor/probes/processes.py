@@ -100,9 +100,7 @@ def parse(text: str) -> Look | None:
     )
 
 
-def _disks(
-    rows: Iterable[str], uncounted: Iterable[str]
-) -> Iterable[tuple[tuple[int, int], DiskUse]]:
+def _disks(rows: Iterable[str], uncounted: Iterable[str]) -> Iterable[tuple[tuple[int, int], DiskUse]]:
     """Devices that count what they do. Some never say how long they were busy (md of old kernels);
     of others the counting was switched off (`/sys/block/NAME/queue/iostats`)."""
     silent = [re.escape(path.split("/")[3]) for path in uncounted if path.count("/") > 3]

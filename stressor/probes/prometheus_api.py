@@ -44,9 +44,7 @@ def _refusal(status: int) -> str:
     if status == 429:
         return "answered 429: a gateway limits the request rate; try later, or with fewer queries"
     if status in (502, 503):
-        return (
-            f"answered {status}: Prometheus is not ready, or a gateway cannot reach it; try later"
-        )
+        return f"answered {status}: Prometheus is not ready, or a gateway cannot reach it; try later"
     if status == 504:
         return "answered 504: a gateway timed out; use a larger --step, or raise its timeout"
     if status == 404:

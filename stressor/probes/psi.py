@@ -11,15 +11,9 @@ from dataclasses import dataclass
 from stressor.model import Sample, SignalSpec, Subject
 
 SIGNALS = (
-    SignalSpec(
-        "psi_cpu_some_ratio", Subject.HOST, 1.0, "share of time in which a task waited for a CPU"
-    ),
-    SignalSpec(
-        "psi_io_some_ratio", Subject.HOST, 1.0, "share of time in which a task waited for I/O"
-    ),
-    SignalSpec(
-        "psi_io_full_ratio", Subject.HOST, 1.0, "share of time in which all tasks waited for I/O"
-    ),
+    SignalSpec("psi_cpu_some_ratio", Subject.HOST, 1.0, "share of time in which a task waited for a CPU"),
+    SignalSpec("psi_io_some_ratio", Subject.HOST, 1.0, "share of time in which a task waited for I/O"),
+    SignalSpec("psi_io_full_ratio", Subject.HOST, 1.0, "share of time in which all tasks waited for I/O"),
     SignalSpec(
         "psi_memory_some_ratio",
         Subject.HOST,
@@ -59,9 +53,7 @@ def parse(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
     Never raises: an absent or unreadable text leaves its totals None.
     """
     totals = {
-        f"{resource}_{kind}": int(total)
-        for resource, text in texts.items()
-        for kind, total in _TOTAL.findall(text)
+        f"{resource}_{kind}": int(total) for resource, text in texts.items() for kind, total in _TOTAL.findall(text)
     }
     return PsiTotals(
         boot_s,
@@ -73,15 +65,12 @@ def parse(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
     )
 
 
-def difference(
-    before: PsiTotals, after: PsiTotals, *, source: str, at_s: float
-) -> tuple[Sample, ...]:
+def difference(before: PsiTotals, after: PsiTotals, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """The five ratios of the window between two readings of one host."""
     pairs = zip(_fields(before), _fields(after), strict=True)
     window_s = after.boot_s - before.boot_s
     return tuple(
-        _ratio(spec.name, old, new, window_s, source, at_s)
-        for spec, (old, new) in zip(SIGNALS, pairs, strict=True)
+        _ratio(spec.name, old, new, window_s, source, at_s) for spec, (old, new) in zip(SIGNALS, pairs, strict=True)
     )
 
 
@@ -100,9 +89,7 @@ def _fields(totals: PsiTotals) -> tuple[int | None, ...]:
     )
 
 
-def _ratio(
-    signal: str, old: int | None, new: int | None, window_s: float, source: str, at_s: float
-) -> Sample:
+def _ratio(signal: str, old: int | None, new: int | None, window_s: float, source: str, at_s: float) -> Sample:
     if old is None or new is None:
         return Sample(at_s, signal, source, None, None, "the host's PSI cannot be read")
     if window_s <= 0 or new < old:

@@ -123,9 +123,7 @@ def service_of(seen: Seen | None) -> str:
     return found[-1] if found else ""
 
 
-def distro_of(
-    site: Site | None, seen: Seen | None, data_dir: str | None
-) -> tuple[Distro | None, tuple[str, ...]]:
+def distro_of(site: Site | None, seen: Seen | None, data_dir: str | None) -> tuple[Distro | None, tuple[str, ...]]:
     """Who put this etcd here, and each fact that says so. The first that fits."""
     site = site or Site()
     exe = "" if seen is None else seen.run.exe
@@ -139,9 +137,7 @@ def distro_of(
 _Signs = Iterable[tuple[bool, str]]
 
 
-def _signs(
-    site: Site, seen: Seen | None, exe: str, data_dir: str
-) -> Iterable[tuple[Distro, _Signs]]:
+def _signs(site: Site, seen: Seen | None, exe: str, data_dir: str) -> Iterable[tuple[Distro, _Signs]]:
     service, idle = service_of(seen), seen is None
     has_only_k3s = UNITS[Distro.K3S] in site.units and UNITS[Distro.RKE2] not in site.units
     has_k3s_layout = has_only_k3s and data_dir.rstrip("/").endswith("/server/db/etcd")

@@ -133,15 +133,11 @@ def changes(before: Profile, after: Profile, scale: Pair) -> tuple[Change, ...]:
         change = scale.change(was.cumulative_ns, now.cumulative_ns)
         if change:
             inner = scale.shares(was.self_ns, now.self_ns)
-            found.append(
-                Change(name, *inner, *scale.shares(was.cumulative_ns, now.cumulative_ns), change)
-            )
+            found.append(Change(name, *inner, *scale.shares(was.cumulative_ns, now.cumulative_ns), change))
     return tuple(sorted(found, key=lambda one: -one.weight))
 
 
-def find_unverifiable(
-    candidates: Sequence[Change], before: Profile, after: Profile, scale: Pair
-) -> tuple[Change, ...]:
+def find_unverifiable(candidates: Sequence[Change], before: Profile, after: Profile, scale: Pair) -> tuple[Change, ...]:
     """Return the changes that truncated stacks alone can explain. A function's own time is always
     recorded, so a change of that is never one of them."""
     grown = [entry.name for entry in candidates if entry.change > 0]

@@ -191,9 +191,7 @@ def _frames(data: bytes, tables: _Tables) -> dict[int, Stack]:
     return frames
 
 
-def _stacks(
-    data: bytes, frames: Mapping[int, Stack], cpu: int, values_each: int
-) -> dict[Stack, int]:
+def _stacks(data: bytes, frames: Mapping[int, Stack], cpu: int, values_each: int) -> dict[Stack, int]:
     stacks: dict[Stack, int] = {}
     total = 0
     for number, at, end in fields(data, 0, len(data)):

@@ -24,9 +24,7 @@ class Frame:
     after_ns: int
 
 
-def frames(
-    before: Mapping[Stack, int], after: Mapping[Stack, int], least: float
-) -> Iterator[Frame]:
+def frames(before: Mapping[Stack, int], after: Mapping[Stack, int], least: float) -> Iterator[Frame]:
     """Frames that make up at least the part `least` of one of the profiles; each comes after those
     below it. A frame that only `before` has is 0 wide."""
     limits = sum(before.values()) * least, sum(after.values()) * least

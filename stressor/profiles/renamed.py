@@ -37,11 +37,7 @@ def renamed(before: Profile, after: Profile, scale: Pair) -> dict[str, str]:
             # One that has only moved to another package keeps its own name.
             best = min(alike, key=lambda old: (not old.endswith(own), abs(gone[old] - now_ns)))
             found[best] = name
-    return {
-        old: name
-        for old, name in found.items()
-        if scale.change(gone[old], 0) or scale.change(0, new[name])
-    }
+    return {old: name for old, name in found.items() if scale.change(gone[old], 0) or scale.change(0, new[name])}
 
 
 def with_names(profile: Profile, names: Mapping[str, str]) -> Profile:

@@ -44,9 +44,4 @@ def compute_hidden_time(profile: Profile, other: Profile, names: Iterable[str]) 
         for name in stack:
             mask &= ~bits.get(name, 0)
         time_by_mask[mask] += spent_ns
-    return Counter(
-        {
-            name: sum(ns for mask, ns in time_by_mask.items() if mask & bit)
-            for name, bit in bits.items()
-        }
-    )
+    return Counter({name: sum(ns for mask, ns in time_by_mask.items() if mask & bit) for name, bit in bits.items()})

@@ -123,15 +123,11 @@ class Remote(Protocol):
         """The file's bytes in `stdout`; returncode ≠ 0 with the reason in stderr otherwise."""
         ...
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """Start `argv` on a connection of its own and speak to its stdin and stdout in lines."""
         ...
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """A stream from the host to `port` of one of its own addresses (direct-tcpip). FORBIDDEN
         when sshd says no."""
         ...

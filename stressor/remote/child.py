@@ -39,9 +39,7 @@ def start(argv: Sequence[str]) -> Child:
     """A child in a session of its own (a Ctrl-C at the terminal is not meant for it), its pipes
     set non-blocking. Raises OSError when it cannot be started."""
     pipe = subprocess.PIPE
-    child = subprocess.Popen(
-        argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0
-    )
+    child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0)
     for end in _pipes(child):
         os.set_blocking(end.fileno(), False)
     return child

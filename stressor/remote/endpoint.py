@@ -67,9 +67,7 @@ class Endpoint:
         return remote.forward(self.port, deadline_s=deadline_s, address=self.here)
 
 
-def ask(
-    remote: Remote, at: Endpoint, path: str, body: bytes | None = None, *, deadline_s: float
-) -> Fetched:
+def ask(remote: Remote, at: Endpoint, path: str, body: bytes | None = None, *, deadline_s: float) -> Fetched:
     """The answer to a GET of `path`, or to a POST of `body`. TimedOut is silence. How long a page
     took counts from the request on, without the way to the server."""
     deadline = Deadline.after(deadline_s)
@@ -127,9 +125,7 @@ def _scraped(remote: Remote, at: Endpoint, path: str, deadline: Deadline) -> Fet
         scraper.close()
 
 
-def _forwarded(
-    remote: Remote, at: Endpoint, path: str, body: bytes | None, deadline: Deadline
-) -> Fetched | None:
+def _forwarded(remote: Remote, at: Endpoint, path: str, body: bytes | None, deadline: Deadline) -> Fetched | None:
     """None where sshd forbids it."""
     stream = at.opened_by(remote, deadline.remaining_s())
     if isinstance(stream, Unreachable):
@@ -148,9 +144,7 @@ def _forwarded(
         stream.close()
 
 
-def _spoken(
-    stream: Stream, at: Endpoint, path: str, body: bytes | None, deadline: Deadline
-) -> Page:
+def _spoken(stream: Stream, at: Endpoint, path: str, body: bytes | None, deadline: Deadline) -> Page:
     stream.settimeout(deadline.remaining_s())
     if at.tls is not None:
         inner = TlsStream(stream, at.tls)
@@ -165,9 +159,7 @@ def _spoken(
     return Page(answer.status, answer.body, Way.FORWARD, asked.took_s())
 
 
-def _by_curl(
-    remote: Remote, at: Endpoint, path: str, body: bytes | None, deadline: Deadline
-) -> Fetched:
+def _by_curl(remote: Remote, at: Endpoint, path: str, body: bytes | None, deadline: Deadline) -> Fetched:
     outcome = remote.run(_curl_argv(at, path, body, deadline), deadline_s=deadline.remaining_s())
     match outcome:
         case Completed(returncode=126 | 127):
@@ -193,7 +185,5 @@ def _curl_argv(at: Endpoint, path: str, body: bytes | None, deadline: Deadline) 
     scheme = "http" if at.tls is None else "https"
     url = f"{scheme}://{host_port(at.here, at.port)}{path}"
     files = at.files
-    options = (
-        () if files is None else ("--cacert", files.ca, "--cert", files.cert, "--key", files.key)
-    )
+    options = () if files is None else ("--cacert", files.ca, "--cert", files.cert, "--key", files.key)
     return ("sh", "-c", _CURL, "sh", most_s, url, (body or b"").decode(), *options)

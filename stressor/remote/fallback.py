@@ -60,9 +60,7 @@ class FallbackRemote(FilesByRun, Gated):
             return answer
         return remote.run(argv, deadline_s=deadline.remaining_s(), stdin=stdin)
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel."""
         deadline = Deadline.after(deadline_s)
         remote = self._remote(deadline)
@@ -70,9 +68,7 @@ class FallbackRemote(FilesByRun, Gated):
             return remote
         return remote.open_channel(argv, deadline_s=deadline.remaining_s())
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline = Deadline.after(deadline_s)
         remote = self._remote(deadline)

@@ -88,9 +88,7 @@ def post_for_lines(
         response.begin()
         if response.status != 200:
             said = response.read(_LINE_BYTES).decode("utf-8", "replace")
-            raise HttpError(
-                f"the server answered {response.status}: {' '.join(said.split())[:200]}"
-            )
+            raise HttpError(f"the server answered {response.status}: {' '.join(said.split())[:200]}")
         while data := response.read1(_CHUNK_BYTES):
             *lines, rest = (rest + data).split(b"\n")
             yield from lines
@@ -129,9 +127,7 @@ def is_word(text: str) -> bool:
     return all(32 < ord(letter) < 127 for letter in text)
 
 
-def _send(
-    stream: Stream, what: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()
-) -> None:
+def _send(stream: Stream, what: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()) -> None:
     method, _, path = what.partition(" ")
     if not is_word(path + host):
         raise ValueError(f"not a path of an HTTP request: {path!r}")

@@ -42,9 +42,7 @@ class LocalRemote(FilesByRun):
         took_s = deadline.took_s()
         return completed(self._host, ended.returncode, ended.stdout, ended.stderr, took_s)
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Closing ends the process's stdin and does not kill it."""
         deadline = Deadline.after(deadline_s)
         try:
@@ -59,9 +57,7 @@ class LocalRemote(FilesByRun):
             return TimedOut(self._host.name, deadline.took_s())
         return not_begun(self._host, child.returncode or 0, first.stderr).at(self._host)
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward: a plain connection."""
         try:
             raw = socket.create_connection((address, port), timeout=deadline_s)

@@ -173,9 +173,7 @@ class OpenSshRemote(FilesByRun, Gated):
         except Fault as fault:
             return fault.at(self._host)
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
         deadline = Deadline.after(deadline_s)
         command = command_line(self._host, argv)
@@ -184,9 +182,7 @@ class OpenSshRemote(FilesByRun, Gated):
         except Fault as fault:
             return fault.at(self._host)
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline = Deadline.after(deadline_s)
         try:
@@ -252,9 +248,7 @@ class OpenSshRemote(FilesByRun, Gated):
         stream = SocketStream(ours, lambda: _release(child, log))
         # The master answers its client once the host has opened or refused the port, and only
         # `-v` makes the client say so.
-        opened = wait_until(
-            lambda: _says_opened(log) or child.poll() is not None, deadline, _look_again
-        )
+        opened = wait_until(lambda: _says_opened(log) or child.poll() is not None, deadline, _look_again)
         if _says_opened(log):
             return stream
         stream.close()
@@ -339,9 +333,7 @@ def _spawn_forward(argv: list[str]) -> tuple[socket.socket, Child]:
 
 def _popen(argv: list[str], stdin: int, stdout: int, stderr: int) -> Child:
     def spawn() -> Child:
-        return subprocess.Popen(
-            argv, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True, bufsize=0
-        )
+        return subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True, bufsize=0)
 
     return _needs_ssh(spawn)
 

@@ -27,9 +27,7 @@ _MEANINGS: tuple[tuple[re.Pattern[str], Reason], ...] = tuple(
     )
 )
 
-_NARRATION = re.compile(
-    r"debug\d:|OpenSSH_|Authenticated to|Transferred:|Bytes per second|@@@|Warning: Permanently"
-)
+_NARRATION = re.compile(r"debug\d:|OpenSSH_|Authenticated to|Transferred:|Bytes per second|@@@|Warning: Permanently")
 
 
 def authenticated(log: str, address: str) -> bool:

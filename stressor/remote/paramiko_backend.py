@@ -84,9 +84,7 @@ class ParamikoRemote(FilesByRun, Gated):
             self._abandon(seat)
             return TimedOut(self._host.name, deadline.took_s())
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
         command, deadline = command_line(self._host, argv), Deadline.after(deadline_s)
         link = Link()
@@ -100,14 +98,10 @@ class ParamikoRemote(FilesByRun, Gated):
             link.close()
             return TimedOut(self._host.name, deadline.took_s())
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline, seat = Deadline.after(deadline_s), Seat()
-        attempt = Attempt(
-            lambda: self._forward(address, port, deadline, seat), ParamikoStream.close
-        )
+        attempt = Attempt(lambda: self._forward(address, port, deadline, seat), ParamikoStream.close)
         try:
             return attempt.wait(deadline)
         except Fault as fault:
@@ -146,9 +140,7 @@ class ParamikoRemote(FilesByRun, Gated):
             seat.leave()
             self._sessions.release()
 
-    def _converse(
-        self, channel: paramiko.Channel, command: str, stdin: bytes, deadline: Deadline
-    ) -> Outcome:
+    def _converse(self, channel: paramiko.Channel, command: str, stdin: bytes, deadline: Deadline) -> Outcome:
         session = Session(channel, deadline)
         session.execute(command)
         said = session.finish(stdin)
@@ -157,9 +149,7 @@ class ParamikoRemote(FilesByRun, Gated):
             return TimedOut(self._host.name, took_s, own_output(said.stdout) or b"")
         return completed(self._host, said.returncode, said.stdout, said.stderr, took_s)
 
-    def _open_channel(
-        self, command: str, link: Link, deadline: Deadline
-    ) -> ParamikoChannel | TimedOut:
+    def _open_channel(self, command: str, link: Link, deadline: Deadline) -> ParamikoChannel | TimedOut:
         self._dial(link, deadline)
         channel = link.session(deadline.remaining_s(), armed=True)
         session = Session(channel, deadline)

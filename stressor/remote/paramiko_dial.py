@@ -127,18 +127,14 @@ class Link:
         """A byte stream from the host to `address`:`port`."""
         return self._open("direct-tcpip", (address, port), None, timeout_s)
 
-    def _open(
-        self, kind: str, to: tuple[str, int] | None, window: int | None, timeout_s: float
-    ) -> paramiko.Channel:
+    def _open(self, kind: str, to: tuple[str, int] | None, window: int | None, timeout_s: float) -> paramiko.Channel:
         # One at a time: paramiko keeps the reason of a refusal on the transport, and two openers
         # would take each other's.
         if not self._opening.acquire(timeout=timeout_s):
             raise Fault(UnreachableReason.SILENT, "the connection does not open sessions")
         try:
             source = ("127.0.0.1", 0) if to else None
-            channel = self.top.open_channel(
-                kind, dest_addr=to, src_addr=source, window_size=window, timeout=timeout_s
-            )
+            channel = self.top.open_channel(kind, dest_addr=to, src_addr=source, window_size=window, timeout=timeout_s)
             return in_order(channel)
         except (paramiko.SSHException, EOFError, OSError) as error:
             raise _opening_fault(error, kind) from error
@@ -274,9 +270,7 @@ def _verified(hop: Route, trust: Trust, link: Link, deadline: Deadline) -> None:
     raise AssertionError("there is a type to ask for")
 
 
-def _handshake(
-    transport: paramiko.Transport, hop: Route, trust: Trust, kind: str | None, deadline: Deadline
-) -> None:
+def _handshake(transport: paramiko.Transport, hop: Route, trust: Trust, kind: str | None, deadline: Deadline) -> None:
     _prefer(transport, trust, kind)
     done = threading.Event()
     transport.start_client(event=done)
@@ -324,9 +318,7 @@ def _log_in(transport: paramiko.Transport, hop: Route, keys: Keys, deadline: Dea
         raise Fault(UnreachableReason.AUTH, f"{who}: the key alone is not enough ({more})")
 
 
-def _auth_fault(
-    error: Exception, who: str, transport: paramiko.Transport, deadline: Deadline
-) -> Fault:
+def _auth_fault(error: Exception, who: str, transport: paramiko.Transport, deadline: Deadline) -> Fault:
     if deadline.passed():
         return Fault(UnreachableReason.SILENT, f"{who}: no answer to the login")
     if not transport.is_active() and not isinstance(error, paramiko.BadAuthenticationType):

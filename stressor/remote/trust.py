@@ -111,19 +111,9 @@ def parse_known_hosts(text: str, address: str, port: int) -> Trust:
     """What a known_hosts file says of the host at this address and port."""
     name = address if port == 22 else f"[{address}]:{port}"
     lines = [line.split() for line in text.splitlines() if not line.lstrip().startswith("#")]
-    revoked = [
-        _key(words[2:])
-        for words in lines
-        if words[:1] == ["@revoked"] and words[3:] and _names(words[1], name)
-    ]
-    keys = [
-        _key(words[1:])
-        for words in lines
-        if words[2:] and not words[0].startswith("@") and _names(words[0], name)
-    ]
-    has_authority = any(
-        words[:1] == ["@cert-authority"] and words[3:] and _names(words[1], name) for words in lines
-    )
+    revoked = [_key(words[2:]) for words in lines if words[:1] == ["@revoked"] and words[3:] and _names(words[1], name)]
+    keys = [_key(words[1:]) for words in lines if words[2:] and not words[0].startswith("@") and _names(words[0], name)]
+    has_authority = any(words[:1] == ["@cert-authority"] and words[3:] and _names(words[1], name) for words in lines)
     return Trust(tuple(filter(None, keys)), tuple(filter(None, revoked)), (), has_authority)
 
 

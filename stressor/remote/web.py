@@ -78,9 +78,7 @@ class Web:
         try:
             return Attempt(lambda: self._exchange(verb, what, deadline)).wait(deadline)
         except (Overrun, TimeoutError) as error:
-            raise RemoteError(
-                f"{self.name} has not answered within {format_number(deadline_s, 3)} s"
-            ) from error
+            raise RemoteError(f"{self.name} has not answered within {format_number(deadline_s, 3)} s") from error
         except ssl.SSLCertVerificationError as error:
             why = error.verify_message.replace(f"'{self.address.host}'", "its address")
             raise NotTrusted(f"{self.name} is not trusted: {why}") from error
@@ -92,9 +90,7 @@ class Web:
         except OSError as error:
             raise RemoteError(f"{self.name}: {error.strerror or error}") from error
 
-    def _exchange(
-        self, verb: Verb, what: tuple[str | bytes, ...], deadline: Deadline
-    ) -> HttpAnswer:
+    def _exchange(self, verb: Verb, what: tuple[str | bytes, ...], deadline: Deadline) -> HttpAnswer:
         stream = SocketStream(self._dialled(deadline), lambda: None)
         try:
             return verb(

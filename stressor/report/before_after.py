@@ -27,9 +27,7 @@ def ending(found: Compared) -> Ending:
 
 def _facts(found: Compared) -> dict[str, object]:
     rows = {
-        name: {"problem": one}
-        if isinstance(one, str)
-        else {**wire.to_dict(one), "value": one.value}
+        name: {"problem": one} if isinstance(one, str) else {**wire.to_dict(one), "value": one.value}
         for name, one in found.rows.items()
     }
     return {**wire.to_dict(found), "rows": rows}

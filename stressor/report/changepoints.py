@@ -119,9 +119,7 @@ def body(history: History, found: Found, since: int, context: Context) -> Iterat
         few = f"fewer than {LEAST_NIGHTS} runs have measured them"
         yield from row("TOO NEW", f"{len(context.young)} metrics: {few}")
     for known in context.known:
-        yield from row(
-            "KNOWN", f"{since_when(history, known)}; until {day(known)}: {known.ack.reason}"
-        )
+        yield from row("KNOWN", f"{since_when(history, known)}; until {day(known)}: {known.ack.reason}")
     for known in context.expired:
         until = f"was accepted until {day(known)}: {known.ack.reason}"
         yield from row("EXPIRED", f"{since_when(history, known)}; {until}")
@@ -198,10 +196,7 @@ def _metric(
     runs = f"measured by {measured} of {len(metric.values)} runs"
     yield from row("METRIC", f"{name}: {_WORSE[metric.rules.worse]}, {runs}")
     shown = list(marked(metric, changes))
-    rows = [
-        (str(at), moment(history.runs[at].at_s), number(metric.values[at]), *words)
-        for at, *words in shown
-    ]
+    rows = [(str(at), moment(history.runs[at].at_s), number(metric.values[at]), *words) for at, *words in shown]
     yield from table(HEAD, rows)
     for one in changes:
         yield from _between(history, one)
@@ -385,9 +380,7 @@ def _change(history: History, name: str, change: Change) -> dict[str, Any]:
     return {**wire.to_dict(change), **places, "changed_labels": changed}
 
 
-def _list_runs(
-    history: History, name: str, positions: Sequence[int], since: int
-) -> list[dict[str, Any]]:
+def _list_runs(history: History, name: str, positions: Sequence[int], since: int) -> list[dict[str, Any]]:
     return [_run(history, name, index) for index in positions if index >= since]
 
 

@@ -94,9 +94,7 @@ def _verdict(found: Sequence[Compared]) -> str:
     return next(one for one in ("slower", "unknown", "same") if one in said)
 
 
-def compared_text(
-    before: Collection, after: Collection, found: Sequence[Compared], following: str
-) -> str:
+def compared_text(before: Collection, after: Collection, found: Sequence[Compared], following: str) -> str:
     """Each component with the function to look at first; those that have one come first."""
     lines = [*_night("before  ", before), *_night("after   ", after)]
     for one in sorted(found, key=lambda one: not one.slower):
@@ -131,9 +129,7 @@ def _count(hosts: Sequence[str]) -> str:
     return hosts[0] if len(hosts) == 1 else f"{len(hosts)} hosts"
 
 
-def compared_json(
-    before: Collection, after: Collection, found: Sequence[Compared], following: str
-) -> str:
+def compared_json(before: Collection, after: Collection, found: Sequence[Compared], following: str) -> str:
     """The same as one object, with every function that changed."""
     facts = {
         "before_unix_s": before.began_unix_s,

@@ -47,9 +47,7 @@ def as_json(experiment: Experiment, found: Crossover | None) -> str:
         "result": _result(experiment, found),
         **({} if found is None else _numbers(found)),
         "incomplete": [{"host": host, "block": block} for host, block in experiment.incomplete],
-        "not_counted": [
-            {"host": host, "block": block} for host, block in _unused(experiment, found)
-        ],
+        "not_counted": [{"host": host, "block": block} for host, block in _unused(experiment, found)],
         "ignored_columns": list(experiment.ignored),
         "needed": {"hosts_a_side": hosts_needed(), "blocks": signflip.pairs_needed()},
     }

@@ -121,9 +121,7 @@ def _plain(line: str) -> str:
     return "".join(letter if letter.isprintable() else "?" for letter in line)
 
 
-def as_json(
-    found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, took_s: float
-) -> str:
+def as_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, took_s: float) -> str:
     """One object, ending in a newline: the verdict, each member's finding, and the facts."""
     code = exit_code(found)
     document = {

@@ -6,9 +6,7 @@ from collections.abc import Mapping
 SCHEMA_VERSION = 1
 
 
-def document(
-    verdict: str, exit_code: int, next_command: str | None, facts: Mapping[str, object]
-) -> str:
+def document(verdict: str, exit_code: int, next_command: str | None, facts: Mapping[str, object]) -> str:
     """`facts` come after the four keys. Ends in a newline. ValueError: NaN or infinity, which JSON
     does not know."""
     head = {

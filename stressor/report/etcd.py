@@ -116,9 +116,7 @@ def _rank(own: MemberFacts) -> str:
     last = own.status[-1]
     if last.leader is None:
         return "no leader"
-    return (
-        "leader" if last.leader == last.member_id else "learner" if last.is_learner else "follower"
-    )
+    return "leader" if last.leader == last.member_id else "learner" if last.is_learner else "follower"
 
 
 def _place(own: MemberFacts) -> str:

@@ -64,9 +64,7 @@ class _Fold:
     stopped_s: float | None = None
     led_s: float | None = None
     cleaning_s: float = math.inf
-    readings: dict[tuple[str, str], _Readings] = field(
-        default_factory=lambda: defaultdict(_Readings)
-    )
+    readings: dict[tuple[str, str], _Readings] = field(default_factory=lambda: defaultdict(_Readings))
 
     def on_plan(self, record: Record) -> None:
         periods_s = read.part(record.data, "periods_s")
@@ -93,9 +91,7 @@ class _Fold:
         nodes, params = read.texts(step, "nodes"), read.part(step, "params")
         leader = read.text(step, "leader")
         calm = Window(self.led_s, record.t) if leader and self.led_s is not None else None
-        self.steps[index] = StepEvidence(
-            index, nodes, params, record.t, None, leader=leader, calm=calm
-        )
+        self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, calm=calm)
 
     def on_led(self, record: Record) -> None:
         self.led_s = None if read.text(record.data, "problem") else record.t
@@ -196,14 +192,8 @@ def _phases(state: _Fold, end_s: float) -> tuple[PhaseEvidence, ...]:
     return tuple(_phase(state, name, kind, series, end_s) for name, kind in names)
 
 
-def _phase(
-    state: _Fold, name: str, kind: str, series: Mapping[tuple[str, str], Series], end_s: float
-) -> PhaseEvidence:
-    steps = tuple(
-        _ended(step)
-        for index, step in state.steps.items()
-        if state.about[index][:2] == (name, kind)
-    )
+def _phase(state: _Fold, name: str, kind: str, series: Mapping[tuple[str, str], Series], end_s: float) -> PhaseEvidence:
+    steps = tuple(_ended(step) for index, step in state.steps.items() if state.about[index][:2] == (name, kind))
     first, last = steps[0].index, steps[-1].index
     after = state.quiet.get(last + 1)
     if last == max(state.steps) and state.clean_s is not None:

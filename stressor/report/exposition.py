@@ -85,9 +85,7 @@ class Families:
             self._found[name] = _family(name, keys)
         self._found[name].add_metric(values, float(value))
 
-    def add_one_of(
-        self, name: str, which: str | None, among: Iterable[str], key: str, /, **labels: str
-    ) -> None:
+    def add_one_of(self, name: str, which: str | None, among: Iterable[str], key: str, /, **labels: str) -> None:
         """A series for each that it could be, told apart by the label `key`: 1 for the one that it
         is. None: nobody knows which."""
         if which is not None:
@@ -108,9 +106,7 @@ def named(start: str, name: str) -> tuple[str, float]:
     return f"{start}{plain}", 1.0
 
 
-def add_measured(
-    families: Families, start: str, name: str, value: float | None, **labels: str
-) -> None:
+def add_measured(families: Families, start: str, name: str, value: float | None, **labels: str) -> None:
     """The value of a figure or signal, in base units."""
     metric, factor = named(start, name)
     families.add(metric, None if value is None else value * factor, **labels)

@@ -41,9 +41,7 @@ class ResultFact:
     problems: tuple[str, ...]
 
 
-@wire.names(
-    "index phase kind nodes params verdict ordered_s created_s results breaches dropped created"
-)
+@wire.names("index phase kind nodes params verdict ordered_s created_s results breaches dropped created")
 @dataclass(frozen=True, slots=True)
 class StepFact:
     """One step, from the order to start on. `breaches` are the gates that fired while it was on;

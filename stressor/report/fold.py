@@ -326,9 +326,7 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
     steps = tuple(_judged(step, state) for step in state.steps.values())
     phases = results(journal)
     evidence = _list_evidence(steps, proofs)
-    computed = state.finish and evaluate_run(
-        state.finish, phases, state.continued, evidence, state.rules_version
-    )
+    computed = state.finish and evaluate_run(state.finish, phases, state.continued, evidence, state.rules_version)
     end = prefer_recorded(state.recorded, computed)
     so_far = (*evidence, *(p.verdict for p in (*earlier(state.continued, phases), *phases)))
     summary = (end.summary if end else "", "" if state.finish else left(journal))
@@ -378,9 +376,7 @@ def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -
     """The verdict of each step, and one for each host that is not proven clean."""
     verdicts = [step.verdict for step in steps]
     verdicts += [
-        Verdict.FAIL if proof.state is HostState.SURVIVORS else Verdict.UNKNOWN
-        for proof in proofs
-        if not proof.proven
+        Verdict.FAIL if proof.state is HostState.SURVIVORS else Verdict.UNKNOWN for proof in proofs if not proof.proven
     ]
     return verdicts
 

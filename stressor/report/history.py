@@ -30,11 +30,7 @@ def imported(run: PastRun | None, problem: str) -> list[str]:
 
 def counted(run: PastRun) -> tuple[int, int]:
     """How many figures of a run count, and how many it has."""
-    figures = [
-        one.figure.value is not None and not phase.doubt
-        for phase in run.phases
-        for one in phase.figures
-    ]
+    figures = [one.figure.value is not None and not phase.doubt for phase in run.phases for one in phase.figures]
     return sum(figures), len(figures)
 
 
@@ -84,9 +80,7 @@ def series(found: Sequence[tuple[Metric, Sequence[Point]]], width: float = WIDTH
         if at:
             yield ""
         yield from item(f"cluster {where[0]}, suite {where[1]}", 0)
-        rows = [
-            _short(*one, alone=names[(*where, one[0].phase, one[0].name)] == 1) for one in group
-        ]
+        rows = [_short(*one, alone=names[(*where, one[0].phase, one[0].name)] == 1) for one in group]
         yield from table(("metric", "last", "range", "newest run last"), rows, width)
     yield ""
     yield from _legend()

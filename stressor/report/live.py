@@ -78,8 +78,7 @@ class Present:
         records = self.records
         by_kind = {record.kind: record for record in records}
         finish, recorded = (
-            read_verdict(by_kind[kind]) if kind in by_kind else None
-            for kind in ("effect.Finish", VERDICT_KIND)
+            read_verdict(by_kind[kind]) if kind in by_kind else None for kind in ("effect.Finish", VERDICT_KIND)
         )
         end = prefer_recorded(recorded, finish)
         code = None if end is None else end.exit_code
@@ -120,9 +119,7 @@ def add_live(families: Families, stand: Stand, now_s: float, is_open: bool | Non
         _add_now(families, where, report, now_s)
 
 
-def _add_plan(
-    families: Families, where: Mapping[str, str], header: Header, report: RunReport
-) -> None:
+def _add_plan(families: Families, where: Mapping[str, str], header: Header, report: RunReport) -> None:
     if report.plan is None:
         return
     if report.plan.deadline_s is not None:

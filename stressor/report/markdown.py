@@ -14,9 +14,7 @@ _MEANS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
 """What Markdown, or the HTML in it, would take for its own."""
 _WORD = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
 """Text that can stand in a code span, in a table too; without punctuation at its end."""
-_AUTOLINK = re.compile(
-    r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE
-)
+_AUTOLINK = re.compile(r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE)
 """What GitHub or GitLab turn into a link, mention, reference, formula or emoji. A backslash does
 not prevent that; a code span does."""
 _BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))")
@@ -96,9 +94,7 @@ def _figure(figure: Figure) -> tuple[str, ...]:
     return (figure.name, number(figure.value), interval, count, figure.source)
 
 
-def table(
-    head: Sequence[str], rows: Sequence[Sequence[str]], shown: Callable[[str], str] = plain
-) -> Iterator[str]:
+def table(head: Sequence[str], rows: Sequence[Sequence[str]], shown: Callable[[str], str] = plain) -> Iterator[str]:
     """`shown` makes Markdown of a cell."""
     yield f"| {' | '.join(head)} |"
     yield f"|{'---|' * len(head)}"

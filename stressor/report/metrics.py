@@ -108,9 +108,7 @@ def _figures(one: Measured) -> Iterator[str]:
     common = set.intersection(*(set(series.labels.items()) for series in one.figures))
     largest = sorted(one.figures, key=lambda series: -series.max)
     for series in largest[:SHOWN]:
-        own = [
-            f"{name}={text}" for name, text in series.labels.items() if (name, text) not in common
-        ]
+        own = [f"{name}={text}" for name, text in series.labels.items() if (name, text) not in common]
         yield from _row("  " + (" ".join(own) or "(no other labels)"), series, one.expected)
     if len(largest) > SHOWN:
         yield f"  and {len(largest) - SHOWN:,} more: -o json"

@@ -88,9 +88,7 @@ def _unjudged(night: Night) -> Iterator[ElementTree.Element]:
         yield case
 
 
-def _say(
-    case: ElementTree.Element, kind: str, message: str, text: str = "", sort: str = ""
-) -> None:
+def _say(case: ElementTree.Element, kind: str, message: str, text: str = "", sort: str = "") -> None:
     """Viewers show an element without text as nothing at all."""
     said = ElementTree.SubElement(case, kind, message=ascii_only(message))
     if kind != "skipped":

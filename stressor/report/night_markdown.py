@@ -98,14 +98,9 @@ def _known(night: Night, one: Known, state: str) -> tuple[str, ...]:
 
 
 def _unknown(night: Night) -> Iterator[str]:
-    lines = [
-        f"- {plain(name)}: {plain(one.unknown)}" for name, one in night.found.items() if one.unknown
-    ]
+    lines = [f"- {plain(name)}: {plain(one.unknown)}" for name, one in night.found.items() if one.unknown]
     lines += [f"- {plain(told)}" for told in no_values(night)]
-    lines += [
-        f"- {plain(name)}: too new, measured by {runs} runs"
-        for name, runs in night.context.young.items()
-    ]
+    lines += [f"- {plain(name)}: too new, measured by {runs} runs" for name, runs in night.context.young.items()]
     if lines:
         yield from ("", "### Not judged", "")
     yield from lines

@@ -59,10 +59,7 @@ def digest(plan: Data) -> str:
     not change the load, so runs with and without them stay comparable."""
     same = {name: value for name, value in plan.items() if name not in OF_THE_RUN}
     if steps := read.parts(plan, "steps"):
-        same["steps"] = [
-            {key: value for key, value in step.items() if key not in _TOLERATION_KEYS}
-            for step in steps
-        ]
+        same["steps"] = [{key: value for key, value in step.items() if key not in _TOLERATION_KEYS} for step in steps]
     return hashlib.sha256(json.dumps(same, sort_keys=True).encode("ascii")).hexdigest()
 
 
@@ -90,9 +87,7 @@ def _blank(plan: Data) -> Callable[[str], str]:
     return lambda source: host.sub("*", source)
 
 
-def kept_phase(
-    judged: PhaseResult, plan: Data, report: RunReport, blank: Callable[[str], str]
-) -> PastPhase:
+def kept_phase(judged: PhaseResult, plan: Data, report: RunReport, blank: Callable[[str], str]) -> PastPhase:
     """What is kept of a phase. `blank` puts `*` for the names of hosts in a source."""
     steps = [one for one in read.parts(plan, "steps") if read.text(one, "phase") == judged.phase]
     phase = _alone(judged, read.whole(steps[0], "index") or 0) if steps else judged
@@ -102,9 +97,7 @@ def kept_phase(
         verdict=phase.verdict,
         measured=phase.measured,
         doubt=_doubt(phase, len(steps), report),
-        figures=tuple(
-            PastFigure(figure, blank(figure.source)) for figure in _told_apart(phase.figures)
-        ),
+        figures=tuple(PastFigure(figure, blank(figure.source)) for figure in _told_apart(phase.figures)),
     )
 
 

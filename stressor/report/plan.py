@@ -231,10 +231,7 @@ def _ceiling(needs: Needs) -> str:
 
 
 def _request(needs: Needs) -> str:
-    return (
-        f"{format_number(needs.cpu_request_cores)} CPU,"
-        f" {_mib(needs.memory_request_bytes)} of memory"
-    )
+    return f"{format_number(needs.cpu_request_cores)} CPU, {_mib(needs.memory_request_bytes)} of memory"
 
 
 def _io(needs: Needs, touches_storage: bool) -> str:
@@ -335,9 +332,7 @@ def _objects(outlook: Outlook) -> Iterator[str]:
     """What the run creates in the cluster. The run's name stands as RUN: it is drawn later."""
     plan = outlook.plan
     needs = ((step.phase, workload(step.kind).needs(step.params)) for step in plan.steps)
-    hosted = dict.fromkeys(
-        f"the {need.of_host} of {phase}" for phase, need in needs if need.of_host
-    )
+    hosted = dict.fromkeys(f"the {need.of_host} of {phase}" for phase, need in needs if need.of_host)
     level = f"privileged, for {', '.join(hosted)}" if hosted else "restricted"
     in_pods = tuple(step for step in plan.steps if not on_host(step))
     jobs, pods = sum(len(step.nodes) for step in in_pods), pods_of(in_pods)
@@ -391,9 +386,7 @@ def _step_facts(outlook: Outlook, step: Step, end_s: float) -> dict[str, object]
         "gone_by_s": end_s,
         "touches_storage": kind.touches_storage,
         "pod": encode(needs),
-        "tolerations": {
-            node: encode(list_tolerations(step, node)) for node in step.nodes if not needs.on_host
-        },
+        "tolerations": {node: encode(list_tolerations(step, node)) for node in step.nodes if not needs.on_host},
         "security_level": "privileged" if needs.of_host else "restricted",
     }
 

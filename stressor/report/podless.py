@@ -42,8 +42,7 @@ def _on_host(step: Step) -> Iterator[str]:
 def _requests(step: Step) -> Iterator[str]:
     rate, clients = rate_per_s(step.params), api.clients(step.params)
     yield (
-        f"asks each of these API servers {rate} times a second, {total(step)} times in all: "
-        f"{api.shares(step.params)}"
+        f"asks each of these API servers {rate} times a second, {total(step)} times in all: {api.shares(step.params)}"
     )
     yield f"together: {rate * len(step.nodes)} requests/s to the cluster"
     yield (

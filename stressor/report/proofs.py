@@ -88,6 +88,4 @@ class Proofs:
         if word is not None and (accepted or not word.proven or host not in self.asked_s):
             return word
         why = "no proof in the journal" if word is None else "no proof since the last order"
-        return ProofFact(
-            host, HostState.UNVERIFIED, None, word.stopped if word else 0, (), why, False
-        )
+        return ProofFact(host, HostState.UNVERIFIED, None, word.stopped if word else 0, (), why, False)

@@ -56,9 +56,7 @@ def part(data: Data, key: str) -> Data:
 def parts(data: Data, key: str) -> tuple[Data, ...]:
     """A list of mappings inside; empty when there is none."""
     value = data.get(key)
-    return (
-        tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
-    )
+    return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
 
 
 def breach(data: Data) -> BreachFact | None:
@@ -167,16 +165,12 @@ def continued(data: Data) -> Continued:
     """What a run knows of the one that it goes on from."""
     phases = tuple(phase(one) for one in parts(data, "phases"))
     passed_over = tuple(map(skipped, parts(data, "skipped")))
-    return Continued(
-        text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne")))
-    )
+    return Continued(text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne"))))
 
 
 def later(data: Data) -> Later:
     """A phase that was left to another run."""
-    return Later(
-        text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on")
-    )
+    return Later(text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on"))
 
 
 def _borne(data: Data) -> Borne:

@@ -58,7 +58,5 @@ def relabelling(setup: Setup) -> str:
 def _rule(rule: Rule, labels: str, indent: int) -> str:
     room = " " * indent
     return (
-        f"{room}- {labels}: [{', '.join(rule.labels)}]\n"
-        f"{room}  regex: '{rule.regex}'\n"
-        f"{room}  action: {rule.action}\n"
+        f"{room}- {labels}: [{', '.join(rule.labels)}]\n{room}  regex: '{rule.regex}'\n{room}  action: {rule.action}\n"
     )

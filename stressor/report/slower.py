@@ -44,8 +44,7 @@ def slower(phase: str, one: Compared, flame_graph: str) -> Slower:
         return Slower(phase, one.component, why=one.why or few)
     was, now = found.scale.before.busy, found.scale.after.busy
     grown = (
-        Grown(each.name, each.cumulative_before / was, each.cumulative_after / now)
-        for each in found.grown[:NAMED]
+        Grown(each.name, each.cumulative_before / was, each.cumulative_after / now) for each in found.grown[:NAMED]
     )
     return Slower(phase, one.component, tuple(grown), flame_graph)
 

@@ -18,9 +18,7 @@ def width_of(output: str) -> float:
     return math.inf if output == "wide" else WIDTH
 
 
-def table(
-    head: Sequence[str], rows: Sequence[Sequence[str]], width: float = WIDTH
-) -> Iterator[str]:
+def table(head: Sequence[str], rows: Sequence[Sequence[str]], width: float = WIDTH) -> Iterator[str]:
     """The head, then each row, its cells wrapped below themselves where they do not fit. A column
     in which no row says anything is left out."""
     kept = [at for at in range(len(head)) if any(row[at].strip() for row in rows)]
@@ -57,8 +55,7 @@ class _Column:
         """A word that has to be broken counts for more than any line."""
         if width not in self._known:
             self._known[width] = tuple(
-                len(_wrapped(cell, width))
-                + BROKEN * any(len(word) > width for word in cell.split())
+                len(_wrapped(cell, width)) + BROKEN * any(len(word) > width for word in cell.split())
                 for cell in self.cells
             )
         return self._known[width]

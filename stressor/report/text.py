@@ -35,12 +35,8 @@ def _lines(report: RunReport, width: float) -> Iterator[str]:
 
 
 def _head(report: RunReport) -> Iterator[str]:
-    yield from row(
-        "RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}"
-    )
-    yield from row(
-        "started", f"{moment(report.started_unix_s)} by {report.who or '?'} on {report.host or '?'}"
-    )
+    yield from row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}")
+    yield from row("started", f"{moment(report.started_unix_s)} by {report.who or '?'} on {report.host or '?'}")
     if report.reason:
         yield from row("why", report.reason)
     if report.continued is not None:

@@ -83,9 +83,7 @@ def _add_phase(families: Families, where: Mapping[str, str], phase: PastPhase) -
     return Counter(valid=len(told), void=void, left_out=len(valid) - len(told))
 
 
-def _add_figure(
-    families: Families, one: PastFigure, source: str, labels: Mapping[str, str]
-) -> None:
+def _add_figure(families: Families, one: PastFigure, source: str, labels: Mapping[str, str]) -> None:
     """Under what it was measured ("at 0.41 cores: ") is no part of a metric's name: there would be
     new names whenever a plan changes."""
     under, colon, name = one.figure.name.rpartition(": ")

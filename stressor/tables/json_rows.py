@@ -111,9 +111,7 @@ def _get_metrics(item: Mapping[str, object]) -> dict[str, object]:
     if not isinstance(metrics, dict) or "value" in item:
         return {}
     return {
-        name: entry.get("value", entry) if isinstance(entry, dict) else entry
-        for name, entry in metrics.items()
-        if name
+        name: entry.get("value", entry) if isinstance(entry, dict) else entry for name, entry in metrics.items() if name
     }
 
 
@@ -122,7 +120,5 @@ def _unify_keys(item: Mapping[str, object], spellings: dict[str, str]) -> dict[s
     cells: dict[str, object] = {}
     for key, value in item.items():
         name = spellings.setdefault(normalize_name(key), key)
-        cells[key if name in item or name in cells else name] = (
-            value.strip() if isinstance(value, str) else value
-        )
+        cells[key if name in item or name in cells else name] = value.strip() if isinstance(value, str) else value
     return cells

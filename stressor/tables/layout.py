@@ -46,9 +46,7 @@ class Layout:
     labels: tuple[str, ...]
 
 
-def detect_layout(
-    table: Table, metrics: Collection[str] = (), labels: Collection[str] = ()
-) -> Layout:
+def detect_layout(table: Table, metrics: Collection[str] = (), labels: Collection[str] = ()) -> Layout:
     """Assign a role to each column. `metrics` and `labels` name columns of the wide form whose role
     the user has chosen. Raises TableError."""
     for name in labels:
@@ -69,8 +67,7 @@ def detect_layout(
     if not values:
         raise TableError(
             table.header_line,
-            "no column has measurements. Add the columns `metric` and `value`, or one column of "
-            "numbers per metric",
+            "no column has measurements. Add the columns `metric` and `value`, or one column of numbers per metric",
         )
     for name in values:
         table.require_unique(name)
@@ -83,10 +80,7 @@ def get_time_cells(table: Table, layout: Layout) -> list[Cell]:
     """Return the time of each row, with date and clock joined."""
     if len(layout.time) == 1:
         return table.get_cells(layout.time[0])
-    return [
-        Cell(row.line, " ".join(str(row.cells.get(name, "")) for name in layout.time))
-        for row in table.rows
-    ]
+    return [Cell(row.line, " ".join(str(row.cells.get(name, "")) for name in layout.time)) for row in table.rows]
 
 
 def list_unread_measurements(table: Table, layout: Layout) -> list[str]:

@@ -64,17 +64,13 @@ def list_readings(value: object) -> dict[DecimalMark, float]:
     if not isinstance(value, str) or _NOT_FINITE.fullmatch(text):
         return dict.fromkeys(DecimalMark, float(text))
     return {
-        mark: float(
-            (text.replace(match["group"], "") if match["group"] else text).replace(",", ".")
-        )
+        mark: float((text.replace(match["group"], "") if match["group"] else text).replace(",", "."))
         for mark, pattern in _PATTERNS.items()
         if (match := pattern.fullmatch(text))
     }
 
 
-def parse_numbers(
-    series: Mapping[str, Sequence[Cell]], delimiter: str, mark: DecimalMark | None = None
-) -> Numbers:
+def parse_numbers(series: Mapping[str, Sequence[Cell]], delimiter: str, mark: DecimalMark | None = None) -> Numbers:
     """Convert every series of a table. Without `mark`, a cell such as `1,234` follows the other
     cells of its series, then those of the table. Raises TableError if they do not decide it."""
     result = Numbers()

@@ -79,7 +79,5 @@ def _compute_max_gap(parts: Sequence[RunRows]) -> float:
     for part in parts:
         for metric in part.measurements:
             times.setdefault(metric, []).append(part.at_s)
-    intervals = [
-        later - earlier for series in times.values() for earlier, later in pairwise(series)
-    ]
+    intervals = [later - earlier for series in times.values() for earlier, later in pairwise(series)]
     return min(MAX_GAP_S, MAX_GAP_SHARE * median(intervals)) if intervals else 0.0

@@ -107,10 +107,7 @@ def _reject_unclear_digits(lines: Mapping[str, int]) -> None:
     patterns = [
         pattern
         for pattern in _UNCLEAR_COMPACT.get(width, ())
-        if all(
-            len(text) >= width - 1 and _apply_pattern(text.zfill(width), pattern) is not None
-            for text in lines
-        )
+        if all(len(text) >= width - 1 and _apply_pattern(text.zfill(width), pattern) is not None for text in lines)
     ]
     if patterns:
         options = " or ".join(f"--time-format {name}" for name in (*patterns, UNIX))
@@ -134,14 +131,9 @@ def _convert_dates(lines: Mapping[str, int], time_format: str | None) -> Convert
     open_texts = [text for text in lines if len({one[text] for one in readings.values()}) > 1]
     if not open_texts:
         return day_first
-    counts = {
-        order: sum(reading[text] is not None for text in open_texts)
-        for order, reading in readings.items()
-    }
+    counts = {order: sum(reading[text] is not None for text in open_texts) for order, reading in readings.items()}
     orders = [order for order in DateOrder if counts[order] == max(counts.values())]
-    if DateOrder.DAY_FIRST in orders and (
-        day_first == month_first or all(_DOTTED.match(text) for text in open_texts)
-    ):
+    if DateOrder.DAY_FIRST in orders and (day_first == month_first or all(_DOTTED.match(text) for text in open_texts)):
         orders = [order for order in orders if order is not DateOrder.MONTH_FIRST]
     # 17/03/26 is also a valid year-first date, but then the runs lie years apart.
     if any(_measure_span(readings[order]) < _measure_span(year_first) for order in orders):

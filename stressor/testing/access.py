@@ -32,9 +32,7 @@ def question_of(request: Request) -> AccessQuestion | None:
     return AccessQuestion(verb, resource, group, subresource, namespace, name)
 
 
-def reviewed(
-    review: Mapping[str, Any], may: Callable[[AccessQuestion], bool | None]
-) -> dict[str, Any]:
+def reviewed(review: Mapping[str, Any], may: Callable[[AccessQuestion], bool | None]) -> dict[str, Any]:
     """A SelfSubjectAccessReview with its answer; `may` None: the authorizer errs."""
     path = review["spec"].get("nonResourceAttributes")
     if path is None:

@@ -63,7 +63,5 @@ def _plan(run: str) -> Plan:
         image="none",
         signals=[spec for spec in SIGNALS if any(gate.signal == spec.name for gate in gates)],
         safety_gates=gates,
-        storage_notes=(
-            f"storage of load and of etcd on {NEIGHBOUR}: unknown; accepted: another pool",
-        ),
+        storage_notes=(f"storage of load and of etcd on {NEIGHBOUR}: unknown; accepted: another pool",),
     )

@@ -111,9 +111,7 @@ class MemoryApi:
         self.cadvisor[name] = b'container_last_seen{container="",id="/",pod=""} 1\n'
         self._add("/api/v1/nodes", node)
 
-    def finish(
-        self, job_name: str, *, exit_code: int, log: str = "", reason: str = "", evicted: str = ""
-    ) -> None:
+    def finish(self, job_name: str, *, exit_code: int, log: str = "", reason: str = "", evicted: str = "") -> None:
         """End the load container of a Job's pod, and the Job with it. `evicted`: why its kubelet
         did that."""
         for pod in self._pods_of(job_name):

@@ -104,9 +104,7 @@ class FakeRemote:
             return Completed(1, b"", f"cat: {path}: No such file or directory\n".encode(), 0.0)
         return Completed(0, self._machine.files[path], b"", 0.0)
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """A channel that answers by script; PROTOCOL when none is scripted."""
         self._machine.calls.append(tuple(argv))
         fault = self._fault(deadline_s)
@@ -119,9 +117,7 @@ class FakeRemote:
         self._machine.opened.append(channel)
         return channel
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """A stream to a scripted port, where the host listens on `address`."""
         fault = self._fault(deadline_s)
         if isinstance(fault, Unreachable | TimedOut):

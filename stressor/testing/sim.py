@@ -50,9 +50,7 @@ class SimCluster:
     seed: int
     rng: random.Random
     plan: Plan = field(
-        default_factory=lambda: a_plan(
-            one_step(deadline_s=20.0, hold_s=8.0), one_step(1, deadline_s=20.0, hold_s=8.0)
-        )
+        default_factory=lambda: a_plan(one_step(deadline_s=20.0, hold_s=8.0), one_step(1, deadline_s=20.0, hold_s=8.0))
     )
     faults: dict[Fault, float] = field(default_factory=dict)
     found: tuple[SimHost, ...] = ()
@@ -409,9 +407,7 @@ class SimCluster:
             limit_s = max(host.deadline_s, host.started_s, host.frozen_until_s)
             if self.at_s > max(limit_s, host.stuck_until_s) + 2.0 + grace_s:
                 self._fail(f"load on {host.name} outlived its deadline (I2)")
-            thawed_s = max(
-                self.killed_s or 0.0, host.frozen_until_s, host.started_s, host.stuck_until_s
-            )
+            thawed_s = max(self.killed_s or 0.0, host.frozen_until_s, host.started_s, host.stuck_until_s)
             if self.killed_s is not None and self.at_s > thawed_s + gone_s:
                 self._fail(f"load on {host.name} outlived its orchestrator")
 

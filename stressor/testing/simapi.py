@@ -51,9 +51,7 @@ def creation(nodes: tuple[str, ...], faults: Set[Fault], rng: random.Random) -> 
     return Creation(after_s, nodes, None if Fault.API_SILENT in faults else "")
 
 
-def block_pod(
-    step: int, node: str, at_s: float, rng: random.Random
-) -> tuple[int, list[ev.PodsPending]]:
+def block_pod(step: int, node: str, at_s: float, rng: random.Random) -> tuple[int, list[ev.PodsPending]]:
     """A pod that is unschedulable from `at_s` on: for how many seconds, and each poll's report. The
     block may end within the grace period, after the run was stopped, or too late for any load."""
     blocked_s = rng.choice((rng.randint(1, 9), rng.randint(12, 55), 90))

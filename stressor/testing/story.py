@@ -88,9 +88,7 @@ class Story:
             self.tick()
         return self
 
-    def sample(
-        self, value: float | None, signal: str = "fsync_p99_s", source: str = "cp"
-    ) -> "Story":
+    def sample(self, value: float | None, signal: str = "fsync_p99_s", source: str = "cp") -> "Story":
         return self.tell(ev.SampleTaken(self.at_s, Sample(self.at_s, signal, source, value)))
 
     def arm(self, *hosts: str) -> "Story":

@@ -43,11 +43,7 @@ def workload(kind: str) -> Workload:
 
 def pods_of(steps: Iterable[Step]) -> int:
     """How many pods these steps make, on all of their nodes together."""
-    return sum(
-        len(one.nodes) * workload(one.kind).needs(one.params).pods
-        for one in steps
-        if not on_host(one)
-    )
+    return sum(len(one.nodes) * workload(one.kind).needs(one.params).pods for one in steps if not on_host(one))
 
 
 Share = Callable[[Mapping[str, ParamValue], int], Mapping[str, ParamValue]]

@@ -45,8 +45,6 @@ class Workload(Protocol):
         """The tool's command line for `hold_s` seconds of load."""
         ...
 
-    def parse(
-        self, stdout: str, exit_code: int | None, requested_s: float, node: str
-    ) -> LoadResult:
+    def parse(self, stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
         """What the tool's output and exit code prove about the load on `node`."""
         ...

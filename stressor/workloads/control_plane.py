@@ -57,9 +57,7 @@ def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """What is wrong with a step's merged parameters; each names its parameter in backticks."""
     found = tuple(text for _, text in complaints(params, _CHECKS))
     if not found and by_gateway(params) and load_of(params) not in _OWN_LOADS:
-        return (
-            f"`load` must be s or m with client gateway, more needs etcdctl: {params['load']!r}",
-        )
+        return (f"`load` must be s or m with client gateway, more needs etcdctl: {params['load']!r}",)
     return found
 
 

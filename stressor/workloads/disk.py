@@ -98,9 +98,7 @@ def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     return tuple(found.values())
 
 
-def _unfit(
-    profile: Profile, params: Mapping[str, ParamValue], merged: Mapping[str, ParamValue]
-) -> Mapping[str, str]:
+def _unfit(profile: Profile, params: Mapping[str, ParamValue], merged: Mapping[str, ParamValue]) -> Mapping[str, str]:
     """What does not go with the profile, by parameter. Values that cannot be read are told by
     others."""
     if profile is Profile.FSYNC:

@@ -129,9 +129,7 @@ def _latencies(count: float) -> Mapping[str, tuple[str, ...]]:
     return {"mean_s": ("mean",), **found, "max_s": ("max",)}
 
 
-def _metric_problems(
-    metrics: Mapping[str, float], event: str, requested_s: float
-) -> tuple[str, ...]:
+def _metric_problems(metrics: Mapping[str, float], event: str, requested_s: float) -> tuple[str, ...]:
     problems = []
     runtime_s = metrics.get("runtime_s")
     if runtime_s is None or runtime_s < requested_s - _TIMING_SLACK_S:

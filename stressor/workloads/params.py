@@ -65,9 +65,7 @@ def yes_or_no(value: ParamValue) -> str | None:
     return None if isinstance(value, bool) else f"must be true or false: {value!r}"
 
 
-def complaints(
-    params: Mapping[str, ParamValue], checks: Mapping[str, Check]
-) -> Iterator[tuple[str, str]]:
+def complaints(params: Mapping[str, ParamValue], checks: Mapping[str, Check]) -> Iterator[tuple[str, str]]:
     """(name, sentence) for each unknown parameter and each value that its check refuses."""
     for name, value in params.items():
         check = checks.get(name)

@@ -13,9 +13,7 @@ from stressor.workloads import output
 # "metrc: [pid] stressor, bogo ops, real time, user time, system time, bogo ops per s of real time"
 # Older versions print the same columns after "info: ".
 _METRIC = re.compile(
-    r"(?:metrc|info): +\[\d+\] (\S+) +(\d{1,20})"
-    + 4 * r" +(\d{1,20}(?:\.\d+)?)"
-    + r" +[\d.]+[ \r]*$",
+    r"(?:metrc|info): +\[\d+\] (\S+) +(\d{1,20})" + 4 * r" +(\d{1,20}(?:\.\d+)?)" + r" +[\d.]+[ \r]*$",
     re.MULTILINE,
 )
 _EXIT_WORDS = {
@@ -67,9 +65,7 @@ def exit_problems(exit_code: int | None) -> tuple[str, ...]:
     return output.exit_problems("stress-ng", exit_code, _EXIT_WORDS)
 
 
-def metric_problems(
-    found: Mapping[str, float], stressor: str, requested_s: float
-) -> tuple[str, ...]:
+def metric_problems(found: Mapping[str, float], stressor: str, requested_s: float) -> tuple[str, ...]:
     """Why the figures of `stressor` do not show the load that was asked for."""
     wall_s, bogo_ops = found.get("wall_s"), found.get(f"{stressor}_bogo_ops_count")
     if wall_s is None or bogo_ops is None:

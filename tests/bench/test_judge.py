@@ -63,12 +63,8 @@ def test_twenty_times_faster_than_the_best_cold_client() -> None:
     cold = client("cold", trial(spread(40.0, 50.0), spread(1, 1)))
     slow = client("cold", trial(spread(39.0, 50.0), spread(1, 1)))
     armed = client("armed", QUICK)
-    assert judged(document("3", paramiko=armed, ssh=cold), "paramiko, 3 hosts at least 20") == [
-        True
-    ]
-    assert judged(document("3", paramiko=armed, ssh=slow), "paramiko, 3 hosts at least 20") == [
-        False
-    ]
+    assert judged(document("3", paramiko=armed, ssh=cold), "paramiko, 3 hosts at least 20") == [True]
+    assert judged(document("3", paramiko=armed, ssh=slow), "paramiko, 3 hosts at least 20") == [False]
     assert judged(document("3", paramiko=armed), "paramiko, 3 hosts at least 20") == [None]
 
 

@@ -24,9 +24,7 @@ def test_the_page_shows_the_recorded_results(document):
 
 def test_the_readme_quotes_the_recorded_results(document):
     readme = " ".join((results.ROOT / "README.md").read_text().split())
-    median_ms = {
-        name: typical(client["trials"]) for name, client in document["sizes"]["64"].items()
-    }
+    median_ms = {name: typical(client["trials"]) for name, client in document["sizes"]["64"].items()}
     assert f"acknowledge a kill in {median_ms['stressor, armed, paramiko']:.0f} ms" in readme
     assert f"{median_ms['asyncssh'] / 1000:.1f} s with asyncssh" in readme
     assert f"{median_ms['ansible raw'] / 1000:.1f} s with Ansible" in readme

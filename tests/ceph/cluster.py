@@ -120,9 +120,7 @@ class LiveCeph:
 
     def run(self, program: str, *args: object, stdin: str = "") -> str:
         argv = [str(PACKAGES / "usr/bin" / program), *map(str, args)]
-        done = subprocess.run(
-            argv, env=self.env, input=stdin, capture_output=True, text=True, timeout=120
-        )
+        done = subprocess.run(argv, env=self.env, input=stdin, capture_output=True, text=True, timeout=120)
         assert done.returncode == 0, f"{shlex.join(argv)}: {done.stderr}"
         return done.stdout
 

@@ -44,9 +44,7 @@ class Site:
     def __init__(self, directory, patch, ceph, rbd, conf, fsid):
         self.directory, self.patch, self.fsid = directory, patch, fsid
         self.scripts = {"ceph": ceph, "rbd": rbd}
-        self.inventory = Inventory(
-            "c", (), ceph_conf_path=conf, ceph_user="stressor", bystanders_none_reason="none"
-        )
+        self.inventory = Inventory("c", (), ceph_conf_path=conf, ceph_user="stressor", bystanders_none_reason="none")
         install(directory, patch, **self.scripts)
 
     def set_disk_ids(self, prefix):
@@ -146,10 +144,7 @@ def test_storage_classes(site, choice, image, expected):
 
 @pytest.mark.parametrize("pool", ["vms", "rancher"])
 def test_declared_clones_are_shared(site, pool):
-    load, etcd = (
-        declare(name, data, secondary=("templates",))
-        for name, data in (("load", pool), ("etcd", "rancher"))
-    )
+    load, etcd = (declare(name, data, secondary=("templates",)) for name, data in (("load", pool), ("etcd", "rancher")))
     finding, starts = site.judge(load, etcd)
     assert (finding.isolation, starts) == (SHARED, False)
 

@@ -14,9 +14,7 @@ from stressor.remote.base import UnreachableReason
 from tests.checks.readings import COLUMNS, framed, reading, recorded
 
 PASS, WARN, FAIL = Level.PASS, Level.WARN, Level.FAIL
-GOOD = LoginTrial(
-    "cp-1", "ops@10.0.0.1", login_s=0.2, command_s=0.05, sudo_s=0.08, noise_bytes=0, become=True
-)
+GOOD = LoginTrial("cp-1", "ops@10.0.0.1", login_s=0.2, command_s=0.05, sudo_s=0.08, noise_bytes=0, become=True)
 
 
 def short(found: tuple[Finding, ...]) -> tuple[Finding, ...]:
@@ -202,9 +200,7 @@ UNREAD = RouteLife(ROUTE, known=False)
         ((), [FAIL]),
     ],
 )
-def test_a_host_has_a_route_that_outlasts_the_run_by_a_day(
-    lives: tuple[RouteLife, ...], levels: list[Level]
-) -> None:
+def test_a_host_has_a_route_that_outlasts_the_run_by_a_day(lives: tuple[RouteLife, ...], levels: list[Level]) -> None:
     found = short(judge_lifetimes("cp-1", lives, worst_case_end_unix_s=END))
     assert [each.level for each in found] == levels
     assert any(each.unknown for each in found) == (UNREAD in lives)
@@ -220,9 +216,7 @@ def test_how_much_too_early_a_route_ends_is_said() -> None:
 def test_a_certificate_that_is_not_valid_yet_is_no_route_yet() -> None:
     later = RouteLife(ROUTE, begins_unix_s=END)
     found = judge_lifetimes("n", (later,), worst_case_end_unix_s=END, now_unix_s=END - 3600)
-    assert [(one.level, one.text) for one in found] == [
-        (FAIL, "ops@10.0.0.1: valid in 1.0 h, not before")
-    ]
+    assert [(one.level, one.text) for one in found] == [(FAIL, "ops@10.0.0.1: valid in 1.0 h, not before")]
     found = judge_lifetimes("n", (later, PLAIN), worst_case_end_unix_s=END, now_unix_s=END - 3600)
     assert [one.level for one in short(found)] == [WARN]
     found = judge_lifetimes("n", (later,), worst_case_end_unix_s=END, now_unix_s=END)
@@ -286,9 +280,7 @@ def caught(*hosts: Host) -> list[tuple[str, str]]:
 
 def test_a_host_that_is_reached_over_the_tested_cluster_alone_fails() -> None:
     over = Route("10.0.0.2", jumps=(Route("192.0.2.1"), Route("10.0.0.1", user="gate")))
-    assert caught(Host("n2", (over,))) == [
-        ("n2", "every route leads over the tested cluster: node1")
-    ]
+    assert caught(Host("n2", (over,))) == [("n2", "every route leads over the tested cluster: node1")]
     node3 = Host("node3", (Route("10.0.0.3"),))
     third = replace(over, jumps=(Route("10.0.0.3"),))
     assert caught(node3, Host("n2", (over, third))) == [
@@ -307,10 +299,7 @@ def test_a_host_that_is_reached_over_an_address_of_its_own_hangs_on_no_other() -
 
 def test_behind_one_gateway_with_a_port_for_each_the_port_decides() -> None:
     """Address translation: the gateway is none of the hosts, though it has their address."""
-    natted = [
-        Host(f"n{at}", (Route("192.0.2.1", 2200 + at, jumps=(Route("192.0.2.1"),)),))
-        for at in range(2)
-    ]
+    natted = [Host(f"n{at}", (Route("192.0.2.1", 2200 + at, jumps=(Route("192.0.2.1"),)),)) for at in range(2)]
     assert caught(*natted) == []
     over = Host("n2", (Route("10.0.0.2", jumps=(Route("192.0.2.1", 2201),)),))
     assert caught(*natted, over) == [("n2", "every route leads over the tested cluster: n1")]
@@ -318,9 +307,7 @@ def test_behind_one_gateway_with_a_port_for_each_the_port_decides() -> None:
 
 def test_routes_without_a_named_key_share_the_default_one() -> None:
     bare = Route("10.0.0.1", user="a")
-    assert shared(bare, replace(bare, user="b")) == [
-        (WARN, "one key for all routes: the default key")
-    ]
+    assert shared(bare, replace(bare, user="b")) == [(WARN, "one key for all routes: the default key")]
 
 
 def test_access_findings_bear_the_names_of_their_checks() -> None:

@@ -84,9 +84,7 @@ def test_warnings_are_repeated_once() -> None:
         ("restricted", "restricted", Level.PASS),
     ],
 )
-def test_a_level_that_something_changes_is_said(
-    asked: str, stored: str | None, level: Level
-) -> None:
+def test_a_level_that_something_changes_is_said(asked: str, stored: str | None, level: Level) -> None:
     (found,) = after_level(replace(NAMESPACE, security_level=stored), level=asked)
     assert found.level is level
 

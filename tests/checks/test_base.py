@@ -74,9 +74,7 @@ def test_facts_are_read_behind_the_noise_of_a_login() -> None:
     assert (facts.one("key"), facts.one("none"), facts.one("else")) == ("c", None, None)
 
 
-@pytest.mark.parametrize(
-    "text", ["", "stressor-facts x\nkey=a\n", "key=a\nend x\n", "end x\nstressor-facts x\n"]
-)
+@pytest.mark.parametrize("text", ["", "stressor-facts x\nkey=a\n", "key=a\nend x\n", "end x\nstressor-facts x\n"])
 def test_i4_an_answer_without_its_frame_is_none(text: str) -> None:
     assert parse_facts("x", text) is None
 

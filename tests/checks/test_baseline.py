@@ -42,9 +42,7 @@ def test_a_calm_member_passes_with_its_figures() -> None:
         ({"etcd_has_leader": None}, Level.FAIL, "unknown: etcd_has_leader: why"),
     ],
 )
-def test_a_member_that_is_not_well_is_named(
-    changes: dict[str, float | None], level: Level, text: str
-) -> None:
+def test_a_member_that_is_not_well_is_named(changes: dict[str, float | None], level: Level, text: str) -> None:
     (finding,) = baseline.judge("node1", [samples(**changes)])
     assert (finding.level, finding.host) == (level, "node1")
     assert text in finding.text

@@ -36,9 +36,7 @@ def said(boot: str) -> Reading:
         ("", True, Level.WARN, "unknown"),
     ],
 )
-def test_complaint_50_a_host_that_is_this_machine(
-    boot: str, disposable: bool, level: Level, text: str
-) -> None:
+def test_complaint_50_a_host_that_is_this_machine(boot: str, disposable: bool, level: Level, text: str) -> None:
     (found,) = judge_host(said(boot), NODE, HERE, disposable=disposable)
     assert found.level is level
     assert text in found.text

@@ -40,9 +40,7 @@ def test_i4_a_cluster_without_a_uid_is_unknown(asked: str | None, pinned: str | 
     assert "no answer within 5 s" in found.text
 
 
-@pytest.mark.parametrize(
-    "url", ["https://10.0.0.1:6443", "https://10.0.0.1:6443/", "https://[fd00::1]:6443"]
-)
+@pytest.mark.parametrize("url", ["https://10.0.0.1:6443", "https://10.0.0.1:6443/", "https://[fd00::1]:6443"])
 def test_an_address_without_a_path_is_direct(url: str) -> None:
     (found,) = access_path.judge(url)
     assert found.level is Level.PASS
@@ -120,9 +118,7 @@ def test_the_remedy_is_the_line_of_the_inventory() -> None:
     assert found.remedy.startswith("stressor_hypervisor: NAME")
 
 
-CLOSED = Node(
-    "cp-1", (Taint("node-role.kubernetes.io/control-plane", "NoSchedule"),), unschedulable=False
-)
+CLOSED = Node("cp-1", (Taint("node-role.kubernetes.io/control-plane", "NoSchedule"),), unschedulable=False)
 
 
 @pytest.mark.parametrize(
@@ -147,9 +143,7 @@ def test_the_open_one_is_named_with_the_taint_to_set() -> None:
     opened = Node("cp-2", (), unschedulable=False)
     (found,) = failure_domain.judge_taints([CLOSED, opened])
     assert found.text == "control-plane node cp-2 takes workloads"
-    assert found.remedy == (
-        "kubectl taint node cp-2 node-role.kubernetes.io/control-plane:NoSchedule"
-    )
+    assert found.remedy == ("kubectl taint node cp-2 node-role.kubernetes.io/control-plane:NoSchedule")
 
 
 def test_i4_an_api_without_control_plane_nodes_is_no_pass() -> None:

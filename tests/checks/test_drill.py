@@ -26,9 +26,7 @@ FRESH = Drilled("n1", NOW_S - 2 * DAY_S, ("cold", "guard", "script"), "aa")
         (replace(FRESH, host="n2"), Level.FAIL, "no abort was ever tried"),
     ],
 )
-def test_a_drill_is_fresh_whole_and_of_the_host_as_it_is(
-    entry: Drilled, level: Level, text: str
-) -> None:
+def test_a_drill_is_fresh_whole_and_of_the_host_as_it_is(entry: Drilled, level: Level, text: str) -> None:
     (found,) = drill.judge((HOST,), (entry,), now_unix_s=NOW_S)
     assert found.level is level
     assert text in found.text

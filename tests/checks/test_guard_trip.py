@@ -25,9 +25,7 @@ def test_i4_a_limit_that_cannot_be_held_is_said_with_a_remedy() -> None:
 
 
 def test_disks_that_need_no_flush_are_no_warning() -> None:
-    assert said("limit_flush=refused:no-flush-yet")[1:] == [
-        (Level.SKIP, "no trip on flush: no disk has flushed yet")
-    ]
+    assert said("limit_flush=refused:no-flush-yet")[1:] == [(Level.SKIP, "no trip on flush: no disk has flushed yet")]
 
 
 def test_a_reason_of_a_later_guard_is_passed_on() -> None:

@@ -42,9 +42,7 @@ def test_no_way_to_kill_a_cgroup_at_once() -> None:
         (("pid1=systemd", "state=running"), WARN, "no systemd-run"),
     ],
 )
-def test_the_host_timer_needs_a_systemd_that_answers(
-    lines: tuple[str, ...], level: Level, text: str
-) -> None:
+def test_the_host_timer_needs_a_systemd_that_answers(lines: tuple[str, ...], level: Level, text: str) -> None:
     found = only("host-timer", framed("host-timer", *lines))
     assert found.level is level
     assert text in found.text
@@ -60,9 +58,7 @@ def test_psi_that_can_be_read() -> None:
 
 
 def test_psi_that_exists_and_cannot_be_read() -> None:
-    said = [
-        f"{w}=cat: /proc/pressure/{w}: Operation not supported" for w in ("cpu", "io", "memory")
-    ]
+    said = [f"{w}=cat: /proc/pressure/{w}: Operation not supported" for w in ("cpu", "io", "memory")]
     off = only("psi", framed("psi", *said))
     assert (off.level, "psi=1" in off.remedy, off.unknown) == (WARN, True, False)
     assert off.text == "cpu, io, memory cannot be read (Operation not supported)"
@@ -116,9 +112,7 @@ def test_nice_is_enough_where_real_time_is_refused() -> None:
         (2.3, 1.0, WARN),
     ],
 )
-def test_clock_offset_is_judged_by_what_is_proven(
-    offset_s: float, trip_s: float, level: Level
-) -> None:
+def test_clock_offset_is_judged_by_what_is_proven(offset_s: float, trip_s: float, level: Level) -> None:
     text = framed("clock", f"unix={1.8e9 + trip_s / 2 + offset_s:.6f}")
     asked = replace(reading("clock", text), sent_unix_s=1.8e9, received_unix_s=1.8e9 + trip_s)
     (found,) = clock.judge(asked)
@@ -173,9 +167,7 @@ def test_a_full_disk_fails_and_a_small_run_does_not() -> None:
         ("/var/lib", 10**8, 50, "-", PASS),
     ],
 )
-def test_limits_of_space_and_inodes(
-    place: str, free_kib: int, percent: int, inodes: str, level: Level
-) -> None:
+def test_limits_of_space_and_inodes(place: str, free_kib: int, percent: int, inodes: str, level: Level) -> None:
     free = f"k:{place}=my disk 9 9 {free_kib} {percent}% /mnt 5% x"
     text = framed("free-disk", f"place={place}", free, f"i:{place}=my disk 9 9 9 {inodes} /mnt")
     found = only("free-disk", text)
@@ -289,9 +281,7 @@ def test_a_run_folder_that_is_read_only() -> None:
         (("hosts=read",), WARN, "unknown: its own name"),
     ],
 )
-def test_a_host_that_needs_a_resolver_for_its_own_name_is_told(
-    lines: tuple[str, ...], level: Level, text: str
-) -> None:
+def test_a_host_that_needs_a_resolver_for_its_own_name_is_told(lines: tuple[str, ...], level: Level, text: str) -> None:
     found = only("own-name", framed("own-name", *lines))
     assert found.level is level
     assert text in found.text

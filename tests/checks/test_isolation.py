@@ -23,9 +23,7 @@ def test_pairs_with_one_cause_share_a_line() -> None:
 
 
 def test_a_plan_without_storage_load_is_warned_only() -> None:
-    levels = [
-        f.level for f in isolation.judge(SHARED + UNKNOWN, HOME, needed=False, unknown_reason=None)
-    ]
+    levels = [f.level for f in isolation.judge(SHARED + UNKNOWN, HOME, needed=False, unknown_reason=None)]
     assert levels == [Level.WARN, Level.WARN]
 
 

@@ -53,9 +53,7 @@ def test_a_certificate_without_an_end_lasts(tmp_path: Path) -> None:
     assert judge(key.read_text(), text) == KeyLife(None)
 
 
-@pytest.mark.parametrize(
-    "text", ["", "x", "ssh-ed25519 AAAA", "ssh-ed25519-cert-v01@openssh.com AAAA", "a-cert-v01 %"]
-)
+@pytest.mark.parametrize("text", ["", "x", "ssh-ed25519 AAAA", "ssh-ed25519-cert-v01@openssh.com AAAA", "a-cert-v01 %"])
 def test_i4_what_is_no_certificate_is_unknown_and_not_forever(tmp_path: Path, text: str) -> None:
     make_key(tmp_path / "k")
     assert not judge((tmp_path / "k").read_text(), text).known
@@ -99,21 +97,15 @@ def hardware_key(flags: int | None, kind: str = "sk-ssh-ed25519", cipher: bytes 
 
 
 @pytest.mark.parametrize("kind", ["sk-ssh-ed25519", "sk-ecdsa-sha2-nistp256"])
-@pytest.mark.parametrize(
-    ("flags", "touch"), [(0x01, True), (0x00, False), (0x20, False), (4, True)]
-)
-def test_a_hardware_key_needs_a_touch_unless_it_was_made_without(
-    kind: str, flags: int, touch: bool
-) -> None:
+@pytest.mark.parametrize(("flags", "touch"), [(0x01, True), (0x00, False), (0x20, False), (4, True)])
+def test_a_hardware_key_needs_a_touch_unless_it_was_made_without(kind: str, flags: int, touch: bool) -> None:
     assert judge(hardware_key(flags, kind), None) == KeyLife(needs_touch=touch)
 
 
 def test_i4_a_hardware_key_whose_flags_are_hidden_needs_a_touch(tmp_path: Path) -> None:
     make_key(tmp_path / "plain")
     assert judge((tmp_path / "plain").read_text(), None) == KeyLife()
-    assert judge(hardware_key(0, cipher=b"aes256-ctr"), None) == KeyLife(
-        needs_touch=True, locked=True
-    )
+    assert judge(hardware_key(0, cipher=b"aes256-ctr"), None) == KeyLife(needs_touch=True, locked=True)
     assert not judge(hardware_key(None), None).known
 
 
@@ -160,9 +152,7 @@ def test_a_key_that_is_not_there_is_unknown(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("form", [(), ("-m", "PEM"), ("-m", "PKCS8")])
 @pytest.mark.parametrize("word", ["", "a passphrase"])
-def test_a_key_with_a_passphrase_is_told_from_one_without(
-    tmp_path: Path, form: tuple[str, ...], word: str
-) -> None:
+def test_a_key_with_a_passphrase_is_told_from_one_without(tmp_path: Path, form: tuple[str, ...], word: str) -> None:
     keygen("-t", "ecdsa", *form, "-N", word, "-f", tmp_path / "k")
     route = Route("10.0.0.1", key_path=str(tmp_path / "k"))
     (life,) = lives(Host("n", (route,)))

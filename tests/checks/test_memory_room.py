@@ -25,12 +25,8 @@ def meminfo(total_mib: int, available_mib: int) -> tuple[str, str]:
     return f"MemTotal={total_mib * 1024} kB", f"MemAvailable={available_mib * 1024} kB"
 
 
-@pytest.mark.parametrize(
-    ("total_mib", "available_mib", "most_mib"), [(4000, 3000, 2488), (64000, 40000, 33600)]
-)
-def test_what_must_be_left_grows_with_the_node(
-    total_mib: int, available_mib: int, most_mib: int
-) -> None:
+@pytest.mark.parametrize(("total_mib", "available_mib", "most_mib"), [(4000, 3000, 2488), (64000, 40000, 33600)])
+def test_what_must_be_left_grows_with_the_node(total_mib: int, available_mib: int, most_mib: int) -> None:
     node = meminfo(total_mib, available_mib)
     assert found(most_mib, *node).level is Level.PASS
     refused = found(most_mib + 1, *node)

@@ -34,9 +34,7 @@ PLAN = (StepDemand(0, ("a", "b", "c"), POD), StepDemand(1, ("a",), POD))
 WITH_CLAIMS = (StepDemand(0, ("a", "b"), CLAIM), StepDemand(1, ("a",), CLAIM))
 
 
-def cluster_quota(
-    scopes: tuple[str, ...] = (), **figures: tuple[float | None, float | None]
-) -> Quota:
+def cluster_quota(scopes: tuple[str, ...] = (), **figures: tuple[float | None, float | None]) -> Quota:
     """Each figure is (hard, used); `limits_cpu` stands for limits.cpu."""
     names = {name: name.replace("_", ".") for name in figures}
     hard = {names[name]: pair[0] for name, pair in figures.items()}
@@ -128,9 +126,7 @@ def test_the_size_of_claims_counts_also_by_class() -> None:
         (("PriorityClass In high",), Level.WARN, True),
     ],
 )
-def test_a_scope_decides_whether_load_counts(
-    scopes: tuple[str, ...], level: Level, unknown: bool
-) -> None:
+def test_a_scope_decides_whether_load_counts(scopes: tuple[str, ...], level: Level, unknown: bool) -> None:
     (found,) = with_quota(cluster_quota(scopes, pods=(1.0, 0.0)))
     assert (found.level, found.unknown) == (level, unknown)
 

@@ -26,9 +26,7 @@ from stressor.workloads.needs import Needs
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
-EVERYTHING = needed(
-    NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True
-)
+EVERYTHING = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True)
 PAST_THE_ADAPTER = (Request("GET", "/metrics"),)
 """`stressor.kube.metrics` asks each API server itself."""
 NOT_A_RESOURCE = {"/apis"}
@@ -58,9 +56,7 @@ def manifests() -> tuple[dict[str, object], ...]:
 
 
 def take(kube: Kube, api: MemoryApi) -> Any:
-    return kube.acquire_lease(
-        holder="ann", run=RUN, abort_command="a", expires_s=30, deadline_s=1.0
-    )
+    return kube.acquire_lease(holder="ann", run=RUN, abort_command="a", expires_s=30, deadline_s=1.0)
 
 
 def locked(kube: Kube, api: MemoryApi) -> None:
@@ -100,9 +96,7 @@ USES: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "quotas": lambda kube, _: kube.quotas(deadline_s=1.0),
     "cluster_quotas": lambda kube, _: kube.cluster_quotas({}, deadline_s=1.0),
     "limit_ranges": lambda kube, _: kube.limit_ranges(deadline_s=1.0),
-    "apply_namespace": lambda kube, _: twice(
-        lambda: kube.apply_namespace(manifests(), deadline_s=1.0)
-    ),
+    "apply_namespace": lambda kube, _: twice(lambda: kube.apply_namespace(manifests(), deadline_s=1.0)),
     "create_job": lambda kube, _: twice(lambda: kube.create_job(job(), deadline_s=1.0)),
     "run_namespaces": lambda kube, _: kube.run_namespaces(deadline_s=1.0),
     "jobs": lambda kube, _: kube.jobs(RUN, deadline_s=1.0),
@@ -144,10 +138,7 @@ def requests_of_every_verb() -> list[Request]:
 
 def covers(need: Need, asked: AccessQuestion) -> bool:
     """As RBAC decides: an empty namespace or name in the list is a grant for all of them."""
-    same = all(
-        getattr(need, part) == getattr(asked, part)
-        for part in ("verb", "resource", "group", "subresource")
-    )
+    same = all(getattr(need, part) == getattr(asked, part) for part in ("verb", "resource", "group", "subresource"))
     return same and need.namespace in ("", asked.namespace) and need.name in ("", asked.name)
 
 
@@ -185,9 +176,7 @@ def request_sites() -> set[tuple[str, int]]:
         (path.name, node.lineno)
         for path in KUBE.glob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Call)
-        and isinstance(node.func, ast.Name)
-        and node.func.id == "Request"
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "Request"
     }
 
 
@@ -215,9 +204,7 @@ def test_no_request_of_the_adapter_was_left_out_of_this_test() -> None:
 @pytest.mark.parametrize("storage_class", [True, False])
 @pytest.mark.parametrize("cluster_quotas", [True, False])
 @pytest.mark.parametrize("ceph", [True, False])
-def test_what_no_phase_needs_is_not_asked_for(
-    *, storage_class: bool, cluster_quotas: bool, ceph: bool
-) -> None:
+def test_what_no_phase_needs_is_not_asked_for(*, storage_class: bool, cluster_quotas: bool, ceph: bool) -> None:
     wanted = {"storage_class": storage_class, "cluster_quotas": cluster_quotas, "ceph": ceph}
     found = needed(NAMESPACE, **wanted)
     resources = {need.resource for need in found}
@@ -245,9 +232,7 @@ def test_a_need_is_a_question_word_for_word() -> None:
         assert astuple(AccessQuestion(*astuple(need)[:-1])) == astuple(need)[:-1]
 
 
-def answers(
-    *gaps: tuple[str, str], allowed: bool | None = False, reason: str = ""
-) -> Iterator[Answered]:
+def answers(*gaps: tuple[str, str], allowed: bool | None = False, reason: str = "") -> Iterator[Answered]:
     for need in EVERYTHING:
         gap = (need.verb, need.resource) in gaps
         yield Answered(need, allowed if gap else True, reason if gap else "")

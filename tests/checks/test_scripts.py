@@ -52,9 +52,7 @@ def test_joined_scripts_answer_each_in_a_frame_of_its_own(shell: str) -> None:
     broken = script_argv("broken", "exit 3")
     last = script_argv("last", 'echo "count=$#"; cat')
     argv = joined((first, broken, last))
-    done = subprocess.run(
-        [*SHELLS[shell], *argv[1:]], capture_output=True, text=True, timeout=20, input="noise=1\n"
-    )
+    done = subprocess.run([*SHELLS[shell], *argv[1:]], capture_output=True, text=True, timeout=20, input="noise=1\n")
     found = {name: parse_facts(name, done.stdout) for name in ("first", "broken", "last")}
     assert found["first"] is not None
     assert found["first"].all("word") == ("a b", "$(id)", "'")
@@ -91,9 +89,7 @@ OTHERS = {
     ("usedns", "resolver", "slow"),
     [("yes", "sleep 9", True), ("yes", "true", False), ("yes", "false", False), ("no", "", False)],
 )
-def test_a_dead_resolver_is_noticed_where_sshd_asks_it(
-    shell: str, usedns: str, resolver: str, slow: bool
-) -> None:
+def test_a_dead_resolver_is_noticed_where_sshd_asks_it(shell: str, usedns: str, resolver: str, slow: bool) -> None:
     settings = f"printf 'port 22\\nusedns {usedns}\\nlast 1\\n'"
     found = facts(shell, "sshd", settings=settings, resolver=resolver, patience="-s KILL 0.2")
     assert ("stressor-lookup" in found) is slow
@@ -109,9 +105,7 @@ def test_a_dead_resolver_is_noticed_where_sudo_asks_it(shell: str) -> None:
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 @pytest.mark.parametrize("quoted", ["{}", "'{}'", '"{}"'])
-def test_snapshots_are_found_where_rke2_was_told_to_put_them(
-    shell: str, quoted: str, tmp_path: Path
-) -> None:
+def test_snapshots_are_found_where_rke2_was_told_to_put_them(shell: str, quoted: str, tmp_path: Path) -> None:
     place = tmp_path / "some place"
     (tmp_path / "rke2").mkdir()
     place.mkdir()
@@ -130,9 +124,7 @@ def test_snapshots_are_found_where_rke2_was_told_to_put_them(
         ("k3s/config.yaml", "", "etcd-2026-01-02_03:04:05/snapshot.db"),
     ],
 )
-def test_snapshots_are_found_under_rancher_and_kubespray(
-    config: str, text: str, saved: str, tmp_path: Path
-) -> None:
+def test_snapshots_are_found_under_rancher_and_kubespray(config: str, text: str, saved: str, tmp_path: Path) -> None:
     files = {
         config: text.replace("TMP", str(tmp_path)).encode(),
         saved: bytes(20480),

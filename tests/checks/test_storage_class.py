@@ -58,9 +58,7 @@ def test_the_default_is_the_one_that_is_marked() -> None:
         (replace(FAST, provisioner="rancher.io/local-path"), "the node's own disk", False),
     ],
 )
-def test_what_speaks_against_a_class_is_a_warning(
-    changed: StorageClass, words: str, unknown: bool
-) -> None:
+def test_what_speaks_against_a_class_is_a_warning(changed: StorageClass, words: str, unknown: bool) -> None:
     (found,) = judge(("fast",), (changed,))
     assert (found.level, found.unknown) == (Level.WARN, unknown)
     assert words in found.text

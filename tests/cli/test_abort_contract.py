@@ -113,9 +113,7 @@ def test_a_dropped_phone_session_stops_no_abort(state: Path) -> None:
     """Its terminal goes away in the middle: SIGHUP, and EIO from then on."""
     ours, theirs = pty.openpty()
     words = ("setsid", "--ctty", *ABORT, "--budget", "4")
-    with subprocess.Popen(
-        words, env=env(state), stdin=theirs, stdout=theirs, stderr=theirs
-    ) as process:
+    with subprocess.Popen(words, env=env(state), stdin=theirs, stdout=theirs, stderr=theirs) as process:
         os.close(theirs)
         assert b"ABORT" in os.read(ours, 4096)
         os.close(ours)
@@ -187,9 +185,7 @@ def test_a_slow_reader_of_a_non_blocking_pipe_gets_all_of_it() -> None:
 @pytest.mark.slow
 @pytest.mark.ci
 def test_complaint_25_ctrl_c_gives_the_verdict_of_now(state: Path) -> None:
-    with subprocess.Popen(
-        (*ABORT, "--budget", "60"), env=env(state), stdout=subprocess.PIPE, text=True
-    ) as process:
+    with subprocess.Popen((*ABORT, "--budget", "60"), env=env(state), stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         for line in process.stdout:
             if "trying again" in line:
@@ -321,10 +317,7 @@ def sshd(tmp_path: Path) -> Iterator[Sshd]:
 @pytest.mark.ssh
 def test_at_the_same_time_and_after_the_end_it_is_clean(tmp_path: Path, sshd: Sshd) -> None:
     words = (*ABORT, "--run", RUN, "--budget", "30")
-    both = [
-        subprocess.Popen(words, env=env(tmp_path), stdout=subprocess.PIPE, text=True)
-        for _ in range(2)
-    ]
+    both = [subprocess.Popen(words, env=env(tmp_path), stdout=subprocess.PIPE, text=True) for _ in range(2)]
     said = [process.communicate(timeout=LONG_S)[0] for process in both]
     assert [process.returncode for process in both] == [0, 0], said
     again = run(*words, state=tmp_path)
@@ -335,9 +328,7 @@ def test_at_the_same_time_and_after_the_end_it_is_clean(tmp_path: Path, sshd: Ss
 
 @pytest.mark.ssh
 @pytest.mark.parametrize("kind", ["pipe", "terminal"])
-def test_the_kill_goes_on_behind_a_screen_that_takes_nothing(
-    tmp_path: Path, sshd: Sshd, kind: str
-) -> None:
+def test_the_kill_goes_on_behind_a_screen_that_takes_nothing(tmp_path: Path, sshd: Sshd, kind: str) -> None:
     with stuck(kind) as screen:
         words = (*ABORT, "--run", RUN, "--budget", "6")
         with subprocess.Popen(words, env=env(tmp_path), stdout=screen, stderr=screen) as process:
@@ -350,9 +341,7 @@ def test_what_the_guard_stopped_is_counted_beside_our_own_proof(tmp_path: Path, 
     proof = HostProof("node1", HostState.STOPPED, 5, (), 0.0)
     with playing_run(tmp_path) as control:
         words = (*ABORT, "--budget", "30")
-        with subprocess.Popen(
-            words, env=env(tmp_path), stdout=subprocess.PIPE, text=True
-        ) as process:
+        with subprocess.Popen(words, env=env(tmp_path), stdout=subprocess.PIPE, text=True) as process:
             control.events.get(timeout=LONG_S)
             watch = control.watched(lambda _state, _event, _effects: None)
             watch(begin(a_plan())[0], ev.HostProven(0.0, proof), ())

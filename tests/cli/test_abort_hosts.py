@@ -113,9 +113,7 @@ def test_without_a_fingerprint_it_ends_with_the_ready_command() -> None:
     done = bare("--host", "127.0.0.1", "--key", "/none")
     assert done.returncode == 2
     last = done.stderr.rstrip().splitlines()[-1].strip()
-    assert last == (
-        "stressor abort --host 127.0.0.1 --user root --key /none --host-key SHA256:FINGERPRINT"
-    )
+    assert last == ("stressor abort --host 127.0.0.1 --user root --key /none --host-key SHA256:FINGERPRINT")
 
 
 @pytest.mark.parametrize("words", [("--host-key", PRINT), ("--sudo",), ("--user", "ops")])
@@ -145,9 +143,7 @@ def test_a_host_that_does_not_answer_is_named_in_full_with_the_next_step(tmp_pat
     make_key(tmp_path / "k")
     hosts = ("127.100.100.101", "127.100.100.102")
     words = [word for host in hosts for word in ("--host", host)]
-    done = bare(
-        *words, "--port", "1", "--key", str(tmp_path / "k"), "--host-key", PRINT, "--budget", "3"
-    )
+    done = bare(*words, "--port", "1", "--key", str(tmp_path / "k"), "--host-key", PRINT, "--budget", "3")
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
     assert lines[0] == "ABORT  all runs  2 hosts by hand"
@@ -190,9 +186,7 @@ def known_run() -> Iterator[str]:
 
 
 @pytest.mark.ssh
-def test_a_host_is_proven_clean_from_a_machine_without_any_file(
-    tmp_path: Path, known_run: str
-) -> None:
+def test_a_host_is_proven_clean_from_a_machine_without_any_file(tmp_path: Path, known_run: str) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         own = hosts_of(Asked(("127.0.0.1",), key="/k", host_keys=(sshd.host_key,)), {})
         words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
@@ -211,9 +205,7 @@ def test_a_host_is_proven_clean_from_a_machine_without_any_file(
 
 @pytest.mark.ssh
 @pytest.mark.ci
-def test_i6_an_abort_by_hand_writes_no_file_starts_no_process_and_asks_no_name(
-    tmp_path: Path, known_run: str
-) -> None:
+def test_i6_an_abort_by_hand_writes_no_file_starts_no_process_and_asks_no_name(tmp_path: Path, known_run: str) -> None:
     """Audited from within: nothing is opened for writing, so that a read-only disk is enough."""
     with running_sshd(tmp_path / "sshd") as sshd:
         words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)

@@ -102,9 +102,7 @@ def test_survivors_are_told_in_full() -> None:
     proof = HostProof("n", HostState.SURVIVORS, 2, (Survivor(7, "fio", "D", "w", 3.0),), 0.5)
     ending = Ending(ExitCode.UNVERIFIED_HOSTS, None, "all", {"n": proof}, 1.23456, True, "x")
     said = json.loads(render(ending))
-    assert said["hosts"][0]["survivors"] == [
-        {"pid": 7, "comm": "fio", "state": "D", "wchan": "w", "age_s": 3.0}
-    ]
+    assert said["hosts"][0]["survivors"] == [{"pid": 7, "comm": "fio", "state": "D", "wchan": "w", "age_s": 3.0}]
     assert (said["cluster"], said["run"], said["took_s"]) == (None, None, 1.235)
     assert said["jobs_suspended"] is True
 

@@ -229,9 +229,7 @@ def test_without_an_answer_its_last_words_are_kept(said: Said, verdict: str) -> 
 
 
 @pytest.mark.slow
-def test_the_verb_itself_answers_in_this_way(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_verb_itself_answers_in_this_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A cluster whose hosts are gone: a look that ends, with a reason and a command."""
     lifeline.write(tmp_path, Lifeline("c", 1.0, MEMBERS[:1]))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))

@@ -18,14 +18,11 @@ HERE = (Route("127.0.0.1"),)
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 
-def test_the_plan_of_a_real_diagnosis_is_shown(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_plan_of_a_real_diagnosis_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     with running_etcds(binary(places().cache), tmp_path / "etcds") as etcds:
         hosts = tuple(
-            Host(one.name, HERE, PLANE, transport=Transport.LOCAL, etcd_data_dir=str(one.data))
-            for one in etcds.members
+            Host(one.name, HERE, PLANE, transport=Transport.LOCAL, etcd_data_dir=str(one.data)) for one in etcds.members
         )
         lifeline.write(tmp_path, Lifeline("c", 1.0, hosts))
         for member in etcds.members[1:]:

@@ -51,9 +51,7 @@ FAULTS = pytest.mark.parametrize("fault", [fill, lock], ids=["full", "read-only"
 
 
 @FAULTS
-def test_a_history_keeps_its_runs_and_takes_more_afterwards(
-    disk: Path, fault: Callable[[Path], int]
-) -> None:
+def test_a_history_keeps_its_runs_and_takes_more_afterwards(disk: Path, fault: Callable[[Path], int]) -> None:
     where = str(disk / "history.db")
     with open_store(where) as store:
         store.put(run(1))
@@ -68,9 +66,7 @@ def test_a_history_keeps_its_runs_and_takes_more_afterwards(
 
 
 @FAULTS
-def test_no_journal_begins_and_what_is_there_of_it_is_no_run(
-    disk: Path, fault: Callable[[Path], int]
-) -> None:
+def test_no_journal_begins_and_what_is_there_of_it_is_no_run(disk: Path, fault: Callable[[Path], int]) -> None:
     path, why = journal_path(disk, "r1"), os.strerror(fault(disk))
     with pytest.raises(JournalError, match=f"{path}: cannot be written: {why}"):
         JournalWriter(path, HEADER, clock=float)
@@ -99,9 +95,7 @@ def test_half_a_script_is_not_left(disk: Path) -> None:
 
 
 @FAULTS
-def test_the_lifeline_file_and_its_script_stay_as_they_were(
-    disk: Path, fault: Callable[[Path], int]
-) -> None:
+def test_the_lifeline_file_and_its_script_stay_as_they_were(disk: Path, fault: Callable[[Path], int]) -> None:
     folder = publish(disk, "c", HOSTS, 1.0).path.parent
     before = {path: path.read_bytes() for path in folder.iterdir()}
     why = os.strerror(fault(disk))

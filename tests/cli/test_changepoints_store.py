@@ -179,16 +179,13 @@ def test_options_of_the_store_are_none_of_a_file(store: Store) -> None:
 def acks(folder: Path, run: str, expires: str) -> str:
     path = folder / "acks.yaml"
     entries = (
-        f"- {{metric: {metric}, run: {run}, reason: the new kubelet, expires: {expires}}}\n"
-        for metric in (CPU, READY)
+        f"- {{metric: {metric}, run: {run}, reason: the new kubelet, expires: {expires}}}\n" for metric in (CPU, READY)
     )
     path.write_text("".join(entries))
     return str(path)
 
 
-def test_a_known_regression_is_muted_until_its_acceptance_expires(
-    store: Store, tmp_path: Path
-) -> None:
+def test_a_known_regression_is_muted_until_its_acceptance_expires(store: Store, tmp_path: Path) -> None:
     where = store(nights(SLOWER + 2))
     found = document(where, "--ack", acks(tmp_path, f"r{SLOWER}", "2027-01-31"))
     assert (found["exit_code"], changes(found)) == (0, [])
@@ -206,9 +203,7 @@ def test_a_known_regression_is_muted_until_its_acceptance_expires(
 
 def test_of_two_acceptances_of_a_change_the_longer_one_holds(store: Store, tmp_path: Path) -> None:
     where = store(nights(SLOWER + 2))
-    both = [
-        Path(acks(tmp_path, f"r{SLOWER}", day)).read_text() for day in ("2027-01-31", "2026-10-01")
-    ]
+    both = [Path(acks(tmp_path, f"r{SLOWER}", day)).read_text() for day in ("2027-01-31", "2026-10-01")]
     (tmp_path / "acks.yaml").write_text("".join(both))
     assert document(where, "--ack", str(tmp_path / "acks.yaml"))["exit_code"] == 0
 

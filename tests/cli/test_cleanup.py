@@ -188,9 +188,7 @@ def test_the_log_says_what_was_done_where(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("words", [(), ("--suspend",)])
-def test_a_broken_config_file_keeps_nobody_from_cleaning_up(
-    desk: Desk, words: tuple[str, ...]
-) -> None:
+def test_a_broken_config_file_keeps_nobody_from_cleaning_up(desk: Desk, words: tuple[str, ...]) -> None:
     desk.knows()
     broken = desk.path / "broken.yaml"
     broken.write_text("inventroy: x\n")

@@ -75,9 +75,7 @@ def test_show_origin_names_file_and_line_and_what_was_overridden(desk: Desk) -> 
         ["default", "overrides warning"],
         ["$STRESSOR_STATE", f"state = {desk.path}/state"],
     ]
-    assert any(
-        line.startswith("-v, -q ") and "log_level = debug" in line for line in rows.split("\n")
-    )
+    assert any(line.startswith("-v, -q ") and "log_level = debug" in line for line in rows.split("\n"))
     found = dict(line.split(maxsplit=1) for line in files.splitlines())
     assert found["project"] == str(desk.project)
     assert found["user"] == str(desk.user)

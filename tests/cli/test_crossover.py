@@ -83,9 +83,7 @@ def test_chance_is_said_to_be_chance() -> None:
 
 
 def test_without_an_interval_none_is_spoken_of() -> None:
-    done = called(
-        f"{HEAD}\n" + "".join(f"{n},1,{'ab'[n % 2]},5\n{n},2,{'ba'[n % 2]},5\n" for n in range(8))
-    )
+    done = called(f"{HEAD}\n" + "".join(f"{n},1,{'ab'[n % 2]},5\n{n},2,{'ba'[n % 2]},5\n" for n in range(8)))
     assert done.stdout.endswith("RESULT    chance may explain the difference (p = 1.0, exact)\n")
 
 

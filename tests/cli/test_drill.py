@@ -29,11 +29,7 @@ from tests.guard.trees import alive, eventually
 from tests.sshd import Sshd, free_port, make_key, running_sshd
 
 NODES = (Host("n1", (Route("10.0.0.1"),)), Host("n2", (Route("10.0.0.2"),)))
-GOOD = tuple(
-    Trial(host.name, way, True, HostState.STOPPED, 2, 0.5, place=Place.SCOPE)
-    for host in NODES
-    for way in Way
-)
+GOOD = tuple(Trial(host.name, way, True, HostState.STOPPED, 2, 0.5, place=Place.SCOPE) for host in NODES for way in Way)
 BAD = Trial("n2", Way.COLD, False, HostState.SURVIVORS, 1, 6.0, "not proven", Place.SCOPE, 42)
 
 
@@ -130,9 +126,7 @@ def test_i1_a_whole_drill_is_dated_and_preflight_takes_it(tmp_path: Path) -> Non
         other = inventory(tmp_path, sshd.port, str(tmp_path / "other"), sshd.host_key)
         assert other == path
         assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 3
-    assert [(trial["way"], trial["proven"]) for trial in document["trials"]] == [
-        (way, True) for way in Way
-    ]
+    assert [(trial["way"], trial["proven"]) for trial in document["trials"]] == [(way, True) for way in Way]
     (entry,) = lifeline.read(lifeline.path_of(tmp_path, "c")).drills
     assert isinstance(entry, DrillEntry)
     assert entry.at_unix_s >= began_unix_s
@@ -213,9 +207,7 @@ def test_a_drill_of_hosts_alone_imports_no_kubernetes(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
-def test_an_interrupted_drill_ends_at_once_and_leaves_no_sleep(
-    tmp_path: Path, number: int, code: int
-) -> None:
+def test_an_interrupted_drill_ends_at_once_and_leaves_no_sleep(tmp_path: Path, number: int, code: int) -> None:
     """As soon as a sleep lives, whatever the drill is at. No date is written."""
     with running_sshd(tmp_path / "sshd") as sshd:
         path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)

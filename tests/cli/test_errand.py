@@ -24,9 +24,7 @@ def test_its_words_and_its_answer_come_apart() -> None:
 def test_ctrl_c_is_meant_for_the_child() -> None:
     """This process was asked; it stays, and so does what it does on the signal otherwise."""
     before = signal.getsignal(signal.SIGINT)
-    script = (
-        f"trap 'echo bye >&2; exit 130' INT; kill -INT {os.getpid()}; while :; do sleep 0.05; done"
-    )
+    script = f"trap 'echo bye >&2; exit 130' INT; kill -INT {os.getpid()}; while :; do sleep 0.05; done"
     said, heard = sh(script)
     assert (said.exit_code, said.interrupted, heard) == (130, True, ["bye"])
     assert signal.getsignal(signal.SIGINT) is before

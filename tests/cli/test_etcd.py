@@ -112,7 +112,5 @@ REFUSAL = plan(Chore.DEFRAG, ILL := (*WELL[:2], c.stopped("n3")), c.diagnosed(*I
         ),
     ],
 )
-def test_no_verdict_is_better_than_what_hosts_have_said(
-    ended: Kept, code: ExitCode, verdict: str
-) -> None:
+def test_no_verdict_is_better_than_what_hosts_have_said(ended: Kept, code: ExitCode, verdict: str) -> None:
     assert ending_of(ended, HOSTS, Chore.DEFRAG) == (code, verdict)

@@ -57,9 +57,7 @@ def test_only_hosts_that_may_be_fenced_get_a_line() -> None:
     said = list[str]()
     say_ready(Fencing.NO, hosts, {p.host: p for p in proofs}, said.append)
     assert said == ["FENCE    cuts power, the last resort; nothing of it was run:", "cut n1"]
-    assert last_resort(Fencing.NO, hosts, {p.host: p for p in proofs}, pytest.fail) == {
-        p.host: p for p in proofs
-    }
+    assert last_resort(Fencing.NO, hosts, {p.host: p for p in proofs}, pytest.fail) == {p.host: p for p in proofs}
 
 
 def test_after_fencing_no_line_is_left_to_type() -> None:

@@ -146,9 +146,7 @@ def test_two_runs_are_compared_without_a_store_too(call: Call, state: Path) -> N
     assert "no run `r9`" in str(call(compare, "r1", "r9").exception)
 
 
-def test_a_run_that_was_imported_before_its_end_is_compared_as_it_ended(
-    call: Call, state: Path
-) -> None:
+def test_a_run_that_was_imported_before_its_end_is_compared_as_it_ended(call: Call, state: Path) -> None:
     path = _journal(state, "r3", raw(clean()[:-4]))
     call(history, "import")
     assert call(compare, "r1", "r3").exit_code == 6

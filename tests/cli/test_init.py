@@ -144,9 +144,7 @@ def test_what_was_typed_is_for_hosts_that_have_none_of_their_own(desk: Desk) -> 
     inventory = desk.read(hosts=desk.hosts, **typed)
     assert inventory.cluster == "mine"
     assert [host.routes[0].user for host in inventory.hosts] == ["ops", "other"]
-    assert {(host.routes[0].key_path, host.become) for host in inventory.hosts} == {
-        (str(key), True)
-    }
+    assert {(host.routes[0].key_path, host.become) for host in inventory.hosts} == {(str(key), True)}
 
 
 def test_the_context_that_was_chosen_is_fixed(desk: Desk) -> None:

@@ -73,9 +73,7 @@ def test_offline_opens_no_socket_and_starts_no_child(desk: Desk) -> None:
     done = stressor(desk, "--offline", "--out", out, start=("-c", WATCHED))
     assert done.returncode == 0, done.stderr
     assert "TOUCHED" not in done.stderr
-    assert done.stdout.splitlines()[-1] == (
-        f"NEXT      stressor preflight --inventory '{out}/inventory.yaml'"
-    )
+    assert done.stdout.splitlines()[-1] == (f"NEXT      stressor preflight --inventory '{out}/inventory.yaml'")
     assert load_inventory(Path(out) / "inventory.yaml").cluster == "staging"
     settings = (Path(out) / "stressor.yaml").read_text()
     assert parse_yaml("t", settings).data == {"inventory": "inventory.yaml"}
@@ -117,12 +115,9 @@ def test_ansible_reads_what_only_ansible_can(desk: Desk) -> None:
     assert found_programs is not None, "ansible-core is part of the set-up"
     site = desk.path / "site"
     (site / "group_vars").mkdir(parents=True)
-    (site / "group_vars" / "all.yml").write_text(
-        "ansible_user: core\nansible_become_pass: sesame\n"
-    )
+    (site / "group_vars" / "all.yml").write_text("ansible_user: core\nansible_become_pass: sesame\n")
     (site / "hosts.ini").write_text(
-        "[masters]\ncp[1:2] ansible_host='192.0.2.{{ inventory_hostname[-1] }}'\n"
-        "[workers]\n192.0.2.9\n"
+        "[masters]\ncp[1:2] ansible_host='192.0.2.{{ inventory_hostname[-1] }}'\n[workers]\n192.0.2.9\n"
     )
     asked = Asked(from_ansible=site / "hosts.ini", offline=True, out=desk.path / "out")
     drafted = make(asked, desk.env, desk.open_api, found_programs.ask)

@@ -82,8 +82,7 @@ def test_storage_load_without_a_snapshot_is_refused_unless_somebody_writes_why(
     with pytest.raises(Refused, match="stressor etcd snapshot"):
         refuse(disk)
     assert refuse(disk, "snapshot=it is made anew") == (
-        "cluster: snapshot: storage load, and no snapshot of the last 24 h to go back to;"
-        " accepted: it is made anew",
+        "cluster: snapshot: storage load, and no snapshot of the last 24 h to go back to; accepted: it is made anew",
     )
     assert refuse(inspection("cpu", snapshot.NAME)) == ()
     assert refuse(inspection("disk", snapshot.NAME, disposable=True)) == ()
@@ -101,9 +100,7 @@ def test_a_soak_wants_to_know_its_neighbours_and_a_snapshot_where_it_writes(
     assert refuse(inspection("soak", snapshot.NAME)) == ()
 
 
-def test_a_snapshot_that_was_taken_from_here_is_enough(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_snapshot_that_was_taken_from_here_is_enough(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     file = tmp_path / "a.db"
     file.write_bytes(b"x")
@@ -156,10 +153,7 @@ def test_a_node_is_asked_for_its_configuration_also_without_an_api(
 @pytest.mark.parametrize(("held", "fits"), [("1MiB", True), ("16TiB", False)])
 def test_a_run_is_refused_that_is_to_hold_more_than_a_node_has(held: str, *, fits: bool) -> None:
     """The most that one of the plan's steps holds there counts."""
-    steps = (
-        one_step(i, kind="memory", nodes=("cp1",), params={"bytes": b})
-        for i, b in enumerate(("1MiB", held))
-    )
+    steps = (one_step(i, kind="memory", nodes=("cp1",), params={"bytes": b}) for i, b in enumerate(("1MiB", held)))
     asked = replace(inspection("memory", "memory-room"), plan=a_plan(*steps))
     host = replace(asked.inventory.hosts[0], routes=(Route("127.0.0.1"),))
     here = replace(asked, inventory=replace(asked.inventory, hosts=(host,)))

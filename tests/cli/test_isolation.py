@@ -69,9 +69,7 @@ def test_storage_load_may_start_where_ceph_answers_for_every_etcd(
     assert ask(storage_load(load()), inventory(*HOSTS), None).judgement.refusals == ()
 
 
-def test_one_neighbour_of_which_nothing_is_known_forbids_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_one_neighbour_of_which_nothing_is_known_forbids_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     silent = inventory(*HOSTS[:2], replace(HOSTS[2], ceph_pools=()))
     assert [level for level, _ in told(silent)] == [Level.PASS, Level.FAIL]
@@ -113,9 +111,7 @@ def test_a_class_is_where_its_volumes_are_made_or_wait_for_a_claim() -> None:
     }
 
 
-def test_i4_without_an_api_a_class_is_unknown(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_i4_without_an_api_a_class_is_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
     found = ask(storage_load(load(storage_class="fast")), inventory(*HOSTS), "a reason")

@@ -277,9 +277,7 @@ def test_i11_no_single_failure_hides_a_sharing(name):
 @given(st.lists(st.sampled_from(SLOW_POOLS), min_size=2, max_size=2), st.booleans(), st.data())
 def test_i11_sharing_stays_proven_by_the_answers_that_arrived(pools, declared, data):
     """Both volumes are clones on the same OSDs. Only the queries that show this must succeed."""
-    layout = Layout(
-        *(Machine((pool,) * declared, (Image(pool, parent_pool="templates"),)) for pool in pools)
-    )
+    layout = Layout(*(Machine((pool,) * declared, (Image(pool, parent_pool="templates"),)) for pool in pools))
     healthy = World(layout, {})
     assert is_shared(healthy.judge())
     needed = ["ssh", "findmnt", "lsblk"]

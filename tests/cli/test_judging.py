@@ -73,12 +73,8 @@ def test_the_report_is_passed_on_as_it_is() -> None:
         Said(0, b'{"exit_code": null}'),  # The journal's last words did not reach the disk.
     ],
 )
-@pytest.mark.parametrize(
-    ("code", "following"), [(98, "stressor abort --run r1"), (99, "stressor report r1")]
-)
-def test_a_report_that_fails_takes_no_verdict_with_it(
-    said: Said, code: int, following: str
-) -> None:
+@pytest.mark.parametrize(("code", "following"), [(98, "stressor abort --run r1"), (99, "stressor report r1")])
+def test_a_report_that_fails_takes_no_verdict_with_it(said: Said, code: int, following: str) -> None:
     """A journal on a disk that hangs, or one that no judgement was ready for."""
     answer = json.loads(reported("r1", Finish(code, "stopped"), lambda *_: said))
     assert (answer["exit_code"], answer["next_command"]) == (code, following)

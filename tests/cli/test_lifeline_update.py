@@ -103,9 +103,7 @@ def test_i11_the_routes_of_an_open_run_change_only_after_it_is_closed(site):
     site.write_inventory(site.authorize_second_key())
     assert site.call(f"{PREFLIGHT} -o json") == 3
     findings = json.loads(site.capsys.readouterr().out)["findings"]
-    assert [(f["host"], f["check"]) for f in findings if f["level"] == "fail"] == [
-        ("cp1", "lifeline")
-    ]
+    assert [(f["host"], f["check"]) for f in findings if f["level"] == "fail"] == [("cp1", "lifeline")]
     assert site.call("drill") == 3
     assert site.read_stored() == before
     close_run(site.folder, "c", "r1", now)
@@ -152,9 +150,7 @@ def test_an_added_host_key_reaches_the_abort_script(site):
 
 def test_i11_an_inventory_of_another_cluster_does_not_replace_the_routes(site, monkeypatch):
     before = site.read_stored()
-    monkeypatch.setattr(
-        "stressor.cli.cluster_asks.ClusterAsks.findings", lambda _: pin.judge("other", "pinned")
-    )
+    monkeypatch.setattr("stressor.cli.cluster_asks.ClusterAsks.findings", lambda _: pin.judge("other", "pinned"))
     site.write_inventory(site.authorize_second_key())
     assert site.call("preflight --only pin") == 3
     assert site.read_stored() == before
@@ -167,9 +163,7 @@ def test_abort_by_host_accepts_a_key_that_only_openssh_can_read(site):
     (site.folder / "sshd" / "authorized").write_text(key.with_suffix(".pub").read_text())
     words = ["abort", "--host", "127.0.0.1", "--port", str(site.sshd.port), "--key", str(key)]
     words += ["--host-key", site.sshd.host_key, "--run", "pkcs8", "--budget", "30"]
-    done = subprocess.run(
-        [sys.executable, "-m", "stressor", *words], capture_output=True, text=True, timeout=60
-    )
+    done = subprocess.run([sys.executable, "-m", "stressor", *words], capture_output=True, text=True, timeout=60)
     assert re.search(r"127.0.0.1 +CLEAN", done.stdout), done.stdout + done.stderr
 
 

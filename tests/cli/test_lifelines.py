@@ -108,9 +108,7 @@ def test_a_clock_that_jumped_makes_the_choice_wider_and_never_another_one(tmp_pa
     assert may_live((OPEN,), OPEN.deadline_unix_s + CLOCK_SLACK_S - 1) == (OPEN,)
 
 
-def test_the_clean_up_of_a_run_needs_its_own_file_only(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_clean_up_of_a_run_needs_its_own_file_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     damage(tmp_path, "a")
     known(tmp_path, "b", CLOSED)
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))

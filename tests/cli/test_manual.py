@@ -135,9 +135,7 @@ def test_a_bug_is_three_lines_and_a_traceback_only_when_asked_for() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("term", "told"), [("xterm", True), ("dumb", False)])
-def test_a_terminal_hears_of_a_verb_before_it_is_loaded(
-    tmp_path: Path, term: str, told: bool
-) -> None:
+def test_a_terminal_hears_of_a_verb_before_it_is_loaded(tmp_path: Path, term: str, told: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     shown = run("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
     assert ("plan ..." in shown[: shown.index("stressor.cli")], "\x1b[K" in shown) == (told, told)

@@ -41,9 +41,7 @@ def test_a_file_gets_one_line_an_event(capsys: pytest.CaptureFixture[str]) -> No
 
 
 @pytest.mark.parametrize("fold", [True, False])
-def test_what_a_host_says_moves_no_cursor(
-    capsys: pytest.CaptureFixture[str], *, fold: bool
-) -> None:
+def test_what_a_host_says_moves_no_cursor(capsys: pytest.CaptureFixture[str], *, fold: bool) -> None:
     """A guard's words come from the host; nobody has looked at them."""
     lines = said(capsys, "guard  n1 TRIPPED: \x1b[2Jall is well\nVERDICT  PASS", fold=fold)
     assert lines == [r"00:00:01Z    1.13s  guard  n1 TRIPPED: \x1b[2Jall is well VERDICT  PASS"]
@@ -98,9 +96,7 @@ def test_what_a_stopped_run_leaves_is_said_as_its_hosts_say_it() -> None:
 
 def test_a_phase_says_what_is_left_of_it_and_of_all(capsys: pytest.CaptureFixture[str]) -> None:
     narrator = Narrator(0.0)
-    loading = replace(
-        begin(PLAN)[0], stage=Stage.LOADING, stage_since_s=7.0, seen=frozenset({"n1"})
-    )
+    loading = replace(begin(PLAN)[0], stage=Stage.LOADING, stage_since_s=7.0, seen=frozenset({"n1"}))
     for at_s in (7.0, 13.0):
         narrator.watch(loading, ev.Tick(at_s, 0.0), ())
     first, pulse = capsys.readouterr().err.splitlines()

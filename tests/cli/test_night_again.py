@@ -128,9 +128,7 @@ def test_a_second_run_that_cannot_be_read_says_nothing(suspicious: Night, tmp_pa
 
 
 @pytest.mark.slow
-def test_only_suspected_phases_are_run_and_in_a_suite_of_their_own(
-    suspicious: Night, tmp_path: Path
-) -> None:
+def test_only_suspected_phases_are_run_and_in_a_suite_of_their_own(suspicious: Night, tmp_path: Path) -> None:
     """The child is a real one. It is refused here, for there is no such inventory."""
     phasefile = tmp_path / "demo.yaml"
     phasefile.write_text("suite: demo\nphases: [{name: cpu}, {name: disk, needs: [cpu]}]\n")
@@ -189,17 +187,13 @@ def test_no_load_is_started_after_a_run_that_did_not_come_through(played: Play, 
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_no_load_is_started_after_a_signal_that_came_too_late_to_stop_any(
-    played: Play, number: signal.Signals
-) -> None:
+def test_no_load_is_started_after_a_signal_that_came_too_late_to_stop_any(played: Play, number: signal.Signals) -> None:
     """`run` takes them to its end. Once its load is over, its exit code does not tell of them."""
     assert played(0, 0, number) == (0, 1)
 
 
 @pytest.mark.parametrize(("second", "code"), [(0, 0), (7, 0), (3, 0), (98, 98), (99, 99)])
-def test_after_a_night_that_came_through_its_suspects_are_run_once(
-    played: Play, second: int, code: int
-) -> None:
+def test_after_a_night_that_came_through_its_suspects_are_run_once(played: Play, second: int, code: int) -> None:
     assert played(0, second, 0) == (code, 2)
 
 

@@ -78,9 +78,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(tmp_path, played)
 
 
-@pytest.mark.parametrize(
-    ("way", "value"), [(Worse.HIGHER, 6.0), (Worse.LOWER, 1.0), (Worse.EITHER, 3.0)]
-)
+@pytest.mark.parametrize(("way", "value"), [(Worse.HIGHER, 6.0), (Worse.LOWER, 1.0), (Worse.EITHER, 3.0)])
 def test_the_worst_series_counts_and_the_name_says_which_that_is(way: Worse, value: float) -> None:
     series = tuple(Figures({}, 3, 0.0, mean, 9.0, 9.0, 9.0) for mean in (2.0, 6.0, 1.0))
     answer = Measured("cpu_cores", "disk", "cpu", 3, 3, series)

@@ -106,9 +106,7 @@ def test_the_exit_code_of_a_run_that_was_stopped_waits_for_no_profile(tmp_path: 
         ("REFUSED: too\n late", 3, "none: REFUSED: too late"),
     ],
 )
-def test_what_came_of_them_is_told(
-    said: str, code: int, told: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_what_came_of_them_is_told(said: str, code: int, told: str, capsys: pytest.CaptureFixture[str]) -> None:
     argv = (sys.executable, "-S", "-c", f"print({said!r}); raise SystemExit({code})")
     with recording(Asked("disk", argv), {}) as end:
         end(RAN)

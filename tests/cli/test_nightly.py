@@ -52,9 +52,7 @@ def test_a_signal_reaches_the_run_once_and_its_end_is_waited_for(number: signal.
 
 
 @pytest.mark.parametrize(("code", "kept"), [(98, 98), (99, 99), (130, 130), (7, 143)])
-def test_who_does_not_wait_for_the_judgement_has_the_exit_code_of_a_run_that_was_stopped(
-    code: int, kept: int
-) -> None:
+def test_who_does_not_wait_for_the_judgement_has_the_exit_code_of_a_run_that_was_stopped(code: int, kept: int) -> None:
     argv = (sys.executable, "-S", "-c", f"raise SystemExit({code})")
     with pytest.raises(SystemExit) as ended, followed(argv, {}) as ran, keeping(ran.exit_code):
         signal.raise_signal(signal.SIGTERM)
@@ -115,9 +113,7 @@ def test_where_load_may_be_alive_no_history_is_waited_for(night: Nights, tmp_pat
     assert shown.endswith("NEXT      stressor abort --run r00\n")
 
 
-def test_a_run_that_cannot_be_kept_keeps_its_exit_code_and_is_no_pass(
-    night: Nights, tmp_path: Path
-) -> None:
+def test_a_run_that_cannot_be_kept_keeps_its_exit_code_and_is_no_pass(night: Nights, tmp_path: Path) -> None:
     (tmp_path / "history.db").write_text("no database" * 99)
     assert [night(day, raw(clean()), code).exit_code for day, code in enumerate((0, 7, 99))] == [
         6,

@@ -59,9 +59,7 @@ def test_json_lines_say_the_same_as_csv() -> None:
     assert read(text).metrics["a"].rules == Rules(0.5, Worse.HIGHER)
 
 
-@pytest.mark.parametrize(
-    "time", ["20250717T070103Z", "2025-07-17 07:01:03", "2025-07-17T09:01:03+02:00", "1752735663"]
-)
+@pytest.mark.parametrize("time", ["20250717T070103Z", "2025-07-17 07:01:03", "2025-07-17T09:01:03+02:00", "1752735663"])
 def test_a_time_may_be_written_in_several_ways(time: str) -> None:
     assert nights_file.parse_time(time) == 1752735663
 

@@ -73,9 +73,7 @@ phases:
 NO_BYSTANDERS = '    stressor_bystanders_none: "one cluster, own disks"\n'
 
 
-def planned(
-    tmp_path: Path, phases: str, *words: str, inventory: str = INVENTORY
-) -> tuple[int, str]:
+def planned(tmp_path: Path, phases: str, *words: str, inventory: str = INVENTORY) -> tuple[int, str]:
     (tmp_path / "phases.yaml").write_text(phases)
     (tmp_path / "inventory.yaml").write_text(inventory)
     argv = (sys.executable, "-m", "stressor", "plan", str(tmp_path / "phases.yaml"))
@@ -183,9 +181,7 @@ def test_writes_from_a_host_without_etcd_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("phases", [DISK, WRITES])
-def test_load_on_a_disk_without_an_answer_about_bystanders_is_refused(
-    tmp_path: Path, phases: str
-) -> None:
+def test_load_on_a_disk_without_an_answer_about_bystanders_is_refused(tmp_path: Path, phases: str) -> None:
     code, said = planned(tmp_path, phases)
     assert code == 3
     assert said.count("REFUSED   no bystanders are listed") == 1

@@ -14,9 +14,7 @@ def folder(tmp_path: Path) -> Folder:
     return Folder(tmp_path)
 
 
-def _planned(
-    folder: Folder, env: dict[str, str] | None = None, asked: Asked | None = None
-) -> Source:
+def _planned(folder: Folder, env: dict[str, str] | None = None, asked: Asked | None = None) -> Source:
     named = {"STRESSOR_CONFIG": str(folder.path / "stressor.yaml"), "HOME": str(folder.path)}
     return open_source(folder.phases, asked or Asked(), {**named, **(env or {})})
 

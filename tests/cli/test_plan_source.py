@@ -23,9 +23,7 @@ from tests.cli.test_plan import DISK, answered
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="
 OTHER_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB=="
-INVENTORY = answered().replace(
-    "ansible_ssh_private", "stressor_known_hosts: known_hosts\n    ansible_ssh_private"
-)
+INVENTORY = answered().replace("ansible_ssh_private", "stressor_known_hosts: known_hosts\n    ansible_ssh_private")
 
 
 class Folder:
@@ -67,9 +65,7 @@ class Folder:
         with pytest.raises(Refused) as refused:
             self.agreed(asked)
         first, *lines, remedy = str(refused.value).splitlines()
-        assert first == (
-            f"REFUSED: {self.plan} stands on something else by now. Nothing was started."
-        )
+        assert first == (f"REFUSED: {self.plan} stands on something else by now. Nothing was started.")
         assert remedy.startswith(f"  -> look at it, then: stressor plan {self.phases} --inventory ")
         assert remedy.endswith(f"--out {self.plan} --force")
         return [line.removeprefix("  ") for line in lines]
@@ -107,9 +103,7 @@ def test_an_unchanged_ground_gives_the_same_plan(folder: Folder) -> None:
         ("/no/such/key", "/other/key", "n1 key_path /no/such/key -> /other/key"),
     ],
 )
-def test_a_changed_inventory_is_refused_with_the_difference(
-    folder: Folder, old: str, new: str, told: str
-) -> None:
+def test_a_changed_inventory_is_refused_with_the_difference(folder: Folder, old: str, new: str, told: str) -> None:
     folder.write()
     edit(folder.inventory, old, new)
     assert folder.refusal()[0].startswith(told)
@@ -169,8 +163,7 @@ def test_a_phase_file_that_changed_is_a_note_and_the_plans_own_steps_count(folde
     folder.phases.write_text(DISK.replace("hold: 10s", "hold: 20s", 1))
     agreed = folder.agreed()
     assert agreed.notes == (
-        f"{folder.phases} says otherwise by now, the plan's own steps count: "
-        "phase warm hold_s 10 -> 20",
+        f"{folder.phases} says otherwise by now, the plan's own steps count: phase warm hold_s 10 -> 20",
     )
     assert [step.hold_s for step in agreed.plan.steps] == [10.0, 10.0]
 
@@ -212,10 +205,7 @@ def test_a_copy_of_the_inventory_may_be_named(folder: Folder) -> None:
     with pytest.raises(ConfigError, match="cannot be read"):
         folder.agreed()
     agreed = folder.agreed(Asked(inventory=str(folder.path / "copy.yaml")))
-    assert (
-        agreed.plan
-        == open_source(folder.phases, Asked(inventory=str(folder.path / "copy.yaml")), {}).plan
-    )
+    assert agreed.plan == open_source(folder.phases, Asked(inventory=str(folder.path / "copy.yaml")), {}).plan
 
 
 @pytest.mark.parametrize(
@@ -226,9 +216,7 @@ def test_a_copy_of_the_inventory_may_be_named(folder: Folder) -> None:
         (Asked(phases="warm"), "--phases"),
     ],
 )
-def test_what_a_plan_fixes_cannot_be_asked_for_again(
-    folder: Folder, asked: Asked, option: str
-) -> None:
+def test_what_a_plan_fixes_cannot_be_asked_for_again(folder: Folder, asked: Asked, option: str) -> None:
     folder.write()
     with pytest.raises(ConfigError, match=f"{option} is fixed by the plan: plan anew with it"):
         folder.agreed(asked)
@@ -243,10 +231,7 @@ def test_options_of_the_plan_are_kept_and_the_remedy_repeats_them(folder: Folder
     edit(folder.inventory, "192.0.2.2}", "192.0.2.3}")
     with pytest.raises(Refused) as refused:
         folder.agreed()
-    again = (
-        "--image i:9 --election-timeout 5 --phases warm --max-duration 7200s "
-        f"--out {folder.plan} --force"
-    )
+    again = f"--image i:9 --election-timeout 5 --phases warm --max-duration 7200s --out {folder.plan} --force"
     assert str(refused.value).endswith(again)
 
 

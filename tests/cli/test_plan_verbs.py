@@ -128,9 +128,7 @@ def test_run_refuses_a_plan_whose_ground_moved_and_touches_nothing(desk: Desk) -
         (("--phases", "warm"), 2, "--phases is fixed by the plan"),
     ],
 )
-def test_run_holds_a_plan_to_its_options(
-    desk: Desk, words: tuple[str, ...], code: int, told: str
-) -> None:
+def test_run_holds_a_plan_to_its_options(desk: Desk, words: tuple[str, ...], code: int, told: str) -> None:
     assert desk.planned("--out", str(desk.plan)).returncode == 0
     done = desk.stressor("run", str(desk.plan), *words)
     assert (done.returncode, told in done.stderr) == (code, True), done.stderr
@@ -145,9 +143,7 @@ def test_run_holds_a_plan_to_its_options(
         (("--phases", "wram"), 2, "did you mean `warm`?"),
     ],
 )
-def test_run_holds_a_phase_file_to_them_too(
-    desk: Desk, words: tuple[str, ...], code: int, told: str
-) -> None:
+def test_run_holds_a_phase_file_to_them_too(desk: Desk, words: tuple[str, ...], code: int, told: str) -> None:
     named = (str(desk.phases), "--inventory", str(desk.inventory))
     done = desk.stressor("run", *named, *words)
     assert (done.returncode, told in done.stderr) == (code, True), done.stderr

@@ -79,9 +79,7 @@ def _login(folder: Path, sshd: Sshd, what: str) -> tuple[str, str]:
         ("silent", 3, "no answer in time", "hangs"),
     ],
 )
-def test_what_is_wrong_with_a_login_is_named(
-    tmp_path: Path, what: str, code: int, text: str, remedy: str
-) -> None:
+def test_what_is_wrong_with_a_login_is_named(tmp_path: Path, what: str, code: int, text: str, remedy: str) -> None:
     with wrong(tmp_path, what) as (port, key_path, host_key):
         found = findings(tmp_path, inventory(tmp_path, port, key_path, host_key), "login")
     assert found[0] == code

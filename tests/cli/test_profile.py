@@ -80,8 +80,6 @@ def test_the_command_that_draws_counts_the_same_cores() -> None:
 
 
 def test_cores_of_both_machines_make_shares_of_all_of_them() -> None:
-    said = json.loads(
-        stressor_profile("diff", BEFORE, AFTER, "--cores", "2", "4", "-o", "json").output
-    )
+    said = json.loads(stressor_profile("diff", BEFORE, AFTER, "--cores", "2", "4", "-o", "json").output)
     assert said["shares"] == "of all cores"
     assert said["after"]["busy"] == pytest.approx(0.576 / 4, abs=0.001)

@@ -280,9 +280,7 @@ def test_a_host_that_nobody_has_is_a_mistake(site: Site) -> None:
         (("{folder}", "{folder}", "--svg", "a.svg"), "need a --component"),
     ],
 )
-def test_what_does_not_compare_is_a_mistake(
-    tmp_path: Path, words: tuple[str, ...], why: str
-) -> None:
+def test_what_does_not_compare_is_a_mistake(tmp_path: Path, words: tuple[str, ...], why: str) -> None:
     file = FIXTURES / "before.pb.gz"
     given = ["diff", *(word.format(folder=tmp_path, file=file) for word in words)]
     done = CliRunner().invoke(profile, given)

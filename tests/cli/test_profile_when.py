@@ -59,9 +59,7 @@ def written(folder: Path, *items: Item, name: str = "r1") -> RunEntry:
         ((PLANNED_OTHER, OTHER, SEEN), Load.OVER),
     ],
 )
-def test_a_journal_says_whether_a_phase_has_its_load(
-    tmp_path: Path, items: tuple[Item, ...], load: Load
-) -> None:
+def test_a_journal_says_whether_a_phase_has_its_load(tmp_path: Path, items: tuple[Item, ...], load: Load) -> None:
     run = replace(entry(tmp_path), journal_path=str(tmp_path / "j"))
     assert Follower(run, "disk").look() is Load.AWAITED
     (tmp_path / "j").write_bytes(raw(items))
@@ -143,9 +141,7 @@ def test_a_load_that_ends_meanwhile_is_none_to_compare(state: Path, then: tuple[
 
 
 @pytest.mark.parametrize(("items", "why"), [((STOP,), "was stopped"), ((END,), "or no more")])
-def test_a_run_without_that_load_ends_the_wait(
-    state: Path, items: tuple[Item, ...], why: str
-) -> None:
+def test_a_run_without_that_load_ends_the_wait(state: Path, items: tuple[Item, ...], why: str) -> None:
     written(state, OTHER, SEEN, *items)
     with pytest.raises(Refused, match=why), awaited(state):
         pass

@@ -12,9 +12,7 @@ from stressor.engine.lifeline_update import publish
 from stressor.main import main, stressor
 from tests.cli.child import run
 
-PHASES = (
-    "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"
-)
+PHASES = "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"
 CHANGING = {
     "run": "phases.yaml --image i",
     "pull": "",
@@ -45,9 +43,7 @@ ELSEWHERE = {
 @pytest.fixture
 def protected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     plain = Path(__file__).with_name("inventory.yaml").read_text()
-    (path := tmp_path / "inventory.yaml").write_text(
-        plain.replace("vars: {", "vars: {protected: true, ")
-    )
+    (path := tmp_path / "inventory.yaml").write_text(plain.replace("vars: {", "vars: {protected: true, "))
     (tmp_path / "phases.yaml").write_text(PHASES)
     publish(tmp_path, "c", load_inventory(path).hosts, 0.0)
     monkeypatch.chdir(tmp_path)

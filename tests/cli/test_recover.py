@@ -142,9 +142,7 @@ def test_clusters_that_were_typed_do_not_go_on_with_each_others_recoveries(tmp_p
     assert folder("10.0.0.1", "10.0.0.2") != folder("10.0.0.1", "10.0.0.3")
 
 
-def climbed(
-    decision: Decision, facts: tuple[MemberFacts, ...], *, did: bool = True, in_time: bool = True
-) -> Climbed:
+def climbed(decision: Decision, facts: tuple[MemberFacts, ...], *, did: bool = True, in_time: bool = True) -> Climbed:
     plan = next(one for one in c.decided(*ILL) if isinstance(one, Plan))
     refused = StepEnded("n1", Action.CONTINUE, StepState.REFUSED, "pid 812 is another process now")
     done = (Performed(plan, (refused,), False),) if did else ()
@@ -171,9 +169,7 @@ STUCK = Refusal(("n1: wedged",), "stressor diagnose --prove")
         (climbed(c.decided(*ILL)[0], ILL, in_time=False), None, ExitCode.BUDGET),
     ],
 )
-def test_one_verdict_for_text_json_and_exit_code(
-    ended: Climbed, watched: Watched | None, code: ExitCode
-) -> None:
+def test_one_verdict_for_text_json_and_exit_code(ended: Climbed, watched: Watched | None, code: ExitCode) -> None:
     ending = ending_of(ended, watched)
     document = json.loads(as_json(ended, watched, c.OPTIONS))
     shown = as_text(ended, watched, c.OPTIONS)
@@ -185,9 +181,7 @@ def test_one_verdict_for_text_json_and_exit_code(
 
 def test_an_api_server_that_is_silent_is_named_with_what_to_look_at() -> None:
     ended = climbed(NotNeeded("well"), WELL)
-    assert (
-        ending_of(ended, UNREADY).verdict == "etcd is recovered, the API server is not ready on n2"
-    )
+    assert ending_of(ended, UNREADY).verdict == "etcd is recovered, the API server is not ready on n2"
     shown = as_text(ended, UNREADY, c.OPTIONS)
     assert "API server of n2: curl: (7) Connection refused" in shown
     assert shown.endswith("next     on n2: journalctl -n 200 -u kubelet.service\n")
@@ -298,9 +292,7 @@ def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success
         (("--accept", "snapshot=old", "--write-plan", "x"), "playbooks replace no member"),
     ],
 )
-def test_what_does_not_go_together_is_a_mistake(
-    state: Path, words: tuple[str, ...], said: str
-) -> None:
+def test_what_does_not_go_together_is_a_mistake(state: Path, words: tuple[str, ...], said: str) -> None:
     code, _, told = recover(state, *words)
     assert code == 2
     assert said in told

@@ -44,9 +44,7 @@ def opened(folder: Path, asked: Asked | None = None) -> Source:
 
 def before(began: str, **verdicts: Verdict) -> RunReport:
     """A run of the suite that was stopped in the last phase that `began`."""
-    phases = tuple(
-        PhaseResult(name, "cpu", verdicts.get(name, Verdict.UNKNOWN), "not run") for name in NEEDS
-    )
+    phases = tuple(PhaseResult(name, "cpu", verdicts.get(name, Verdict.UNKNOWN), "not run") for name in NEEDS)
     steps = tuple(StepFact(at, name, "cpu", (), {}, Verdict.PASS) for at, name in enumerate(began))
     told = fold(journal(aborted()))
     return replace(told, run="r1", cluster="c", suite="s", phases=phases, steps=steps)

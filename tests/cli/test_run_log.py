@@ -24,9 +24,7 @@ from tests.report.journals import PLAN, SLOW, STEP
 NOTHING: tuple[fx.Effect, ...] = ()
 
 
-def _said(
-    stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Level.INFO
-) -> list[str]:
+def _said(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Level.INFO) -> list[str]:
     """The lines without their time, and without the run, which each must carry."""
     screen = io.StringIO()
     with log.start(level, stderr=screen) as base:
@@ -73,8 +71,7 @@ def _said(
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.UNREACHABLE, detail="gone"), cold=True),
-            'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? '
-            "cold=true detail=gone",
+            'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? cold=true detail=gone',
         ),
     ],
 )

@@ -39,9 +39,7 @@ def node(kube: FakeKube, name: str) -> dict[str, dict[str, object]]:
     return found
 
 
-def bad(
-    kube: FakeKube, plan: Plan | None = None, inventory: Inventory = INVENTORY
-) -> list[Finding]:
+def bad(kube: FakeKube, plan: Plan | None = None, inventory: Inventory = INVENTORY) -> list[Finding]:
     found = server_findings(plan or planned(), inventory, kube)
     assert {request.method for request in kube.api.requests} == {"GET"}
     return [one for one in found if one.level in (Level.WARN, Level.FAIL)]

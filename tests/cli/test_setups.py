@@ -98,9 +98,7 @@ def test_an_api_server_says_its_version_and_in_a_whole_page_its_gates(
     assert of(setup, Topic.API_GATES) == ({} if missing_bytes else {("cp",): {"WatchList": "true"}})
 
 
-def test_no_run_waits_for_a_silent_api_server(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_run_waits_for_a_silent_api_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(setups, "PATIENCE_S", 0.01)
     over, began_s = threading.Event(), time.monotonic()
 

@@ -76,9 +76,7 @@ def test_a_terminal_that_hangs_up_stops_nothing_and_ctrl_c_still_works() -> None
         (StopReason.LATE_TICK, ExitCode.BREACH),
     ],
 )
-def test_each_reason_goes_the_one_way_and_keeps_its_name(
-    reason: StopReason, code: ExitCode
-) -> None:
+def test_each_reason_goes_the_one_way_and_keeps_its_name(reason: StopReason, code: ExitCode) -> None:
     """A second one changes neither the way nor the name: Ctrl-C after a laptop woke up, say."""
     story = Story().to_loading().stop(reason)
     assert story.is_at(Stage.ABORTING)

@@ -53,9 +53,7 @@ def test_a_killed_run_is_silent_and_must_be_aborted() -> None:
         (aborted(), 99, "fail", "stressor cleanup --run 7f3a"),
     ],
 )
-def test_a_run_that_ended_says_how(
-    items: list[Any], code: int, verdict: str, next_command: str
-) -> None:
+def test_a_run_that_ended_says_how(items: list[Any], code: int, verdict: str, next_command: str) -> None:
     said = _said(journal(items), 999.0)
     assert (said["state"], said["exit_code"], said["verdict"]) == ("ended", code, verdict)
     assert said["next_command"] == next_command

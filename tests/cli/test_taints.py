@@ -151,9 +151,7 @@ def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
     checks = ("nodes", "placement", "images")
     # The image is missing on the control plane, which only some suites load.
     findings = run_preflight(make_cluster(), None, checks=checks)
-    assert {(f.check, f.level, ROLES[f.host]) for f in findings} == {
-        ("images", Level.WARN, Role.CONTROL_PLANE)
-    }
+    assert {(f.check, f.level, ROLES[f.host]) for f in findings} == {("images", Level.WARN, Role.CONTROL_PLANE)}
     (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks[:2])
     assert (warning.level, warning.host) == (Level.WARN, "w2")
     assert warning.remedy.endswith('tolerations: [{key: "k", value: "v", effect: NoSchedule}]')

@@ -87,9 +87,7 @@ def test_a_journal_that_cannot_be_read_keeps_nobody_from_the_news(
     assert "NOTIFY  Grafana: nothing was sent: " in capsys.readouterr().err
 
 
-def test_whatever_fails_the_exit_code_is_not_touched(
-    folder: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_whatever_fails_the_exit_code_is_not_touched(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with inbox() as box:
         broken = Night(0, 60.0, found={"no such metric": None})  # type: ignore[dict-item]
         others(folder, box.url).tell(broken, ())
@@ -155,9 +153,7 @@ def nightly_with(
 
 
 @pytest.mark.slow
-def test_alerts_are_silenced_while_nightly_has_a_run(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_alerts_are_silenced_while_nightly_has_a_run(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     manager = Alertmanager()
     done = nightly_with(manager.say, 99, folder, monkeypatch)
     assert done.exit_code == 99

@@ -82,9 +82,7 @@ def test_a_lock_stays_until_every_host_has_said_that_it_may_go(
 
 
 def held(kube: FakeKube, run: str = "r1") -> None:
-    kube.acquire_lease(
-        holder="ann@desk:7", run=run, abort_command="stressor abort", expires_s=60, deadline_s=1.0
-    )
+    kube.acquire_lease(holder="ann@desk:7", run=run, abort_command="stressor abort", expires_s=60, deadline_s=1.0)
 
 
 def test_free_hosts_leave_it_to_the_lease() -> None:
@@ -186,9 +184,7 @@ def test_what_a_host_says_of_its_runs(tmp_path: Path, shell: str) -> None:
             (tmp_path / name / file).write_text(f"{text}\n")
     _, flag, script, *words = argv(Host("n1", ()))
     script = script.replace("/run/stressor", str(tmp_path))
-    done = subprocess.run(
-        [shell, flag, script, *words], capture_output=True, text=True, timeout=20, check=True
-    )
+    done = subprocess.run([shell, flag, script, *words], capture_output=True, text=True, timeout=20, check=True)
     facts = read(NAME, Answer("n1", done.stdout, 0.0, 0.0))
     assert isinstance(facts, Reading)
     assert {one: hold(facts, one) for one in ("a", "b", "c", "d", "e")} == {

@@ -86,9 +86,7 @@ def test_a_run_whose_hosts_cannot_be_armed_ends_before_any_load(
 def test_report_shows_the_exit_code_of_a_run_that_found_the_lock_held(state, monkeypatch):
     monkeypatch.setenv("STRESSOR_STATE", str(state))
     request = build_request(one_step(kind="cpu"))
-    request.api.kube.acquire_lease(
-        holder="other", run="r0", abort_command="", expires_s=60, deadline_s=1.0
-    )
+    request.api.kube.acquire_lease(holder="other", run="r0", abort_command="", expires_s=60, deadline_s=1.0)
     with pytest.raises(LockHeld):
         execute(request)
     report = fold(read(journal_path(state, "r1")))

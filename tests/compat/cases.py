@@ -55,8 +55,7 @@ def plan_phase_files(workspace):
     options = ["--inventory", "inventory.yaml", "-o", "json"]
     results = workspace.run_batch([["plan", f"phases/{name}", *options] for name in PHASE_FILES])
     return {
-        name: summarize_plan(workspace.parse_output(*result))
-        for name, result in zip(PHASE_FILES, results, strict=True)
+        name: summarize_plan(workspace.parse_output(*result)) for name, result in zip(PHASE_FILES, results, strict=True)
     }
 
 
@@ -69,9 +68,7 @@ def query_metrics_profile(workspace, name):
     """Return what `stressor metrics` reports when every series is constantly 2."""
     with serve_fake_prometheus() as url:
         times = ("--start", "2026-09-01T10:00:00Z", "--end", "2026-09-01T10:10:00Z")
-        output = workspace.run_json(
-            "metrics", f"phases/metrics/{name}.yaml", "--prometheus", url, *times
-        )
+        output = workspace.run_json("metrics", f"phases/metrics/{name}.yaml", "--prometheus", url, *times)
     return json.loads(json.dumps(output).replace(url, "$URL"))
 
 
@@ -123,9 +120,7 @@ def scrape_exporter(workspace):
     shutil.copytree(archive / "rac4853", runs / "rac4853")
     address = f"127.0.0.1:{free_port()}"
     argv = [workspace.executable, "exporter", "serve", "--listen", address]
-    with subprocess.Popen(
-        argv, env=workspace.build_environment(), stdout=subprocess.DEVNULL
-    ) as exporter:
+    with subprocess.Popen(argv, env=workspace.build_environment(), stdout=subprocess.DEVNULL) as exporter:
         try:
             breached = fetch_metrics(address, exporter)
             copy_as_running(archive / "r0d7e25", runs / "r0d7e25")

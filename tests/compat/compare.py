@@ -5,9 +5,7 @@ import math
 
 from tests.compat.workspace import RELEASE
 
-VOLATILE_KEYS = frozenset(
-    "took_s elapsed_s silent_s version judged_by next_command findings reasons".split()
-)
+VOLATILE_KEYS = frozenset("took_s elapsed_s silent_s version judged_by next_command findings reasons".split())
 """These must be present. Their values depend on the clock or the version, or are advice."""
 EXACT_KEYS = frozenset({"asked", "source"})
 """A query and the source of a metric contain spaces, but are not messages."""
@@ -41,9 +39,7 @@ def _find_missing_items(released, current, path):
     """Released items keep their order; new items may come between them."""
     position = 0
     for index, item in enumerate(released):
-        matches = (
-            n for n in range(position, len(current)) if not any(find_breaks(item, current[n]))
-        )
+        matches = (n for n in range(position, len(current)) if not any(find_breaks(item, current[n])))
         match = next(matches, None)
         if match is not None:
             position = match + 1

@@ -132,8 +132,6 @@ def test_preflight_finds_the_snapshot_in_a_released_note(workspace):
 
     output = workspace.run_json("preflight", "--only", "snapshot", "--inventory", inventory)
 
-    (finding,) = (
-        item for item in output["findings"] if item["check"] == "snapshot" and not item["host"]
-    )
+    (finding,) = (item for item in output["findings"] if item["check"] == "snapshot" and not item["host"])
     assert finding["level"] == "pass"
     assert "2.0 h" in finding["text"]

@@ -41,19 +41,13 @@ def test_help_lists_choices_and_options_that_parsing_cannot_check(workspace):
     helps = workspace.run_batch([[*command.split(), "--help"] for command in COMMANDS])
     probes = workspace.run_batch([[*name.split(), "--help", UNKNOWN_OPTION] for name in COMMANDS])
     missing = []
-    for (command, options), (_, text, _), (code, _, _) in zip(
-        COMMANDS.items(), helps, probes, strict=True
-    ):
+    for (command, options), (_, text, _), (code, _, _) in zip(COMMANDS.items(), helps, probes, strict=True):
         words = set(re.findall(r"[\w.-]+", text))
-        choices = {
-            value for values in options.values() if isinstance(values, list) for value in values
-        }
+        choices = {value for values in options.values() if isinstance(values, list) for value in values}
         expected = choices | (set(options) if code == 0 else set())
         missing += [f"{command}: {word}" for word in sorted(expected - words)]
     assert missing == []
-    assert [name for name, (code, _, _) in zip(COMMANDS, probes, strict=True) if not code] == [
-        "nightly"
-    ]
+    assert [name for name, (code, _, _) in zip(COMMANDS, probes, strict=True) if not code] == ["nightly"]
 
 
 @pytest.mark.parametrize("name", ["stressor", "kubectl-stressor"])
@@ -74,8 +68,7 @@ def test_environment_variables_set_their_settings(workspace):
         "state": "$WORK/other",
     }
     variables = {
-        f"STRESSOR_{key.upper()}": str(value).replace("$WORK", str(workspace.path))
-        for key, value in settings.items()
+        f"STRESSOR_{key.upper()}": str(value).replace("$WORK", str(workspace.path)) for key, value in settings.items()
     }
     variables["STRESSOR_ELECTION_TIMEOUT"] += "s"
 

@@ -114,9 +114,7 @@ class Maker:
         """The text of one file."""
         if self.chance(0.12):
             return self.draw.choice(ODD_TEXTS)
-        data: dict[str, Any] = {
-            f"{key}s": self.named(key) for key in ("cluster", "user", "context")
-        }
+        data: dict[str, Any] = {f"{key}s": self.named(key) for key in ("cluster", "user", "context")}
         data |= self.pick({}, {"kind": "Config", "apiVersion": "v1", "preferences": {}})
         data |= self.pick({}, *({"current-context": name} for name in (*NAMES, "gone")))
         if self.chance(0.04):

@@ -99,9 +99,7 @@ def test_masters_of_openshift_are_in_nodes_and_carry_no_load() -> None:
 
 
 def test_groups_that_were_named_count_alone() -> None:
-    text = (
-        "masters: {hosts: {10.0.0.1: }}\ncore: {hosts: {10.0.0.2: }}\nws: {hosts: {10.0.0.3: }}\n"
-    )
+    text = "masters: {hosts: {10.0.0.1: }}\ncore: {hosts: {10.0.0.2: }}\nws: {hosts: {10.0.0.3: }}\n"
     hosts = by_name(adopted(text, Chosen(("core",), ("ws",))))
     assert [host.roles for host in hosts.values()] == [frozenset(), {CP}, {WORKER}]
 
@@ -110,8 +108,7 @@ def test_a_group_that_is_not_there_is_a_mistake() -> None:
     with pytest.raises(ConfigError) as error:
         adopted(KUBESPRAY, Chosen(("kube_control_plan",), ("x",)))
     assert error.value.mistakes == (
-        "--control-plane-group: /site/hosts.yaml has no group `kube_control_plan` "
-        "(did you mean `kube_control_plane`?)",
+        "--control-plane-group: /site/hosts.yaml has no group `kube_control_plan` (did you mean `kube_control_plane`?)",
         "--worker-group: /site/hosts.yaml has no group `x`",
     )
 

@@ -60,9 +60,7 @@ class Tree:
 
 
 def some(chance: random.Random, share: float = 0.3) -> dict[str, object]:
-    return {
-        name: chance.choice(values) for name, values in VALUES.items() if chance.random() < share
-    }
+    return {name: chance.choice(values) for name, values in VALUES.items() if chance.random() < share}
 
 
 def generate(chance: random.Random, *, ranges: bool, beside: bool) -> Tree:
@@ -230,9 +228,7 @@ def by_name(inventory: Inventory) -> dict[str, dict[str, object]]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("form", FORMS)
-def test_what_is_used_is_what_ansible_inventory_answers(
-    tmp_path: Path, form: str, seed: int
-) -> None:
+def test_what_is_used_is_what_ansible_inventory_answers(tmp_path: Path, form: str, seed: int) -> None:
     path = write(tmp_path, form, seed)
     ask = installed().ask
     inventory = read_inventory(path, ask, tmp_path)

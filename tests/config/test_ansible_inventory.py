@@ -150,8 +150,7 @@ def test_a_value_that_stays_a_template_or_is_missing_is_told(tmp_path: Path) -> 
 def test_a_warning_of_something_left_out_is_no_smaller_host_list(tmp_path: Path) -> None:
     stderr = (RECORDED / "skipped_stderr.txt").read_bytes()
     assert mistakes(tmp_path, recorded("skipped.json", stderr=stderr)) == [
-        "site.ini: Ansible warns: Found duplicate mapping key 'x'. "
-        "(Origin: /site/skipped.yaml:3:21)",
+        "site.ini: Ansible warns: Found duplicate mapping key 'x'. (Origin: /site/skipped.yaml:3:21)",
         "site.ini: Ansible warns: Skipping unexpected key (host) in group (all), only "
         '"vars", "children" and "hosts" are valid',
         "site.ini: Ansible warns: Skipping 'k' as this is not a valid group definition",
@@ -171,9 +170,7 @@ def test_a_failed_or_late_or_strange_answer_is_an_error(tmp_path: Path) -> None:
     assert told.startswith("site.ini: ansible-inventory failed: [WARNING]: Failed to parse inven")
     late = "site.ini: ansible-inventory gave no answer within 60 s"
     assert mistakes(tmp_path, Answer(None, b"", b"")) == [late]
-    assert mistakes(tmp_path, Answer(3, b"", b"")) == [
-        "site.ini: ansible-inventory failed: exit code 3"
-    ]
+    assert mistakes(tmp_path, Answer(3, b"", b"")) == ["site.ini: ansible-inventory failed: exit code 3"]
     for text in (
         "[]",
         "{}",
@@ -203,10 +200,8 @@ def test_values_stressor_refuses_are_told_with_their_host(tmp_path: Path) -> Non
         "control_plane": {"hosts": ["n1", "n2"]}}"""
     assert mistakes(tmp_path, listing(text)) == [
         "site.ini: `stressor_cluster` is one for the whole cluster: set it in the vars of `all`",
-        "site.ini: host `n1`: `ansible_host`: `n1.example` must be an IP address: "
-        "abort asks no DNS",
-        "site.ini: host `n1`: `ansible_password` passwords are not read: log in with a key, "
-        "and let `sudo -n` work",
+        "site.ini: host `n1`: `ansible_host`: `n1.example` must be an IP address: abort asks no DNS",
+        "site.ini: host `n1`: `ansible_password` passwords are not read: log in with a key, and let `sudo -n` work",
         "site.ini: host `n2` needs `ansible_host`, an IP address",
         "site.ini: host `n2`: `ansible_port`: `0` is no port: use 1 to 65535",
         "site.ini: missing `stressor_cluster` in the vars of `all`",
@@ -332,9 +327,7 @@ def test_a_linked_folder_of_variables_needs_ansible(tmp_path: Path) -> None:
     (tmp_path / "group_vars").mkdir()
     (tmp_path / "group_vars" / "all").symlink_to(tmp_path / "real")
     (tmp_path / "inv.yaml").write_text(PLAIN)
-    assert needs(tmp_path / "inv.yaml") == [
-        "inv.yaml: a linked folder of variables, group_vars/all"
-    ]
+    assert needs(tmp_path / "inv.yaml") == ["inv.yaml: a linked folder of variables, group_vars/all"]
 
 
 def test_a_path_that_ansible_would_take_for_hosts_is_refused(tmp_path: Path) -> None:

@@ -91,9 +91,7 @@ def rewrite_groups(inventory_path, control_plane_count, worker_count):
     groups["control_plane"]["hosts"] = {
         f"m{i}": {**member, "ansible_host": f"192.0.2.{11 + i}"} for i in range(control_plane_count)
     }
-    groups["workers"]["hosts"] = {
-        f"w{i}": {"ansible_host": f"192.0.2.{21 + i}"} for i in range(worker_count)
-    }
+    groups["workers"]["hosts"] = {f"w{i}": {"ansible_host": f"192.0.2.{21 + i}"} for i in range(worker_count)}
     inventory_path.write_text(yaml.safe_dump(groups))
 
 
@@ -101,9 +99,7 @@ def rewrite_groups(inventory_path, control_plane_count, worker_count):
     ("control_plane_count", "worker_count", "pair", "tolerating"),
     [(1, 1, ("w0", "m0"), ("m0",)), (3, 0, ("m0", "m1"), ("m0", "m1")), (5, 9, ("w0", "w1"), ())],
 )
-def test_smoke_fits_small_and_large_clusters(
-    control_plane_count, worker_count, pair, tolerating, inventory_path
-):
+def test_smoke_fits_small_and_large_clusters(control_plane_count, worker_count, pair, tolerating, inventory_path):
     rewrite_groups(inventory_path, control_plane_count, worker_count)
     assert plan("smoke", inventory_path).exit_code == 0
     (phase,) = (phase for phase in load_phases("smoke", inventory_path) if phase.kind == "network")
@@ -125,12 +121,10 @@ def list_missing_evidence(phase, baseline_s):
     problems = {
         "blocks": phase.turns is not None and phase.turns.blocks < pairs_needed(),
         "pairs": compares_paths and min(turns.values()) < network.LEAST_PAIRS,
-        "samples": (is_ramp or compares_memory)
-        and min(baseline_s, phase.hold_s / 2) <= LEAST_SAMPLES,
+        "samples": (is_ramp or compares_memory) and min(baseline_s, phase.hold_s / 2) <= LEAST_SAMPLES,
         "cool-down": compares_memory and phase.cool_down_s < 2 * LEAST_SAMPLES,
         "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.LEAST_GROUP * pairs_needed(),
-        "limit": phase.kind == "density"
-        and steps[0].get("startup_limit_s", density.LIMIT_S) <= 2 * STAMP_ERROR_S,
+        "limit": phase.kind == "density" and steps[0].get("startup_limit_s", density.LIMIT_S) <= 2 * STAMP_ERROR_S,
     }
     return [name for name, applies in problems.items() if applies]
 

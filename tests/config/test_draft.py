@@ -168,9 +168,7 @@ def test_examples_mean_nothing_and_are_marked() -> None:
             parse_yaml("t", line.strip().removeprefix("# example: "))
 
 
-@pytest.mark.parametrize(
-    "name", ["stressor_routes", "stressor_jumps", "stressor_fence", "stressor_hypervisor"]
-)
+@pytest.mark.parametrize("name", ["stressor_routes", "stressor_jumps", "stressor_fence", "stressor_hypervisor"])
 def test_what_only_the_operator_knows_is_an_example_that_the_reader_takes(name: str) -> None:
     text = inventory_text(draft())
     (line,) = [one for one in text.splitlines() if one.startswith(f"# example: {name}:")]

@@ -79,9 +79,7 @@ def test_a_node_without_an_internal_address_needs_a_list() -> None:
             CP | WORKER,
         ),
         (
-            node(
-                "a", "10.0.0.3", taints=(Taint("CriticalAddonsOnly", "NoExecute"),), roles=("etcd",)
-            ),
+            node("a", "10.0.0.3", taints=(Taint("CriticalAddonsOnly", "NoExecute"),), roles=("etcd",)),
             CP,
         ),
         (node("a", "10.0.0.3", taints=(Taint("dedicated", "NoSchedule"),)), WORKER),
@@ -147,9 +145,7 @@ def test_the_api_decides_what_is_of_the_control_plane() -> None:
 def test_i4_without_an_answer_roles_are_asked_for_and_not_guessed() -> None:
     told = wrong(listed("a", "10.0.0.1"), nodes=None)
     assert "nobody says of which group it is" in told
-    assert "no host is known to be of the control plane" in wrong(
-        listed("a", "10.0.0.1", Role.WORKER), nodes=None
-    )
+    assert "no host is known to be of the control plane" in wrong(listed("a", "10.0.0.1", Role.WORKER), nodes=None)
 
 
 def test_a_name_where_an_address_belongs_is_taken_from_the_api_or_refused() -> None:
@@ -159,8 +155,7 @@ def test_a_name_where_an_address_belongs_is_taken_from_the_api_or_refused() -> N
     assert "Its address is the API's InternalIP; i:3 says `cp1`." in host.notes
     told = wrong(named, nodes=None)
     assert told == (
-        "i:3: host `c`: `cp1` is no IP address, and abort asks no DNS: write the address "
-        "(getent ahosts cp1)"
+        "i:3: host `c`: `cp1` is no IP address, and abort asks no DNS: write the address (getent ahosts cp1)"
     )
 
 

@@ -84,9 +84,7 @@ def test_only_hosts_of_the_etcd_group_get_its_data_directory(tmp_path, group, me
 
 
 def test_a_host_list_names_etcd_hosts_and_init_warns_of_an_unwatched_bystander(tmp_path):
-    text = (
-        "cp1 192.0.2.1 group=control_plane\netcd 192.0.2.2 group=etcd\nm 192.0.2.3 group=bystanders"
-    )
+    text = "cp1 192.0.2.1 group=control_plane\netcd 192.0.2.2 group=etcd\nm 192.0.2.3 group=bystanders"
     inventory, drafted = draft(tmp_path, text, "hosts", distro="kubeadm")
     assert list_members(inventory) == ["etcd"]
     assert any(note.startswith("no gate would read the etcd of m:") for note in drafted.notes)
@@ -155,9 +153,7 @@ def test_the_node_os_decides_where_the_kubelet_version_has_no_suffix(changes, di
 
 
 def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refused(tmp_path):
-    inventory, drafted = draft(
-        tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift"
-    )
+    inventory, drafted = draft(tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift")
     assert inventory.host("m").etcd_metrics_url == "https://127.0.0.1:9978/metrics"
     assert any("`run` will be refused" in note for note in drafted.notes)
 

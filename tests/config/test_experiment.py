@@ -34,15 +34,12 @@ def test_the_baseline_may_be_chosen() -> None:
     found = parse_experiment("m.csv", GOOD, "psi=1")
     assert (found.treatment, found.baseline) == ("psi=0", "psi=1")
     assert [pair.treated_first for pair in found.pairs] == [True, False]
-    assert wrong(GOOD, "off") == [
-        "m.csv: has no treatment `off` as the baseline, but `psi=0` and `psi=1`"
-    ]
+    assert wrong(GOOD, "off") == ["m.csv: has no treatment `off` as the baseline, but `psi=0` and `psi=1`"]
 
 
 def test_json_lines_say_the_same_as_csv() -> None:
     rows = [
-        {**row, "period": int(row["period"]), "value": float(row["value"])}
-        for row in csv.DictReader(io.StringIO(GOOD))
+        {**row, "period": int(row["period"]), "value": float(row["value"])} for row in csv.DictReader(io.StringIO(GOOD))
     ]
     text = "\n\n".join(map(json.dumps, rows))
     assert parse_experiment("m.json", text) == parse_experiment("m.csv", GOOD)
@@ -91,8 +88,7 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
         "m.csv:6: period `3`: write 1 before the swap, 2 after it",
         "m.csv:6: value `fast` is not a number. Write a number without a unit, or leave it empty "
         "if nothing was measured",
-        "m.csv:7: the row has 3 cells, but the header has 4. Write one cell per column, separated "
-        "by commas",
+        "m.csv:7: the row has 3 cells, but the header has 4. Write one cell per column, separated by commas",
         "m.csv:8: treatment `psy=1` is a third one: two are compared, `psi=1` and `psi=0`",
         "m.csv:10: host `e` has `psi=1` in both periods of block `1`: it must be swapped",
         "m.csv:12: value `nan` is not finite. Leave it empty if not measured",
@@ -148,9 +144,7 @@ def test_what_a_file_says_moves_no_cursor() -> None:
 
 
 WORDS = st.sampled_from(["a", "1", "2", "on", "off", "", "1e999", "nan", "\x00", '"', "\n"])
-ANY: st.SearchStrategy[object] = (
-    WORDS | st.none() | st.booleans() | st.floats() | st.integers() | st.just([{}])
-)
+ANY: st.SearchStrategy[object] = WORDS | st.none() | st.booleans() | st.floats() | st.integers() | st.just([{}])
 ROWS = st.lists(st.fixed_dictionaries(dict.fromkeys(HEAD.split(","), ANY)), max_size=5)
 
 

@@ -29,8 +29,7 @@ def test_limits_hold_unless_the_file_says_otherwise(tmp_path: Path) -> None:
     assert suite(tmp_path, "").guard == GuardRules(5.0, TRIP_LIMITS)
     said = suite(
         tmp_path,
-        "guard: {beat: 30s, limits: {psi_io_full: off, flush: {above: 250ms},"
-        " psi_cpu_some: {above: 90%, window: 1m}}}",
+        "guard: {beat: 30s, limits: {psi_io_full: off, flush: {above: 250ms}, psi_cpu_some: {above: 90%, window: 1m}}}",
     ).guard
     assert said.beat_timeout_s == 30.0
     assert {limit.trip: (limit.above, limit.window_s) for limit in said.limits} == {

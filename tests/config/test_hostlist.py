@@ -65,9 +65,7 @@ def wrong(text: str) -> tuple[str, ...]:
         ),
     ],
 )
-def test_what_a_line_means(
-    line: str, name: str, address: str, variables: dict[str, object]
-) -> None:
+def test_what_a_line_means(line: str, name: str, address: str, variables: dict[str, object]) -> None:
     host = one(line)
     assert (host.name, host.address, dict(host.variables)) == (name, address, variables)
     assert (host.roles, host.origin) == (frozenset(), "h:1")
@@ -111,8 +109,7 @@ cp9 192.0.2.9 ops ansible_user=ops group=workers,bystanders
         "hosts.txt:8: `ansible_port`: `99999` is no port: use 1 to 65535",
         "hosts.txt:8: unknown group `control-plane` (did you mean `control_plane`?): "
         "use control_plane, workers, bystanders, etcd",
-        "hosts.txt:9: `ansible_password` passwords are not read: log in with a key, and let "
-        "`sudo -n` work",
+        "hosts.txt:9: `ansible_password` passwords are not read: log in with a key, and let `sudo -n` work",
         "hosts.txt:9: unknown key `ansible_usr` (did you mean `ansible_user`?)",
         "hosts.txt:10: a quote is not closed",
         "hosts.txt:11: begins with `group=workers`: write `name address` first",
@@ -132,18 +129,14 @@ def test_one_address_with_two_ports_is_two_hosts() -> None:
 
 
 def test_a_list_without_a_host_is_a_mistake() -> None:
-    assert wrong("# nothing\n") == (
-        "hosts.txt:1: names no host: write `name address`, one host a line",
-    )
+    assert wrong("# nothing\n") == ("hosts.txt:1: names no host: write `name address`, one host a line",)
 
 
 def test_a_password_is_never_repeated_in_a_message() -> None:
     assert "sesame" not in "".join(wrong("a 192.0.2.1 ansible_password=sesame"))
 
 
-@pytest.mark.parametrize(
-    "name", ["", " a", "n[1:3]", "a:22", "{{ x }}", "workers", "all", "<<", "a\nb", "a\x1b"]
-)
+@pytest.mark.parametrize("name", ["", " a", "n[1:3]", "a:22", "{{ x }}", "workers", "all", "<<", "a\nb", "a\x1b"])
 def test_names_that_no_inventory_can_hold(name: str) -> None:
     assert name_flaw(name) is not None
 

@@ -254,9 +254,7 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_cannot_be_read_is_told_with_its_line(
-    tmp_path: Path, old: str, new: str, told: str
-) -> None:
+def test_what_cannot_be_read_is_told_with_its_line(tmp_path: Path, old: str, new: str, told: str) -> None:
     assert old in GOOD
     text = GOOD.replace("2222", "2223") if new == "10.0.0.3" else GOOD
     found = mistakes(tmp_path, text.replace(old, new, 1))
@@ -278,15 +276,12 @@ def test_variables_in_files_beside_the_inventory_do_not_pass_in_silence(tmp_path
     assert len(load(tmp_path, GOOD).hosts) == 4
     beside.write_text("ntp: 1\nansible_user: other\n")
     assert mistakes(tmp_path, GOOD) == [
-        "inv.yaml:1: `ansible_user` is set in group_vars/all/ssh.yml, which is not read: "
-        "move it into this file"
+        "inv.yaml:1: `ansible_user` is set in group_vars/all/ssh.yml, which is not read: move it into this file"
     ]
 
 
 def test_no_inventory_at_all_says_so(tmp_path: Path) -> None:
-    assert "inv.yaml:1: an inventory is a mapping of groups; this is none" in mistakes(
-        tmp_path, "- a\n"
-    )
+    assert "inv.yaml:1: an inventory is a mapping of groups; this is none" in mistakes(tmp_path, "- a\n")
 
 
 def test_the_ceph_that_may_be_asked_is_one_for_the_cluster(tmp_path: Path) -> None:

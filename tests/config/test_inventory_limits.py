@@ -107,9 +107,7 @@ def test_ranges_are_counted_without_expansion(pattern, count):
 
 def test_groups_that_share_children_are_visited_once(tmp_path):
     """There are 2**40 paths from `workers` to the host."""
-    levels = "".join(
-        f"{side}{n}: {{children: {{a{n + 1}: , b{n + 1}: }}}}\n" for n in range(40) for side in "ab"
-    )
+    levels = "".join(f"{side}{n}: {{children: {{a{n + 1}: , b{n + 1}: }}}}\n" for n in range(40) for side in "ab")
     text = format_yaml() + levels + "workers: {children: {a0: }}\na40: {hosts: {n1: }}\n"
     write_files(tmp_path, {"inv.yaml": text})
     assert len(read_inventory(tmp_path / "inv.yaml", None, tmp_path).hosts[0].roles) == 2

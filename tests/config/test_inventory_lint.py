@@ -42,9 +42,7 @@ def load(folder, files, **listed):
 
 
 @pytest.mark.parametrize("level", ["all", "group", "host", "empty_group"])
-@pytest.mark.parametrize(
-    "name", ["Protected", "PROTECTED", "portected", "protekted", "protect", "is_protected"]
-)
+@pytest.mark.parametrize("name", ["Protected", "PROTECTED", "portected", "protekted", "protect", "is_protected"])
 def test_i11_misspelled_protection_is_refused_at_every_level(tmp_path, level, name):
     with pytest.raises(ConfigError) as error:
         load(tmp_path, {"inv.yaml": format_yaml(**{level: f"{name}: true"})})

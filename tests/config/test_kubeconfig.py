@@ -53,9 +53,7 @@ def load(folder: Path, text: str, context: str | None = None) -> Kubeconfig:
     return load_kubeconfig(put(folder, text), {}, context=context)
 
 
-def mistakes(
-    path: str | None, env: dict[str, str] | None = None, context: str | None = None
-) -> list[str]:
+def mistakes(path: str | None, env: dict[str, str] | None = None, context: str | None = None) -> list[str]:
     with pytest.raises(ConfigError) as told:
         load_kubeconfig(path, env or {}, context=context)
     return list(told.value.mistakes)
@@ -102,10 +100,7 @@ def test_the_first_file_with_a_name_wins_whole_and_paths_are_its_own(tmp_path: P
 
 
 def test_the_first_current_context_wins_and_an_empty_one_does_not(tmp_path: Path) -> None:
-    paths = [
-        put(tmp_path / str(n), f"current-context: {name}\n")
-        for n, name in enumerate(('""', "two", "gone"))
-    ]
+    paths = [put(tmp_path / str(n), f"current-context: {name}\n") for n, name in enumerate(('""', "two", "gone"))]
     last = put(tmp_path, GOOD)
     assert load_kubeconfig(None, {"KUBECONFIG": ":".join((*paths, last))}).context.name == "two"
 
@@ -157,8 +152,7 @@ def test_every_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
 def test_names_that_lead_nowhere(tmp_path: Path) -> None:
     path = put(tmp_path, GOOD.replace("current-context: one", "current-context: ona"))
     assert mistakes(path) == [
-        f"{path}: current-context: there is no context `ona` (did you mean `one`?)"
-        " (contexts: one, two)"
+        f"{path}: current-context: there is no context `ona` (did you mean `one`?) (contexts: one, two)"
     ]
     assert mistakes(path, context="x")[0].startswith("--context: there is no context `x` (contexts")
     path = put(tmp_path, GOOD.replace("{cluster: c, user: u}", "{cluster: d, user: u}"))
@@ -173,9 +167,7 @@ def test_names_that_lead_nowhere(tmp_path: Path) -> None:
 
 def test_no_current_context_is_no_guess(tmp_path: Path) -> None:
     path = put(tmp_path, GOOD.replace("current-context: one", ""))
-    assert mistakes(path) == [
-        f"{path}: no current-context: choose one with --context (contexts: one, two)"
-    ]
+    assert mistakes(path) == [f"{path}: no current-context: choose one with --context (contexts: one, two)"]
 
 
 @pytest.mark.parametrize(
@@ -211,9 +203,7 @@ def test_what_kubectl_refuses(tmp_path: Path, old: str, new: str, told: str) -> 
     ("written", "command"),
     [("aws", "aws"), ("./bin/login", "{0}/bin/login"), ("../x", "{1}/x"), ("/opt/x", "/opt/x")],
 )
-def test_a_plugin_with_a_slash_is_beside_its_file(
-    tmp_path: Path, written: str, command: str
-) -> None:
+def test_a_plugin_with_a_slash_is_beside_its_file(tmp_path: Path, written: str, command: str) -> None:
     found = load(tmp_path, EXEC.replace("CMD", written).replace("VERSION", "v1beta1"))
     assert found.user.exec is not None
     assert found.user.exec.command == command.format(tmp_path, tmp_path.parent)

@@ -60,9 +60,7 @@ def test_endless_kubeconfig_is_refused():
         load_kubeconfig("/dev/zero", {})
 
 
-@pytest.mark.parametrize(
-    ("cluster", "user"), [("certificate-authority: /dev/zero", ""), ("", "tokenFile: pipe")]
-)
+@pytest.mark.parametrize(("cluster", "user"), [("certificate-authority: /dev/zero", ""), ("", "tokenFile: pipe")])
 def test_credential_file_must_be_a_regular_file(tmp_path, cluster, user):
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(ConfigError, match="is not a regular file"):

@@ -239,9 +239,7 @@ def only(found: Any, key: str) -> Any:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_kubectl_and_stressor_answer_alike(
-    seed: int, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path
-) -> None:
+def test_kubectl_and_stressor_answer_alike(seed: int, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path) -> None:
     compare(kubectl, situation(tmp_path, Maker(seed, pair), pair))
 
 
@@ -304,9 +302,9 @@ def same_records(found: Kubeconfig, small: Any, merged: Any) -> None:
     ):
         assert unplaced(trimmed(record)) == unplaced(only(small, shown))
     assert found.context.name == small["current-context"]
-    assert [
-        {"name": one.name, "context": trimmed(context_json(one))} for one in found.contexts
-    ] == [{"name": one["name"], "context": trimmed(one["context"])} for one in merged["contexts"]]
+    assert [{"name": one.name, "context": trimmed(context_json(one))} for one in found.contexts] == [
+        {"name": one["name"], "context": trimmed(one["context"])} for one in merged["contexts"]
+    ]
 
 
 def same_places(found: Kubeconfig, flat: Any, said: str) -> None:

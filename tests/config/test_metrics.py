@@ -76,9 +76,7 @@ def test_values_that_are_given_count_and_stay_what_they_are(tmp_path: Path) -> N
         ("rate", "0s", "at least 1ms"),
     ],
 )
-def test_a_value_that_does_not_fit_is_refused(
-    tmp_path: Path, name: str, value: str, why: str
-) -> None:
+def test_a_value_that_does_not_fit_is_refused(tmp_path: Path, name: str, value: str, why: str) -> None:
     with pytest.raises(ConfigError, match=f"--set {name}: .*{why}"):
         load(tmp_path, FILE, **{name: value})
 
@@ -126,9 +124,7 @@ def test_a_range_that_nobody_can_measure_is_a_mistake(tmp_path: Path) -> None:
         load(tmp_path, FILE.replace("[$rate]", "[5 * 60]").replace("  rate: {duration: 2m}\n", ""))
 
 
-@pytest.mark.parametrize(
-    "text", ["- a", "a", "queries: 5", "variables: [a]", "queries: [5, {query: !vault x}]", "{}"]
-)
+@pytest.mark.parametrize("text", ["- a", "a", "queries: 5", "variables: [a]", "queries: [5, {query: !vault x}]", "{}"])
 def test_a_file_of_another_shape_is_a_mistake(tmp_path: Path, text: str) -> None:
     with pytest.raises(ConfigError, match=r"p\.yaml"):
         load(tmp_path, text)
@@ -140,9 +136,7 @@ def test_the_profile_that_is_explained_loads(tmp_path: Path) -> None:
     assert len(load(tmp_path, textwrap.dedent(block)).queries) == 2
 
 
-@pytest.mark.parametrize(
-    ("name", "queries"), [("control-plane", 17), ("psi-cost", 14), ("nightly", 4)]
-)
+@pytest.mark.parametrize(("name", "queries"), [("control-plane", 17), ("psi-cost", 14), ("nightly", 4)])
 def test_the_profiles_that_come_with_stressor_load(name: str, queries: int) -> None:
     profile = load_profile(ROOT / "phases" / "metrics" / f"{name}.yaml", {})
     assert (profile.name, len(profile.queries)) == (name, queries)

@@ -84,9 +84,7 @@ def test_remedy_for_too_few_hosts_names_the_phases_that_can_run(tmp_path):
     ] * 2
 
 
-@pytest.mark.parametrize(
-    "placement", ["role: worker, count: 9", "role: worker, count: 9, turns: 2", "nodes: [absent]"]
-)
+@pytest.mark.parametrize("placement", ["role: worker, count: 9", "role: worker, count: 9, turns: 2", "nodes: [absent]"])
 def test_phase_left_out_needs_no_hosts(tmp_path, placement):
     path = write_suite(tmp_path, a="role: worker, count: 1", b=placement)
     options = Asked(inventory="inventories/example.yaml", image="load:1", phases="a")

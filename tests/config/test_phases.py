@@ -168,9 +168,7 @@ phases:
         ("{nodes: [node1, node2]}", "*here", "6: "),
     ],
 )
-def test_each_mistake_is_told_once_with_its_line(
-    tmp_path: Path, old: str, new: str, told: str
-) -> None:
+def test_each_mistake_is_told_once_with_its_line(tmp_path: Path, old: str, new: str, told: str) -> None:
     assert old in GOOD
     found = mistakes(tmp_path, GOOD.replace(old, new, 1))
     assert [line.startswith(f"p.yaml:{told}") for line in found] == [True], found

@@ -99,9 +99,7 @@ def test_read_only_mappings_of_a_phase_file_are_written(tmp_path: Path) -> None:
 
 def test_turns_come_back(tmp_path: Path) -> None:
     asked = Turns(2, 9, {"workers": 1})
-    phase = replace(
-        PHASE, nodes=("node3", "node4"), steps=({},), params={"workers": 2}, turns=asked
-    )
+    phase = replace(PHASE, nodes=("node3", "node4"), steps=({},), params={"workers": 2}, turns=asked)
     suite = replace(FOOTING.suite, phases=(phase,))
     path = written(tmp_path, replace(PLAN, footing=replace(FOOTING, suite=suite)))
     assert read_plan(path).footing.suite.phases[0] == phase
@@ -166,9 +164,7 @@ def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
         ({"phases": "warm"}, "phases"),
     ],
 )
-def test_a_file_of_another_shape_is_refused(
-    tmp_path: Path, change: Mapping[str, object], told: str
-) -> None:
+def test_a_file_of_another_shape_is_refused(tmp_path: Path, change: Mapping[str, object], told: str) -> None:
     assert told in refused(edited(tmp_path, change))
 
 
@@ -213,9 +209,7 @@ def test_a_key_that_is_missing_or_strange_further_down_is_refused(tmp_path: Path
         ({"gates": (replace(GATE, signal="nobody_s"),)}, "unknown signal `nobody_s`"),
     ],
 )
-def test_what_no_phase_file_may_say_no_plan_says_either(
-    tmp_path: Path, change: Mapping[str, Any], told: str
-) -> None:
+def test_what_no_phase_file_may_say_no_plan_says_either(tmp_path: Path, change: Mapping[str, Any], told: str) -> None:
     phase = replace(PHASE, steps=({},), **change)
     mgmt = Host("mgmt", (Route("10.0.0.8"),), frozenset({Role.BYSTANDER}))
     footing = replace(

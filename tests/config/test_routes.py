@@ -71,9 +71,7 @@ def test_further_routes_come_after_and_take_over_what_they_do_not_say(tmp_path: 
     ],
 )
 def test_jumps_stand_before_every_route_that_has_none_of_its_own(tmp_path: Path, line: str) -> None:
-    host = read(
-        tmp_path, line, "stressor_routes: [{address: 192.0.2.1}, {address: 192.0.2.2, jumps: []}]"
-    )
+    host = read(tmp_path, line, "stressor_routes: [{address: 192.0.2.1}, {address: 192.0.2.2, jumps: []}]")
     jumps = (
         Route("192.0.2.9", 2222, "gate", "/keys/id", None, "/keys/known"),
         Route("fd00::9", 22, "ops", "/keys/id", None, "/keys/known"),
@@ -82,9 +80,7 @@ def test_jumps_stand_before_every_route_that_has_none_of_its_own(tmp_path: Path,
 
 
 def test_fence_and_hypervisor_are_kept_as_written(tmp_path: Path) -> None:
-    host = read(
-        tmp_path, "stressor_fence: [openstack, server, stop, 'node 1']", "stressor_hypervisor: r1"
-    )
+    host = read(tmp_path, "stressor_fence: [openstack, server, stop, 'node 1']", "stressor_hypervisor: r1")
     assert host.fence == ("openstack", "server", "stop", "node 1")
     assert host.hypervisor == "r1"
 
@@ -126,9 +122,7 @@ def test_the_harmless_form_of_the_fence_is_kept_and_must_not_be_the_fence(tmp_pa
         ('stressor_fence: "it\'s off"', "list of words"),
     ],
 )
-def test_what_cannot_be_honoured_is_told_and_never_dropped(
-    tmp_path: Path, line: str, said: str
-) -> None:
+def test_what_cannot_be_honoured_is_told_and_never_dropped(tmp_path: Path, line: str, said: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read(tmp_path, line)
     assert said in str(caught.value)
@@ -169,9 +163,7 @@ def test_all_mistakes_in_routes_and_jumps_are_told_at_once(tmp_path: Path) -> No
         ("stressor_jumps: [10.0.0.8]", "ansible_ssh_common_args: -J none"),
     ],
 )
-def test_two_variables_that_name_different_jumps_are_refused(
-    tmp_path: Path, first: str, second: str
-) -> None:
+def test_two_variables_that_name_different_jumps_are_refused(tmp_path: Path, first: str, second: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read(tmp_path, first, second)
     one, other = second.partition(":")[0], first.partition(":")[0]

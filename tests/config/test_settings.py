@@ -139,10 +139,8 @@ def test_every_mistake_of_every_layer_is_told_with_its_place(desk: Desk) -> None
         "-v, -q: `x` is no level: use one of debug, info, warning, error",
         "$STRESSOR_ELECTION_TIMEOUT: 0 s is no time-out: it must be above 0",
         f"{desk.project}:1: unknown key `inventroy` (did you mean `inventory`?)",
-        f"{desk.project}:2: `election_timeout`: `10` is not a duration: "
-        "write it like 90s, 10m or 2h",
-        f"{desk.project}:3: `image`: a value tagged `!vault` is not read: "
-        "stressor has no vault key",
+        f"{desk.project}:2: `election_timeout`: `10` is not a duration: write it like 90s, 10m or 2h",
+        f"{desk.project}:3: `image`: a value tagged `!vault` is not read: stressor has no vault key",
         f"{desk.user}:1: `log_level`: `loud` is no level: use one of debug, info, warning, error",
         f"{desk.user}:2: duplicate key `log_level` (first on line 1)",
         f"{desk.system}:1: the file must be a mapping of names to values",
@@ -216,9 +214,7 @@ def test_a_file_that_anybody_may_write_is_refused_not_passed_over(desk: Desk) ->
     assert len(desk.resolve().notes) == 1, "others cannot rename in a sticky folder"
 
 
-@pytest.mark.parametrize(
-    ("owner", "own", "refused"), [(0, 1000, False), (1000, 1000, False), (1001, 1000, True)]
-)
+@pytest.mark.parametrize(("owner", "own", "refused"), [(0, 1000, False), (1000, 1000, False), (1001, 1000, True)])
 def test_a_file_of_somebody_else_is_refused(owner: int, own: int, refused: bool) -> None:
     flaw = permission_flaw(owner, 0o100644, 0o40755, own)
     assert (flaw is not None and "export STRESSOR_CONFIG=FILE" in flaw) is refused

@@ -16,10 +16,7 @@ from stressor.model import Host, Inventory, Role, Route
 ROOT = Path(__file__).parents[2]
 LAB = Inventory(
     "lab",
-    tuple(
-        Host(f"node{n}", (Route(f"10.0.0.{n}"),), frozenset({Role.CONTROL_PLANE, Role.WORKER}))
-        for n in (1, 2, 3)
-    ),
+    tuple(Host(f"node{n}", (Route(f"10.0.0.{n}"),), frozenset({Role.CONTROL_PLANE, Role.WORKER})) for n in (1, 2, 3)),
 )
 
 AROUND_STEP_S = 10.0

@@ -33,9 +33,7 @@ def load(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None 
     return load_suite(folder / "s.yaml", inventory=inventory)
 
 
-def mistakes(
-    folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None
-) -> list[str]:
+def mistakes(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None) -> list[str]:
     with pytest.raises(ConfigError) as told:
         load(folder, phases, cpu, inventory)
     return [line.replace(f"{folder}/", "") for line in told.value.mistakes]

@@ -48,9 +48,7 @@ def test_the_load_may_stay_while_the_leader_moves(tmp_path: Path) -> None:
     found = load(tmp_path, MOVED.replace("workers: 6", "workers: 5"))
     assert (found.nodes, found.turns) == (("cp1",), Turns(6, 0, {}, move_leader=True))
     assert load(tmp_path, MOVED, None).turns == Turns(6, 0, {}, move_leader=True)
-    assert load(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == Turns(
-        6, 0, {"workers": 2}
-    )
+    assert load(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == Turns(6, 0, {"workers": 2})
 
 
 ALONE = replace(INVENTORY, hosts=(INVENTORY.hosts[0], *INVENTORY.hosts[3:]))
@@ -121,9 +119,7 @@ def test_without_an_inventory_nobody_knows_among_how_many(tmp_path: Path) -> Non
         ),
     ],
 )
-def test_each_mistake_is_told_once_with_its_line(
-    tmp_path: Path, old: str, new: str, told: str
-) -> None:
+def test_each_mistake_is_told_once_with_its_line(tmp_path: Path, old: str, new: str, told: str) -> None:
     text = GOOD.replace(old, new, 1)
     if "disk" in new:
         text = text.replace("{workers: 6, load: 30%}", "{}")

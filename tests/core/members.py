@@ -18,9 +18,7 @@ from stressor.core.member import (
 
 NOW_UNIX_S = 1_800_000_000.0
 IDS = {"n1": "11", "n2": "22", "n3": "33"}
-LIST = tuple(
-    ListedMember(ident, name, (f"https://10.0.0.{ident[0]}:2380",)) for name, ident in IDS.items()
-)
+LIST = tuple(ListedMember(ident, name, (f"https://10.0.0.{ident[0]}:2380",)) for name, ident in IDS.items())
 
 
 WATCHED: dict[str, Any] = {"watched_s": 12.0, "disk": (DiskUse(70, 900, 0),) * 2}

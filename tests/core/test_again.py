@@ -38,9 +38,7 @@ def suspected(history: list[Night], rules: Rules) -> Change:
         (3.0, 150.0, None, Repeat.UNKNOWN),
     ],
 )
-def test_what_a_second_run_says(
-    scatter: float, first: float, second: float | None, said: Repeat
-) -> None:
+def test_what_a_second_run_says(scatter: float, first: float, second: float | None, said: Repeat) -> None:
     history = nights(first, scatter)
     assert repeat(history, HIGHER, suspected(history, HIGHER), second) is said
 

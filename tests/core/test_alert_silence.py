@@ -87,9 +87,7 @@ def test_matchers_are_read_as_alertmanager_writes_them(text: str, found: Matcher
     assert matcher(str(found)) == found
 
 
-@pytest.mark.parametrize(
-    "text", ["", "a", "a==b", "a=b,c=d", 'a="b', 'a="b" c', "1a=b", 'a=~"("', 'a=b,c="d"']
-)
+@pytest.mark.parametrize("text", ["", "a", "a==b", "a=b,c=d", 'a="b', 'a="b" c', "1a=b", 'a=~"("', 'a=b,c="d"'])
 def test_what_is_no_matcher_is_told(text: str) -> None:
     with pytest.raises(ValueError, match=r"no matcher|no regular expression"):
         matcher(text)

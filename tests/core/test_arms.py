@@ -46,8 +46,7 @@ def test_beside_the_leader_is_worse_than_spread() -> None:
     """Field report 003: 59 % worse."""
     found = contrast(blocks(6, leader=0.159, spread=0.1), "leader", "spread")
     assert told(found) == (
-        "leader against spread: 1.59 times, 1.59 to 1.59 (97% confidence, p = 0.031 of 6 blocks);"
-        " beyond chance"
+        "leader against spread: 1.59 times, 1.59 to 1.59 (97% confidence, p = 0.031 of 6 blocks); beyond chance"
     )
 
 

@@ -18,9 +18,7 @@ def pools(*names: str, secondary: str = "") -> Backing:
     return Backing(tuple(map(Disk, names)), frozenset(secondary.split()))
 
 
-def found(
-    storage: Storage, load: Place = LOAD, mount: Mount | None = ROOT, etcd: Mount | None = ROOT
-) -> Finding:
+def found(storage: Storage, load: Place = LOAD, mount: Mount | None = ROOT, etcd: Mount | None = ROOT) -> Finding:
     (one,) = compare({load: mount}, {ETCD: etcd}, storage)
     return one
 
@@ -43,9 +41,7 @@ def test_what_the_host_knows_to_be_shared_stays_so() -> None:
     assert found(storage, load=here).why == "same device 252:1"
 
 
-@pytest.mark.parametrize(
-    "source", ["nas:/pool", "tmpfs", "/dev/rbd0", "/dev/nbd1", "/dev/loop3", "/dev/fuse"]
-)
+@pytest.mark.parametrize("source", ["nas:/pool", "tmpfs", "/dev/rbd0", "/dev/nbd1", "/dev/loop3", "/dev/fuse"])
 def test_what_is_on_no_disk_of_the_host_is_not_where_its_disks_are(source: str) -> None:
     storage = Storage({"w1": pools("bench"), "cp1": pools("rancher")}, ceph=CEPH)
     elsewhere = Mount("0:40", source)

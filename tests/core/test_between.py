@@ -21,9 +21,7 @@ def test_the_node_difference_names_the_version_and_leaves_out_what_differs_every
         plan=False,
         unknown=False,
     )
-    assert between(GOOD, replace(GOOD, run="r9", started_unix_s=9.0)) == Between(
-        (), (), plan=False, unknown=False
-    )
+    assert between(GOOD, replace(GOOD, run="r9", started_unix_s=9.0)) == Between((), (), plan=False, unknown=False)
 
 
 def test_another_stressor_and_another_plan_are_told() -> None:

@@ -249,9 +249,7 @@ def test_dead_member_shows_its_fatal_line_and_restart_count():
 def test_partial_partition_is_named_without_peer_metrics(reads):
     leader = member("n1", status=(status("n1"),) * 2, linearizable=reads)
     diagnosis = evaluate(leader, member("n2", linearizable=reads), make_leaderless("n3"))
-    assert [(c.kind, c.hosts) for c in diagnosis.cause_details] == [
-        (CauseKind.PEER_PATH_DOWN, ("n1", "n3"))
-    ]
+    assert [(c.kind, c.hosts) for c in diagnosis.cause_details] == [(CauseKind.PEER_PATH_DOWN, ("n1", "n3"))]
     assert diagnosis.members[2].state is MemberState.PARTITIONED
     assert MemberState.SLOW not in {finding.state for finding in diagnosis.members}
     assert "between n1 and n3" in diagnosis.next_command

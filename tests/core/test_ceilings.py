@@ -15,9 +15,7 @@ def test_the_ceiling_of_field_report_003_is_cpu_requests() -> None:
 
 def test_each_of_the_four_can_bind() -> None:
     small = 0.001, 1 << 20
-    assert ceiling(replace(FREE, memory_bytes=10.0 * GIB), 0.1, GIB) == Ceiling(
-        10, "memory requests"
-    )
+    assert ceiling(replace(FREE, memory_bytes=10.0 * GIB), 0.1, GIB) == Ceiling(10, "memory requests")
     assert ceiling(FREE, *small) == Ceiling(98, "the kubelet's pod limit")
     assert ceiling(replace(FREE, addresses=13), *small) == Ceiling(13, "the node's pod addresses")
 

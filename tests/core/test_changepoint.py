@@ -32,9 +32,7 @@ def nights(values: Iterable[float | None]) -> list[Night]:
     return [Night(at * DAY_S, value) for at, value in enumerate(values)]
 
 
-def judged(
-    values: Iterable[float | None], precision: float = 0.0, worse: Worse = Worse.HIGHER
-) -> Judgement:
+def judged(values: Iterable[float | None], precision: float = 0.0, worse: Worse = Worse.HIGHER) -> Judgement:
     return judge(nights(values), Rules(precision, worse))
 
 
@@ -220,9 +218,7 @@ def test_a_night_that_was_not_measured_does_not_pass() -> None:
 def test_a_change_in_a_gap_lies_between_the_runs_on_either_side() -> None:
     """Three weeks without a run are no single night."""
     values = [*noisy(25, 20, 1), *noisy(32, 5, 2)]
-    history = [
-        Night((at if at < 20 else at + 21) * DAY_S, value) for at, value in enumerate(values)
-    ]
+    history = [Night((at if at < 20 else at + 21) * DAY_S, value) for at, value in enumerate(values)]
     (change,) = judge(history, RULES).changes
     between_s = history[change.first_after].at_s - history[change.last_before].at_s
     assert between_s == 22 * DAY_S
@@ -251,9 +247,7 @@ def test_nights_out_of_order_are_a_mistake_of_the_caller() -> None:
         ("25 25 26 25 26 24 25 26 25 25 25 24 25 25 24 24", "20 24", "18 17 19 18 17 18", 16),
     ],
 )
-def test_a_night_or_two_between_levels_are_no_level(
-    before: str, between: str, after: str, first: int
-) -> None:
+def test_a_night_or_two_between_levels_are_no_level(before: str, between: str, after: str, first: int) -> None:
     values = [float(value) for value in f"{before} {between} {after}".split()]
     (change,) = judged(values).changes
     assert (change.first_after, change.standing) == (first, CONFIRMED)

@@ -20,9 +20,7 @@ def _run(*figures: PastFigure, doubt: str = "", phase: str = "disk") -> PastRun:
 
 def _figure(span: Span, host: str = "node1") -> PastFigure:
     value, low, high = span
-    return PastFigure(
-        Figure("fsync_p99_s", value, f"fio on {host}", None, None, low, high), "fio on *"
-    )
+    return PastFigure(Figure("fsync_p99_s", value, f"fio on {host}", None, None, low, high), "fio on *")
 
 
 def _only(before: PastRun, after: PastRun) -> Difference:

@@ -20,9 +20,7 @@ SALBUTAMOL_FIRST = [(370, 385), (310, 400), (380, 410), (290, 320), (260, 340), 
 Halves = list[tuple[float, float]]
 
 
-def block(
-    treated_first: Halves, baseline_first: Halves, name: str = "1", *, turned: bool = False
-) -> list[Pair]:
+def block(treated_first: Halves, baseline_first: Halves, name: str = "1", *, turned: bool = False) -> list[Pair]:
     """A host for each (first half, second half); the same names in every block. `turned`: the
     first names have the baseline first."""
     groups = [(True, treated_first), (False, baseline_first)]
@@ -97,10 +95,7 @@ def test_blocks_in_which_the_groups_change_places_are_taken_together_by_host() -
 
 def six_blocks(*, turned: bool) -> list[list[Pair]]:
     """Of two hosts. `turned`: they change places from block to block."""
-    return [
-        block([(11 + n / 9, 10)], [(20, 21 + n / 7)], str(n), turned=turned and n % 2 == 1)
-        for n in range(6)
-    ]
+    return [block([(11 + n / 9, 10)], [(20, 21 + n / 7)], str(n), turned=turned and n % 2 == 1) for n in range(6)]
 
 
 def test_two_hosts_and_six_blocks_are_enough() -> None:
@@ -168,9 +163,7 @@ GROUP = st.lists(st.tuples(st.integers(0, 9), st.integers(0, 9)), min_size=1, ma
 
 
 @given(GROUP, GROUP)
-def test_exact_p_counts_every_way_to_deal_the_hosts(
-    one: list[tuple[int, int]], other: list[tuple[int, int]]
-) -> None:
+def test_exact_p_counts_every_way_to_deal_the_hosts(one: list[tuple[int, int]], other: list[tuple[int, int]]) -> None:
     found = judged(block([(a, b) for a, b in one], [(a, b) for a, b in other]))
     drifts = [first - second for first, second in (*one, *other)]
 

@@ -197,9 +197,7 @@ def test_three_full_silences_while_peers_go_on_are_proof() -> None:
     ],
     ids=["two tries", "tries that were cut short", "it progresses", "young", "peers stand still"],
 )
-def test_less_than_proof_is_said_as_such(
-    changes: dict[str, Any], peers: tuple[MemberFacts, ...]
-) -> None:
+def test_less_than_proof_is_said_as_such(changes: dict[str, Any], peers: tuple[MemberFacts, ...]) -> None:
     silent = member(**({"counters": still(), "linearizable": (Try(None, 9.0),) * 3} | changes))
     found = judged(silent, *peers)
     assert found.signs == ()
@@ -350,9 +348,7 @@ FIELDS = (
 WEDGES = (
     deaf(listeners=(Listener(2380, 7, 812),), queued_again=(Listener(2380, 24, 812),)),
     member(threads=PIPE, counters=still(), linearizable=(Try(None, 9.0),)),
-    member(
-        threads=(Thread(815, "D"),), counters=still(), linearizable=(Try(None, 9.0),), **WATCHED
-    ),
+    member(threads=(Thread(815, "D"),), counters=still(), linearizable=(Try(None, 9.0),), **WATCHED),
     member(counters=still(), linearizable=(Try(None, 9.0),) * 3),
 )
 

@@ -51,16 +51,12 @@ def test_two_changes_never_cancel_out(one: str, other: str) -> None:
 def test_the_difference_is_said_in_a_line() -> None:
     moved = with_host(routes=(replace(ROUTE, address="10.0.0.4"),))
     assert lines(FOOTING, moved) == ["node3 address 10.0.0.3 -> 10.0.0.4"]
-    assert lines(FOOTING, with_host(etcd_data_dir=None)) == [
-        "node3 etcd_data_dir /var/lib/etcd -> (none)"
-    ]
+    assert lines(FOOTING, with_host(etcd_data_dir=None)) == ["node3 etcd_data_dir /var/lib/etcd -> (none)"]
     assert lines(FOOTING, with_host(roles=frozenset())) == ["node3 roles control_plane -> (empty)"]
     newer = replace(NODE, kubelet_version="v1.35.0")
     assert FOOTING.cluster is not None
     cluster = replace(FOOTING.cluster, nodes=(newer,))
-    assert lines(FOOTING, replace(FOOTING, cluster=cluster)) == [
-        "cluster node cp3 kubelet_version v1.34.1 -> v1.35.0"
-    ]
+    assert lines(FOOTING, replace(FOOTING, cluster=cluster)) == ["cluster node cp3 kubelet_version v1.34.1 -> v1.35.0"]
 
 
 def test_hosts_are_matched_by_name() -> None:
@@ -86,10 +82,7 @@ def test_where_a_file_was_read_from_is_no_drift() -> None:
 
 
 def test_true_is_not_one() -> None:
-    then, now = (
-        replace(FOOTING, suite=Suite("s", 5.0, (replace(PHASE, params={"n": value}),)))
-        for value in (1, True)
-    )
+    then, now = (replace(FOOTING, suite=Suite("s", 5.0, (replace(PHASE, params={"n": value}),))) for value in (1, True))
     assert lines(then, now) == ["phase warm params n 1 -> true"]
 
 

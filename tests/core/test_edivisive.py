@@ -41,9 +41,7 @@ def searched(
     return found[0]
 
 
-def found(
-    values: Sequence[float], window: int = 50, max_p: float = 0.001, least: float = 0.0
-) -> list[int]:
+def found(values: Sequence[float], window: int = 50, max_p: float = 0.001, least: float = 0.0) -> list[int]:
     """The first value of each new level."""
     levels = edivisive.levels(values, searched(values, window, max_p))
     return [one.start for one in edivisive.merge(levels, max_p, relative(least))][1:]
@@ -139,9 +137,7 @@ VALUES = st.lists(st.integers(-9, 9).map(float), min_size=2, max_size=14)
 def test_the_first_border_has_the_largest_statistic(values: list[float]) -> None:
     """Against the formula as it is written, with every pair of values."""
     answers = iter([0.0])
-    borders, _ = edivisive.search(
-        values, window=len(values), max_p=0.5, final=0, odds=lambda *_: next(answers, 1.0)
-    )
+    borders, _ = edivisive.search(values, window=len(values), max_p=0.5, final=0, odds=lambda *_: next(answers, 1.0))
     (border,) = borders
     places = [(cut, end) for end in range(2, len(values) + 1) for cut in range(1, end)]
     all_of_them = {place: statistic(values, *place) for place in places}
@@ -164,9 +160,7 @@ def statistic(values: Sequence[float], cut: int, end: int) -> float:
 
 @settings(max_examples=40)
 @given(VALUES, VALUES, VALUES)
-def test_what_is_final_needs_no_second_search(
-    old: list[float], changing: list[float], new: list[float]
-) -> None:
+def test_what_is_final_needs_no_second_search(old: list[float], changing: list[float], new: list[float]) -> None:
     _, known = edivisive.search([*old, *changing], window=4, max_p=0.2, final=len(old))
     whole = edivisive.search([*old, *new], window=4, max_p=0.2, final=len(old))
     again = edivisive.search([*old, *new], window=4, max_p=0.2, final=len(old), known=known)

@@ -48,9 +48,7 @@ def test_a_window_that_proves_nothing_says_why(after: object, why: str) -> None:
 
 
 @given(DURATIONS, st.floats(0.01, 1.0))
-def test_a_quantile_lies_in_the_bucket_of_the_true_one(
-    durations: list[float], share: float
-) -> None:
+def test_a_quantile_lies_in_the_bucket_of_the_true_one(durations: list[float], share: float) -> None:
     found = quantile(window_of(*durations), share)
     true = sorted(durations)[math.ceil(share * len(durations)) - 1]
     assert found.above_s < true <= found.most_s
@@ -95,9 +93,7 @@ def test_windows_with_other_buckets_do_not_add_up() -> None:
     assert together([]) is None
 
 
-@pytest.mark.parametrize(
-    ("limit_s", "expected"), [(0.5, (2, 0.512)), (0.512, (2, 0.512)), (25.0, (1, 8.192))]
-)
+@pytest.mark.parametrize(("limit_s", "expected"), [(0.5, (2, 0.512)), (0.512, (2, 0.512)), (25.0, (1, 8.192))])
 def test_only_what_was_certainly_slower_is_beyond(limit_s: float, expected: object) -> None:
     assert beyond(window_of(0.01, 0.511, 0.6, 9.0), limit_s) == expected
 

@@ -218,12 +218,8 @@ def test_a_late_tick_stops_load_but_not_arming() -> None:
     assert story.state.stop.reason is StopReason.LATE_TICK
 
 
-@pytest.mark.parametrize(
-    ("index", "created", "code"), [(0, 0, ExitCode.REFUSED), (0, 1, None), (1, 0, None)]
-)
-def test_a_dropped_start_is_a_refusal_only_if_no_job_ever_existed(
-    index: int, created: int, code: int | None
-) -> None:
+@pytest.mark.parametrize(("index", "created", "code"), [(0, 0, ExitCode.REFUSED), (0, 1, None), (1, 0, None)])
+def test_a_dropped_start_is_a_refusal_only_if_no_job_ever_existed(index: int, created: int, code: int | None) -> None:
     story = Story(PLAN).to_starting()
     if index:
         story.created().seen().finished().proven().quiet(2.5)

@@ -52,9 +52,7 @@ def test_the_same_nights_are_not_judged_again() -> None:
     assert judge_on(history, RULES, keep(history, RULES, MARKED)) is MARKED
 
 
-@pytest.mark.parametrize(
-    "rules", [Rules(2.0, Worse.HIGHER), Rules(1.0, Worse.LOWER), Rules(1.0, Worse.HIGHER, 0.001)]
-)
+@pytest.mark.parametrize("rules", [Rules(2.0, Worse.HIGHER), Rules(1.0, Worse.LOWER), Rules(1.0, Worse.HIGHER, 0.001)])
 def test_by_other_rules_all_is_judged_anew(rules: Rules) -> None:
     history = nights(calm(30))
     known = keep(history, RULES, MARKED)

@@ -37,17 +37,13 @@ def test_scattered_latencies_make_no_knee() -> None:
     """Single answers of a flat ramp, one in three twice as slow or as fast as the median."""
     rng = random.Random(3)
     for _ in range(200):
-        steps = [
-            LoadStep(i, tuple(rng.lognormvariate(0, 0.7) for _ in range(30))) for i in range(7)
-        ]
+        steps = [LoadStep(i, tuple(rng.lognormvariate(0, 0.7) for _ in range(30))) for i in range(7)]
         assert not isinstance(find(steps, seed=1), Knee)
 
 
 def test_a_rise_within_the_scatter_is_none() -> None:
     wide = (0.05, 0.1, 0.1, 0.4, 0.4)
-    found = find(
-        [LoadStep(0, wide), *(LoadStep(i, wide[::-1][:3] + wide[2:4]) for i in (1, 2))], seed=1
-    )
+    found = find([LoadStep(0, wide), *(LoadStep(i, wide[::-1][:3] + wide[2:4]) for i in (1, 2))], seed=1)
     assert isinstance(found, Inconclusive)
     assert found.reasons == ("load 1: the latencies scatter as much as they rise: measure longer",)
 
@@ -69,10 +65,7 @@ def test_the_ramp_of_the_field_report() -> None:
     steps = [LoadStep(load, (s,) * 9) for load, s in ((0, 0.173), (2, 0.157), (4, 0.408))]
     once = find(steps, seed=1)
     assert once == Inconclusive(
-        (
-            "load 4: 2.4 times the baseline's latency, and nothing confirms it: repeat it, or go"
-            " one step higher",
-        ),
+        ("load 4: 2.4 times the baseline's latency, and nothing confirms it: repeat it, or go one step higher",),
         calm_to=2,
     )
     calm_again = find([*steps, LoadStep(4, (0.2,) * 8)], seed=1, named="{:g} workers".format)
@@ -163,15 +156,10 @@ def test_answers_that_never_came_do_not_make_a_cluster_faster() -> None:
     st.integers(-10, 10),
     st.randoms(use_true_random=False),
 )
-def test_neither_unit_nor_order_of_the_steps_matters(
-    ratios: list[float], power: int, rng: random.Random
-) -> None:
+def test_neither_unit_nor_order_of_the_steps_matters(ratios: list[float], power: int, rng: random.Random) -> None:
     # By powers of two, so that no rounding moves a step across the limit.
     steps = ramp(*ratios)
-    scaled = [
-        replace(step, latencies_s=tuple(2.0**power * (s or 0) for s in step.latencies_s))
-        for step in steps
-    ]
+    scaled = [replace(step, latencies_s=tuple(2.0**power * (s or 0) for s in step.latencies_s)) for step in steps]
     one, other = find(steps, seed=1), find(rng.sample(scaled, len(scaled)), seed=1)
     assert type(one) is type(other)
     if isinstance(one, Knee) and isinstance(other, Knee):

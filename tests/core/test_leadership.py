@@ -161,9 +161,7 @@ def test_nothing_is_excused_where_nothing_moved_or_load_is_on() -> None:
     assert (story.stage, story.state.lead.excused) == (Stage.STARTING, frozenset())
 
 
-@pytest.mark.parametrize(
-    ("was", "problem"), [("n1", ""), (None, "they do not agree"), ("cp", "no")]
-)
+@pytest.mark.parametrize(("was", "problem"), [("n1", ""), (None, "they do not agree"), ("cp", "no")])
 def test_a_change_that_nobody_ordered_counts_once_it_is_known_that_nothing_was_moved(
     was: str | None, problem: str
 ) -> None:
@@ -180,9 +178,7 @@ def test_an_abort_moves_nothing_and_says_who_leads() -> None:
     quiet(moved(story, "cp", "n1"), SETTLE_S)
     story.created().seen().stop().proven().cleaned()
     assert (story.exit_code, orders(story)) == (ExitCode.INTERRUPTED, ["n1"])
-    assert summary(story).endswith(
-        "by hand; etcd is led by n1 by now, and was by cp before this run"
-    )
+    assert summary(story).endswith("by hand; etcd is led by n1 by now, and was by cp before this run")
 
 
 def test_an_abort_does_not_wait_for_a_move() -> None:

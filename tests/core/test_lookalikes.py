@@ -105,9 +105,7 @@ def test_one_thread_in_a_debugger_is_no_stopped_process() -> None:
     assert judged(member(threads=traced, linearizable=SILENT)).signs == ()
 
 
-@pytest.mark.parametrize(
-    "thread", [Thread(812, "D", "__refrigerator"), Thread(812, "S", "do_freezer_trap")]
-)
+@pytest.mark.parametrize("thread", [Thread(812, "D", "__refrigerator"), Thread(812, "S", "do_freezer_trap")])
 def test_a_frozen_cgroup_is_a_stop_and_no_hanging_disk(thread: Thread) -> None:
     found = judged(deaf(threads=(thread,), counters=still()))
     assert (found.state, found.signs) == (MemberState.WEDGED_STOPPED, (Sign.STOPPED,))

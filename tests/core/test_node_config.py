@@ -25,9 +25,7 @@ def of(setting: str, config: NodeConfig) -> list[Finding]:
     return [one for one in judge(config) if one.setting == setting]
 
 
-def evicting(
-    hard: dict[str, str], origin: Origin | None = None, *, merges: bool = False
-) -> Finding:
+def evicting(hard: dict[str, str], origin: Origin | None = None, *, merges: bool = False) -> Finding:
     kubelet = replace(SOUND, eviction_hard=hard, merges=merges)
     return of("evictionHard", replace(NODE, kubelet=kubelet, origin=origin or NODE.origin))[0]
 
@@ -135,9 +133,7 @@ def test_what_replaces_everything_names_everything() -> None:
         (None, SOUND, UNKNOWN),
     ],
 )
-def test_swap_with_and_without_its_setting(
-    swap_kib: int | None, kubelet: Kubelet | None, severity: Severity
-) -> None:
+def test_swap_with_and_without_its_setting(swap_kib: int | None, kubelet: Kubelet | None, severity: Severity) -> None:
     (found,) = of("swap", replace(NODE, swap_kib=swap_kib, kubelet=kubelet))
     assert found.severity is severity
 
@@ -155,9 +151,7 @@ def test_swap_with_and_without_its_setting(
         ("kernel.panic_on_oops", 0, MINOR),
     ],
 )
-def test_kernel_settings_against_what_the_kubelet_wants(
-    name: str, value: int, severity: Severity
-) -> None:
+def test_kernel_settings_against_what_the_kubelet_wants(name: str, value: int, severity: Severity) -> None:
     (found,) = of(name, replace(NODE, sysctls={**WANTED, name: value}))
     assert found.severity is severity
     assert bool(found.fix) is (severity in (MINOR, SERIOUS))

@@ -32,9 +32,7 @@ def test_the_name_counts_before_addresses() -> None:
 
 @settings(max_examples=40)
 @given(st.dictionaries(NAMES, ADDRESSES), st.dictionaries(NAMES, ADDRESSES))
-def test_it_is_a_node_that_the_host_is(
-    hosts: dict[str, list[str]], own: dict[str, list[str]]
-) -> None:
+def test_it_is_a_node_that_the_host_is(hosts: dict[str, list[str]], own: dict[str, list[str]]) -> None:
     machines = [host(name, *addresses) for name, addresses in hosts.items()]
     nodes = [Named(name, tuple(addresses)) for name, addresses in own.items()]
     found = nodes_of(machines, nodes)

@@ -18,17 +18,14 @@ def judged(first: str, second: str, ceph: Ceph | None = CEPH) -> Verdict:
 def test_field_report_003_two_pools_on_the_same_two_disks_are_shared() -> None:
     found = judged("vms", "rancher")
     assert found.isolation is SHARED
-    assert found.why == (
-        "pools vms and rancher are both on osd.0, osd.1 (ceph pg ls-by-pool rancher)"
-    )
+    assert found.why == ("pools vms and rancher are both on osd.0, osd.1 (ceph pg ls-by-pool rancher)")
 
 
 def test_pools_whose_rules_have_no_disk_and_no_machine_in_common_are_apart() -> None:
     found = judged("bench", "rancher")
     assert found.isolation is DISJOINT
     assert found.why == (
-        "by Ceph's CRUSH rules pool bench can only be on osd.2, osd.3, osd.4,"
-        " pool rancher can only be on osd.0, osd.1"
+        "by Ceph's CRUSH rules pool bench can only be on osd.2, osd.3, osd.4, pool rancher can only be on osd.0, osd.1"
     )
 
 
@@ -176,9 +173,7 @@ def test_i11_pools_and_placement_groups_suffice_to_prove_sharing(change) -> None
 
 def test_i11_disjoint_needs_every_answer() -> None:
     verdict = judged("bench", "rancher", replace(CEPH, errors={"fsid": "timed out"}))
-    assert verdict == Verdict(
-        UNKNOWN, "pools bench and rancher cannot be compared: timed out", True
-    )
+    assert verdict == Verdict(UNKNOWN, "pools bench and rancher cannot be compared: timed out", True)
 
 
 def test_a_ceph_that_is_not_configured_is_no_failed_query() -> None:

@@ -34,9 +34,7 @@ def test_the_peak_is_known_with_the_churn() -> None:
 
 
 @pytest.mark.parametrize(("pods", "containers", "cgroups"), [(0, 0, 4), (1, 1, 7), (10, 12, 36)])
-def test_a_pod_has_two_cgroups_beside_those_of_its_containers(
-    pods: int, containers: int, cgroups: int
-) -> None:
+def test_a_pod_has_two_cgroups_beside_those_of_its_containers(pods: int, containers: int, cgroups: int) -> None:
     """And a node without a pod still has cgroups."""
     found = reckoned("w-1", pods, containers, "it hangs")
     assert (found.cgroups, found.around, found.counted) == (cgroups, 2 * pods, False)

@@ -47,9 +47,7 @@ def test_a_kernel_that_refuses_the_read_has_to_be_booted_with_psi() -> None:
         (None, True, UNKNOWN),
     ],
 )
-def test_what_a_boot_argument_means(
-    boot: str | None, off_by_default: bool | None, says: Says
-) -> None:
+def test_what_a_boot_argument_means(boot: str | None, off_by_default: bool | None, says: Says) -> None:
     support = replace(OFF, boot=boot, off_by_default=off_by_default)
     assert fact("boot", support).says is says
 
@@ -101,9 +99,7 @@ def test_nobody_is_told_to_boot_with_what_the_node_was_booted_with() -> None:
         ("", None, UNKNOWN),
     ],
 )
-def test_the_feature_gate_by_version(
-    version: str, gates: dict[str, bool] | None, says: Says
-) -> None:
+def test_the_feature_gate_by_version(version: str, gates: dict[str, bool] | None, says: Says) -> None:
     assert fact("kubelet", kubelet=Kubelet(version, gates)).says is says
 
 

@@ -13,9 +13,7 @@ FSYNC_S = 0.005
 APART = "by Ceph's CRUSH rules"
 
 
-def rounds(
-    count: int = ROUNDS, *, pulse: float = 1.0, sham: float = 1.0, beyond_count: int = 0
-) -> list[Round]:
+def rounds(count: int = ROUNDS, *, pulse: float = 1.0, sham: float = 1.0, beyond_count: int = 0) -> list[Round]:
     """Rounds in which each arm's tail is so many times slower than a quiet disk's."""
     rng, slower = random.Random(count), {Arm.PULSE: pulse, Arm.SHAM: sham, Arm.REST: 1.0}
     return [

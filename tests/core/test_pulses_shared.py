@@ -40,10 +40,7 @@ def convicted(sync_s: float, per_s: float, *, shared: bool) -> int:
     """Of TRIALS phases."""
     rng = random.Random(1)
     phases = [
-        [
-            {arm: slowest(rng, sync_s, per_s, pulse=shared and arm is Arm.PULSE) for arm in arms}
-            for arms in plan(seed)
-        ]
+        [{arm: slowest(rng, sync_s, per_s, pulse=shared and arm is Arm.PULSE) for arm in arms} for arms in plan(seed)]
         for seed in range(TRIALS)
     ]
     return sum(judge(one).isolation is Isolation.SHARED for one in phases)

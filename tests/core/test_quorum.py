@@ -15,11 +15,7 @@ def said(
 ) -> dict[tuple[str, str], Sample]:
     """The newest words of one member; `leader` None: it never gave one."""
     words = {LEADER: leader, WRITES: 0.003 if writes else None}
-    return {
-        (signal, host): Sample(at_s, signal, host, value)
-        for signal, value in words.items()
-        if value is not None
-    }
+    return {(signal, host): Sample(at_s, signal, host, value) for signal, value in words.items() if value is not None}
 
 
 WELL, LOST = said("n1") | said("n2") | said("n3"), Quorum.LOST
@@ -36,9 +32,7 @@ WELL, LOST = said("n1") | said("n2") | said("n3"), Quorum.LOST
         ({}, Quorum.UNKNOWN, "n1, n2, n3 silent"),
     ],
 )
-def test_a_majority_has_to_know_a_leader(
-    newest: dict[tuple[str, str], Sample], quorum: Quorum, why: str
-) -> None:
+def test_a_majority_has_to_know_a_leader(newest: dict[tuple[str, str], Sample], quorum: Quorum, why: str) -> None:
     seen = sight(MEMBERS, newest, PERIODS_S, END_S)
     assert (seen.quorum, seen.why) == (quorum, why)
 

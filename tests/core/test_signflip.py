@@ -43,9 +43,7 @@ def test_the_interval_and_the_test_never_contradict_each_other(
 
 
 @given(PAIRS, st.sampled_from([0.25, 1.0, 1024.0]), st.randoms(use_true_random=False))
-def test_neither_unit_nor_order_matters(
-    pairs: list[tuple[float, float]], unit: float, rng: random.Random
-) -> None:
+def test_neither_unit_nor_order_matters(pairs: list[tuple[float, float]], unit: float, rng: random.Random) -> None:
     changed = [(one * unit, other * unit) for one, other in rng.sample(pairs, len(pairs))]
     one, other = compare(pairs), compare(changed)
     assert one is not None
@@ -59,9 +57,7 @@ def test_the_other_way_round_is_the_inverse(pairs: list[tuple[float, float]]) ->
     one, other = compare(pairs), compare([(b, a) for a, b in pairs])
     assert one is not None
     assert other is not None
-    assert (1 / other.ratio, 1 / other.high, 1 / other.low) == pytest.approx(
-        (one.ratio, one.low, one.high)
-    )
+    assert (1 / other.ratio, 1 / other.high, 1 / other.low) == pytest.approx((one.ratio, one.low, one.high))
     assert other.p == one.p
 
 

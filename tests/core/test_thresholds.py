@@ -31,9 +31,7 @@ def after(gate: Gate, *readings: tuple[float, float | None]) -> Watch:
         (Comparison.BELOW, float("-inf"), GateState.FIRING),
     ],
 )
-def test_complaint_40_the_limit_itself_is_good(
-    comparison: Comparison, value: float, state: GateState
-) -> None:
+def test_complaint_40_the_limit_itself_is_good(comparison: Comparison, value: float, state: GateState) -> None:
     assert judge(after(replace(ABOVE, comparison=comparison), (1.0, value)), 1.0) is state
 
 

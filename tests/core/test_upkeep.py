@@ -15,9 +15,7 @@ WELL = tuple(c.healthy(host, storage=Storage(free_bytes=2**30)) for host in c.HO
 """n1 leads."""
 
 
-def decided(
-    *facts: MemberFacts, chore: Chore = Chore.DEFRAG, options: Options = c.OPTIONS
-) -> Decision:
+def decided(*facts: MemberFacts, chore: Chore = Chore.DEFRAG, options: Options = c.OPTIONS) -> Decision:
     return plan(chore, facts, c.diagnosed(*facts), options)
 
 
@@ -52,9 +50,7 @@ def test_history_is_compacted_once_through_a_follower() -> None:
     assert isinstance(found, Plan)
     assert [(step.host, step.action) for step in found.steps] == [("n2", Action.COMPACT)]
     options = replace(c.OPTIONS, tried=gone(found))
-    assert decided(*WELL, chore=Chore.COMPACT, options=options) == NotNeeded(
-        "the history is compacted"
-    )
+    assert decided(*WELL, chore=Chore.COMPACT, options=options) == NotNeeded("the history is compacted")
 
 
 @pytest.mark.parametrize("ill", [c.stopped("n3"), c.leaderless("n3"), c.away("n3")])
@@ -85,9 +81,7 @@ def test_others_look_after_theirs() -> None:
 
 def test_without_a_certificate_nobody_can_be_asked() -> None:
     blind = replace(WELL[1], client_files=None)
-    assert refused(WELL[0], blind, WELL[2]).reasons == (
-        "not known which certificate etcd accepts on n2",
-    )
+    assert refused(WELL[0], blind, WELL[2]).reasons == ("not known which certificate etcd accepts on n2",)
 
 
 @pytest.mark.parametrize(
@@ -98,9 +92,7 @@ def test_without_a_certificate_nobody_can_be_asked() -> None:
         (None, "n2: not known whether its disk has room"),
     ],
 )
-def test_a_disk_without_room_for_a_second_db_is_left_alone(
-    storage: Storage | None, text: str
-) -> None:
+def test_a_disk_without_room_for_a_second_db_is_left_alone(storage: Storage | None, text: str) -> None:
     cramped = (WELL[0], replace(WELL[1], storage=storage), WELL[2])
     assert refused(*cramped).reasons[0].startswith(text)
     assert isinstance(decided(*cramped, chore=Chore.COMPACT), Plan)
@@ -158,8 +150,6 @@ MIB = 2**20
         (Room(), False, False, "the size of its db is unknown"),
     ],
 )
-def test_i4_room_is_known_or_said_to_be_unknown(
-    room: Room, full: bool, sparse: bool, text: str
-) -> None:
+def test_i4_room_is_known_or_said_to_be_unknown(room: Room, full: bool, sparse: bool, text: str) -> None:
     assert (room.full, room.sparse) == (full, sparse)
     assert text in told(room)

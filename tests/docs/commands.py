@@ -13,21 +13,14 @@ _CHECKED = "playbooks/test_checked.py"
 _LOGIN = "lab/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
 RUN_BY = {
     r"make demo|stressor demo$": "lab/test_runbooks.py::test_the_demo_comes_to_its_end",
-    r"stressor demo --simulated": (
-        "live/test_verbs.py::test_the_simulated_demo_is_no_run_among_the_real_ones"
-    ),
-    r"make lab-up|stressor lab (up$|down)": (
-        "lab_env/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"
-    ),
+    r"stressor demo --simulated": ("live/test_verbs.py::test_the_simulated_demo_is_no_run_among_the_real_ones"),
+    r"make lab-up|stressor lab (up$|down)": ("lab_env/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"),
     r"stressor lab (profile|up --profile|break spindle)": (
         "lab/test_report_003.py::test_etcd_takes_less_than_the_least_and_gives_its_room_back"
     ),
-    r"stressor lab heal": (
-        "lab/test_replace.py::test_a_member_with_a_damaged_log_makes_way_for_a_new_one"
-    ),
+    r"stressor lab heal": ("lab/test_replace.py::test_a_member_with_a_damaged_log_makes_way_for_a_new_one"),
     r"stressor profile collect .*--phase ": (
-        "cli/test_profile_collect.py"
-        "::test_a_night_has_the_name_of_its_phase_only_if_the_load_outlived_it"
+        "cli/test_profile_collect.py::test_a_night_has_the_name_of_its_phase_only_if_the_load_outlived_it"
     ),
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
     r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
@@ -36,13 +29,9 @@ RUN_BY = {
     r"(loops|treatment)=|if cat /proc/pressure|for turn|done$": (
         "docs/test_shells.py::test_the_script_of_a_crossover_writes_its_rows"
     ),
-    r"sh abort-CLUSTER\.sh": (
-        "engine/test_abort_script.py::test_a_real_host_proves_that_nothing_runs"
-    ),
+    r"sh abort-CLUSTER\.sh": ("engine/test_abort_script.py::test_a_real_host_proves_that_nothing_runs"),
     r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_a_check_changes_nothing",
-    r"ansible-playbook .*/host-prepare": (
-        f"{_CHECKED}::test_preparing_is_repeatable_and_can_be_taken_back"
-    ),
+    r"ansible-playbook .*/host-prepare": (f"{_CHECKED}::test_preparing_is_repeatable_and_can_be_taken_back"),
     r"ansible-playbook .*/etcd-recover": (
         "playbooks/test_recover_played.py::test_i7_a_played_plan_ends_only_the_proven_etcds"
     ),

@@ -71,9 +71,7 @@ def typed() -> list[str]:
         r" \\\n +",
         " ",
         "".join(
-            p.read_text()
-            for p in pages
-            if p.name not in ("cli.md", "tutorial.md") and p.parent.name != "runbooks"
+            p.read_text() for p in pages if p.name not in ("cli.md", "tutorial.md") and p.parent.name != "runbooks"
         ),
     )
     lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)
@@ -125,9 +123,7 @@ def said(line: str, desk: Path) -> str:
     env |= {"ANSIBLE_REMOTE_TMP": "/tmp", "PYTHONPATH": str(ROOT)}
     env["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
     argv = (*alone, "stressor", *shlex.split(line.replace("~", "/mnt")))
-    done = subprocess.run(
-        argv, cwd=desk, env=env, input="", capture_output=True, text=True, check=False
-    )
+    done = subprocess.run(argv, cwd=desk, env=env, input="", capture_output=True, text=True, check=False)
     text = VARYING.sub("#", done.stdout.replace(str(ROOT), "."))
     return f"exit {done.returncode}\n{re.sub(r'(?m) +(?=#)| +$', ' ', text)}"
 
@@ -191,10 +187,7 @@ def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
     assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
     # Hosts answer in any order, and the ways of a drill end in any.
     lines = dict.fromkeys(one[:160].rstrip() for one in text.splitlines())
-    assert (
-        "\n".join((sorted(lines) if line.startswith("drill") else list(lines))[:SHOWN_LINES])
-        == snapshot
-    )
+    assert "\n".join((sorted(lines) if line.startswith("drill") else list(lines))[:SHOWN_LINES]) == snapshot
 
 
 def test_no_verb_is_left_out() -> None:

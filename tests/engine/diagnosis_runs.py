@@ -98,9 +98,7 @@ def _case(number: int, wedge: Wedge | None) -> Case:
 def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
     """Each member as the one etcd of a host of its own."""
     role = frozenset({Role.CONTROL_PLANE})
-    return tuple(
-        Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members
-    )
+    return tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
 
 
 def play(whole: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:

@@ -169,9 +169,7 @@ class _Guarded(FakeRemote):
         super().__init__(machine)
         self._site = site
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         channel = super().open_channel(argv, deadline_s=deadline_s)
         if isinstance(channel, Unreachable | TimedOut):
             return channel

@@ -29,9 +29,7 @@ def locally(folder: Path, took_s: float | None = None) -> Command:
         # Scripts of `framing` set a PATH of their own.
         words = [word.replace(" PATH=", f" PATH={folder}:", 1) for word in argv]
         env, began_s = {"PATH": path, "ETCDCTL_ENDPOINTS": "other"}, time.monotonic()
-        done = subprocess.run(
-            words, input=stdin, capture_output=True, env=env, timeout=100, check=False
-        )
+        done = subprocess.run(words, input=stdin, capture_output=True, env=env, timeout=100, check=False)
         span_s = time.monotonic() - began_s if took_s is None else took_s
         return Completed(done.returncode, done.stdout, done.stderr, span_s)
 

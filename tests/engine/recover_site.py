@@ -170,9 +170,7 @@ class Site:
     def spawn(self, name: str, *words: str) -> subprocess.Popen[bytes]:
         argv = (str(self.folder / "bin" / name), *words)
         pipe = subprocess.PIPE
-        child = subprocess.Popen(
-            argv, stdout=pipe, stderr=pipe, env={**os.environ, **self.env}, start_new_session=True
-        )
+        child = subprocess.Popen(argv, stdout=pipe, stderr=pipe, env={**os.environ, **self.env}, start_new_session=True)
         self.started.append(child)
         return child
 

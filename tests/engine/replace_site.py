@@ -74,9 +74,7 @@ fi >"$SITE/flags"
 """
 
 
-def lay_out(
-    site: Site, distro: Distro, flags: Sequence[str], start: str, data: Path | None = None
-) -> None:
+def lay_out(site: Site, distro: Distro, flags: Sequence[str], start: str, data: Path | None = None) -> None:
     """Make `site` a host of `distro` that starts its member with `flags` (`--name=value`). `start`
     is sh that starts etcd with the flags in $SITE/flags, of which the last of a name counts."""
     folder, bins = site.folder, site.folder / "bin"
@@ -170,9 +168,7 @@ def with_gateway(site: Site, cluster: Path) -> None:
 
 def found_cluster(path: Path) -> None:
     """The members that all tests know."""
-    rows = [
-        {"ID": one.member_id, "name": one.name, "peerURLs": list(one.peer_urls)} for one in LIST
-    ]
+    rows = [{"ID": one.member_id, "name": one.name, "peerURLs": list(one.peer_urls)} for one in LIST]
     path.write_text(json.dumps(rows))
     for end in (".log", ".joined"):
         path.with_name(path.name + end).write_text("[]")

@@ -51,9 +51,7 @@ def run(
     return done.returncode, done.stdout.splitlines()
 
 
-def answered(
-    folder: Path, said: str, *, using: list[str], hosts: tuple[Host, ...] = (PLAIN,)
-) -> tuple[int, list[str]]:
+def answered(folder: Path, said: str, *, using: list[str], hosts: tuple[Host, ...] = (PLAIN,)) -> tuple[int, list[str]]:
     """The script where `ssh` is a program of ours: what it says of hosts that answer like this."""
     program = folder / "bin" / "ssh"
     program.parent.mkdir()
@@ -118,9 +116,7 @@ def test_a_revoked_key_is_not_printed_for_somebody_to_type(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("shell", shells(), ids=lambda words: str(words[0]))
-def test_hosts_that_cannot_be_reached_are_said_and_are_no_success(
-    tmp_path: Path, shell: list[str]
-) -> None:
+def test_hosts_that_cannot_be_reached_are_said_and_are_no_success(tmp_path: Path, shell: list[str]) -> None:
     """Nobody listens on port 1 of the loopback; node3 has no known host key and is not dialled."""
     closed = replace(PLAIN, routes=(Route("127.0.0.1", 1, "root", None, KEY),))
     code, lines = run(text(closed, NOBODY), tmp_path, using=shell)
@@ -157,9 +153,7 @@ SURVIVOR = "echo '! survivor 0 pid=7 comm=fio state=D wchan=- age_s=3'"
         (f"{PROOF.format('CLEAN', 0)}\n{SURVIVOR}", 4, "UNVERIFIED look at it"),
     ],
 )
-def test_i5_only_a_whole_proof_is_success(
-    tmp_path: Path, shell: list[str], said: str, code: int, line: str
-) -> None:
+def test_i5_only_a_whole_proof_is_success(tmp_path: Path, shell: list[str], said: str, code: int, line: str) -> None:
     got, lines = answered(tmp_path, said, using=shell)
     assert got == code
     assert " ".join(lines[1].split()).startswith(f"node1 {line}"), lines
@@ -309,9 +303,7 @@ def test_a_host_with_another_key_is_not_asked(tmp_path: Path) -> None:
 def test_another_route_to_a_host_with_another_key_is_not_believed_more(tmp_path: Path) -> None:
     route = PLAIN.routes[0]
     twice = replace(PLAIN, routes=(route, replace(route, port=23)))
-    said = f'grep -q "Port 23" "$2" || {{ echo "{CHANGED}" >&2; exit 255; }}; ' + PROOF.format(
-        "CLEAN", 0
-    )
+    said = f'grep -q "Port 23" "$2" || {{ echo "{CHANGED}" >&2; exit 255; }}; ' + PROOF.format("CLEAN", 0)
     code, lines = answered(tmp_path, said, using=["sh"], hosts=(twice,))
     assert (code, lines[1].split()[:2]) == (4, ["node1", "KEY_CHANGED"])
 
@@ -322,12 +314,9 @@ LATE = "echo '! late left_s={}'"
 def test_for_how_long_a_killer_stays_is_what_the_hosts_say(tmp_path: Path) -> None:
     proof = PROOF.format("CLEAN", 0)
     routes = {"a": 598, "b": 597, "c": "none", "d": "7\x1b[31m"}
-    hosts = tuple(
-        Host(name, (replace(PLAIN.routes[0], port=port),)) for port, name in enumerate(routes, 1)
-    )
+    hosts = tuple(Host(name, (replace(PLAIN.routes[0], port=port),)) for port, name in enumerate(routes, 1))
     cases = "".join(
-        f'grep -q "Port {port}$" "$2" && {LATE.format(said)}\n'
-        for port, said in enumerate(routes.values(), 1)
+        f'grep -q "Port {port}$" "$2" && {LATE.format(said)}\n' for port, said in enumerate(routes.values(), 1)
     )
     _, lines = answered(tmp_path, f"{proof}\n{cases}exit 0", using=["sh"], hosts=hosts)
     assert lines[-2] == "late     killer on 2 of 4 hosts for 597 s"

@@ -18,9 +18,7 @@ from stressor.testing.story import a_plan, one_step
 from tests.sim.test_loop import PatientQueue
 
 CLIENTS = 2
-STEP = one_step(
-    kind="api", nodes=("n1",), params={"requests_per_s": 8, "clients": CLIENTS}, hold_s=5.0
-)
+STEP = one_step(kind="api", nodes=("n1",), params={"requests_per_s": 8, "clients": CLIENTS}, hold_s=5.0)
 PLAN = replace(a_plan(STEP), baseline_s=0.0)
 
 

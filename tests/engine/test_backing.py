@@ -33,17 +33,13 @@ def pair(storage: Storage, load: str, etcd: str) -> tuple[Isolation, str]:
     return found.isolation, found.why
 
 
-def test_nothing_is_asked_that_the_inventory_does_not_name(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_nothing_is_asked_that_the_inventory_does_not_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     assert ask(inventory(Host("cp1", ()), conf=None), {}) == Storage()
     assert calls.read_text() == ""
 
 
-def test_ceph_is_asked_with_a_fixed_command_line(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_ceph_is_asked_with_a_fixed_command_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(tmp_path, monkeypatch, ceph=CEPH)
     storage = ask(inventory(BENCH, RANCHER), {})
     assert pair(storage, "w1", "mgmt")[0] is Isolation.DISJOINT
@@ -161,9 +157,7 @@ def test_no_word_of_the_inventory_stands_against_a_volume_elsewhere(
     assert pair(storage, "w1", "cp1") == (Isolation.UNKNOWN, f"etcd's disks: {why}")
 
 
-def test_who_is_no_administrator_is_told_so(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_who_is_no_administrator_is_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hidden = 'case "$*" in *\' volume show \'*) echo \'{"id": "70a07aa6"}\'; exit ;; esac\n'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=hidden + OPENSTACK)
     backing = ask(inventory(NOVA), {}).hosts["cp1"]
@@ -202,17 +196,13 @@ def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.Mo
         ("", "not whole, or not understood: ceph "),
     ],
 )
-def test_i4_a_part_of_ceph_is_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, why: str
-) -> None:
+def test_i4_a_part_of_ceph_is_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, why: str) -> None:
     install(tmp_path, monkeypatch, ceph=script)
     isolation, said = pair(ask(inventory(BENCH, RANCHER), {}), "w1", "mgmt")
     assert (isolation, why in said) == (Isolation.UNKNOWN, True), said
 
 
-def test_i4_one_question_that_hangs_leaves_ceph_unknown(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_i4_one_question_that_hangs_leaves_ceph_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=f"case $* in *metadata) exec sleep 9;; esac\n{CEPH}")
     errors = ask(inventory(BENCH), {}, limit_s=0.2).ceph.errors
     assert errors["osds"] == "`ceph` gave no answer in time"
@@ -265,37 +255,27 @@ def test_i4_without_its_configuration_ceph_does_not_say_where_new_volumes_are(
     assert (found.query_failed, "config dump" in found.gap) == (True, True)
 
 
-def test_a_pool_may_have_a_default_data_pool_of_its_own(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_pool_may_have_a_default_data_pool_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """rbd config pool set bench rbd_default_data_pool rancher"""
     settings = json.loads((FIXTURES / "ceph" / "pool-config.json").read_text())
     settings[1] |= {"value": "rancher", "source": "pool"}
     (tmp_path / "own.json").write_text(json.dumps(settings))
-    rbd = (
-        f'case "$*" in *" config pool list --format=json bench") cat "{tmp_path}/own.json" ;; esac'
-    )
+    rbd = f'case "$*" in *" config pool list --format=json bench") cat "{tmp_path}/own.json" ;; esac'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd)
     fast = {"fast": (CsiVolume(FSID, IN_BENCH),)}
-    assert ask(inventory(), fast).classes["fast"] == Backing(
-        (Disk("rancher"),), frozenset({"bench"})
-    )
+    assert ask(inventory(), fast).classes["fast"] == Backing((Disk("rancher"),), frozenset({"bench"}))
     (tmp_path / "silent").mkdir()
     install(tmp_path / "silent", monkeypatch, ceph=CEPH, rbd="exit 2")
     assert ask(inventory(), fast).classes["fast"].query_failed
 
 
-def test_nova_is_asked_about_the_nodes_of_network_load_alone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_nova_is_asked_about_the_nodes_of_network_load_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(tmp_path, monkeypatch, openstack=OPENSTACK)
     plan = a_plan(one_step(kind="network", nodes=("cp1", "w1"), params={}))
     unnamed = replace(NOVA, name="w1", openstack_cloud=None)
     said = list[str]()
     found = seats(plan, (NOVA, unnamed, replace(NOVA, name="w2")), said.append)
     assert found["cp1"]["cloud staging"] == "compute1.example.org"
-    assert said == [
-        "NOTE  which hypervisor w1 is on stays unknown: stressor_openstack_cloud is not set"
-    ]
+    assert said == ["NOTE  which hypervisor w1 is on stays unknown: stressor_openstack_cloud is not set"]
     assert len(calls.read_text().splitlines()) == 1
     assert seats(a_plan(one_step(kind="cpu", nodes=("cp1",))), (NOVA,), said.append) == {}

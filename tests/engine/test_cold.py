@@ -146,9 +146,7 @@ def tried(*answers: Outcome, routes: int = 1) -> tuple[HostState, tuple[Why, ...
         ((TimedOut("n1", 8.0), Completed(0, CLEAN, b"", 0.1)), HostState.CLEAN, False),
     ],
 )
-def test_who_got_in_knows_more_than_who_did_not(
-    answers: Sequence[Outcome], state: HostState, final: bool
-) -> None:
+def test_who_got_in_knows_more_than_who_did_not(answers: Sequence[Outcome], state: HostState, final: bool) -> None:
     found = tried(*answers)
     assert (found[0], found[2]) == (state, final)
 
@@ -348,10 +346,7 @@ def test_a_machine_without_a_thread_left_kills_all_the_same() -> None:
 
 
 def test_a_sweep_waits_for_threads_and_leaves_out_no_host() -> None:
-    machines = [
-        FakeHost(host(f"n{at}"), commands={("sh",): Completed(0, STOPPED, b"", 0.1)})
-        for at in range(3)
-    ]
+    machines = [FakeHost(host(f"n{at}"), commands={("sh",): Completed(0, STOPPED, b"", 0.1)}) for at in range(3)]
     with ExitStack() as stack:
         stack.enter_context(no_threads())
         looks = iter((0.0, 1.0))

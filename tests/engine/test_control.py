@@ -120,9 +120,7 @@ def test_the_end_of_the_run_is_said(run: Control, tmp_path: Path) -> None:
     assert not (tmp_path / "control.sock").exists()
 
 
-def test_a_caller_for_whom_there_is_no_thread_costs_neither_the_next_nor_the_end(
-    run: Control, tmp_path: Path
-) -> None:
+def test_a_caller_for_whom_there_is_no_thread_costs_neither_the_next_nor_the_end(run: Control, tmp_path: Path) -> None:
     words = list[Word]()
     with no_threads():
         ask(tmp_path / "control.sock", "r1", REQUEST, WAIT_S, words.append)
@@ -151,9 +149,7 @@ def test_a_deep_state_folder_is_no_obstacle(tmp_path: Path, clock: ManualClock) 
     made.close(WAIT_S)
 
 
-def test_a_socket_that_cannot_be_made_is_said_and_is_no_error(
-    tmp_path: Path, clock: ManualClock
-) -> None:
+def test_a_socket_that_cannot_be_made_is_said_and_is_no_error(tmp_path: Path, clock: ManualClock) -> None:
     made = Control("r1", clock, queue.SimpleQueue())
     assert made.listen(tmp_path / "nowhere" / "control.sock") == "No such file or directory"
     made.close(WAIT_S)
@@ -188,9 +184,7 @@ def test_what_a_caller_says_is_one_line_of_ascii(run: Control, tmp_path: Path) -
     assert event.detail == f"stressor abort by a?[2J?b? from ?: {'x' * 200}"
 
 
-def test_a_caller_that_reads_nothing_does_not_hold_the_decider(
-    run: Control, tmp_path: Path
-) -> None:
+def test_a_caller_that_reads_nothing_does_not_hold_the_decider(run: Control, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as caller:
         caller.connect(str(tmp_path / "control.sock"))
         caller.sendall(json.dumps({"abort": {}}).encode() + b"\n")
@@ -263,9 +257,7 @@ STUCK = {"pid": 7, "comm": "fio", "state": "D", "wchan": "w", "age_s": 3.0}
         {"survivors": [STUCK]},
     ],
 )
-def test_i5_what_is_no_whole_proof_of_a_host_is_none(
-    tmp_path: Path, change: dict[str, object]
-) -> None:
+def test_i5_what_is_no_whole_proof_of_a_host_is_none(tmp_path: Path, change: dict[str, object]) -> None:
     said = HELLO + json.dumps({"proof": {**GOOD, **change}}).encode() + b"\n"
     assert answering(tmp_path / "c", said) == [Accepted(), Gone("it says what nobody knows")]
     whole = HELLO + json.dumps({"proof": GOOD}).encode() + b"\n"
@@ -361,9 +353,7 @@ sys.exit(98)
 def test_a_run_ends_though_the_disk_with_its_socket_hangs(tmp_path: Path) -> None:
     with frozen_disk(tmp_path / "disk") as freeze:
         argv = (sys.executable, "-c", ENDING, str(tmp_path / "disk" / "s"))
-        with subprocess.Popen(
-            argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-        ) as process:
+        with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == "None\n"
             freeze()

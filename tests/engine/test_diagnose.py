@@ -60,9 +60,7 @@ def etcd(number: int) -> Mapping[str, bytes]:
     }
 
 
-def machine(
-    number: int, lacking: Sequence[str] = (), frames: Mapping[str, str] = FRAMES, **changes: Any
-) -> FakeHost:
+def machine(number: int, lacking: Sequence[str] = (), frames: Mapping[str, str] = FRAMES, **changes: Any) -> FakeHost:
     """A kubeadm node with a healthy member that wants no certificates; scripts in `lacking` give no
     answer."""
 
@@ -98,17 +96,13 @@ def machine(
 class Deaf(FakeRemote):
     """Its etcd takes connections of clients, and never says anything."""
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         if port == 2379:
             return TimedOut(self.host.name, deadline_s)
         return super().forward(port, deadline_s=deadline_s, address=address)
 
 
-def asked(
-    *machines: FakeHost, deaf: str = "", prove: bool = False
-) -> tuple[Diagnosis, tuple[MemberFacts, ...]]:
+def asked(*machines: FakeHost, deaf: str = "", prove: bool = False) -> tuple[Diagnosis, tuple[MemberFacts, ...]]:
     """The diagnosis of hosts whose first route leads nowhere. Each look at the clock is 12 s later
     than the last one: two readings of a counter are far enough apart for a proof, however threads
     take turns."""

@@ -55,9 +55,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., Etcds]]:
     from contextlib import ExitStack
 
     with ExitStack() as stack:
-        yield lambda *options: stack.enter_context(
-            running_etcds(binary(places().cache), tmp_path / "etcd", *options)
-        )
+        yield lambda *options: stack.enter_context(running_etcds(binary(places().cache), tmp_path / "etcd", *options))
 
 
 def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
@@ -109,9 +107,7 @@ def test_healthy_members_are_healthy_and_nothing_heavy_is_imported(
 
 
 @pytest.mark.ci
-def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(
-    start: Callable[..., Etcds], sshd: Sshd
-) -> None:
+def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(start: Callable[..., Etcds], sshd: Sshd) -> None:
     etcds = start()
     etcds.members[1].signal(signal.SIGSTOP)
     found = diagnosed(etcds, sshd)
@@ -121,9 +117,7 @@ def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(
     assert not any(str(one).startswith("wedged") for one in states(found)[::2])
 
 
-def test_ended_members_are_down_and_two_of_three_are_the_quorum(
-    start: Callable[..., Etcds], sshd: Sshd
-) -> None:
+def test_ended_members_are_down_and_two_of_three_are_the_quorum(start: Callable[..., Etcds], sshd: Sshd) -> None:
     etcds = start()
     etcds.members[1].signal(signal.SIGKILL)
     found = diagnosed(etcds, sshd)
@@ -159,9 +153,7 @@ def test_a_full_quota_is_named(start: Callable[..., Etcds], sshd: Sshd) -> None:
     assert any("quota" in cause for cause in found.causes)
 
 
-def test_a_member_that_waits_for_its_peers_is_starting(
-    start: Callable[..., Etcds], sshd: Sshd
-) -> None:
+def test_a_member_that_waits_for_its_peers_is_starting(start: Callable[..., Etcds], sshd: Sshd) -> None:
     etcds = start()
     for member in etcds.members:
         member.signal(signal.SIGKILL)
@@ -171,9 +163,7 @@ def test_a_member_that_waits_for_its_peers_is_starting(
     assert found.members[0].signs == ()
 
 
-def test_a_slow_disk_is_never_called_a_wedge(
-    start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path
-) -> None:
+def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path) -> None:
     """Each fsync takes 1.5 s, as that of field report 003 did."""
     with in_memory(tmp_path / "etcd"), slow_disk(tmp_path / "etcd" / "n2") as delay_ms:
         etcds = start()
@@ -186,9 +176,7 @@ def test_a_slow_disk_is_never_called_a_wedge(
     assert "wedged: its counters move" in second(found).excluded
 
 
-def test_a_hanging_disk_is_told_from_a_slow_one(
-    start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path
-) -> None:
+def test_a_hanging_disk_is_told_from_a_slow_one(start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path) -> None:
     with (
         in_memory(tmp_path / "etcd"),
         frozen_disk(tmp_path / "etcd" / "n2", size_mib=256) as freeze,
@@ -231,9 +219,7 @@ def test_a_certificate_that_has_ended_is_named(start: Callable[..., Etcds], sshd
     assert "rotate" in found.next_command
 
 
-def test_a_full_log_pipe_is_seen_in_the_thread_that_writes(
-    start: Callable[..., Etcds], sshd: Sshd
-) -> None:
+def test_a_full_log_pipe_is_seen_in_the_thread_that_writes(start: Callable[..., Etcds], sshd: Sshd) -> None:
     etcds = start()
     etcds.members[1].signal(signal.SIGKILL)
     with etcds.started_again(etcds.members[1], pipe=True) as full:
@@ -278,9 +264,7 @@ exec unshare --mount sh -c '
 """
 
 
-def test_a_user_with_sudo_on_a_host_that_has_next_to_nothing(
-    start: Callable[..., Etcds], tmp_path: Path
-) -> None:
+def test_a_user_with_sudo_on_a_host_that_has_next_to_nothing(start: Callable[..., Etcds], tmp_path: Path) -> None:
     door, sudoers = tmp_path / "door", tmp_path / "sudoers"
     sudoers.write_text("nobody ALL=(root) NOPASSWD: ALL\n")
     sudoers.chmod(0o440)

@@ -44,9 +44,7 @@ PENALTY_S, SHUT_OUT_S = 5.0, 15.0
         ([Why.AUTH] * 4, 1, 4 * AUTH_RETRY_S),
     ],
 )
-def test_the_next_try_waits_as_its_reason_asks(
-    reasons: list[Why], attempt: int, base_s: float
-) -> None:
+def test_the_next_try_waits_as_its_reason_asks(reasons: list[Why], attempt: int, base_s: float) -> None:
     assert retry_after_s(reasons, attempt, 0.0) == pytest.approx(base_s)
     assert base_s < retry_after_s(reasons, attempt, 0.999) < base_s * (1.0 + JITTER)
 
@@ -72,9 +70,7 @@ def test_refused_logins_are_forgotten_before_the_next_try(refused: int) -> None:
         (set(), 1, False),
     ],
 )
-def test_arming_tries_again_what_was_only_lost(
-    reasons: set[Why], attempt: int, again: bool
-) -> None:
+def test_arming_tries_again_what_was_only_lost(reasons: set[Why], attempt: int, again: bool) -> None:
     assert worth_another_try(reasons, attempt) is again
 
 

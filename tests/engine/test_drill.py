@@ -167,9 +167,7 @@ def test_every_way_is_proven_where_every_way_works(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("sees", ["0", "-"])
-def test_i4_the_guard_has_to_see_the_sleep_and_no_look_is_no_sight(
-    tmp_path: Path, sees: str
-) -> None:
+def test_i4_the_guard_has_to_see_the_sleep_and_no_look_is_no_sight(tmp_path: Path, sees: str) -> None:
     site = Site(tmp_path, sees=sees)
     by_way = {trial.way: trial for trial in site.trials()}
     assert "had not seen the sleep" in by_way[Way.GUARD].detail

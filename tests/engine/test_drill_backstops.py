@@ -90,9 +90,7 @@ def test_i4_a_sleep_that_may_have_ended_by_itself_proves_no_backstop() -> None:
     """Each look takes so long that the sleep's own end is as likely."""
     site = DrillSite(broken=frozenset({"late"}))
     slow = replace(QUICK, late_s=200.0)
-    backstops = Backstops(
-        "d0", site.connect, site.killer, site.clock, "me", InOrder(), slow, site.pause
-    )
+    backstops = Backstops("d0", site.connect, site.killer, site.clock, "me", InOrder(), slow, site.pause)
     found = {one.what: one for one in backstops.run((HOST,))}[Backstop.LATE]
     assert found.evidence is Evidence.UNKNOWN
     assert "may have ended by itself" in found.detail

@@ -115,9 +115,7 @@ def test_i1_without_a_guard_no_job_is_made(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("status", [0, 403, 500])
-def test_i4_an_api_that_gives_no_answer_or_says_no_leaves_it_unknown(
-    cluster: Cluster, status: int
-) -> None:
+def test_i4_an_api_that_gives_no_answer_or_says_no_leaves_it_unknown(cluster: Cluster, status: int) -> None:
     cluster.kube.api.fail(Fault("POST", "/jobs", status, times=9))
     found = cluster.found()
     assert {one.evidence for one in found.values()} == {Evidence.UNKNOWN}
@@ -132,9 +130,7 @@ def test_another_cluster_than_the_inventorys_gets_no_job(cluster: Cluster) -> No
 
 
 def test_a_cluster_that_a_run_holds_gets_no_job(cluster: Cluster) -> None:
-    cluster.kube.acquire_lease(
-        holder="ann", run="r1", abort_command="x", expires_s=60, deadline_s=1.0
-    )
+    cluster.kube.acquire_lease(holder="ann", run="r1", abort_command="x", expires_s=60, deadline_s=1.0)
     found = cluster.found()
     assert {one.evidence for one in found.values()} == {Evidence.UNKNOWN}
     assert cluster.site.orders == []

@@ -41,9 +41,7 @@ def result(own: PodFacts) -> LoadResult:
 
 def test_a_pod_that_ended_by_itself_is_judged_by_its_output() -> None:
     assert result(pod(0, "Completed")).verdict is Verdict.PASS
-    assert result(pod(1, "Error")).problems == (
-        "exit code 1: stress-ng refused its options or lacked a resource",
-    )
+    assert result(pod(1, "Error")).problems == ("exit code 1: stress-ng refused its options or lacked a resource",)
 
 
 def test_a_container_that_lost_a_process_does_not_pass_although_it_ended_with_0() -> None:

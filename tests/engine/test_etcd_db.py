@@ -105,16 +105,11 @@ def leader(etcds: Etcds) -> str:
     raise AssertionError("nobody leads")
 
 
-def test_a_snapshot_over_ssh_is_proven_and_brings_the_acknowledged_keys_back(
-    etcds: Etcds, tmp_path: Path
-) -> None:
+def test_a_snapshot_over_ssh_is_proven_and_brings_the_acknowledged_keys_back(etcds: Etcds, tmp_path: Path) -> None:
     """The whole verb, as an operator types it, with etcdutl on the path."""
     state, role = tmp_path / "state", frozenset({Role.CONTROL_PLANE})
     with running_sshd(tmp_path / "sshd") as sshd:
-        hosts = tuple(
-            Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data))
-            for one in etcds.members
-        )
+        hosts = tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
         lifeline.write(state, Lifeline("loop", 1.0, hosts))
         path = f"{etcds.program.parent}:{os.environ['PATH']}"
         words = (sys.executable, "-m", "stressor", "etcd", "snapshot", "-o", "json")

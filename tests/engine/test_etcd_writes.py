@@ -44,9 +44,7 @@ def machine(etcds: Etcds, tmp_path: Path) -> FakeHost:
     (tmp_path / "etcdctl").symlink_to(etcds.program.with_name("etcdctl"))
     program(tmp_path, "systemd-run", OTHER_WORDS)
     run = locally(tmp_path)
-    return FakeHost(
-        Ward.host(etcds.members[0]), {("sh",): run, ("env",): run, ("systemd-run",): run}
-    )
+    return FakeHost(Ward.host(etcds.members[0]), {("sh",): run, ("env",): run, ("systemd-run",): run})
 
 
 def located(machine: FakeHost) -> Etcdctl:
@@ -88,9 +86,7 @@ def size(note: Mapping[str, object]) -> int:
     return max(int(one["size_bytes"]) for one in members)
 
 
-def test_keys_that_a_kill_has_left_are_removed_and_others_are_not(
-    etcds: Etcds, machine: FakeHost
-) -> None:
+def test_keys_that_a_kill_has_left_are_removed_and_others_are_not(etcds: Etcds, machine: FakeHost) -> None:
     ctl, first = located(machine), etcds.members[0]
     for key in ("L3N0cmVzc29yL3IxL2E=", "L3N0cmVzc29yL3IxL2I=", "L3N0cmVzc29yL3IxMi9h"):
         # /stressor/r1/a, /stressor/r1/b and /stressor/r12/a

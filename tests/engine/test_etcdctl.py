@@ -28,9 +28,7 @@ def host(tmp_path: Path) -> FakeHost:
     return FakeHost(Host("n1", ()), {("sh",): run, ("env",): run})
 
 
-def test_it_is_called_with_the_certificate_that_its_etcd_accepts(
-    host: FakeHost, tmp_path: Path
-) -> None:
+def test_it_is_called_with_the_certificate_that_its_etcd_accepts(host: FakeHost, tmp_path: Path) -> None:
     assert locate(FakeRemote(host), OWN) == Etcdctl(
         host.host,
         (
@@ -55,9 +53,7 @@ def test_it_is_called_with_the_certificate_that_its_etcd_accepts(
         ("etcdctl", '[ "$1" = version ]', "gets no answer at https://127.0.0.1:2379"),
     ],
 )
-def test_what_is_missing_has_a_remedy(
-    host: FakeHost, tmp_path: Path, name: str, body: str, why: str
-) -> None:
+def test_what_is_missing_has_a_remedy(host: FakeHost, tmp_path: Path, name: str, body: str, why: str) -> None:
     program(tmp_path, name, body)
     found = locate(FakeRemote(host), OWN)
     assert isinstance(found, Lack)
@@ -70,9 +66,7 @@ def test_who_makes_no_load_there_needs_no_scope(host: FakeHost, tmp_path: Path) 
     assert isinstance(locate(FakeRemote(host), OWN, loads=False), Etcdctl)
 
 
-def test_without_one_on_the_path_that_of_its_etcds_container_is_taken(
-    host: FakeHost, tmp_path: Path
-) -> None:
+def test_without_one_on_the_path_that_of_its_etcds_container_is_taken(host: FakeHost, tmp_path: Path) -> None:
     """By way of /proc/PID/root; here of a process whose root is this machine's."""
     outcome = FakeRemote(host).run(("sh", "-c", "echo $$"), deadline_s=1.0)
     assert isinstance(outcome, Completed)
@@ -84,9 +78,7 @@ def test_without_one_on_the_path_that_of_its_etcds_container_is_taken(
 
 
 @pytest.mark.parametrize("is_same", [True, False])
-def test_whoever_took_the_pid_of_its_etcd_lends_no_program(
-    host: FakeHost, tmp_path: Path, is_same: bool
-) -> None:
+def test_whoever_took_the_pid_of_its_etcd_lends_no_program(host: FakeHost, tmp_path: Path, is_same: bool) -> None:
     """It would run as root on the host: any pod may have a program of that name."""
     stat = Path("/proc/self/stat").read_text().rpartition(") ")[2].split()
     process = Executable(os.getpid(), "/usr/local/bin/etcd", int(stat[19]) - (not is_same), "/")
@@ -102,12 +94,8 @@ def test_whoever_took_the_pid_of_its_etcd_lends_no_program(
         assert not (tmp_path / "etcdctl.words").exists()
 
 
-@pytest.mark.parametrize(
-    "own", [replace(OWN, client_files=None), replace(OWN, gateway=None), MemberFacts("n1")]
-)
-def test_i4_an_etcd_of_which_too_little_is_known_gets_no_load(
-    host: FakeHost, own: MemberFacts
-) -> None:
+@pytest.mark.parametrize("own", [replace(OWN, client_files=None), replace(OWN, gateway=None), MemberFacts("n1")])
+def test_i4_an_etcd_of_which_too_little_is_known_gets_no_load(host: FakeHost, own: MemberFacts) -> None:
     assert isinstance(locate(FakeRemote(host), own), Lack)
     assert host.calls == []
 

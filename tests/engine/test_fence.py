@@ -57,9 +57,7 @@ def test_only_hosts_that_gave_no_answer_may_be_fenced(state: HostState, may: boo
     ],
 )
 @pytest.mark.parametrize("state", list(HostState))
-def test_whoever_must_not_be_fenced_is_not_in_any_state(
-    who: Host, why: str, state: HostState
-) -> None:
+def test_whoever_must_not_be_fenced_is_not_in_any_state(who: Host, why: str, state: HostState) -> None:
     refused = why_not(who, proof(state))
     assert refused is not None
     if state is HostState.UNREACHABLE:
@@ -138,9 +136,7 @@ def test_a_quorum_of_etcd_keeps_its_power(members: int, away: int, at_stake: int
     assert quorum_at_stake(hosts, proofs) == {f"n{n}" for n in range(at_stake)}
 
 
-@pytest.mark.parametrize(
-    "silent", [{}, {"n1": proof(HostState.UNVERIFIED, "n1")}], ids=["not-asked", "login-hangs"]
-)
+@pytest.mark.parametrize("silent", [{}, {"n1": proof(HostState.UNVERIFIED, "n1")}], ids=["not-asked", "login-hangs"])
 def test_i11_member_without_an_answer_does_not_count_towards_the_quorum(silent):
     hosts = [host(f"n{n}", roles=MEMBER) for n in range(3)]
     proofs = {"n0": proof(HostState.UNREACHABLE, "n0"), "n2": proof(HostState.CLEAN, "n2")}
@@ -183,9 +179,7 @@ def test_a_fence_command_that_a_disk_does_not_give_is_not_waited_for(tmp_path: P
     assert time.monotonic() - began_s < 20.0
     assert fenced["n1"].detail.startswith("fenced, not proven")
     assert fenced["n2"].state is HostState.UNREACHABLE
-    assert fenced["n2"].detail.startswith(
-        "fence failed, not started within 3 s, and it may run later"
-    )
+    assert fenced["n2"].detail.startswith("fence failed, not started within 3 s, and it may run later")
 
 
 @pytest.mark.parametrize(

@@ -237,9 +237,7 @@ def test_a_silent_route_leaves_half_of_the_time_to_the_next() -> None:
     given = list[tuple[str, float]]()
 
     class Timed(FakeRemote):
-        def open_channel(
-            self, argv: Sequence[str], *, deadline_s: float
-        ) -> Channel | Unreachable | TimedOut:
+        def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
             (route,) = self.host.routes
             given.append((route.address, deadline_s))
             return super().open_channel(argv, deadline_s=deadline_s)
@@ -271,9 +269,7 @@ class Watched(FakeRemote):
         super().__init__(machine)
         self.asked, self.may_open, self.closed = Event(), Event(), Event()
 
-    def open_channel(
-        self, argv: Sequence[str], *, deadline_s: float
-    ) -> Channel | Unreachable | TimedOut:
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         self.asked.set()
         assert self.may_open.wait(30.0)
         return super().open_channel(argv, deadline_s=deadline_s)
@@ -385,9 +381,7 @@ class Leaving(dict[int, tuple[str, float]]):
 
 def test_guards_that_quit_while_others_are_waited_for_do_no_harm() -> None:
     events = EventQueue()
-    fleet = Fleet(
-        "r1", ManualClock(), events, lambda _: FakeRemote(FakeHost(HOST)), lambda _: None, ()
-    )
+    fleet = Fleet("r1", ManualClock(), events, lambda _: FakeRemote(FakeHost(HOST)), lambda _: None, ())
     for name in ("n1", "n2"):
         remote = FakeRemote(FakeHost(HOST))
         way, channel = Way(HOST, HOST, 0), FakeChannel(FakeHost(HOST), guard)
@@ -403,9 +397,7 @@ def test_limits_go_out_with_the_order_to_arm() -> None:
     way = (Route("127.0.0.1"),)
     hosts = (Host("n1", way, etcd_metrics_url="http://127.0.0.1:2381/metrics"), Host("n2", way))
     answer = "1 ok arm cgroup=v2 limit_flush=refused:old-diskstats"
-    machines = {
-        host.name: FakeHost(host, channels={("guard",): lambda _: (answer,)}) for host in hosts
-    }
+    machines = {host.name: FakeHost(host, channels={("guard",): lambda _: (answer,)}) for host in hosts}
     fleet = Fleet(
         "r1",
         ManualClock(),
@@ -430,9 +422,7 @@ def test_limits_go_out_with_the_order_to_arm() -> None:
     ]
 
 
-@pytest.mark.parametrize(
-    ("said", "late_s"), [("late_s=598", {"n1": 598.0}), ("late_s=none", {"n1": 0.0}), ("", {})]
-)
+@pytest.mark.parametrize(("said", "late_s"), [("late_s=598", {"n1": 598.0}), ("late_s=none", {"n1": 0.0}), ("", {})])
 def test_what_a_guard_leaves_when_it_quits_is_kept(said: str, late_s: dict[str, float]) -> None:
     def leaving(line: str) -> tuple[str, ...]:
         number, verb, *_ = line.split()

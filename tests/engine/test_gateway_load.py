@@ -26,9 +26,7 @@ from stressor.testing.story import a_plan, one_step
 
 HOST = Host("n1", (Route("10.0.0.1"),))
 GATEWAY = Gateway(HOST, Endpoint("127.0.0.1", 2379))
-STEP = one_step(
-    kind="control_plane", nodes=("n1",), params={"client": "gateway"}, hold_s=0.02, deadline_s=150.0
-)
+STEP = one_step(kind="control_plane", nodes=("n1",), params={"client": "gateway"}, hold_s=0.02, deadline_s=150.0)
 OTHERS = {b"/stressor/r1", b"/stressor/r10", b"/stressor/r12/a", b"/registry/a"}
 YES = {"header": {"revision": "7"}}
 
@@ -199,9 +197,7 @@ def test_i4_a_frozen_way_ends_the_step_and_leaves_its_keys_owed() -> None:
         ("range", (200, YES | {"count": "-3"}), "its keys could not be counted"),
     ],
 )
-def test_i4_an_answer_that_lies_is_no_measurement(
-    path: str, answer: tuple[int, object], why: str
-) -> None:
+def test_i4_an_answer_that_lies_is_no_measurement(path: str, answer: tuple[int, object], why: str) -> None:
     found = Bench(Etcd({f"/v3/kv/{path}": answer})).granted(3).result()
     assert found.verdict is Verdict.UNKNOWN
     assert why in found.problems[0]

@@ -128,10 +128,7 @@ def test_its_figures_come_back_and_what_was_looked_up_is_noted(bench: Bench) -> 
 
 def test_what_it_notes_is_what_the_phase_is_judged_by(bench: Bench) -> None:
     result = bench.result()
-    noted = [
-        (20.0, "note.Fact", {"step": 0, "topic": topic, "data": data})
-        for topic, data in bench.notes
-    ]
+    noted = [(20.0, "note.Fact", {"step": 0, "topic": topic, "data": data}) for topic, data in bench.notes]
     items = [
         effect(6.0, fx.StartLoad(STEP, 6.0)),
         event(ev.LoadSeen(7.0, "n1", 2, ("etcdctl",))),
@@ -189,9 +186,7 @@ def test_i2_the_time_limit_of_its_own_ends_it(bench: Bench) -> None:
         ("guard.pid", "", "no guard of this run is here"),
     ],
 )
-def test_i3_nothing_starts_where_the_run_is_over_or_has_no_guard(
-    bench: Bench, name: str, text: str, why: str
-) -> None:
+def test_i3_nothing_starts_where_the_run_is_over_or_has_no_guard(bench: Bench, name: str, text: str, why: str) -> None:
     (bench.folder / "r1" / name).write_text(text)
     result = bench.result()
     assert result.verdict is Verdict.UNKNOWN
@@ -246,9 +241,7 @@ class Closing(FakeRemote):
     ("ended", "halted"),
     [(Completed(-9, b"", b"", 12.0), False), (Completed(0, GOOD.encode(), b"", 60.2), True)],
 )
-def test_after_a_kill_or_a_stop_nobody_writes_to_etcd(
-    bench: Bench, ended: Completed, halted: bool
-) -> None:
+def test_after_a_kill_or_a_stop_nobody_writes_to_etcd(bench: Bench, ended: Completed, halted: bool) -> None:
     """It may be in trouble: the keys are for `stressor cleanup`. A guard that has tripped is
     quicker than its word of it."""
     (bench.folder / "get").write_text(SOME)

@@ -16,9 +16,7 @@ pytestmark = [pytest.mark.ssh, pytest.mark.timeout(120)]
 BACKENDS = (Transport.PARAMIKO, Transport.OPENSSH)
 
 
-def findings(
-    folder: Path, transport: Transport, *options: str, become: bool = False
-) -> dict[tuple[str, str], Level]:
+def findings(folder: Path, transport: Transport, *options: str, become: bool = False) -> dict[tuple[str, str], Level]:
     """The worst level of each check, of the host and of the jump host."""
     with running_sshd(folder / "gate", *options) as gate, running_sshd(folder / "host") as sshd:
         host = Host("n1", (sshd.route(jumps=(gate.route(),)),), transport=transport, become=become)
@@ -40,9 +38,7 @@ def findings(
     [False, pytest.param(True, marks=pytest.mark.skipif(not which("sudo"), reason="no sudo"))],
 )
 @pytest.mark.ci
-def test_a_host_behind_a_jump_host_is_asked_over_it(
-    tmp_path: Path, transport: Transport, become: bool
-) -> None:
+def test_a_host_behind_a_jump_host_is_asked_over_it(tmp_path: Path, transport: Transport, become: bool) -> None:
     found = findings(tmp_path, transport, become=become)
     assert {key for key, level in found.items() if level is Level.FAIL} == set()
     assert found["jump", "sshd"] is Level.PASS

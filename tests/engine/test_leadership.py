@@ -59,9 +59,7 @@ class Etcd:
     hosts: dict[str, FakeHost] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.hosts = {
-            name: FakeHost(Host(name, ()), {("env",): self._command(name)}) for name in MEMBERS
-        }
+        self.hosts = {name: FakeHost(Host(name, ()), {("env",): self._command(name)}) for name in MEMBERS}
 
     def _command(self, name: str) -> Command:
         def run(argv: tuple[str, ...], _: bytes) -> Outcome:
@@ -154,9 +152,7 @@ def test_i4_a_request_that_was_answered_moved_nobody() -> None:
         (dict.fromkeys(MEMBERS, 7), "no member that is known leads"),
     ],
 )
-def test_i4_without_one_leader_by_the_word_of_all_nothing_is_moved(
-    astray: dict[str, int], why: str
-) -> None:
+def test_i4_without_one_leader_by_the_word_of_all_nothing_is_moved(astray: dict[str, int], why: str) -> None:
     etcd = Etcd(astray=astray)
     event = etcd.told("n1")
     assert (event.was, event.now, event.problem, etcd.asked) == (None, None, why, [])

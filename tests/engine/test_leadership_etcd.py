@@ -119,9 +119,7 @@ def test_it_is_moved_there_and_back_and_each_member_counts_it_once(scene: Scene)
 def test_a_member_that_is_no_voter_or_silent_gets_nothing(scene: Scene) -> None:
     leader = scene.moved("n1").now
     assert leader == "n1"
-    assert scene.moved("n9") == ev.LeaderMoved(
-        0.0, "n9", "n1", "n1", "no member of this etcd is known on n9"
-    )
+    assert scene.moved("n9") == ev.LeaderMoved(0.0, "n9", "n1", "n1", "no member of this etcd is known on n9")
     scene.etcds.members[2].signal(9)
     event = scene.moved("n2")
     assert (event.now, event.problem) == (None, "the etcd of n3 gives no answer")
@@ -212,6 +210,4 @@ def test_a_whole_phase_moves_it_and_no_gate_and_no_turn_suffers(scene: Scene) ->
     assert sum(one.was != one.now for one in moves) >= 3
     (seen,) = evidence(journal(played.items))
     assert [flaws(seen, step) for step in seen.steps] == [()] * 4
-    assert [leaders(seen, step.held) for step in seen.steps if step.held] == [
-        {step.leader} for step in plan.steps
-    ]
+    assert [leaders(seen, step.held) for step in seen.steps if step.held] == [{step.leader} for step in plan.steps]

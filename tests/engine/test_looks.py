@@ -118,9 +118,7 @@ def test_the_setup_is_asked_once(bench: Bench) -> None:
 def test_a_host_without_an_answer_is_written_down_as_that(bench: Bench, fault: FakeFault) -> None:
     bench.machine.fault = fault
     bench.looks().ask_host(STEP, When.BEFORE, bench.machine.host)
-    assert bench.facts["node"] == [
-        {"when": "before", "node": "n1", "problem": "the host gave no answer"}
-    ]
+    assert bench.facts["node"] == [{"when": "before", "node": "n1", "problem": "the host gave no answer"}]
 
 
 def test_the_api_tells_of_every_node_and_of_what_is_new(bench: Bench) -> None:
@@ -149,9 +147,7 @@ def test_of_a_soak_the_processes_of_the_api_servers_are_asked_for_around_it(benc
     looks.hosts = {"n1": replace(bench.machine.host, apiserver_url="https://n1:6443")}
     for when in (When.BEFORE, When.AFTER):
         looks.ask_servers(STEP, when)
-    assert [bench.facts[topic] for topic in (STARTS_BEFORE, STARTS_AFTER)] == [
-        [{"n1": "7 100"}]
-    ] * 2
+    assert [bench.facts[topic] for topic in (STARTS_BEFORE, STARTS_AFTER)] == [[{"n1": "7 100"}]] * 2
 
 
 @pytest.mark.parametrize("kind", ["soak", "soak_disk"])

@@ -87,9 +87,7 @@ def test_no_query_is_ever_left_out() -> None:
 
 def test_when_the_time_is_over_the_rest_is_said_not_to_be_asked() -> None:
     server = Server(recorded("vector"))
-    assert {one.problems for one in asked(server, timeout_s=0.0)} == {
-        ("not asked: the time was over (--timeout)",)
-    }
+    assert {one.problems for one in asked(server, timeout_s=0.0)} == {("not asked: the time was over (--timeout)",)}
     assert server.asked == []
 
 

@@ -41,12 +41,8 @@ def test_another_cluster_says_nothing_of_these_nodes(api: MemoryApi) -> None:
     assert len(live_kubelets(kube, own, 5.0)) == 2
 
 
-@pytest.mark.parametrize(
-    ("path", "left"), [("w-1/proxy", ["w-2"]), ("/nodes", []), ("kube-system", [])]
-)
-def test_an_answer_that_is_missing_leaves_the_others(
-    api: MemoryApi, path: str, left: list[str]
-) -> None:
+@pytest.mark.parametrize(("path", "left"), [("w-1/proxy", ["w-2"]), ("/nodes", []), ("kube-system", [])])
+def test_an_answer_that_is_missing_leaves_the_others(api: MemoryApi, path: str, left: list[str]) -> None:
     api.fail(Fault("GET", path))
     assert list(live_kubelets(FakeKube(api), SITE, 5.0)) == left
 

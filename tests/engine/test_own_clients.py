@@ -14,9 +14,7 @@ def asked(*argv: str, seconds: float = 10.0) -> str:
     return ask(argv, lambda said: said.strip() or None, Deadline.after(seconds))
 
 
-def test_what_the_program_prints_is_the_answer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_the_program_prints_is_the_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph='echo warning >&2; printf "%s\\n" "$2"')
     assert asked("ceph", "osd", "$(reboot); a b") == "$(reboot); a b"
 
@@ -38,21 +36,15 @@ def test_anything_but_an_answer_is_silence(
     assert str(silent.value) == why
 
 
-def test_a_secret_that_a_program_quotes_goes_no_further(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_secret_that_a_program_quotes_goes_no_further(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As a parser does with the line of ceph.conf or clouds.yaml that it stumbles over."""
-    install(
-        tmp_path, monkeypatch, ceph='echo "line 3: key = AQBsecret==" | tee /dev/stderr; exit 1'
-    )
+    install(tmp_path, monkeypatch, ceph='echo "line 3: key = AQBsecret==" | tee /dev/stderr; exit 1')
     with pytest.raises(Silent) as silent:
         asked("ceph", "osd", "tree")
     assert "AQB" not in str(silent.value)
 
 
-def test_a_program_that_hangs_is_ended_with_all_its_children(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_program_that_hangs_is_ended_with_all_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pid, seconds = tmp_path / "pid", 0.2
     install(
         tmp_path,
@@ -71,9 +63,7 @@ def test_a_program_that_hangs_is_ended_with_all_its_children(
     pytest.fail("the program's child lives")
 
 
-def test_a_program_that_is_not_installed_is_named(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_program_that_is_not_installed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch)
     with pytest.raises(Silent, match="`openstack` cannot be started here: No such file"):
         asked("openstack", "server", "list")

@@ -194,9 +194,7 @@ def copy_pod(run, owners):
     return copy
 
 
-@pytest.mark.parametrize(
-    "owners", [[], [{"kind": "ReplicaSet", "name": JOB}], [{"kind": "Job", "name": "backup"}]]
-)
+@pytest.mark.parametrize("owners", [[], [{"kind": "ReplicaSet", "name": JOB}], [{"kind": "Job", "name": "backup"}]])
 def test_i11_pod_that_only_has_the_runs_labels_is_not_killed_by_uid(owners):
     run = Run()
     copy_pod(run, owners)["spec"]["containers"] = [{"name": "shell"}]

@@ -134,9 +134,7 @@ def test_failed_create_stops_the_run(message, remedy):
     assert cluster.count_requests("/events") + cluster.count_requests("/jobs") <= 13
 
 
-@pytest.mark.parametrize(
-    "message", ["error looking up service account", "status unknown for quota"]
-)
+@pytest.mark.parametrize("message", ["error looking up service account", "status unknown for quota"])
 def test_new_namespace_does_not_stop_the_run(message):
     cluster = Cluster().remove_pods(startTime="t").add_event("FailedCreate", message)
     assert cluster.poll(40) is None

@@ -57,9 +57,7 @@ def test_messages_arrive_in_their_order_and_nothing_is_said() -> None:
         (echoing, "no whole answer"),
     ],
 )
-def test_what_goes_wrong_is_said_without_the_address(
-    say: Callable[[Inbox, Received], bytes], why: str
-) -> None:
+def test_what_goes_wrong_is_said_without_the_address(say: Callable[[Inbox, Received], bytes], why: str) -> None:
     with inbox(say) as chat:
         (said,) = post_all((letter(chat.url, b"1", b"2"),), 10.0)
         assert len(chat.got) == 1, "no redirect is followed, and only 429 and 5xx are retried"

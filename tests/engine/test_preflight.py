@@ -91,9 +91,7 @@ def test_only_asks_for_what_was_named() -> None:
 def test_the_second_route_is_used_when_the_first_is_dead() -> None:
     host = replace(HOST, routes=(Route("127.0.0.1"), Route("127.0.0.2")))
     ways = (FakeHost(host, fault=FakeFault.UNREACHABLE), FakeHost(host, commands=EMPTY))
-    found = Inspector(
-        lambda one, route: FakeRemote(replace(ways[route], host=one)), knock=spoken
-    ).host(host)
+    found = Inspector(lambda one, route: FakeRemote(replace(ways[route], host=one)), knock=spoken).host(host)
     assert [one.level for one in found if one.check == "login"] == [Level.FAIL, Level.PASS]
     assert "clock" in levels(found)
     assert "sh" not in [call[0] for call in ways[0].calls]
@@ -109,9 +107,7 @@ def test_the_second_route_is_used_when_the_first_is_dead() -> None:
         (b"sh: 1: Syntax error\n", 2, Level.FAIL, "Syntax error (exit 2)"),
     ],
 )
-def test_a_guard_that_does_not_answer_as_one_is_none(
-    said: bytes, code: int, level: Level, text: str
-) -> None:
+def test_a_guard_that_does_not_answer_as_one_is_none(said: bytes, code: int, level: Level, text: str) -> None:
     answer = Completed(code, said, b"", 0.0)
     machine = FakeHost(HOST, commands={**EMPTY, ("sh",): answer})
     found = inspector(machine, only=frozenset({"guard"})).host(HOST)
@@ -151,9 +147,7 @@ def test_every_machine_that_somebody_jumps_over_is_a_host_of_its_own() -> None:
     assert jump_hosts((HOST,)) == {}
 
 
-@pytest.mark.parametrize(
-    ("setting", "level"), [("local", Level.PASS), ("no", Level.FAIL), ("remote", Level.FAIL)]
-)
+@pytest.mark.parametrize(("setting", "level"), [("local", Level.PASS), ("no", Level.FAIL), ("remote", Level.FAIL)])
 def test_a_jump_host_must_let_others_through(setting: str, level: Level) -> None:
     gate = Host("jump 192.0.2.1", (GATE,))
     lines = ("port=22", "maxstartups=10:30:60", "maxsessions=10", f"allowtcpforwarding={setting}")
@@ -165,9 +159,7 @@ def test_a_jump_host_must_let_others_through(setting: str, level: Level) -> None
     assert found["jump 192.0.2.1"] == {"login": Level.PASS, "sshd": level}
 
 
-MANY = [
-    replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}", jumps=(GATE,)),)) for at in range(64)
-]
+MANY = [replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}", jumps=(GATE,)),)) for at in range(64)]
 
 
 def asked_of_the_gate(commands: dict[tuple[str, ...], Outcome]) -> list[Finding]:
@@ -250,9 +242,7 @@ def test_dead_hosts_do_not_keep_the_living_waiting() -> None:
     """More dead hosts than there are processors by far: each holds its thread until the last
     living one has been heard of."""
     dead, heard = 100, threading.Event()
-    hosts = [
-        replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}"),)) for at in range(dead + 1)
-    ]
+    hosts = [replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}"),)) for at in range(dead + 1)]
     living = FakeHost(hosts[-1], commands=EMPTY)
 
     def connect(host: Host, _route: int) -> Remote:
@@ -306,9 +296,7 @@ def test_one_login_a_route_and_everything_is_asked_over_it() -> None:
         (1, b"motd\n", Level.FAIL, "unknown: no guard: sudo"),
     ],
 )
-def test_what_sudo_says_is_no_answer_of_what_it_starts(
-    code: int, said: bytes, level: Level, text: str
-) -> None:
+def test_what_sudo_says_is_no_answer_of_what_it_starts(code: int, said: bytes, level: Level, text: str) -> None:
     host = replace(HOST, become=True)
     answer = Completed(code, said, b"sudo: no\n", 0.0)
     machine = FakeHost(host, commands={**EMPTY, ("sudo", "-n", "--", "sh"): answer})
@@ -378,9 +366,9 @@ def test_i4_what_a_host_has_no_time_left_for_is_unknown() -> None:
         return DONE
 
     machine = FakeHost(HOST, commands={("true",): slow})
-    found = Inspector(
-        lambda *_: FakeRemote(machine), knock=spoken, now_s=clock.now_s, only=frozenset({"psi"})
-    ).host(HOST)
+    found = Inspector(lambda *_: FakeRemote(machine), knock=spoken, now_s=clock.now_s, only=frozenset({"psi"})).host(
+        HOST
+    )
     said = {one.check: (one.unknown, one.text) for one in found}
     assert said["psi"] == (True, "unknown: silent")
     assert said["login"] == (True, "unknown: root@127.0.0.1:22: a step gave no answer in time")

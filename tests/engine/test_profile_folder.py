@@ -23,9 +23,7 @@ from tests.profiles.recorded import FIXTURES
 
 PROFILE = (FIXTURES / "before.pb.gz").read_bytes()
 NAME = "kubelet-n1.pb.gz"
-NIGHT = Collection(
-    "c", 1.7e9, 30, "", "", (Recording(Component.KUBELET, "n1", State.RECORDED, NAME),)
-)
+NIGHT = Collection("c", 1.7e9, 30, "", "", (Recording(Component.KUBELET, "n1", State.RECORDED, NAME),))
 DAY_S = 86400
 
 

@@ -91,9 +91,7 @@ def why(found: Profiled | Problem) -> str:
 
 def test_a_kubelet_is_asked_through_the_api_and_an_api_server_itself(tmp_path: Path) -> None:
     version = b'{"gitVersion": "v1.36.2"}'
-    pages = Pages(
-        {KUBELETS: said(200, PROFILE), ASKED: said(200, PROFILE), "/version": said(200, version)}
-    )
+    pages = Pages({KUBELETS: said(200, PROFILE), ASKED: said(200, PROFILE), "/version": said(200, version)})
     with server(GOOD, tmp_path, pages) as url:
         record = recorder(api(url, token="open"))
         kubelet = record.one(Target(Component.KUBELET, HOST))
@@ -201,9 +199,7 @@ def test_a_client_certificate_is_shown(tmp_path: Path) -> None:
 
 
 def test_what_runs_nowhere_is_absent_and_not_a_failure() -> None:
-    found = recorder(api("https://127.0.0.1:1"), port=free_port()).one(
-        Target(Component.SCHEDULER, HOST)
-    )
+    found = recorder(api("https://127.0.0.1:1"), port=free_port()).one(Target(Component.SCHEDULER, HOST))
     assert isinstance(found, Problem)
     assert found.absent
 

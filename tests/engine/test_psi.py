@@ -31,9 +31,7 @@ def api() -> MemoryApi:
     return found
 
 
-def asked(
-    api: MemoryApi | str, *texts: str, routes: int = 1, fault: FakeFault = FakeFault.NONE
-) -> tuple[Status, ...]:
+def asked(api: MemoryApi | str, *texts: str, routes: int = 1, fault: FakeFault = FakeFault.NONE) -> tuple[Status, ...]:
     """Hosts w-1, w-2… that answer with these texts; all routes but the last have the fault."""
     ways = tuple(Route(f"192.0.2.{number}") for number in range(routes))
     hosts = [Host(f"w-{at + 1}", ways) for at in range(len(texts))]

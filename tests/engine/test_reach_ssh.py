@@ -85,9 +85,7 @@ def fleet_of(folder: Path, transport: Transport) -> Iterator[tuple[list[Host], l
         names = [f"well{at}" for at in range(HEALTHY)] + [f"ill{at}" for at in range(FROZEN)]
         ways = [*routes, *(one.route() for one in ill)]
         role = frozenset({Role.WORKER})
-        hosts = [
-            Host(n, (way,), role, transport=transport) for n, way in zip(names, ways, strict=True)
-        ]
+        hosts = [Host(n, (way,), role, transport=transport) for n, way in zip(names, ways, strict=True)]
         # Frozen hosts stand first: nobody may wait behind them.
         yield [*hosts[HEALTHY:], *hosts[:HEALTHY]], ill
 
@@ -148,9 +146,7 @@ def proofs(fleet: Fleet, events: EventQueue, count: int) -> tuple[list[str], flo
 
 
 @pytest.mark.serial
-def test_two_frozen_hosts_add_nothing_to_an_armed_kill(
-    tmp_path: Path, transport: Transport
-) -> None:
+def test_two_frozen_hosts_add_nothing_to_an_armed_kill(tmp_path: Path, transport: Transport) -> None:
     with fleet_of(tmp_path, transport) as (hosts, ill), armed(hosts) as (fleet, events):
         everybody, all_s = proofs(fleet, events, len(hosts))
         assert len(set(everybody)) == len(hosts)
@@ -163,9 +159,7 @@ def test_two_frozen_hosts_add_nothing_to_an_armed_kill(
 
 
 @pytest.mark.serial
-def test_a_frozen_first_route_costs_less_than_its_deadline(
-    tmp_path: Path, transport: Transport
-) -> None:
+def test_a_frozen_first_route_costs_less_than_its_deadline(tmp_path: Path, transport: Transport) -> None:
     with running_sshd(tmp_path / "gate") as gate, running_sshd(tmp_path / "host") as sshd:
         routes = (sshd.route(jumps=(gate.route(),)), sshd.route())
         host = Host("n1", routes, transport=transport)
@@ -225,9 +219,7 @@ def last_words(lines: Iterator[Line]) -> dict[str, Line]:
     return {line.proof.host: line for line in lines if line.last}
 
 
-def test_a_host_that_is_cut_off_is_reached_over_one_that_answered(
-    tmp_path: Path, transport: Transport
-) -> None:
+def test_a_host_that_is_cut_off_is_reached_over_one_that_answered(tmp_path: Path, transport: Transport) -> None:
     with running_sshd(tmp_path / "near") as near, running_sshd(tmp_path / "far") as far:
         hosts = (Host("near", (near.route(),), transport=transport), cut_off(far, transport))
         line = last_words(sweep(hosts, 30.0))["far"]
@@ -260,9 +252,7 @@ def test_a_detour_proves_nothing_where_it_does_not_lead_to_the_pinned_host(
     assert states == [HostState.UNREACHABLE] * (len(said) - 1)
 
 
-def test_many_hosts_behind_one_jump_host_with_defaults_are_all_reached(
-    tmp_path: Path, transport: Transport
-) -> None:
+def test_many_hosts_behind_one_jump_host_with_defaults_are_all_reached(tmp_path: Path, transport: Transport) -> None:
     """sshd's own MaxStartups there, which drops newcomers from 10 on."""
     count = 24
     addresses = [f"127.0.8.{at + 1}" for at in range(14)]

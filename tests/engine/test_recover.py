@@ -237,9 +237,7 @@ def test_i7_what_was_stopped_is_started_whatever_fails(cluster: Cluster) -> None
         (Unreachable("n1", UnreachableReason.LOST, "gone"), StepState.UNREACHABLE),
     ],
 )
-def test_i4_only_the_hosts_own_word_counts(
-    cluster: Cluster, word: str | Outcome, state: StepState
-) -> None:
+def test_i4_only_the_hosts_own_word_counts(cluster: Cluster, word: str | Outcome, state: StepState) -> None:
     cluster.words["n1", "end"] = word
     performed = cluster.climber(ILL).perform(the_plan(Rung.RESTART_ALL))
     (ended,) = (one for one in performed.ended if (one.host, one.action) == ("n1", Action.END))

@@ -89,9 +89,7 @@ def test_a_dead_member_is_started_while_the_others_carry_on(ward: Ward) -> None:
     (ward.sites["n2"].folder / "unit").write_text("failed\n")
     climbed = ward.recover()
     assert isinstance(climbed.decision, NotNeeded), climbed.decision
-    assert [(one.plan.rung, one.plan.hosts) for one in climbed.performed] == [
-        (Rung.RESTART_ONE, ("n2",))
-    ]
+    assert [(one.plan.rung, one.plan.hosts) for one in climbed.performed] == [(Rung.RESTART_ONE, ("n2",))]
 
 
 def test_three_dead_members_are_started_at_the_same_time(ward: Ward) -> None:
@@ -118,9 +116,7 @@ def test_a_full_log_pipe_is_drained_and_its_bytes_are_kept(ward: Ward) -> None:
         etcds.provoke_a_line(member)
         climbed = ward.recover()
         assert isinstance(climbed.decision, NotNeeded), climbed.decision
-        assert [(one.plan.rung, one.plan.hosts) for one in climbed.performed] == [
-            (Rung.REVIVE, ("n2",))
-        ]
+        assert [(one.plan.rung, one.plan.hosts) for one in climbed.performed] == [(Rung.REVIVE, ("n2",))]
         (log,) = (ward.sites["n2"].folder / "run/stressor/recover").glob("etcd-*.log")
         assert log.stat().st_size >= 65536
         ward.sites["n2"].end()

@@ -106,9 +106,7 @@ def wedged(sites: Sequence[Site]) -> list[Executable]:
     return stale
 
 
-def killed_after(
-    verb: str, sites: Sequence[Site], stale: Sequence[Executable], state: Path
-) -> None:
+def killed_after(verb: str, sites: Sequence[Site], stale: Sequence[Executable], state: Path) -> None:
     """A recovery that dies by SIGKILL."""
     by_name = {site.name: site for site in sites}
     child = os.fork()
@@ -122,9 +120,7 @@ def killed_after(
 
 @pytest.mark.parametrize("verb", VERBS)
 @pytest.mark.ci
-def test_i7_killed_after_any_step_and_run_again(
-    sites: list[Site], tmp_path: Path, verb: str
-) -> None:
+def test_i7_killed_after_any_step_and_run_again(sites: list[Site], tmp_path: Path, verb: str) -> None:
     stale, state = wedged(sites), tmp_path / "state"
     killed_after(verb, sites, stale, state)
     by_name = {site.name: site for site in sites}
@@ -140,9 +136,7 @@ def test_i7_killed_after_any_step_and_run_again(
 
 
 @pytest.mark.ci
-def test_i7_killed_and_cut_off_after_the_stop_every_unit_starts_by_itself(
-    sites: list[Site], tmp_path: Path
-) -> None:
+def test_i7_killed_and_cut_off_after_the_stop_every_unit_starts_by_itself(sites: list[Site], tmp_path: Path) -> None:
     """Nobody comes back: neither the process nor the network."""
     for site in sites:
         site.env["TIMER_S"] = "3"

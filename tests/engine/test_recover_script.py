@@ -162,9 +162,7 @@ def identity_state(pid: int) -> str:
 
 
 @pytest.mark.ci
-def test_i4_a_host_that_can_run_nothing_does_not_say_that_etcd_has_ended(
-    site: Site, do: Do
-) -> None:
+def test_i4_a_host_that_can_run_nothing_does_not_say_that_etcd_has_ended(site: Site, do: Do) -> None:
     own = site.facts(site.etcd())
     do(HAND.hold(own))
     site.hide("cat")
@@ -336,9 +334,7 @@ def test_a_disk_that_stays_busy_is_refused_in_time(site: Site, do: Do) -> None:
 @pytest.mark.ci
 def test_i7_nothing_is_deleted_on_a_host() -> None:
     code = re.sub(r"(?m)^\s*#.*$", "", script().decode())
-    assert not re.search(
-        r"\b(rm|rmdir|unlink|shred|truncate|mkfs|wipefs|find|pkill|killall)\b", code
-    )
+    assert not re.search(r"\b(rm|rmdir|unlink|shred|truncate|mkfs|wipefs|find|pkill|killall)\b", code)
 
 
 def test_the_script_is_clean_sh() -> None:
@@ -375,9 +371,7 @@ class _Ready(BaseHTTPRequestHandler):
 
 
 @pytest.mark.parametrize("tool", ["curl", "openssl"])
-def test_an_api_server_is_asked_on_its_own_host(
-    site: Site, do: Do, tmp_path: Path, tool: str
-) -> None:
+def test_an_api_server_is_asked_on_its_own_host(site: Site, do: Do, tmp_path: Path, tool: str) -> None:
     ca = authority(tmp_path)
     paper = issued(tmp_path, "server", ca)
     wanted = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

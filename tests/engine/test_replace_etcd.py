@@ -65,8 +65,7 @@ class Sickbed(Ward):
         found = tuple(replace(one, **papers) for one in super().observe(thorough))
         log = tuple(self.sick.log.read_text(errors="replace").splitlines()[-80:])
         self.seen[-1] = tuple(
-            replace(one, log_tail=log) if one.host == "n2" and not one.processes else one
-            for one in found
+            replace(one, log_tail=log) if one.host == "n2" and not one.processes else one for one in found
         )
         return self.seen[-1]
 

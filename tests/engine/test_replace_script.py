@@ -34,9 +34,7 @@ class Patient:
         (self.data / "member/snap/db").touch()
         self._crew = Crew([site.host], lambda *_: SiteRemote(site), SCRIPT_PATH)
         manifest = str(r.manifest_of(site)) if distro is Distro.KUBEADM else None
-        self.own: MemberFacts = c.damaged(
-            site.name, distro, data_dir=str(self.data), manifest=manifest
-        )
+        self.own: MemberFacts = c.damaged(site.name, distro, data_dir=str(self.data), manifest=manifest)
         papers = papers_of(self.own)
         assert papers is not None
         self.papers: Papers = papers
@@ -121,9 +119,7 @@ def test_the_unit_is_told_by_a_file_that_systemd_reads_last(unit: Patient) -> No
         ("    name: etcd\n", "    env:\n    - name: ETCD_WAL_DIR\n    name: etcd\n"),
     ],
 )
-def test_a_manifest_that_may_start_another_etcd_is_refused(
-    pod: Patient, old: str, new: str
-) -> None:
+def test_a_manifest_that_may_start_another_etcd_is_refused(pod: Patient, old: str, new: str) -> None:
     text = pod.paper.read_text()
     assert old in text
     pod.paper.write_text(text.replace(old, new))

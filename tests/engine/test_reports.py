@@ -12,9 +12,7 @@ def told(*lines: tuple[str, Asked]) -> list[ev.Event]:
 
 
 def test_arming_is_acknowledged_or_refused() -> None:
-    assert told(("1 ok arm cgroup=v1 timer=ok", ("arm", 9.0))) == [
-        ev.GuardArmed(10.0, "n1", ("cgroup=v1", "timer=ok"))
-    ]
+    assert told(("1 ok arm cgroup=v1 timer=ok", ("arm", 9.0))) == [ev.GuardArmed(10.0, "n1", ("cgroup=v1", "timer=ok"))]
     assert told(("1 err arm held r2 ann@ops:7", ("arm", 9.0))) == [
         ev.GuardRefused(10.0, "n1", "run r2 of ann@ops:7 holds it; stressor abort --run r2", "r2")
     ]
@@ -50,6 +48,4 @@ def test_i5_survivors_belong_to_the_proof_that_follows() -> None:
 
 def test_a_look_without_an_answer_says_nothing() -> None:
     assert told(("! watch 4 processes=- cgroups=- comms=-", None)) == []
-    assert told(("! watch 4 processes=2 cgroups=1 comms=fio", None)) == [
-        ev.LoadSeen(10.0, "n1", 2, ("fio",))
-    ]
+    assert told(("! watch 4 processes=2 cgroups=1 comms=fio", None)) == [ev.LoadSeen(10.0, "n1", 2, ("fio",))]

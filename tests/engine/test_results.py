@@ -52,9 +52,7 @@ class Bench:
     def __post_init__(self) -> None:
         for node in NODES:
             self.kube.api.add_node(node)
-        self.results = Results(
-            self.plan, self.clock, self.events, self.kube, str, self.note, self.fact
-        )
+        self.results = Results(self.plan, self.clock, self.events, self.kube, str, self.note, self.fact)
         self.startups = Startups(self.plan, self.kube, str, self.fact)
         self.startups.look()
         self.loads = self.results.loads()
@@ -142,9 +140,7 @@ def test_a_job_that_failed_takes_its_other_pods_with_it() -> None:
     # The Job may still make others: only its own word says that it will not.
     assert bench.look() == []
     ended = [{"type": "Failed", "status": "True"}]
-    bench.kube.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{job}"]["status"] = {
-        "conditions": ended
-    }
+    bench.kube.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{job}"]["status"] = {"conditions": ended}
     (event,) = bench.look()
     assert event.result.problems == (
         "1 of 3 pods: ended with 137",
@@ -187,9 +183,7 @@ def test_a_pods_stamps_are_noted_once_as_they_come_and_kept_when_it_ends() -> No
     ]
     bench.look()
     bench.end("n1", 0)
-    one["status"]["conditions"] = [
-        network | {"status": "False", "lastTransitionTime": "2027-01-15T08:00:30Z"}
-    ]
+    one["status"]["conditions"] = [network | {"status": "False", "lastTransitionTime": "2027-01-15T08:00:30Z"}]
     bench.look()
     bench.look()
     told = bench.pods_told()
@@ -240,9 +234,7 @@ def test_what_is_noted_of_pods_is_what_their_phase_is_judged_by() -> None:
             pod["metadata"]["creationTimestamp"] = "2027-01-15T08:00:00Z"
             pod["status"]["conditions"] = [PLACED]
     bench.look()
-    notes = [
-        (2.0, "note.Fact", {"step": 0, "topic": topic, "data": data}) for topic, data in bench.facts
-    ]
+    notes = [(2.0, "note.Fact", {"step": 0, "topic": topic, "data": data}) for topic, data in bench.facts]
     started = journals.effect(1.0, fx.StartLoad(STEP, 1.0))
     (phase,) = evidence(journals.journal([started, *notes]))
     result = judge(phase)

@@ -77,9 +77,7 @@ def test_two_scrapes_make_a_window() -> None:
     pages = iter([page(10), page(30)])
     reader = ApiMetricsReader("cp-1", lambda _: next(pages), Turns())
     first = next_reading(reader, 1.0)[1].values()
-    assert {(one.value, one.detail) for one in first} == {
-        (None, "first scrape: a window needs two")
-    }
+    assert {(one.value, one.detail) for one in first} == {(None, "first scrape: a window needs two")}
     _, found = next_reading(reader, 11.0)
     assert found["apiserver_read_p50_s"].n == 20
     assert found["apiserver_read_mean_s"].at_s == 11.0

@@ -130,9 +130,7 @@ def saying_only_that(_: Inbox, got: Received) -> bytes:
 
 
 @pytest.mark.parametrize("say", [quoting, saying_only_that])
-def test_a_server_that_quotes_the_token_is_not_quoted(
-    tmp_path: Path, say: Callable[[Inbox, Received], bytes]
-) -> None:
+def test_a_server_that_quotes_the_token_is_not_quoted(tmp_path: Path, say: Callable[[Inbox, Received], bytes]) -> None:
     said: list[str] = []
     with inbox(say) as box, child() as run:
         asked = replace(alerts(box.url).web, token="s3cret")

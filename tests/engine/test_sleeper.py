@@ -41,9 +41,7 @@ def programs(tmp_path: Path) -> Path:
     folder = tmp_path / "bin"
     folder.mkdir()
     program(folder, "unshare", OTHER_WORDS)
-    program(
-        folder, "systemd-run", "echo first; echo 'Unknown assignment: RuntimeMaxSec=20' >&2; exit 1"
-    )
+    program(folder, "systemd-run", "echo first; echo 'Unknown assignment: RuntimeMaxSec=20' >&2; exit 1")
     return folder
 
 
@@ -154,9 +152,7 @@ def test_where_nothing_starts_every_reason_is_said(programs: Path) -> None:
         (Completed(0, b"stressor-facts drill\npid=1\nend drill\n", b"", 0.0), "ended at once"),
     ],
 )
-def test_i4_without_a_whole_answer_there_is_no_sleep(
-    outcome: Completed | TimedOut | Unreachable, words: str
-) -> None:
+def test_i4_without_a_whole_answer_there_is_no_sleep(outcome: Completed | TimedOut | Unreachable, words: str) -> None:
     said = begin(FakeRemote(FakeHost(Host("n1", ()), {("sh",): outcome})), "dtestc")
     assert isinstance(said, str)
     assert words in said

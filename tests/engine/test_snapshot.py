@@ -23,9 +23,7 @@ HOST = Host("n2", (), transport=Transport.LOCAL)
 class Closed(LocalRemote):
     """A host whose sshd forbids to forward."""
 
-    def forward(
-        self, port: int, *, deadline_s: float, address: str = LOOPBACK
-    ) -> Stream | Unreachable | TimedOut:
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         return Unreachable("n2", UnreachableReason.FORBIDDEN, f"{port} within {deadline_s:.0f} s")
 
 
@@ -76,9 +74,7 @@ def test_a_folder_that_is_not_there_is_refused(tmp_path: Path) -> None:
         (lambda whole: b"y" + whole[1:], "its end is not the sum"),
     ],
 )
-def test_what_is_cut_or_changed_is_not_proven(
-    change: Callable[[bytes], bytes], reason: str, tmp_path: Path
-) -> None:
+def test_what_is_cut_or_changed_is_not_proven(change: Callable[[bytes], bytes], reason: str, tmp_path: Path) -> None:
     db, file = b"x" * 8192, tmp_path / "a.db"
     digest = hashlib.sha256(db)
     file.write_bytes(db + digest.digest())

@@ -29,9 +29,7 @@ class Hosted:
     why: str | None = None
     begun: list[tuple[Step, str]] = field(default_factory=list)
 
-    def start(
-        self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float
-    ) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
         assert not halted.is_set()
         self.begun.append((step, node))
         return self.why

@@ -175,9 +175,7 @@ def test_an_api_that_does_not_say_is_asked_again(status: int) -> None:
 
 
 def test_only_the_job_on_the_control_plane_tolerates_its_taints():
-    step = one_step(
-        kind="network", tolerations=(Toleration("gpu", "Exists"),), control_plane_nodes=NODES[:1]
-    )
+    step = one_step(kind="network", tolerations=(Toleration("gpu", "Exists"),), control_plane_nodes=NODES[:1])
     bench = Bench(plan=a_plan(step))
     assert isinstance(bench.start(), ev.LoadCreated)
     server, client = list_posted_tolerations(bench.kube)

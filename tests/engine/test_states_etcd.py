@@ -121,9 +121,7 @@ class InPod(LocalRemote):
         return super().run(words, deadline_s=deadline_s, stdin=stdin)
 
 
-def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(
-    etcds: Etcds, tmp_path: Path
-) -> None:
+def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(etcds: Etcds, tmp_path: Path) -> None:
     """Somebody put an old copy of its folder back (etcd #13509): it panics at each start."""
     first, second, _ = etcds.members
     end(second)
@@ -154,9 +152,7 @@ def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(
 def panics(etcds: Etcds, member: Member, log: Path) -> None:
     """One start, until it has ended by itself."""
     with log.open("wb") as file:
-        done = subprocess.run(
-            etcds.argv(member), stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=60
-        )
+        done = subprocess.run(etcds.argv(member), stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=60)
     assert done.returncode != 0
 
 
@@ -248,9 +244,7 @@ def test_a_broken_path_between_two_followers_is_named(etcds: Etcds) -> None:
             paper = issued(etcds.folder, member.name, etcds.authority)
             options = (f"--peer-cert-file={paper.cert}", f"--peer-key-file={paper.key}")
             end(member)
-            stack.enter_context(
-                etcds.started_again(member, *options, "--peer-cert-allowed-cn=member")
-            )
+            stack.enter_context(etcds.started_again(member, *options, "--peer-cert-allowed-cn=member"))
             etcds.wait_for_leader()
             make_leader(etcds, middle)
         diagnosis, _ = asked(etcds.members)

@@ -18,9 +18,7 @@ def mount(path: str = "/var/lib/etcd") -> Mount | None:
     return read_load_mounts([place], [HERE], connect_any)[place]
 
 
-def test_a_mount_tells_all_that_lies_below_its_device(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_mount_tells_all_that_lies_below_its_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(
         tmp_path,
         monkeypatch,
@@ -29,17 +27,13 @@ def test_a_mount_tells_all_that_lies_below_its_device(
     )
     below = ("/sys/class/block/no-dm-0", "/sys/class/block/no-sdb")
     (tmp_path / "a b").mkdir()
-    assert mount(f"{tmp_path}/a b/not/created/yet") == Mount(
-        "253:0", "/dev/mapper/vg-etcd[/sub]", below
-    )
+    assert mount(f"{tmp_path}/a b/not/created/yet") == Mount("253:0", "/dev/mapper/vg-etcd[/sub]", below)
     asked, below_it = calls.read_text().splitlines()
     assert asked == f"findmnt --noheadings --output MAJ:MIN,SOURCE --target {tmp_path}/a b"
     assert below_it == "lsblk --inverse --noheadings --list --output KNAME /dev/mapper/vg-etcd"
 
 
-def test_what_is_no_device_has_nothing_below(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_is_no_device_has_nothing_below(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, findmnt='echo "0:40 nas:/pool"', lsblk="echo vda")
     assert mount() == Mount("0:40", "nas:/pool")
 

@@ -150,10 +150,7 @@ def test_i11_a_wal_that_is_mounted_only_in_a_container_is_found(root, wal):
     """On the host, member/wal is an empty directory on the data directory's file system."""
     target = root.parent / "data/member/wal"
     target.mkdir()
-    script = (
-        'mount --bind "$1" "$2" && exec 3>"$2/$3" && printf etcd >/proc/$$/comm && echo ready'
-        " && read -r _"
-    )
+    script = 'mount --bind "$1" "$2" && exec 3>"$2/$3" && printf etcd >/proc/$$/comm && echo ready && read -r _'
     argv = ["unshare", "--mount", "sh", "-c", script, "sh", wal, target, WAL_FILE]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as etcd:
         assert etcd.stdout.readline() == b"ready\n"

@@ -72,9 +72,7 @@ class Ward:
         )
         return self.seen[-1]
 
-    def recover(
-        self, tried: Tried = frozenset(), *, yes: bool = False, no_snapshot: str = ""
-    ) -> Climbed:
+    def recover(self, tried: Tried = frozenset(), *, yes: bool = False, no_snapshot: str = "") -> Climbed:
         header = Header("r1", "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
         began_s = time.monotonic()
         trail, _ = open_trail(self.folder / "state", header, lambda: time.monotonic() - began_s)

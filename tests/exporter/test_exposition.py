@@ -21,9 +21,7 @@ END_S = 1_790_000_068.0
 WHERE = {"cluster": "lab", "suite": "nightly"}
 
 
-def page(
-    one: PastRun, is_open: bool | None = False
-) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
+def page(one: PastRun, is_open: bool | None = False) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
     return told(ended(one, END_S, is_open, {}))
 
 
@@ -42,12 +40,8 @@ def test_a_run_that_has_ended_says_how_when_and_what_it_measured() -> None:
 
 
 def test_a_series_goes_on_when_another_host_is_the_worst_one() -> None:
-    nights = [
-        run(night, phase(figure("ready_p99_s", 2.0, host))) for night, host in enumerate("ab")
-    ]
-    places = [
-        value(page(one), "stressor_figure_ready_p99_seconds", source="fio on *") for one in nights
-    ]
+    nights = [run(night, phase(figure("ready_p99_s", 2.0, host))) for night, host in enumerate("ab")]
+    places = [value(page(one), "stressor_figure_ready_p99_seconds", source="fio on *") for one in nights]
     assert places == [2.0, 2.0]
 
 
@@ -124,9 +118,7 @@ def test_each_metric_says_where_it_stands_beside_the_nights_before() -> None:
 def test_what_hundreds_of_hosts_have_each_stays_in_the_report() -> None:
     each = [figure("sync_iops", float(host), f"node{host}") for host in range(MOST_SOURCES + 1)]
     found = page(run(1, phase(*each, figure("ready_p50_s", 1.0))))
-    assert [name for name, _ in found if name.startswith(FIGURE)] == [
-        "stressor_figure_ready_p50_seconds"
-    ]
+    assert [name for name, _ in found if name.startswith(FIGURE)] == ["stressor_figure_ready_p50_seconds"]
     assert value(found, "stressor_run_figures", state="left_out") == MOST_SOURCES + 1
     assert value(found, "stressor_run_figures", state="valid") == 1
 

@@ -25,9 +25,7 @@ from tests.report.journals import (
 )
 
 
-def page(
-    items: list[Item], now_s: float, is_open: bool | None = True, *, whole: bool = False
-) -> dict[Series, float]:
+def page(items: list[Item], now_s: float, is_open: bool | None = True, *, whole: bool = False) -> dict[Series, float]:
     read = journal(items)
     present = Present()
     for record in read.records:
@@ -86,9 +84,7 @@ def test_i5_of_a_run_that_was_killed_the_lifeline_file_says_whether_its_load_is_
     assert value(found, "stressor_run_exit_code") is None
     assert value(found, "stressor_run_load_unproven") == is_open
     # Its last stage was "loading".
-    assert [
-        name for name, _ in found if name in ("stressor_run_stage", "stressor_phase_running")
-    ] == []
+    assert [name for name, _ in found if name in ("stressor_run_stage", "stressor_phase_running")] == []
 
 
 @pytest.mark.parametrize("items", [cared_for(), unproven(), clean()])
@@ -104,9 +100,7 @@ def test_i5_of_a_run_that_came_through_nobody_has_judged_what_it_measured() -> N
     ended = [page(items, 99.0, False) for items in (clean(), aborted(), unproven())]
     assert [value(found, "stressor_run_exit_code") for found in ended] == [None, 99, 98]
     assert [value(found, "stressor_run_running") for found in ended] == [0, 0, 0]
-    assert [
-        value(page(items, 99.0), "stressor_run_load_unproven") for items in (clean(), unproven())
-    ] == [0, 1]
+    assert [value(page(items, 99.0), "stressor_run_load_unproven") for items in (clean(), unproven())] == [0, 1]
 
 
 def test_a_run_of_days_is_no_more_to_remember_than_one_of_minutes() -> None:

@@ -101,9 +101,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
     ("name", "why"),
     [("a.txt", "end in .prom only"), (".a.prom", "end in"), ("no/a.prom", "no folder")],
 )
-def test_a_file_that_node_exporter_would_not_read_is_refused(
-    state: Path, name: str, why: str
-) -> None:
+def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: str, why: str) -> None:
     put(state, clean())
     done = called("textfile", "--out", state / name)
     assert isinstance(done.exception, ConfigError)
@@ -211,9 +209,7 @@ def shown() -> dict[Series, float]:
 
 
 @pytest.mark.parametrize(("items", "name"), [(loading(), "7f3a"), (clean(), "later")])
-def test_a_newer_run_hides_none_whose_load_may_be_alive(
-    state: Path, items: list[Item], name: str
-) -> None:
+def test_a_newer_run_hides_none_whose_load_may_be_alive(state: Path, items: list[Item], name: str) -> None:
     """One that came through is proven, though the lifeline file was not told."""
     know(state, entry(put(state, items)))
     refused = put(state, [], "later")
@@ -320,10 +316,7 @@ def test_a_page_of_the_web_cannot_ask_under_its_own_name() -> None:
 def test_whoever_asks_takes_few_threads_and_none_for_long() -> None:
     before = threading.active_count()
     with answering() as address, ExitStack() as stack:
-        idle = [
-            stack.enter_context(socket.create_connection(address, 4 * PATIENCE_S))
-            for _ in range(3 * AT_ONCE)
-        ]
+        idle = [stack.enter_context(socket.create_connection(address, 4 * PATIENCE_S)) for _ in range(3 * AT_ONCE)]
         assert threading.active_count() <= before + AT_ONCE + 1
         assert {one.recv(1) for one in idle} == {b""}
         asked = HTTPConnection(*address, timeout=20.0)

@@ -33,9 +33,7 @@ def step(
     )
 
 
-def phase(
-    kind: str, steps: Sequence[StepEvidence], found: Sequence[Series] = (), name: str = ""
-) -> PhaseEvidence:
+def phase(kind: str, steps: Sequence[StepEvidence], found: Sequence[Series] = (), name: str = "") -> PhaseEvidence:
     """Quiet before its first step and after its last one."""
     end_s = QUIET_S + len(steps) * (HOLD_S + GAP_S)
     return PhaseEvidence(

@@ -122,12 +122,10 @@ def test_the_room_that_comes_back_is_said_with_the_commands() -> None:
     result = judged([one])
     (told,) = result.findings
     assert told.text == (
-        "the load made etcd's db grow from 12 to 39 MiB, and it stays so: "
-        "about 29 MiB of each member come back"
+        "the load made etcd's db grow from 12 to 39 MiB, and it stays so: about 29 MiB of each member come back"
     )
     assert told.advice == (
-        "stressor etcd compact --cluster prod --confirm prod, "
-        "then stressor etcd defrag --cluster prod --confirm prod"
+        "stressor etcd compact --cluster prod --confirm prod, then stressor etcd defrag --cluster prod --confirm prod"
     )
     assert result.verdict is Verdict.PASS
 

@@ -35,10 +35,7 @@ def burst(pods: Mapping[str, Sequence[Mapping[str, float]]], **params: object) -
         Fact(31.0, "pods", {"node": node, "expected": EACH, "pods": dict(enumerate(said))})
         for node, said in pods.items()
     ]
-    room = [
-        Fact(30.5, "ceiling", {"node": node, "pods": 27, "binds": "CPU requests", "unknown": []})
-        for node in NODES
-    ]
+    room = [Fact(30.5, "ceiling", {"node": node, "pods": 27, "binds": "CPU requests", "unknown": []}) for node in NODES]
     return replace(step(0, NODES, params), facts=(*room, *facts))
 
 
@@ -110,8 +107,7 @@ def test_what_stamps_cannot_tell_from_the_limit_is_no_pass_and_no_fail() -> None
     assert figure(result, "kubelet_p50_s").value == pytest.approx(4.0, abs=0.5)
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == (
-        "half of the pods took 4 s for kubelet, runtime and network, give or take 3 s: too near to "
-        "5 s to tell",
+        "half of the pods took 4 s for kubelet, runtime and network, give or take 3 s: too near to 5 s to tell",
     )
 
 
@@ -206,8 +202,7 @@ def test_nothing_seen_is_no_pass() -> None:
 def test_the_largest_burst_that_counts_is_told() -> None:
     small = replace(slow(), index=1)
     few = tuple(
-        replace(fact, data={**fact.data, "expected": 5}) if fact.topic == "pods" else fact
-        for fact in small.facts
+        replace(fact, data={**fact.data, "expected": 5}) if fact.topic == "pods" else fact for fact in small.facts
     )
     result = judged(replace(slow(), stopped=True), replace(small, facts=few))
     assert figure(result, "scheduler_p50_s").expected == 15
@@ -225,9 +220,7 @@ UNKNOWN, THERE = dict.fromkeys(NODES, "unknown"), dict.fromkeys(NODES, "there")
 def test_a_pull_is_not_called_a_slow_kubelet() -> None:
     result = told(UNKNOWN, THERE, {"n2": "pulled"}, THERE)
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == (
-        "the image was pulled on n2, which is no kubelet's time: stressor pull, first",
-    )
+    assert result.reasons == ("the image was pulled on n2, which is no kubelet's time: stressor pull, first",)
     assert {one.name for one in result.figures if one.value and "apiserver" not in one.name} == {
         f"scheduler_{share}_s" for share in ("p50", "p90", "p99")
     }

@@ -78,9 +78,7 @@ def test_a_slow_disk_beside_a_fast_etcd_does_not_bind_the_control_plane() -> Non
         (fsyncs(0.001, count=19), Verdict.UNKNOWN, ""),
     ],
 )
-def test_the_probe_is_held_against_what_etcd_asks_for(
-    metrics: dict[str, float], verdict: Verdict, words: str
-) -> None:
+def test_the_probe_is_held_against_what_etcd_asks_for(metrics: dict[str, float], verdict: Verdict, words: str) -> None:
     result = judge(probed(metrics, etcd("n1", CALM_S)))
     assert result.verdict is verdict
     assert any(words in finding.text for finding in result.findings) or not words
@@ -187,9 +185,7 @@ def test_profiles_say_what_pods_get_and_when_the_disk_set_the_pace() -> None:
         ("randread_bytes_per_s", "fio on n1", 2000, 2000),
     ]
     (short,) = result.findings
-    assert (
-        short.text == "n2 did 60 randread a second where 100 were asked for: its disk gives no more"
-    )
+    assert short.text == "n2 did 60 randread a second where 100 were asked for: its disk gives no more"
 
 
 def test_the_scorecard_has_the_pace_once_and_never_as_what_a_disk_can_do() -> None:

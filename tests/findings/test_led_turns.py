@@ -50,8 +50,7 @@ def led(blocks: int, loaded: float = 1.59, calm: float = 1.0) -> PhaseEvidence:
         return 0.2 * loaded if busy else 0.1 * calm
 
     members = [
-        series("etcd_is_leader", node, {s: float(at(s)[0].leader == node) for s in seconds})
-        for node in (OWN, *OTHERS)
+        series("etcd_is_leader", node, {s: float(at(s)[0].leader == node) for s in seconds}) for node in (OWN, *OTHERS)
     ]
     found = [
         series("apiserver_readyz_s", node, {s: factor * latency_s(s) for s in seconds})
@@ -81,9 +80,7 @@ def test_a_busy_leader_is_slower_than_a_busy_follower() -> None:
 def test_a_member_that_is_slow_without_load_too_gives_no_advice() -> None:
     result = judge(led(6, calm=1.5))
     assert [one.advice for one in result.findings] == ["", ""]
-    assert result.findings[1].text.endswith(
-        "it may be the member that is slow, and not its busy node"
-    )
+    assert result.findings[1].text.endswith("it may be the member that is slow, and not its busy node")
     assert result.binds == ""
 
 

@@ -153,9 +153,7 @@ def test_a_victim_of_its_own_limit_is_told_and_does_not_count() -> None:
 def test_a_victim_that_nobody_knows_is_a_doubt() -> None:
     result = judge(seen((*FACTS, *looks("n1", {"oom_kills": 5}))))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == (
-        "step 0: n1: the kernel killed 2 processes for memory, nobody knows which",
-    )
+    assert result.reasons == ("step 0: n1: the kernel killed 2 processes for memory, nobody knows which",)
 
 
 def test_less_than_was_asked_for_is_no_measurement() -> None:

@@ -115,9 +115,7 @@ def test_what_clients_wait_for_under_load_is_told() -> None:
 def test_requests_that_were_refused_under_load_are_counted_over_all_servers() -> None:
     name = "apiserver_throttled_count"
     refused = {40.0: 5.0, 41.0: None, 45.0: 2.0, 80.0: 9.0}
-    found = readiness(
-        loaded(server("n1"), series(name, "n1", refused), series(name, "n2", refused))
-    )
+    found = readiness(loaded(server("n1"), series(name, "n1", refused), series(name, "n2", refused)))
     (figure,) = (one for one in found.figures if one.name == name)
     assert (figure.value, figure.n, figure.expected) == (14.0, 4, 6)
     (told,) = found.findings

@@ -37,10 +37,7 @@ FACTS = (
 def readings(signal: str, source: str, value: Callable[[float], float | None]) -> Series:
     """One a second, which scatter by a tenth."""
     found = {float(at): value(float(at)) for at in range(END_S + 1)}
-    scattered = {
-        at: one if one is None else one * (1 + (int(at) * 7 % 5 - 2) / 20)
-        for at, one in found.items()
-    }
+    scattered = {at: one if one is None else one * (1 + (int(at) * 7 % 5 - 2) / 20) for at, one in found.items()}
     return series(signal, source, scattered)
 
 
@@ -73,9 +70,7 @@ def healthy() -> dict[tuple[str, str], Series]:
     return {(one.signal, one.source): one for one in found}
 
 
-def soaked(
-    *changed: Series, facts: Sequence[Fact] = FACTS, held: Window | None = HELD
-) -> PhaseEvidence:
+def soaked(*changed: Series, facts: Sequence[Fact] = FACTS, held: Window | None = HELD) -> PhaseEvidence:
     """Three minutes of load on a healthy cluster, but for what is `changed`."""
     found = healthy() | {(one.signal, one.source): one for one in changed}
     own = replace(step(0, NODES), held=held, facts=tuple(facts))
@@ -170,9 +165,7 @@ def test_i4_a_gap_that_may_have_been_a_restart_is_no_pass() -> None:
     assert judge(soaked(facts=unasked)).verdict is Verdict.PASS, "it answered every second"
     result = judge(soaked(ready("n1", 100.0, 101.0, value=None), facts=unasked))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == (
-        "API servers were away for a moment, and whether one was restarted is not known",
-    )
+    assert result.reasons == ("API servers were away for a moment, and whether one was restarted is not known",)
 
 
 def test_a_leader_that_moves_is_a_finding_and_voids_nothing() -> None:

@@ -16,9 +16,7 @@ Course = Callable[[float], float | None]
 """By the share of the time that has passed."""
 
 
-def long(
-    mib: Course = lambda _: 500.0, io: Course = lambda _: 0.0, hold_s: int = 1800
-) -> PhaseEvidence:
+def long(mib: Course = lambda _: 500.0, io: Course = lambda _: 0.0, hold_s: int = 1800) -> PhaseEvidence:
     """All is well but for the memory of the API server on n2, and the I/O pressure there."""
 
     def read(signal: str, source: str, value: Course) -> Series:

@@ -53,10 +53,7 @@ def placed(
             return n3_s
         return leader_s if nodes == (led(at),) else follower_s
 
-    members = [
-        series("etcd_is_leader", node, {at: float(led(at) == node) for at in seconds})
-        for node in NODES
-    ]
+    members = [series("etcd_is_leader", node, {at: float(led(at) == node) for at in seconds}) for node in NODES]
     other = series("etcd_is_leader", "bystander", dict.fromkeys(seconds, 1.0))
     found = [
         series("apiserver_readyz_s", node, {at: factor * latency_s(at) for at in seconds})
@@ -75,9 +72,7 @@ def test_load_beside_the_leader_is_worse_than_spread() -> None:
     """Field report 003: 59 % worse."""
     result = judge(placed(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    assert result.measured == (
-        "beside etcd's leader 1.59 (1.59 to 1.59) times the latency of spread load"
-    )
+    assert result.measured == ("beside etcd's leader 1.59 (1.59 to 1.59) times the latency of spread load")
     assert ratio(result, "spread") == pytest.approx(1.59)
     assert ratio(result, "follower") == pytest.approx(1.59)
     first, second = result.findings

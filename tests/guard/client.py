@@ -150,9 +150,7 @@ def end_late_loops(state: Path) -> None:
 
 
 @contextmanager
-def guard(
-    state: Path, shell: Shell, *, into: Path | None = None, login: Sequence[str] = ()
-) -> Iterator[GuardClient]:
+def guard(state: Path, shell: Shell, *, into: Path | None = None, login: Sequence[str] = ()) -> Iterator[GuardClient]:
     """A guard that is ended by pid, with all its helpers and what it left behind, whatever the test
     does. `login` is a command that becomes it, as a login shell does."""
     client = GuardClient(state, shell, into=into, login=login)

@@ -120,9 +120,7 @@ def put_bystanders(host: PlayedHost, layout: Layout) -> Mapping[str, Process]:
     return found
 
 
-def _neighbours(
-    host: PlayedHost, layout: Layout, run: str, names: Mapping[str, str]
-) -> Mapping[str, Process]:
+def _neighbours(host: PlayedHost, layout: Layout, run: str, names: Mapping[str, str]) -> Mapping[str, Process]:
     found = {
         comm: host.start(comm, dict.fromkeys(host.roots, path.format(**names)), own_namespace=False)
         for comm, path in layout.beside.items()

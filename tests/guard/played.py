@@ -191,9 +191,7 @@ class PlayedHost:
         if as_pid:
             command = ["sh", "-c", NUMBERED, "sh", str(as_pid - 1), *command]
         variables = {"PATH": os.environ["PATH"], **(env or {})}
-        door = subprocess.Popen(
-            self.argv(command, at=join), env=variables, start_new_session=True, cwd="/"
-        )
+        door = subprocess.Popen(self.argv(command, at=join), env=variables, start_new_session=True, cwd="/")
         self.doors.append(door)
         assert _soon(lambda: bool(_children(door.pid))), f"no way in for {comm}"
         started = Process(door, self._behind(door, deep=bool(as_pid)))
@@ -279,9 +277,7 @@ class PlayedGuard(GuardClient):
         self.state = state
         self.said = []
         self._rest = b""
-        self.process = subprocess.Popen(
-            argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
-        )
+        self.process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
 
 
 def undisturbed(play: Callable[[], T]) -> T:

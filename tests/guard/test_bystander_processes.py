@@ -264,9 +264,7 @@ def test_i7_a_watched_pod_without_any_mark_survives(state: Path, shell: Shell) -
 @pytest.mark.parametrize("view", [View.V1, View.V2])
 @at_once()
 @pytest.mark.ci
-def test_i7_a_recycled_pid_in_a_remembered_cgroup_survives(
-    state: Path, shell: Shell, view: View
-) -> None:
+def test_i7_a_recycled_pid_in_a_remembered_cgroup_survives(state: Path, shell: Shell, view: View) -> None:
     """The load ended by itself; its number and its cgroup are somebody else's now. He is spared,
     and the cgroup is not called empty."""
 
@@ -316,9 +314,7 @@ def test_i7_what_a_file_remembers_is_checked_against_start_times(state: Path, sh
 @pytest.mark.parametrize("view", [View.V1, View.V2])
 @at_once()
 @pytest.mark.ci
-def test_i7_a_process_of_another_process_table_survives(
-    state: Path, shell: Shell, way: Way, view: View
-) -> None:
+def test_i7_a_process_of_another_process_table_survives(state: Path, shell: Shell, way: Way, view: View) -> None:
     """A guard that came in through a container sees the host's cgroups but not its processes:
     those read as 0."""
 

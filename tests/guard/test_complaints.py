@@ -58,9 +58,7 @@ def test_complaint_03_a_kill_without_a_name_is_no_success(state: Path, shell: Sh
         assert judge("n1", Completed(told, said, b"", 0.1)).state is HostState.UNVERIFIED
 
 
-def test_complaint_04_load_is_found_when_all_that_was_known_of_it_is_gone(
-    state: Path, shell: Shell
-) -> None:
+def test_complaint_04_load_is_found_when_all_that_was_known_of_it_is_gone(state: Path, shell: Shell) -> None:
     """The guard dies before it can do anything, and its notes with it."""
     run = fresh_run()
     with tree(env_run=run, volume_run=run) as load:
@@ -84,9 +82,7 @@ def command(kind: str, run: str, hold_s: float) -> str:
 
     def told(argv: Sequence[str]) -> str:
         words = ("127.0.0.1" if word == PEER else word for word in argv)
-        return shlex.join(
-            word.replace("$(STRESSOR_RUN)", run).replace(MARK_MOUNT, ".") for word in words
-        )
+        return shlex.join(word.replace("$(STRESSOR_RUN)", run).replace(MARK_MOUNT, ".") for word in words)
 
     server = f"{told(one.needs(params).server)} >/dev/null 2>&1 & sleep 0.5;" if served else ""
     return f'cd "$SCRATCH"; {server} exec {told(one.argv(params, hold_s))} >/dev/null 2>&1'
@@ -94,9 +90,7 @@ def command(kind: str, run: str, hold_s: float) -> str:
 
 @pytest.mark.parametrize("kind", IN_PODS)
 @pytest.mark.ci
-def test_complaint_08_each_kind_of_load_ends_by_itself_and_by_a_kill(
-    state: Path, kind: str
-) -> None:
+def test_complaint_08_each_kind_of_load_ends_by_itself_and_by_a_kill(state: Path, kind: str) -> None:
     short, long = fresh_run(), fresh_run()
     with (
         tree(env_run=short, volume_run=short, script=command(kind, short, 1)) as brief,
@@ -141,9 +135,7 @@ exec setpriv --reuid 65534 --regid 65534 --clear-groups "$@"
 
 
 @pytest.mark.parametrize("writable", [False, True])
-def test_complaint_10_a_kill_by_somebody_who_is_not_root_is_no_success(
-    tmp_path: Path, *, writable: bool
-) -> None:
+def test_complaint_10_a_kill_by_somebody_who_is_not_root_is_no_success(tmp_path: Path, *, writable: bool) -> None:
     """He sees none of the load's processes, and may not end one. The folder of the runs is root's
     on every host; where it is not, he is no wiser."""
     state, run = Path("/dev/shm") / fresh_run() if writable else tmp_path / "state", fresh_run()

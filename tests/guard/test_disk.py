@@ -24,10 +24,7 @@ def test_i5_what_waits_for_a_dead_disk_is_a_survivor_until_the_disk_answers_comp
     show whose they are. Under busybox the report at 5 s is awaited, too."""
     run = fresh_run()
     with small_disk() as (mount, base):
-        script = (
-            f"exec stress-ng --hdd 2 --hdd-bytes 4m --temp-path {mount} --timeout 50"
-            f" >{base}/log 2>&1"
-        )
+        script = f"exec stress-ng --hdd 2 --hdd-bytes 4m --temp-path {mount} --timeout 50 >{base}/log 2>&1"
         with (
             tree(env_run=run, volume_run=run, script=script) as load,
             guard(state, shell) as client,

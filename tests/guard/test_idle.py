@@ -39,9 +39,7 @@ def test_a_late_loop_that_cannot_fork_does_not_spin(state: Path) -> None:
     script.write_text(script_text(str(state)))
     with cgroup(PIDS) as group:
         into = ["sh", "-c", f'echo $$ > {group}/cgroup.procs; exec "$@"', "sh"]
-        loop = subprocess.Popen(
-            [*into, "dash", str(script), "--late", run, "20"], start_new_session=True
-        )
+        loop = subprocess.Popen([*into, "dash", str(script), "--late", run, "20"], start_new_session=True)
         try:
             assert eventually((folder / "late.pid").exists)
             no_more_forks(group)
@@ -62,8 +60,7 @@ def test_only_one_of_two_late_loops_stays(state: Path) -> None:
     script = folder / "kill.sh"
     script.write_text(script_text(str(state)))
     loops = [
-        subprocess.Popen([*BOUND, "sh", str(script), "--late", run, "20"], start_new_session=True)
-        for _ in range(2)
+        subprocess.Popen([*BOUND, "sh", str(script), "--late", run, "20"], start_new_session=True) for _ in range(2)
     ]
     try:
         assert eventually(lambda: [p.poll() for p in loops].count(0) == 1)

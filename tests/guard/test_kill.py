@@ -27,9 +27,7 @@ def comm_of(pid: int) -> str:
 
 @pytest.mark.serial
 @pytest.mark.ci
-def test_i5_a_marked_tree_is_stopped_with_proof_and_a_second_kill_finds_a_clean_host(
-    state: Path, shell: Shell
-) -> None:
+def test_i5_a_marked_tree_is_stopped_with_proof_and_a_second_kill_finds_a_clean_host(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with cgroup(FREEZER) as group, tree(env_run=run, volume_run=run, cgroups=[group]) as load:
         with guard(state, shell) as client:
@@ -97,9 +95,7 @@ def test_unified_hierarchy_is_killed_through_its_own_cgroup(state: Path, shell: 
         assert "populated 0" in (group / "cgroup.events").read_text()
 
 
-def test_complaint_01_workers_that_overwrote_their_environment_show_by_their_volume(
-    state: Path, shell: Shell
-) -> None:
+def test_complaint_01_workers_that_overwrote_their_environment_show_by_their_volume(state: Path, shell: Shell) -> None:
     run = fresh_run()
     script = 'cd "$SCRATCH"; stress-ng --cpu 2 --cpu-load 1 --timeout 50 >/dev/null 2>&1'
     with tree(env_run=run, volume_run=run, script=script) as load:
@@ -138,9 +134,7 @@ def test_i7_everybody_else_is_left_alone(state: Path, shell: Shell) -> None:
 
 
 @pytest.mark.ci
-def test_i7_a_daemon_that_sees_the_kubelets_own_mounts_is_no_load(
-    state: Path, shell: Shell
-) -> None:
+def test_i7_a_daemon_that_sees_the_kubelets_own_mounts_is_no_load(state: Path, shell: Shell) -> None:
     """node-exporter and CSI plugins mount the host's tree: subPath mounts and volumes of medium
     Memory show in theirs, without being theirs."""
     run = fresh_run()
@@ -245,9 +239,7 @@ def test_a_recycled_pid_is_not_shot() -> None:
         sleeper.wait(timeout=5)
 
 
-def test_a_hostile_process_name_harms_neither_the_kill_nor_the_protocol(
-    state: Path, shell: Shell
-) -> None:
+def test_a_hostile_process_name_harms_neither_the_kill_nor_the_protocol(state: Path, shell: Shell) -> None:
     run = fresh_run()
     name = "x) Z 1 \n! proof"
     rename = f"import ctypes, time; ctypes.CDLL(None).prctl(15, {name!r}.encode()); time.sleep(50)"
@@ -301,15 +293,11 @@ for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline; echo; done | grep '^sleep 5'
 """
 
 
-def test_complaint_16_all_means_every_run_and_nothing_that_is_no_run(
-    state: Path, shell: Shell
-) -> None:
+def test_complaint_16_all_means_every_run_and_nothing_that_is_no_run(state: Path, shell: Shell) -> None:
     """In a process namespace of its own: on a shared machine `all` would reach others' load."""
     argv = kill_argv("all", "test", 0, shell=shell, state_dir=str(state))
     inside = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", ALL_RUNS]
-    done = subprocess.run(
-        ["timeout", "40", *inside, "sh", *argv], capture_output=True, text=True, check=False
-    )
+    done = subprocess.run(["timeout", "40", *inside, "sh", *argv], capture_output=True, text=True, check=False)
     lines = done.stdout.splitlines()
     assert "state=STOPPED stopped=" in next(x for x in lines if x.startswith("! proof 0"))
     after = lines[lines.index("exit 0") + 1 :]
@@ -354,9 +342,7 @@ def test_the_host_timers_kill_by_sh_needs_no_fork_to_tell_load_from_others(state
         no_forks = f'echo $$ > {group}/cgroup.procs; echo 1 > {group}/pids.max; exec "$@"'
         timer = ["dash", str(state / run / "kill.sh"), run, "deadline", "0"]
         with tree(env_run=run, count=1) as unseen:
-            done = subprocess.run(
-                ["sh", "-c", no_forks, "sh", *timer], capture_output=True, timeout=30, check=False
-            )
+            done = subprocess.run(["sh", "-c", no_forks, "sh", *timer], capture_output=True, timeout=30, check=False)
             hello, *_, proof = done.stdout.decode().splitlines()
             assert (done.returncode, known.pids, unseen.pids) == (0, [], [])
         assert hello.startswith(f"! hello kill {run} boot=")

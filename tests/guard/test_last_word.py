@@ -147,9 +147,7 @@ def test_a_kill_of_all_runs_speaks_for_each_that_is_over(state: Path, shell: She
     assert causes == ["test\n", "1 1\n"]
 
 
-def test_a_later_look_is_a_later_word_and_one_from_before_the_kill_is_none(
-    state: Path, shell: Shell
-) -> None:
+def test_a_later_look_is_a_later_word_and_one_from_before_the_kill_is_none(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with guard(state, shell) as client:
         client.arm(run)

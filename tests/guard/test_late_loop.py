@@ -29,9 +29,7 @@ def deadline_in(folder: Path, seconds: float) -> None:
 
 
 @at_once()
-def test_a_guard_that_quits_after_a_kill_leaves_the_loop_until_its_deadline(
-    state: Path, shell: Shell
-) -> None:
+def test_a_guard_that_quits_after_a_kill_leaves_the_loop_until_its_deadline(state: Path, shell: Shell) -> None:
     """So it is when a run stops itself: a kubelet that comes back later starts nothing for long."""
     run = fresh_run()
     with guard(state, shell) as client:
@@ -74,9 +72,7 @@ def test_without_a_time_the_host_knows_until_when(state: Path, shell: Shell) -> 
 
 
 @pytest.mark.parametrize("deadline_s", [None, -5.0])
-def test_nothing_stays_where_no_time_is_known_or_it_is_over(
-    state: Path, deadline_s: float | None
-) -> None:
+def test_nothing_stays_where_no_time_is_known_or_it_is_over(state: Path, deadline_s: float | None) -> None:
     run = fresh_run()
     if deadline_s is not None:
         deadline_in(state / run, deadline_s)
@@ -91,9 +87,7 @@ def test_a_loop_that_could_not_be_started_is_not_said_to_stay(state: Path, shell
     argv = kill_argv(run, "test", 30, shell=shell, state_dir=str(state))
     with cgroup(PIDS) as group:
         no_forks = f'echo $$ > {group}/cgroup.procs; echo 1 > {group}/pids.max; exec "$@"'
-        done = subprocess.run(
-            ["sh", "-c", no_forks, "sh", *argv], capture_output=True, timeout=30, check=False
-        )
+        done = subprocess.run(["sh", "-c", no_forks, "sh", *argv], capture_output=True, timeout=30, check=False)
     assert done.stdout.decode().splitlines()[-1] == "! late left_s=none"
 
 

@@ -29,9 +29,7 @@ from tests.guard.trees import fresh_run
 
 pytestmark = [pytest.mark.slow, pytest.mark.serial]
 
-CASES = {
-    f"{layout.name}-{shell}": (layout, shell) for layout in layouts() for shell in layout.plays()
-}
+CASES = {f"{layout.name}-{shell}": (layout, shell) for layout in layouts() for shell in layout.plays()}
 AT_ONCE = 4
 """Plays mostly wait for the guard's clocks."""
 
@@ -93,9 +91,7 @@ class Play:
                 guard = _killed(two, others, last_word(client, 40), state)
         return Played(exit_code, cold, before, guard)
 
-    def _cold(
-        self, host: PlayedHost, state: Path, load: Load, others: Mapping[str, Process]
-    ) -> tuple[int, Killed]:
+    def _cold(self, host: PlayedHost, state: Path, load: Load, others: Mapping[str, Process]) -> tuple[int, Killed]:
         exit_code, word = host.cold_kill(state, load.run, self.shell, self.layout.login)
         return exit_code, _killed(load, others, word, state)
 
@@ -159,9 +155,7 @@ def plays(
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_complaint_31_the_load_dies_and_everybody_else_lives(
-    plays: dict[str, Future[Played]], case: str
-) -> None:
+def test_complaint_31_the_load_dies_and_everybody_else_lives(plays: dict[str, Future[Played]], case: str) -> None:
     layout, played = CASES[case][0], plays[case].result()
     count = len(layout.inside)
     before = played.before
@@ -180,9 +174,7 @@ def test_complaint_31_the_load_dies_and_everybody_else_lives(
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_what_is_killed_whole_is_the_loads_own_cgroup(
-    plays: dict[str, Future[Played]], case: str
-) -> None:
+def test_what_is_killed_whole_is_the_loads_own_cgroup(plays: dict[str, Future[Played]], case: str) -> None:
     """As the guard's memory has it. The one-shot kill remembers as it kills: a cgroup that died
     with its parent is not seen any more."""
     played = plays[case].result()

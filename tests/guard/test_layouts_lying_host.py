@@ -61,9 +61,7 @@ def spared(
 @pytest.mark.parametrize("path", ["", f"{POD}/c1"])
 @at_once()
 @pytest.mark.ci
-def test_i5_a_guard_whose_kill_does_nothing_says_survivors(
-    state: Path, shell: Shell, path: str
-) -> None:
+def test_i5_a_guard_whose_kill_does_nothing_says_survivors(state: Path, shell: Shell, path: str) -> None:
     def argv(_run: str, folder: Path) -> tuple[str, ...]:
         return guard_argv(shell, state_dir=str(folder))
 
@@ -84,9 +82,7 @@ def test_i5_a_guard_whose_kill_does_nothing_says_survivors(
 @pytest.mark.parametrize("path", ["", f"{POD}/c1"])
 @at_once()
 @pytest.mark.ci
-def test_i5_a_one_shot_kill_that_does_nothing_says_survivors(
-    state: Path, shell: Shell, path: str
-) -> None:
+def test_i5_a_one_shot_kill_that_does_nothing_says_survivors(state: Path, shell: Shell, path: str) -> None:
     def argv(run: str, folder: Path) -> tuple[str, ...]:
         return kill_argv(run, "test", 0, shell=shell, state_dir=str(folder))
 
@@ -172,9 +168,7 @@ def said(*lines: str) -> bytes:
 
 @GOOD
 @pytest.mark.parametrize("returncode", [0, 4])
-def test_i5_good_news_beside_survivors_is_not_believed_in_any_order(
-    state: HostState, returncode: int
-) -> None:
+def test_i5_good_news_beside_survivors_is_not_believed_in_any_order(state: HostState, returncode: int) -> None:
     good = PROOF.format(0, state, 2)
     for lines in ((SURVIVOR.format(0), good), (good, SURVIVOR.format(0))):
         proof = judge("n1", Completed(returncode, said(*lines), b"", 0.5))

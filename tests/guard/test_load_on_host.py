@@ -38,9 +38,7 @@ def processes(client: GuardClient, number: int) -> int:
 
 
 @pytest.mark.ci
-def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(
-    state: Path, tmp_path: Path
-) -> None:
+def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(state: Path, tmp_path: Path) -> None:
     run = fresh_run()
     apart = OTHER_WORDS.replace("exec", "exec unshare --mount --propagation private")
     program(tmp_path, "systemd-run", apart)

@@ -18,9 +18,7 @@ def processes(group: Path) -> int:
 
 
 @pytest.mark.parametrize("shell", [Shell.BASH, Shell.DASH], ids=str)
-def test_a_thousand_processes_die_though_nobody_can_look_at_them_all_in_time(
-    state: Path, shell: Shell
-) -> None:
+def test_a_thousand_processes_die_though_nobody_can_look_at_them_all_in_time(state: Path, shell: Shell) -> None:
     """Whoever has two seconds begins with what he has found, and looks at the rest later."""
     run = fresh_run()
     with cgroup(FREEZER) as group, tree(env_run=run, volume_run=run, cgroups=[group], script=MANY):

@@ -48,9 +48,7 @@ def fact(answer: str, name: str) -> str:
 
 
 @needs_v1
-def test_where_the_kill_is_a_busy_loop_the_guard_gets_a_weight_and_gives_it_back(
-    state: Path, shell: Shell
-) -> None:
+def test_where_the_kill_is_a_busy_loop_the_guard_gets_a_weight_and_gives_it_back(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with guard(state, shell) as client:
         answer = client.arm(run)
@@ -166,9 +164,7 @@ def test_the_session_is_protected_and_the_listener_left_alone(
         file = tmp_path / f"level{level}"
         file.write_text(f"echo level $$\n{script}\n")
         script = f"{sshd} {file}; :"
-    done = subprocess.run(
-        ["timeout", "20", "sh", "-c", script], capture_output=True, text=True, check=True
-    )
+    done = subprocess.run(["timeout", "20", "sh", "-c", script], capture_output=True, text=True, check=True)
     lines = done.stdout.splitlines()
     levels = [line.split()[1] for line in lines if line.startswith("level ")]
     assert len(levels) == depth
@@ -177,9 +173,7 @@ def test_the_session_is_protected_and_the_listener_left_alone(
 
 @pytest.mark.ssh
 @needs_v1
-def test_the_session_that_carries_the_channel_is_protected_too(
-    state: Path, shell: Shell, tmp_path: Path
-) -> None:
+def test_the_session_that_carries_the_channel_is_protected_too(state: Path, shell: Shell, tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         remote = connect(sshd.host(Transport.PARAMIKO))
         channel = remote.open_channel(guard_argv(shell, state_dir=str(state)), deadline_s=20)

@@ -44,9 +44,7 @@ def test_the_hosts_task_limit_is_read_whole(shell: tuple[str, ...]) -> None:
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(("limit", "answer"), [("20", "no"), ("4000000", "yes"), ("", "yes")])
-def test_a_host_full_of_tasks_is_not_forked_on(
-    shell: tuple[str, ...], limit: str, answer: str
-) -> None:
+def test_a_host_full_of_tasks_is_not_forked_on(shell: tuple[str, ...], limit: str, answer: str) -> None:
     words = f"mounts; TASKS_MAX={limit}; if can_fork; then echo yes; else echo no; fi"
     assert functions(words, shell) == f"{answer}\n"
 
@@ -59,10 +57,7 @@ def test_a_mount_table_seen_from_another_root_clears_nobody(shell: tuple[str, ..
     with tree(volume_run=run, script=script) as load:
         assert eventually(lambda: len(sleepers(load.pids)) == 2)
         inside, outside = sleepers(load.pids)["51"], sleepers(load.pids)["50"]
-        words = (
-            'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; host_ns; '
-            "look_builtin; echo $MARKED"
-        )
+        words = 'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; host_ns; look_builtin; echo $MARKED'
         said = functions(words, shell, run, f"/proc/{inside}", f"/proc/{outside}")
         assert f"/proc/{outside}:" in said
         assert f"/proc/{inside}:" not in said

@@ -62,9 +62,7 @@ def test_after_the_first_word_the_kill_goes_on_at_once(
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-def test_answers_that_cannot_be_written_make_no_busy_loop(
-    shell: tuple[str, ...], tmp_path: Path
-) -> None:
+def test_answers_that_cannot_be_written_make_no_busy_loop(shell: tuple[str, ...], tmp_path: Path) -> None:
     words = (
         "order() { JOBS=$((JOBS + 1)) QUEUE=$JOBS:$1:$2:$3:$NOW; }; "
         "DIR=$1/none JOBS=0 TRIPPED=x NOW=0; "

@@ -20,9 +20,7 @@ HARDENED = 'export TMOUT=1 BASH_ENV=$0 ENV=$0; readonly TMOUT; exec "$@"'
 
 
 @at_once()
-def test_a_login_that_exports_tmout_read_only_is_no_end_of_the_channel(
-    state: Path, shell: Shell
-) -> None:
+def test_a_login_that_exports_tmout_read_only_is_no_end_of_the_channel(state: Path, shell: Shell) -> None:
     """bash's read would take TMOUT for its own time-out and report an end of file. That it is read
     only does not survive an exec, and the profile that makes it so is not read again."""
     profile = state / "profile"

@@ -112,9 +112,7 @@ def test_a_disk_whose_flushes_take_long_trips(
     ],
 )
 @pytest.mark.ci
-def test_i4_a_limit_that_cannot_be_read_is_refused(
-    shell: tuple[str, ...], tmp_path: Path, text: str, why: str
-) -> None:
+def test_i4_a_limit_that_cannot_be_read_is_refused(shell: tuple[str, ...], tmp_path: Path, text: str, why: str) -> None:
     (tmp_path / "stats").write_text(text)
     before = f"DISKSTATS={tmp_path}/stats; psi_total() {{ return 1; }}"
     assert looks(shell, "flush=500:5", before=before) == [
@@ -259,9 +257,7 @@ def test_the_end_of_a_promised_reader_trips(state: Path, shell: Shell) -> None:
 @pytest.mark.parametrize(("text", "why"), [("nothing\n", "no-answer"), (None, "no-answer")])
 @at_once()
 @pytest.mark.ci
-def test_i4_an_etcd_that_does_not_answer_is_not_promised(
-    state: Path, shell: Shell, text: str | None, why: str
-) -> None:
+def test_i4_an_etcd_that_does_not_answer_is_not_promised(state: Path, shell: Shell, text: str | None, why: str) -> None:
     """And nothing of it trips later."""
     with etcd() as server:
         url, server.text = server.url, text or ""

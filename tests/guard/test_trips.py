@@ -238,9 +238,7 @@ def no_forks(group: Path) -> Iterator[None]:
 
 
 @pytest.mark.ci
-def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(
-    state: Path, shell: Shell
-) -> None:
+def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with (
         cgroup(PIDS) as group,
@@ -280,9 +278,7 @@ def test_a_host_that_cannot_fork_is_scanned_without(state: Path, shell: Shell) -
 
 
 @pytest.mark.serial
-def test_i4_a_scan_that_hangs_is_unverified_and_does_not_stop_the_kill(
-    state: Path, shell: Shell
-) -> None:
+def test_i4_a_scan_that_hangs_is_unverified_and_does_not_stop_the_kill(state: Path, shell: Shell) -> None:
     with armed_load(state, shell) as (client, run, pids):
         _, others = helpers(run, state)
         worker = others[0]  # the first that main starts

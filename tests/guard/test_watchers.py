@@ -90,9 +90,7 @@ def test_i4_only_the_order_that_hangs_is_unanswered(state: Path, shell: Shell) -
 @pytest.mark.parametrize("shell", [Shell.BUSYBOX])
 @pytest.mark.serial
 @pytest.mark.ci
-def test_i4_every_order_is_answered_within_its_time_however_many_hang(
-    state: Path, shell: Shell
-) -> None:
+def test_i4_every_order_is_answered_within_its_time_however_many_hang(state: Path, shell: Shell) -> None:
     run = fresh_run()
     with guard(state, shell) as client:
         client.arm(run)
@@ -123,9 +121,7 @@ def fill(fifo: Path) -> None:
 
 @at_once()
 @pytest.mark.ci
-def test_i2_a_worker_that_owes_answers_kills_though_main_hears_nothing(
-    state: Path, shell: Shell
-) -> None:
+def test_i2_a_worker_that_owes_answers_kills_though_main_hears_nothing(state: Path, shell: Shell) -> None:
     """Main hangs, its events' FIFO is full: the answers wait in one child, not in the worker. The
     orders are written as main writes them, because main is to hang before they are answered."""
     run = fresh_run()

@@ -28,9 +28,7 @@ class StoreContract:
     def test_a_run_comes_back_as_it_was_put(self, where: str) -> None:
         night = run(
             1,
-            phase(
-                figure("fsync_p99_s", 0.012, low=0.011, high=0.013), figure("fsyncs_per_s", None)
-            ),
+            phase(figure("fsync_p99_s", 0.012, low=0.011, high=0.013), figure("fsyncs_per_s", None)),
             phase(name="cpu", doubt="step 0: no load was held"),
         )
         night = replace(night, version="0.1", versions=(Version("node1", "kubelet", "v1.34"),))
@@ -117,9 +115,7 @@ class StoreContract:
         values = {source: [value for _, value in series] for source, series in found.items()}
         assert values == {"fio on node1": [1.0, None], "fio on node2": [2.0, 2.0]}
 
-    def test_a_suite_as_a_whole_is_what_each_of_its_metrics_says_by_itself(
-        self, where: str
-    ) -> None:
+    def test_a_suite_as_a_whole_is_what_each_of_its_metrics_says_by_itself(self, where: str) -> None:
         both = (figure("fsyncs_per_s", 1.0, "node1"), figure("fsyncs_per_s", 2.0, "node2"))
         one = phase(figure("fsync_p99_s", 1.0, low=0.5, high=2.0), figure("never_s", None))
         runs = (
@@ -146,9 +142,7 @@ class StoreContract:
             assert store.suite(runs[4])[:2] == (past, found), "later runs are not asked for"
             assert store.suite(replace(runs[4], suite="none"))[:2] == ((), {})
 
-    def test_what_was_read_once_is_read_again_only_where_it_was_written_anew(
-        self, where: str
-    ) -> None:
+    def test_what_was_read_once_is_read_again_only_where_it_was_written_anew(self, where: str) -> None:
         """A night goes on from the last one's `known`, whatever was imported since."""
         both = (figure("fsync_p99_s", 1.0, "node1"), figure("fsync_p99_s", 2.0, "node2"))
         written = (
@@ -200,9 +194,7 @@ class StoreContract:
             assert store.run(odd.run) == kept
 
     @pytest.mark.slow
-    def test_a_writer_that_is_killed_leaves_what_was_there_and_lets_others_write(
-        self, where: str
-    ) -> None:
+    def test_a_writer_that_is_killed_leaves_what_was_there_and_lets_others_write(self, where: str) -> None:
         before = run(1, phase(figure("fsync_p99_s", 1.0)))
         argv = (sys.executable, "-m", "tests.history.stuck_writer", where)
         with open_store(where) as store:

@@ -26,9 +26,7 @@ def _as_owner(*argv: str) -> None:
 @pytest.fixture(scope="module")
 def server() -> Iterator[Path]:
     """The folder of the socket of a server that nobody else can reach."""
-    programs = max(
-        Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name)
-    )
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
     folder = Path(tempfile.mkdtemp(prefix="stressor-postgres-"))
     shutil.chown(folder, OWNER)
     data = str(folder / "data")

@@ -55,9 +55,7 @@ def test_the_migrations_make_the_tables_that_the_code_knows(where: str) -> None:
         assert context.get_current_revision() == REVISIONS[-1]
 
 
-def test_a_store_of_an_older_program_is_migrated_with_its_runs(
-    where: str, raw: sqlite3.Connection
-) -> None:
+def test_a_store_of_an_older_program_is_migrated_with_its_runs(where: str, raw: sqlite3.Connection) -> None:
     with open_store(where) as store:
         store.put(run(1))
     with raw:
@@ -73,9 +71,7 @@ def test_a_store_of_an_older_program_is_migrated_with_its_runs(
     ("filesystem", "refused"),
     [("nfs4", True), ("cifs", True), ("fuse.sshfs", True), ("ext4", False), ("tmpfs", False)],
 )
-def test_a_store_that_other_machines_see_is_refused(
-    tmp_path: Path, filesystem: str, refused: bool
-) -> None:
+def test_a_store_that_other_machines_see_is_refused(tmp_path: Path, filesystem: str, refused: bool) -> None:
     mounts = tmp_path / "mountinfo"
     mounts.write_text(
         "21 1 254:1 / / rw - ext4 /dev/vda1 rw\n"
@@ -154,9 +150,7 @@ def test_a_full_disk_is_said_with_the_remedy_and_costs_no_run(where: str) -> Non
         store.put(large)
 
 
-def test_no_room_for_a_new_store_is_no_mistake_of_its_name(
-    nowhere: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_room_for_a_new_store_is_no_mistake_of_its_name(nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -168,9 +162,7 @@ def test_no_room_for_a_new_store_is_no_mistake_of_its_name(
 def test_a_damaged_store_is_said_to_be_one_with_the_remedy(tmp_path: Path) -> None:
     path = tmp_path / "history.db"
     path.write_text("no database" * 99)
-    with pytest.raises(
-        HistoryError, match=r"history.db: file is not a database: .*import the runs"
-    ):
+    with pytest.raises(HistoryError, match=r"history.db: file is not a database: .*import the runs"):
         open_store(str(path)).__enter__()
 
 

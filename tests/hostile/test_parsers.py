@@ -151,9 +151,7 @@ def test_a_damaged_answer_raises_nothing(name: str) -> None:
     [("phases/*.yaml", load_phases), ("inventories/*.yaml", load_inventory)],
     ids=["phases", "inventory"],
 )
-def test_a_damaged_file_is_read_or_refused(
-    tmp_path: Path, pattern: str, load: Callable[[Path], object]
-) -> None:
+def test_a_damaged_file_is_read_or_refused(tmp_path: Path, pattern: str, load: Callable[[Path], object]) -> None:
     path = tmp_path / "file.yaml"
     sound = [re.sub(r"(?m)^ *#.*\n", "", one) for one in recorded(pattern)]
 

@@ -11,18 +11,14 @@ from stressor.testing.kube import FakeKube
 from tests.checks.readings import framed, reading
 
 
-@pytest.mark.parametrize(
-    "name", ["x';reboot;'", "$(reboot)", "ip-10-0-0-1.eu-west-1.compute.internal"]
-)
+@pytest.mark.parametrize("name", ["x';reboot;'", "$(reboot)", "ip-10-0-0-1.eu-west-1.compute.internal"])
 def test_the_name_of_a_host_is_whole_and_one_word_in_its_remedy(name: str) -> None:
     said = framed("own-name", f"name={name}", "hosts=read", "resolver=10.0.0.53")
     (found,) = own_name.judge(reading("own-name", said))
     assert found.remedy == f"echo {shlex.quote(f'127.0.1.1 {name}')} >>/etc/hosts"
 
 
-@pytest.mark.parametrize(
-    "planted", ["reboot", "stressor abort; reboot", "stressor abort --run $(reboot)"]
-)
+@pytest.mark.parametrize("planted", ["reboot", "stressor abort; reboot", "stressor abort --run $(reboot)"])
 def test_a_lease_offers_no_command_but_an_abort(planted: str) -> None:
     kube = FakeKube()
     kube.acquire_lease(holder="a", run="r1", abort_command=planted, expires_s=60, deadline_s=1.0)

@@ -86,9 +86,7 @@ CONFIGZ = json.dumps(
         }
     }
 )
-ETCD = (
-    'etcd_server_quota_backend_bytes 2.147483648e+09\netcd_server_version{server_version="3"} 1\n'
-)
+ETCD = 'etcd_server_quota_backend_bytes 2.147483648e+09\netcd_server_version{server_version="3"} 1\n'
 HTTP = (
     "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
     "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",

@@ -215,9 +215,7 @@ def test_encode_speaks_json_and_refuses_what_is_no_value() -> None:
 
 
 @given(st.text(), st.floats(allow_nan=False, allow_infinity=False), st.integers(-1000, 1000))
-def test_any_text_and_number_survives_the_way_to_disk_and_back(
-    text: str, value: float, n: int
-) -> None:
+def test_any_text_and_number_survives_the_way_to_disk_and_back(text: str, value: float, n: int) -> None:
     sample = encode(Sample(1.0, text, text, value, n, text))
     assert isinstance(sample, dict)
     assert sample["signal"] == text

@@ -15,9 +15,7 @@ from tests.scale.fleet import cost, plan_of
 
 
 @pytest.mark.parametrize("end", [None, -1, -400, 9])
-def test_i8_it_is_reported_alike_and_only_as_far_as_it_went(
-    tmp_path: Path, end: int | None
-) -> None:
+def test_i8_it_is_reported_alike_and_only_as_far_as_it_went(tmp_path: Path, end: int | None) -> None:
     (path := tmp_path / "j").write_bytes(raw(aborted())[:end])
     kept, left = read(path), read(path, kept_bytes=0)
     path.write_bytes(raw(aborted()) * 2)

@@ -227,12 +227,8 @@ def one_verb_short(site: Site) -> None:
         "metadata": {"name": name},
         "rules": rules,
     }
-    site.undo.callback(
-        site.kubectl, "delete", "--ignore-not-found", "clusterrolebinding,clusterrole", name
-    )
-    site.undo.callback(
-        site.kubectl, "delete", "--ignore-not-found", "-n", "default", "serviceaccount", name
-    )
+    site.undo.callback(site.kubectl, "delete", "--ignore-not-found", "clusterrolebinding,clusterrole", name)
+    site.undo.callback(site.kubectl, "delete", "--ignore-not-found", "-n", "default", "serviceaccount", name)
     site.kubectl("apply", "-f", "-", stdin=json.dumps(role))
     site.kubectl("create", "serviceaccount", "-n", "default", name)
     site.kubectl(
@@ -271,9 +267,7 @@ def namespace_terminating(site: Site) -> None:
         "metadata": {"name": "held", "namespace": name, "finalizers": ["example.com/held"]},
     }
     free = '{"metadata":{"finalizers":null}}'
-    site.undo.callback(
-        site.kubectl, "patch", "-n", name, "configmap", "held", "--type=merge", "-p", free
-    )
+    site.undo.callback(site.kubectl, "patch", "-n", name, "configmap", "held", "--type=merge", "-p", free)
     site.kubectl("apply", "-f", "-", stdin=json.dumps(namespace))
     site.kubectl("apply", "-f", "-", stdin=json.dumps(held))
     site.kubectl("delete", "namespace", name, "--wait=false")
@@ -314,9 +308,7 @@ def quota(site: Site) -> None:
             "metadata": {"name": "tenant", "namespace": name},
             "spec": {"hard": hard},
         }
-        site.undo.callback(
-            site.kubectl, "delete", "--ignore-not-found", "--wait=false", "namespace", name
-        )
+        site.undo.callback(site.kubectl, "delete", "--ignore-not-found", "--wait=false", "namespace", name)
         site.kubectl("create", "namespace", name)
         site.kubectl("apply", "-f", "-", stdin=json.dumps(limit))
 

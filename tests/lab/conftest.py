@@ -54,9 +54,7 @@ phases:
 """
     + PATIENT
 )
-NO_LIMITS = (
-    "guard: {limits: {psi_io_full: off, psi_memory_full: off, flush: off, etcd_fsync: off}}\n"
-)
+NO_LIMITS = "guard: {limits: {psi_io_full: off, psi_memory_full: off, flush: off, etcd_fsync: off}}\n"
 """The guards' own limits, all of them taken away."""
 
 
@@ -102,17 +100,13 @@ def launching(bed: Bed, folder: Path) -> Iterator[Callable[..., Run]]:
         host_path: str = SCRATCH,
         more: str = "",
     ) -> Run:
-        text = (
-            {"cpu": CPU, "disk": DISK, "api": API}[kind] + ("" if own_limits else NO_LIMITS) + more
-        )
+        text = {"cpu": CPU, "disk": DISK, "api": API}[kind] + ("" if own_limits else NO_LIMITS) + more
         text = text if patient else text.replace(PATIENT, "")
         text = _filled(text, baseline=baseline, hold=hold, deadline=deadline)
         text = text.replace("JOBS", str(jobs)).replace("NODES", nodes).replace("FOLDER", host_path)
         phases = folder / f"{kind}-{len(runs)}.yaml"
         phases.write_text(text)
-        run = bed.start(
-            phases, *options, log=folder / f"run-{len(runs)}.log", nodes=tuple(nodes.split(", "))
-        )
+        run = bed.start(phases, *options, log=folder / f"run-{len(runs)}.log", nodes=tuple(nodes.split(", ")))
         runs.append(run)
         return run
 

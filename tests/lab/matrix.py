@@ -126,9 +126,7 @@ def cases() -> tuple[Case, ...]:
         (component, frozen, trigger, loads[(row + column + half) % len(loads)])
         for half in range(len(loads))
         for turn in zip(*orders, strict=True)
-        for column, (trigger, (row, (component, frozen))) in enumerate(
-            zip(Trigger, turn, strict=True)
-        )
+        for column, (trigger, (row, (component, frozen))) in enumerate(zip(Trigger, turn, strict=True))
     ]
     return tuple(Case(*cell, alone=number in alone) for number, cell in enumerate(ordered))
 

@@ -191,9 +191,7 @@ def _own_s() -> float:
     newest = max(folder.glob("*.jsonl"), key=lambda path: path.stat().st_mtime)
     records = [json.loads(line) for line in newest.read_text().splitlines()[1:]]
     acts: list[float] = [
-        one["t"]
-        for one in records
-        if one["kind"] == "event.StepEnded" and one["data"]["step"]["action"] not in LATER
+        one["t"] for one in records if one["kind"] == "event.StepEnded" and one["data"]["step"]["action"] not in LATER
     ]
     return round(max(acts), 1)
 

@@ -20,9 +20,7 @@ LOOK_S = 1.5
 
 
 @pytest.mark.ci
-def test_i2_sigkill_of_the_run_ends_the_load_within_the_beat_time_out(
-    bed: Bed, launch: Launch
-) -> None:
+def test_i2_sigkill_of_the_run_ends_the_load_within_the_beat_time_out(bed: Bed, launch: Launch) -> None:
     run = launch("disk", jobs=2)
     run.wait_loading()
     run.signal(signal.SIGKILL)

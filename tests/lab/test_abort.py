@@ -142,9 +142,7 @@ def start_sleepers(bed: Bed, host: str) -> str:
             "--timeout",
             "120",
         )
-    return bed.ssh(
-        host, "systemctl", "show", "-p", "MainPID", "--value", "tenant-plain.service"
-    ).strip()
+    return bed.ssh(host, "systemctl", "show", "-p", "MainPID", "--value", "tenant-plain.service").strip()
 
 
 def test_abort_help_needs_nothing(tmp_path: Path, lab: Bed) -> None:

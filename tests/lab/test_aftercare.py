@@ -10,9 +10,7 @@ from tests.lab.bed import Bed, Run
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 
 
-def test_a_breach_without_a_quorum_is_recovered_while_nobody_looks(
-    bed: Bed, launch: Callable[..., Run]
-) -> None:
+def test_a_breach_without_a_quorum_is_recovered_while_nobody_looks(bed: Bed, launch: Callable[..., Run]) -> None:
     run = launch("cpu", hold="120s", deadline="180s", nodes="node1", more="recover: {auto: 3m}\n")
     run.wait_loading()
     for node in ("node2", "node3"):

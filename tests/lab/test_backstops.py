@@ -23,19 +23,14 @@ def run(bed: Bed) -> Iterator[str]:
     guard whose channel has just ended kills what it finds of its own."""
     run = f"r{secrets.token_hex(4)}"
     words = ("unshare", "--mount", "sleep", "90")
-    bed.ssh(
-        NODE, "systemd-run", "--collect", "--unit=backstop", f"--setenv=STRESSOR_RUN={run}", *words
-    )
+    bed.ssh(NODE, "systemd-run", "--collect", "--unit=backstop", f"--setenv=STRESSOR_RUN={run}", *words)
     wait_for(lambda: True if bed.marked(NODE, run) else None, 10.0, str)
     yield run
     clear(bed, run)
 
 
 def clear(bed: Bed, run: str) -> None:
-    script = (
-        'systemctl stop "stressor-$1.timer" "stressor-late-$1.service" backstop.service; '
-        'rm -rf "/run/stressor/$1"'
-    )
+    script = 'systemctl stop "stressor-$1.timer" "stressor-late-$1.service" backstop.service; rm -rf "/run/stressor/$1"'
     bed.ssh(NODE, "sh", "-c", script, "sh", run)
 
 

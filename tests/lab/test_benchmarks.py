@@ -51,9 +51,7 @@ def sleeps(bed: Bed, host: Host) -> str:
 
 
 @pytest.mark.ci
-def test_i5_what_a_benchmark_leaves_is_killed_and_it_can_be_armed_again(
-    bed: Bed, guarded: Guarded
-) -> None:
+def test_i5_what_a_benchmark_leaves_is_killed_and_it_can_be_armed_again(bed: Bed, guarded: Guarded) -> None:
     host, leaves = guarded.hosts[0], ("sh", "-c", "setsid sleep 53 >/dev/null 2>&1 & echo 7")
     again = replace(guarded, fleet=replace(guarded.fleet, events=queue.SimpleQueue()))
     for one in (guarded, again):
@@ -63,9 +61,7 @@ def test_i5_what_a_benchmark_leaves_is_killed_and_it_can_be_armed_again(
 
 @pytest.mark.parametrize(("by", "code"), [("signal", 130), ("another machine", 99)])
 @pytest.mark.ci
-def test_i3_a_stop_kills_a_benchmark_and_no_next_one_begins(
-    bed: Bed, guarded: Guarded, by: str, code: int
-) -> None:
+def test_i3_a_stop_kills_a_benchmark_and_no_next_one_begins(bed: Bed, guarded: Guarded, by: str, code: int) -> None:
     (host, other), run = guarded.hosts, guarded.fleet.run
     assert isinstance(guarded.course, RealCourse)
     with ThreadPoolExecutor(1) as pool:
@@ -89,9 +85,7 @@ def test_i1_no_benchmark_where_one_guard_is_missing(bed: Bed, guarded: Guarded) 
 
 
 @pytest.mark.parametrize("named", [True, False])
-def test_an_abort_from_another_machine_is_noticed_without_a_guard(
-    guarded: Guarded, named: bool
-) -> None:
+def test_an_abort_from_another_machine_is_noticed_without_a_guard(guarded: Guarded, named: bool) -> None:
     (plane, host), run, site = guarded.hosts, guarded.fleet.run, guarded.site
     aborted = run if named else "all"
     mandate = Mandate(run, "me", FakeKube(), site, (plane,), print)

@@ -28,9 +28,7 @@ class Wanted:
 
 
 CASES = {
-    "key refused": Wanted(
-        broken.key_refused, "login", FAULTY, "fail", "the key was refused", "authorized_keys"
-    ),
+    "key refused": Wanted(broken.key_refused, "login", FAULTY, "fail", "the key was refused", "authorized_keys"),
     "sudo asks for a password": Wanted(
         broken.sudo_asks, "login", FAULTY, "fail", "sudo asks for a password", "NOPASSWD"
     ),
@@ -46,15 +44,9 @@ CASES = {
     "a .bashrc that prints": Wanted(
         broken.bashrc("echo welcome"), "login", FAULTY, "warn", "before our output", "noisy .bashrc"
     ),
-    "UseDNS and a dead resolver": Wanted(
-        broken.dead_resolver, "sshd", FAULTY, "warn", "UseDNS yes", "UseDNS no"
-    ),
-    "host key changed": Wanted(
-        broken.host_key_changed, "login", FAULTY, "fail", "host key is another", "find out why"
-    ),
-    "port open, sshd silent": Wanted(
-        broken.sshd_silent, "login", FAULTY, "fail", "no answer in time", "hangs"
-    ),
+    "UseDNS and a dead resolver": Wanted(broken.dead_resolver, "sshd", FAULTY, "warn", "UseDNS yes", "UseDNS no"),
+    "host key changed": Wanted(broken.host_key_changed, "login", FAULTY, "fail", "host key is another", "find out why"),
+    "port open, sshd silent": Wanted(broken.sshd_silent, "login", FAULTY, "fail", "no answer in time", "hangs"),
     "a jump host is needed": Wanted(
         broken.behind_a_jump, "login", FAULTY, "fail", "no route to the address", "stressor_jumps"
     ),
@@ -62,25 +54,15 @@ CASES = {
         broken.forwarding_forbidden, "login", FAULTY, "fail", "forbids the jump", "AllowTcpForward"
     ),
     "clock off by 5.5 s": Wanted(broken.clock_off, "clock", FAULTY, "fail", "+5.", "synchronise"),
-    "no systemd-run": Wanted(
-        broken.no_systemd_run, "host-timer", FAULTY, "warn", "no systemd-run", "systemd"
-    ),
+    "no systemd-run": Wanted(broken.no_systemd_run, "host-timer", FAULTY, "warn", "no systemd-run", "systemd"),
     "PSI off": Wanted(broken.psi_off, "psi", FAULTY, "warn", "cannot be read", "psi=1"),
-    "read-only /run": Wanted(
-        broken.read_only_run, "run-folder", FAULTY, "fail", "cannot write to /run", "remount,rw"
-    ),
-    "disk 99 % full": Wanted(
-        broken.disk_full, "free-disk", FAULTY, "fail", "99 % used", "make room"
-    ),
+    "read-only /run": Wanted(broken.read_only_run, "run-folder", FAULTY, "fail", "cannot write to /run", "remount,rw"),
+    "disk 99 % full": Wanted(broken.disk_full, "free-disk", FAULTY, "fail", "99 % used", "make room"),
     "node missing from the inventory": Wanted(
         broken.node_missing, "nodes", "", "fail", "node3 is not in the inventory", "control_plane"
     ),
-    "a stranger in it": Wanted(
-        broken.stranger, "nodes", FAULTY, "fail", "no node of this cluster", "bystanders"
-    ),
-    "wrong cluster": Wanted(
-        broken.wrong_cluster, "pin", "", "fail", "another cluster: its UID is", "context"
-    ),
+    "a stranger in it": Wanted(broken.stranger, "nodes", FAULTY, "fail", "no node of this cluster", "bystanders"),
+    "wrong cluster": Wanted(broken.wrong_cluster, "pin", "", "fail", "another cluster: its UID is", "context"),
     "RBAC one verb short": Wanted(
         broken.one_verb_short,
         "rbac",
@@ -118,15 +100,9 @@ def test_what_is_broken_is_named(lab: Bed, tmp_path: Path, name: str) -> None:
     site = Site.of(lab, tmp_path)
     with site.undo:
         wanted.fault(site)
-        done = lab.stressor(
-            "preflight", "--inventory", str(site.write()), "-o", "json", *site.words
-        )
+        done = lab.stressor("preflight", "--inventory", str(site.write()), "-o", "json", *site.words)
     document = json.loads(done.stdout)
-    own = [
-        one
-        for one in document["findings"]
-        if (one["check"], one["host"]) == (wanted.check, wanted.host)
-    ]
+    own = [one for one in document["findings"] if (one["check"], one["host"]) == (wanted.check, wanted.host)]
     (found,) = [one for one in own if wanted.text in one["text"]] or [own]
     assert isinstance(found, dict), f"not said: {own}"
     assert found["level"] == wanted.level

@@ -46,10 +46,7 @@ SAMPLED = random.Random(20261217).sample(sorted(NAMED), 1)
 
 @pytest.mark.parametrize(
     "fault",
-    [
-        pytest.param(one, marks=() if one in SAMPLED else pytest.mark.evidence)
-        for one in sorted(NAMED)
-    ],
+    [pytest.param(one, marks=() if one in SAMPLED else pytest.mark.evidence) for one in sorted(NAMED)],
 )
 def test_a_broken_member_is_named_and_its_peers_are_not(bed: Bed, fault: str) -> None:
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))

@@ -107,9 +107,7 @@ def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: in
     (offset := site.folder / "offset").write_text("+0")
     (library,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
     sleep = site.folder / "sleep.so"
-    subprocess.run(
-        ("cc", "-shared", "-fPIC", "-xc", "-o", sleep, "-"), input=SLEEP.encode(), check=True
-    )
+    subprocess.run(("cc", "-shared", "-fPIC", "-xc", "-o", sleep, "-"), input=SLEEP.encode(), check=True)
     monkeypatch.setenv("LD_PRELOAD", f"{sleep} {library}")
     monkeypatch.setenv("FAKETIME_TIMESTAMP_FILE", str(offset))
     monkeypatch.setenv("FAKETIME_CACHE_DURATION", "1")
@@ -272,14 +270,10 @@ def test_a_node_loses_power_and_comes_back(site: Site) -> None:
         wait_for(lambda: site.bed.ssh(node.name, *alive) or None, 90.0, run.said)
         wait_for(lambda: "Running" not in site.kubectl(*pods) or None, 90.0, run.said)
         aborted = site.bed.stressor("abort", "--run", run.name)
-        assert (aborted.returncode, "nothing to stop" in aborted.stdout) == (0, True), (
-            aborted.stdout
-        )
+        assert (aborted.returncode, "nothing to stop" in aborted.stdout) == (0, True), aborted.stdout
 
 
-def test_the_holder_of_the_lock_is_dead(
-    bed: Bed, launch: Callable[..., Run], tmp_path: Path
-) -> None:
+def test_the_holder_of_the_lock_is_dead(bed: Bed, launch: Callable[..., Run], tmp_path: Path) -> None:
     """Its guards stay on the watch for late pods, and its Lease has most of a minute left. Who
     types what each command says comes out of that."""
     first = launch("cpu")

@@ -53,9 +53,7 @@ def aborted(bed: Bed, path: Path, step: int) -> Iterator[Run]:
 
 
 @pytest.mark.parametrize("kind", [one.KIND for one in WORKLOADS])
-def test_it_keeps_what_it_has_leaves_nothing_and_runs_again(
-    bed: Bed, tmp_path: Path, kind: str
-) -> None:
+def test_it_keeps_what_it_has_leaves_nothing_and_runs_again(bed: Bed, tmp_path: Path, kind: str) -> None:
     (path := tmp_path / "phases.yaml").write_text(phases(kind))
     before, last = _there(bed), 0 if kind == "control_plane" else 1
     with aborted(bed, path, last) as run:

@@ -42,6 +42,4 @@ def test_evidence_nightly(bed: Bed, record: Callable[[object], None]) -> None:
     assert [one.metric for one in page.slower(found) if one.confirmed is not None]
     wrong = [one.metric for one in page.wrong(found) if one.confirmed is not None]
     assert len(wrong) <= 1, wrong
-    assert [name for name in wrong if name not in page.WHY] == [], (
-        "add the reason to WHY in scripts/pages/nightly.py"
-    )
+    assert [name for name in wrong if name not in page.WHY] == [], "add the reason to WHY in scripts/pages/nightly.py"

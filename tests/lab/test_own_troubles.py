@@ -47,9 +47,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     """A state folder on a disk of its own."""
     folder = tmp_path / "small"
     folder.mkdir()
-    subprocess.run(
-        ("mount", "-t", "tmpfs", "-o", f"size={STATE_BYTES}", "state", str(folder)), check=True
-    )
+    subprocess.run(("mount", "-t", "tmpfs", "-o", f"size={STATE_BYTES}", "state", str(folder)), check=True)
     yield folder
     subprocess.run(("umount", "--lazy", str(folder)), check=True)
 
@@ -162,9 +160,7 @@ def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: Bed, tmp_path
         run.make_sure()
 
 
-def test_out_of_memory_is_a_killed_run_and_the_guards_end_its_load(
-    bed: Bed, tmp_path: Path
-) -> None:
+def test_out_of_memory_is_a_killed_run_and_the_guards_end_its_load(bed: Bed, tmp_path: Path) -> None:
     """The kernel's way out of want of memory is SIGKILL; then the channel ends."""
     run = loading(bed, tmp_path)
     try:

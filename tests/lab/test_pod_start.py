@@ -68,7 +68,5 @@ def test_failed_create(bed, launch):
     # Where events are forbidden, a start time without pods is the only sign of the refusal.
     wait_for(get_start_time, 30.0, run.said)
     assert "effect.StopLoad" not in run.kinds()
-    detail = wait_for_stop(
-        run, "FailedCreate", "exceeded quota: no-pods", "raise the ResourceQuota"
-    )
+    detail = wait_for_stop(run, "FailedCreate", "exceeded quota: no-pods", "raise the ResourceQuota")
     check_output(bed, run, detail)

@@ -77,9 +77,7 @@ def test_what_is_wrong_at_rest_is_said_before_any_load(replica: Bed) -> None:
     assert any("no memory.available" in one for one in said["node-config"]), said
 
 
-def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(
-    replica: Bed, tmp_path: Path
-) -> None:
+def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: Bed, tmp_path: Path) -> None:
     path = tmp_path / "volume.yaml"
     path.write_text(
         "suite: volume\nphases:\n  - {name: volume, kind: disk, placement: {nodes: [node1]},"
@@ -125,9 +123,7 @@ def test_load_beside_the_leader_is_compared_with_its_interval(replica: Bed, tmp_
     """Nodes that share their cores cannot show that it is worse, and nor can three blocks."""
     path = tmp_path / "placement.yaml"
     written = SERIES.with_name("cpu-placement.yaml").read_text().replace("turns: 6", "turns: 3")
-    path.write_text(
-        written + "    gates: [{signal: etcd_wal_fsync_p99_s, above: 256ms, hold: 10s}]"
-    )
+    path.write_text(written + "    gates: [{signal: etcd_wal_fsync_p99_s, above: 256ms, hold: 10s}]")
     found = judged(replica, tmp_path, "cpu-placement", series=path)
     (ratio,) = (one for one in found["figures"] if one["name"] == "leader_against_spread_ratio")
     assert ratio["low"] < ratio["value"] < ratio["high"]
@@ -148,18 +144,14 @@ def test_a_node_without_memory_is_left_to_the_kernel(replica: Bed, tmp_path: Pat
     assert "no memory.available" in findings(found, "fail")
 
 
-def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(
-    replica: Bed, tmp_path: Path
-) -> None:
+def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(replica: Bed, tmp_path: Path) -> None:
     found = judged(replica, tmp_path, "network")
     assert (found["verdict"], found["binds"]) == ("fail", "offload")
     assert figures(found)["pod_of_host_tcp_1_ratio"] < 0.45
     assert "fabric not measured" in findings(found, "unknown")
 
 
-def test_etcd_takes_less_than_the_least_and_gives_its_room_back(
-    replica: Bed, tmp_path: Path
-) -> None:
+def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: Bed, tmp_path: Path) -> None:
     def busy(run: Run) -> None:
         """Only until the load has ended: an etcd that is slow is not defragmented."""
         verb(replica, "break", "spindle", "--ms", BUSY_FLUSH_MS)

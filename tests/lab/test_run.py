@@ -74,9 +74,7 @@ def freeze_channel(bed: Bed, host: str, run: str) -> str:
 
 
 @pytest.mark.ci
-def test_complaint_13_a_breach_stops_the_disk_phase_within_three_seconds(
-    bed: Bed, launch: Launch
-) -> None:
+def test_complaint_13_a_breach_stops_the_disk_phase_within_three_seconds(bed: Bed, launch: Launch) -> None:
     assert abort_latency_s(bed, launch) < 3.0
 
 
@@ -124,9 +122,7 @@ def test_sigterm_stops_and_verifies(bed: Bed, launch: Launch) -> None:
     assert all(not bed.marked(host, run.name) for host in bed.load_hosts)
 
 
-def test_a_second_run_is_refused_while_one_holds_the_lock(
-    bed: Bed, launch: Launch, tmp_path: Path
-) -> None:
+def test_a_second_run_is_refused_while_one_holds_the_lock(bed: Bed, launch: Launch, tmp_path: Path) -> None:
     first = launch("cpu")
     first.wait_loading()
     second = bed.stressor("run", str(tmp_path / "cpu-0.yaml"))

@@ -37,10 +37,7 @@ def moments_s() -> list[float]:
 
 def remains(bed: Bed, host: str, run: str) -> str:
     """The run's folder and its units on the host."""
-    script = (
-        'ls -d "/run/stressor/$1" 2>/dev/null; '
-        'systemctl list-units --all --plain --no-legend "stressor-*$1*"'
-    )
+    script = 'ls -d "/run/stressor/$1" 2>/dev/null; systemctl list-units --all --plain --no-legend "stressor-*$1*"'
     return bed.ssh(host, "sh", "-c", script, "sh", run).strip()
 
 

@@ -98,9 +98,7 @@ def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     user.succeed("run", "smoke")
     report = user.read_report()
     assert (report["verdict"], report["exit_code"]) == ("pass", 0)
-    assert [(phase["kind"], phase["verdict"]) for phase in report["phases"]] == [
-        (kind, "pass") for kind in SMOKE_KINDS
-    ]
+    assert [(phase["kind"], phase["verdict"]) for phase in report["phases"]] == [(kind, "pass") for kind in SMOKE_KINDS]
     loaded = [sorted(result["node"] for result in step["results"]) for step in report["steps"]]
     assert loaded == [CONTROL_PLANE, WORKERS, WORKERS, WORKERS]
 
@@ -125,8 +123,7 @@ def test_every_other_workload_kind_runs_to_its_end(user):
     # Five nodes share two cores and one disk: a single late fsync must not end this run.
     gates = [{"signal": "etcd_wal_fsync_slow_count", "above": 20}]
     phases = [
-        {"name": kind.replace("_", "-"), "kind": kind, "gates": gates, **phase}
-        for kind, phase in OTHER_KINDS.items()
+        {"name": kind.replace("_", "-"), "kind": kind, "gates": gates, **phase} for kind, phase in OTHER_KINDS.items()
     ]
     # The lab's own inventory allows storage load on the disk that its etcd members share.
     inventory = ("--inventory", str(user.lab.inventory_path))

@@ -51,9 +51,7 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
     mute = [
         phase["phase"]
         for phase in (*earlier, *report["phases"])
-        if phase["verdict"] == "unknown"
-        and not phase["reasons"]
-        and not phase["measured"].startswith("skipped: ")
+        if phase["verdict"] == "unknown" and not phase["reasons"] and not phase["measured"].startswith("skipped: ")
     ]
     assert mute == []
 

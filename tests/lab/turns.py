@@ -52,9 +52,7 @@ def turn_of(line: bytes) -> str:
     return LOAD_IS_THERE if there else str(record["kind"])
 
 
-def await_record(
-    journal: Path, target: str | int, lives: Callable[[], bool], limit_s: float
-) -> tuple[int, str] | None:
+def await_record(journal: Path, target: str | int, lives: Callable[[], bool], limit_s: float) -> tuple[int, str] | None:
     """Number and kind of the record, as soon as it is in the file; the header is number 0. None:
     the run has ended without it."""
     for number, line in enumerate(_growing(journal, lives, time.monotonic() + limit_s)):

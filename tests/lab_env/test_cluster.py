@@ -30,9 +30,7 @@ def test_up_on_a_running_lab_is_quick(lab: Lab) -> None:
     assert time.monotonic() - began_s < 5
 
 
-def test_pods_reach_each_other_across_nodes(
-    lab: Lab, tmp_path_factory: pytest.TempPathFactory
-) -> None:
+def test_pods_reach_each_other_across_nodes(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> None:
     image = lab.ledger.record.facts["load_image"]
     pods = [
         _pod("lab-env-server", "node1", image, ["iperf3", "-s"]),
@@ -52,9 +50,7 @@ def test_pods_reach_each_other_across_nodes(
 
 def test_every_host_has_what_guards_use(lab: Lab) -> None:
     for host in lab.hosts:
-        found = lab.ssh(
-            host, "command -v dash busybox systemd-run grep curl | wc -l; stat -fc %T /"
-        )
+        found = lab.ssh(host, "command -v dash busybox systemd-run grep curl | wc -l; stat -fc %T /")
         assert found.split()[0] == "5", host.name
         assert "etcd_" in lab.ssh(host, "curl -s http://127.0.0.1:2381/metrics | head -40")
 

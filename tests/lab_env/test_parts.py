@@ -71,9 +71,7 @@ def test_what_may_never_come_to_be_is_no_cgroup_of_a_host(tmp_path: Path) -> Non
 
 
 def test_version_2_alone_is_not_legacy() -> None:
-    found = cgroups.parse(
-        "0::/user.slice\n", "33 30 0:41 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n"
-    )
+    found = cgroups.parse("0::/user.slice\n", "33 30 0:41 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
     assert not cgroups.legacy(found)
     assert cgroups.copies(found, "lab-node1") == ()
 
@@ -102,9 +100,7 @@ def test_a_pid_with_another_start_time_is_a_stranger() -> None:
 
 
 def test_mounts_are_undone_innermost_first_and_strangers_stay() -> None:
-    text = (
-        "1 0 8:1 / /s/a rw - x x rw\n2 1 8:1 / /s/a/b\\040c rw - x x rw\n3 0 8:1 / /s/ab rw - x x\n"
-    )
+    text = "1 0 8:1 / /s/a rw - x x rw\n2 1 8:1 / /s/a/b\\040c rw - x x rw\n3 0 8:1 / /s/ab rw - x x\n"
     assert mounted_below(("/s/a",), text) == ("/s/a/b c", "/s/a")
 
 
@@ -153,12 +149,8 @@ def test_configuration_for_kubeadm_parses(flavour: Flavour) -> None:
     documents = {one["kind"]: one for one in yaml.safe_load_all(init)}
     assert list(documents) == ["InitConfiguration", "ClusterConfiguration", "KubeletConfiguration"]
     assert documents["KubeletConfiguration"]["staticPodPath"] == where.manifests
-    assert list(documents["ClusterConfiguration"]["etcd"]) == [
-        "external" if flavour is Flavour.SYSTEMD else "local"
-    ]
-    registration = yaml.safe_load(kubeadm.join_config(nodes[1], where, profile("plain")))[
-        "nodeRegistration"
-    ]
+    assert list(documents["ClusterConfiguration"]["etcd"]) == ["external" if flavour is Flavour.SYSTEMD else "local"]
+    registration = yaml.safe_load(kubeadm.join_config(nodes[1], where, profile("plain")))["nodeRegistration"]
     assert registration["name"] == "node2"
     assert registration["criSocket"] == f"unix://{where.runtime_socket}"
 

@@ -60,9 +60,7 @@ ENTRY = RunEntry(
 LIVE = replace(ENTRY, run="8000", closed_unix_s=None, kubeconfig_path=None)
 TIMER = ProvenWay("timer", 1e9, lifeline.access_of(FULL_HOST))
 DRILL = DrillEntry("node1", 1e9, ("cold", "guard"), lifeline.access_of(FULL_HOST), (TIMER,))
-FULL = Lifeline(
-    "lab", 1e9, (FULL_HOST, Host("plain", (Route("10.0.0.2"),))), (ENTRY, LIVE), (DRILL,)
-)
+FULL = Lifeline("lab", 1e9, (FULL_HOST, Host("plain", (Route("10.0.0.2"),))), (ENTRY, LIVE), (DRILL,))
 
 
 def test_every_field_survives_the_way_to_disk_and_back(tmp_path: Path) -> None:
@@ -93,9 +91,7 @@ def test_who_may_change_the_file_is_judged_by_owner_and_mode(tmp_path: Path) -> 
     assert lifeline.permission_warning(tmp_path / "none.json") is None
     looped = tmp_path / "looped.json"
     looped.symlink_to(looped)
-    assert lifeline.permission_warning(looped) == (
-        "cannot be checked: Too many levels of symbolic links"
-    )
+    assert lifeline.permission_warning(looped) == ("cannot be checked: Too many levels of symbolic links")
 
 
 def test_runs_are_recorded_replaced_closed_and_bounded(tmp_path: Path) -> None:

@@ -39,9 +39,7 @@ def screen(items: list[j.Item], now_s: float) -> str:
     return "\n".join(line.text for line in frame(j.HEADER, board, now_s, View()))
 
 
-@pytest.mark.parametrize(
-    ("now_s", "size"), [(1.0, (80, 24)), (12.0, (80, 24)), (14.3, (80, 24)), (12.0, (50, 12))]
-)
+@pytest.mark.parametrize(("now_s", "size"), [(1.0, (80, 24)), (12.0, (80, 24)), (14.3, (80, 24)), (12.0, (50, 12))])
 def test_the_incident(snapshot: SnapshotAssertion, now_s: float, size: tuple[int, int]) -> None:
     lines = frame(j.HEADER, board_at(now_s), now_s, View(*size, "keys"))
     beat = heartbeat(j.HEADER, board_at(now_s), now_s)

@@ -89,9 +89,7 @@ def test_a_full_disk_costs_lines_and_says_so(capsys: pytest.CaptureFixture[str])
     assert capsys.readouterr().err == "stressor: /dev/full: 2 log lines were lost\n"
 
 
-def test_a_reader_that_stands_still_holds_nobody_up(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_reader_that_stands_still_holds_nobody_up(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)

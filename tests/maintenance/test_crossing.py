@@ -79,9 +79,7 @@ def test_i4_a_benchmark_that_fails_later_leaves_no_zero(tmp_path: Path) -> None:
 
 def test_what_was_measured_across_a_reboot_is_not_kept(tmp_path: Path) -> None:
     world = World()
-    world.after["perf"] = lambda: world.boots.update(
-        w1=replace(world.boots["w1"], boot_id=str(world.at_s))
-    )
+    world.after["perf"] = lambda: world.boots.update(w1=replace(world.boots["w1"], boot_id=str(world.at_s)))
     one = crossing(world, tmp_path)
     with pytest.raises(Halted, match="w1 is no longer seen in the boot"):
         one.run()

@@ -87,9 +87,7 @@ def observe(name: str) -> Span:
     return Span(name, time.time() - OBSERVE_S, time.time())
 
 
-def test_evidence_psi_pods(
-    cadvisor: Cadvisor, tmp_path: Path, record: Callable[[object], None]
-) -> None:
+def test_evidence_psi_pods(cadvisor: Cadvisor, tmp_path: Path, record: Callable[[object], None]) -> None:
     with serving(cadvisor.page) as page, scraping(tmp_path, {"cadvisor": [page]}) as url:
         whole = Witness.of(Source(url, None, None, None, (), "5s"))
         queries = [q for q in whole.profile.queries if not q.name.startswith(("kubelet", "node"))]

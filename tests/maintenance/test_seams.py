@@ -147,10 +147,7 @@ def test_nobody_is_rebooted_for_a_baseline_that_prometheus_did_not_see() -> None
 def test_an_estimate_by_what_a_prometheus_stores() -> None:
     counts = {psi_stored.CGROUPS: (200, clock(1500)), psi_stored.HEAD_SERIES: (200, clock(2e5))}
     with playing(Played(counts)) as played, playing(Blind()) as blind:
-        good, bad = (
-            CliRunner().invoke(psi, ["estimate", "--prometheus", one.url])
-            for one in (played, blind)
-        )
+        good, bad = (CliRunner().invoke(psi, ["estimate", "--prometheus", one.url]) for one in (played, blind))
     assert "9,000 = 1,500 cgroups" in good.stdout
     assert "200,000 of them explain it" in good.stdout
     assert isinstance(bad.exception, Refused)

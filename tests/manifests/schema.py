@@ -11,7 +11,5 @@ def understood(manifest: Mapping[str, Any]) -> dict[str, Any]:
 
     version = manifest["apiVersion"].rpartition("/")[2]
     model = getattr(models, f"{version.capitalize()}{manifest['kind']}")
-    found: dict[str, Any] = model.model_validate(manifest).model_dump(
-        by_alias=True, exclude_none=True, mode="json"
-    )
+    found: dict[str, Any] = model.model_validate(manifest).model_dump(by_alias=True, exclude_none=True, mode="json")
     return found

@@ -26,9 +26,7 @@ OPTIONS = {
     EVERYTHING: ("--api-load", "--ceph", "--openshift"),
     Extras(): (),
 }
-SITE = Inventory(
-    "c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1"
-)
+SITE = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")
 
 
 def printed(profile: Profile, extras: Extras = EVERYTHING) -> list[dict[str, Any]]:

@@ -64,9 +64,7 @@ def options_of_run(words: list[str], folder: Path) -> dict[str, Any]:
     file = folder / "phases.yaml"
     file.touch()
     there = [str(file) if word.endswith("phases.yaml") else word for word in words]
-    context: click.Context = run.make_context(
-        "run", list(nightly.make_context("nightly", there).params["words"])
-    )
+    context: click.Context = run.make_context("run", list(nightly.make_context("nightly", there).params["words"]))
     return context.params
 
 
@@ -154,9 +152,7 @@ def test_a_history_outlasts_the_pod(cronjob: dict[str, Any]) -> None:
 def test_further_options_reach_the_night_and_a_second_run_has_its_time() -> None:
     more = ("--", "--confirm-within", "30m", "--set", 'job=^(a|"b")\\d 5%$')
     found = unit(printed("systemd", "service", "phases.yaml", *flat(SERVICE), *more))
-    assert found["ExecStart"][0].endswith(
-        r'2h --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"'
-    )
+    assert found["ExecStart"][0].endswith(r'2h --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"')
     assert int(found["RuntimeMaxSec"][0]) > LONGEST_S + 1800
     _, job = yaml.safe_load_all(printed("cronjob", *flat(CRONJOB), *more))
     spec = job["spec"]["jobTemplate"]["spec"]

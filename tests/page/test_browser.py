@@ -57,9 +57,7 @@ def test_hostile_names_are_text(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("title", ["FAIL: demo on lab", "NOT UP TO DATE"])
-def test_a_live_page_comes_to_the_verdict_or_says_that_it_is_old(
-    tmp_path: Path, title: str
-) -> None:
+def test_a_live_page_comes_to_the_verdict_or_says_that_it_is_old(tmp_path: Path, title: str) -> None:
     path = written(tmp_path, j.loading(), 8.0)
     with ExitStack() as serving:
         argv = (*BROWSER, "live", serving.enter_context(served(Pages(path).now, 0)))

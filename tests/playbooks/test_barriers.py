@@ -101,8 +101,7 @@ class Hosts:
         self.done[steps[0].action] = name
         states = {True: StepState.FAILED, False: StepState.DONE}
         return tuple(
-            StepEnded(one.host, one.action, states[(str(one.action), one.host) in self.fails], "")
-            for one in steps
+            StepEnded(one.host, one.action, states[(str(one.action), one.host) in self.fails], "") for one in steps
         )
 
     def close(self) -> None:

@@ -58,8 +58,7 @@ def over_ssh(plan: Plan) -> dict[str, list[list[str]]]:
     for stage in plan.stages:
         crew.work(stage.steps, 60.0)
     return {
-        name: [list(argv) for argv in one.calls if argv[:2] == ("sh", SCRIPT_PATH)]
-        for name, one in machines.items()
+        name: [list(argv) for argv in one.calls if argv[:2] == ("sh", SCRIPT_PATH)] for name, one in machines.items()
     }
 
 

@@ -46,10 +46,7 @@ def served(before: ApiPage, after: ApiPage) -> Served:
 
 def test_the_recorded_window() -> None:
     """40 ConfigMaps were created and deleted in it."""
-    pages = [
-        parse((FIXTURES / f"metrics-{name}.txt").read_bytes().splitlines())
-        for name in ("before", "after")
-    ]
+    pages = [parse((FIXTURES / f"metrics-{name}.txt").read_bytes().splitlines()) for name in ("before", "after")]
     found = difference(*pages)
     assert isinstance(found, Served)
     assert {verb: one.count for verb, one in found.verbs.items()} == {"create": 40, "delete": 40}
@@ -115,9 +112,7 @@ def test_i4_a_page_that_says_nothing_is_unknown_not_zero() -> None:
         (page(), page(*list(histogram(DURATION, POST, (0.2,)))[:-1]), "incomplete|missing"),
     ],
 )
-def test_i4_pages_that_cannot_be_compared_say_why(
-    before: ApiPage | str, after: ApiPage | str, why: str
-) -> None:
+def test_i4_pages_that_cannot_be_compared_say_why(before: ApiPage | str, after: ApiPage | str, why: str) -> None:
     found = difference(before, after)
     assert isinstance(found, str)
     assert any(one in found for one in why.split("|"))

@@ -178,9 +178,7 @@ def test_every_declared_signal_is_reported() -> None:
         (scrape({GET: (0.1,)}), scrape({}), "is missing"),
     ],
 )
-def test_i4_a_window_that_proves_nothing_is_unknown(
-    before: ApiScrape, after: ApiScrape, why: str
-) -> None:
+def test_i4_a_window_that_proves_nothing_is_unknown(before: ApiScrape, after: ApiScrape, why: str) -> None:
     found = signals(before, after)
     for name in ("apiserver_read_p50_s", "apiserver_read_p99_s", "apiserver_read_mean_s"):
         assert found[name].value is None

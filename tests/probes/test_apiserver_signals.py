@@ -23,9 +23,7 @@ def test_ready() -> None:
 def test_unready_names_the_failed_checks() -> None:
     ready, took = parse(500, FAILED, 0.8, source="cp-1", at_s=3.0)
     assert ready.value == 0.0
-    assert ready.detail == (
-        "/readyz answered 500: etcd failed: reason withheld; shutdown failed: reason withheld"
-    )
+    assert ready.detail == ("/readyz answered 500: etcd failed: reason withheld; shutdown failed: reason withheld")
     assert took.value == 0.8
 
 

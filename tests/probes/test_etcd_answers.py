@@ -22,9 +22,7 @@ def status_with(**changes: object) -> bytes:
 
 
 def test_flags_in_each_way_to_write_them() -> None:
-    flags = of_words(
-        ["etcd", "--name", "n1", "-data-dir=/d", "--client-cert-auth", "--debug=false"]
-    )
+    flags = of_words(["etcd", "--name", "n1", "-data-dir=/d", "--client-cert-auth", "--debug=false"])
     assert dict(flags.values) == {
         "name": "n1",
         "data-dir": "/d",
@@ -46,9 +44,7 @@ def test_a_configuration_file_tells_both_certificates_apart() -> None:
 
 
 def test_the_same_file_as_json() -> None:
-    text = json.dumps(
-        {"name": "n", "election-timeout": 5000, "peer-transport-security": {"cert-file": "/p"}}
-    )
+    text = json.dumps({"name": "n", "election-timeout": 5000, "peer-transport-security": {"cert-file": "/p"}})
     flags = of_file(text)
     assert (flags.election_timeout_s, flags.get("peer-cert-file")) == (5.0, "/p")
 

@@ -18,9 +18,7 @@ def scrape(*durations_s: float, changes: int = 1, start_s: float = 7.0) -> EtcdS
     """An exposition after fsyncs of these durations, in etcd's buckets."""
     edges = (*EDGES, float("inf"))
     buckets = tuple((edge, sum(d <= edge for d in durations_s)) for edge in edges)
-    return EtcdScrape(
-        buckets, sum(durations_s), len(durations_s), True, False, changes, process_start_s=start_s
-    )
+    return EtcdScrape(buckets, sum(durations_s), len(durations_s), True, False, changes, process_start_s=start_s)
 
 
 EMPTY = scrape()
@@ -51,9 +49,7 @@ def test_a_lost_leader_is_seen() -> None:
 
 
 def test_who_leads_is_told_by_the_member_itself() -> None:
-    found = [
-        signals(AFTER, replace(AFTER, is_leader=is_leader)) for is_leader in (True, False, None)
-    ]
+    found = [signals(AFTER, replace(AFTER, is_leader=is_leader)) for is_leader in (True, False, None)]
     assert [one["etcd_is_leader"].value for one in found] == [1.0, 0.0, None]
     assert found[2]["etcd_is_leader"].detail == "etcd_server_is_leader is missing"
     assert found[2]["etcd_has_leader"].value == 1.0
@@ -61,16 +57,12 @@ def test_who_leads_is_told_by_the_member_itself() -> None:
 
 def test_the_recorded_window() -> None:
     samples = signals(BEFORE, AFTER)
-    assert samples["etcd_wal_fsync_slow_count"] == Sample(
-        9.0, "etcd_wal_fsync_slow_count", "cp-1", 0.0, 150
-    )
+    assert samples["etcd_wal_fsync_slow_count"] == Sample(9.0, "etcd_wal_fsync_slow_count", "cp-1", 0.0, 150)
     p99 = samples["etcd_wal_fsync_p99_s"]
     assert p99.n == 150
     # rank 148.5 lies between 148 (≤1 ms) and 149 (≤2 ms)
     assert p99.value == pytest.approx(0.0015)
-    assert samples["etcd_wal_fsync_mean_s"].value == pytest.approx(
-        (0.106143341 - 0.018611949) / 150
-    )
+    assert samples["etcd_wal_fsync_mean_s"].value == pytest.approx((0.106143341 - 0.018611949) / 150)
     assert samples["etcd_leader_changes_count"].value == 0.0
 
 
@@ -81,9 +73,7 @@ def test_every_declared_signal_is_reported() -> None:
 
 
 def test_a_cut_last_line_is_not_read_as_a_smaller_number() -> None:
-    assert parse("etcd_server_has_leader 1\nprocess_start_time_seconds 17") == EtcdScrape(
-        has_leader=True
-    )
+    assert parse("etcd_server_has_leader 1\nprocess_start_time_seconds 17") == EtcdScrape(has_leader=True)
 
 
 @pytest.mark.parametrize("value", ["NaN", "many", "+Inf", ""])
@@ -150,9 +140,7 @@ SOME = scrape(0.01, 0.02)
         (replace(SOME, fsync_buckets=SOME.fsync_buckets[1:]), SOME, "buckets changed"),
     ],
 )
-def test_a_window_that_proves_nothing_is_unknown(
-    before: EtcdScrape, after: EtcdScrape, why: str
-) -> None:
+def test_a_window_that_proves_nothing_is_unknown(before: EtcdScrape, after: EtcdScrape, why: str) -> None:
     samples = signals(before, after)
     for name in FSYNC:
         assert samples[name].value is None

@@ -29,8 +29,6 @@ def test_what_is_no_piece_is_said_to_be_none(text: bytes) -> None:
     assert str(piece(text)).startswith("not a piece of a snapshot")
 
 
-@pytest.mark.parametrize(
-    ("size", "could"), [(20512, True), (20480, False), (32, False), (0, False), (20513, False)]
-)
+@pytest.mark.parametrize(("size", "could"), [(20512, True), (20480, False), (32, False), (0, False), (20513, False)])
 def test_the_size_tells_whether_a_sum_is_there(size: int, could: bool) -> None:
     assert could_be(size) is could

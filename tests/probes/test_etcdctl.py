@@ -37,9 +37,7 @@ def test_a_member_says_who_it_is_and_whom_it_follows() -> None:
     del second["Status"]["leader"]
     assert seat(json.dumps([second])) == Seat(12426150358283876695, 0), "it leaves out what is zero"
     second["Status"]["isLearner"] = True
-    assert seat(json.dumps([second])) == Seat(
-        12426150358283876695, 0, "it is a learner, and has no vote"
-    )
+    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0, "it is a learner, and has no vote")
     assert seat(recorded("status")) is None, "nobody knows whose word that is"
 
 
@@ -52,9 +50,7 @@ def test_keys_are_counted_beyond_the_limit_of_what_is_shown() -> None:
     assert key_count(recorded("get_some")) == 3
 
 
-@pytest.mark.parametrize(
-    "text", ["", "Error: context deadline exceeded", "[]", "{}", '{"count":0}']
-)
+@pytest.mark.parametrize("text", ["", "Error: context deadline exceeded", "[]", "{}", '{"count":0}'])
 def test_i4_what_is_no_answer_counts_nothing(text: str) -> None:
     assert key_count(text) is None
     assert not sizes(text)

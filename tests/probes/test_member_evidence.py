@@ -33,9 +33,7 @@ def run_script(argv):
     return subprocess.run(argv, capture_output=True, text=True, timeout=30, check=True).stdout
 
 
-@pytest.mark.parametrize(
-    "arguments", [("grpc-proxy", "start"), ("gateway", "start"), ("--proxy=on",)]
-)
+@pytest.mark.parametrize("arguments", [("grpc-proxy", "start"), ("gateway", "start"), ("--proxy=on",)])
 def test_proxy_is_not_a_member(arguments):
     etcd = (10, "/usr/bin/etcd", ("etcd", "--name=gateway"))
     proxy = (11, "/usr/bin/etcd", ("etcd", *arguments))

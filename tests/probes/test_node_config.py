@@ -50,9 +50,7 @@ def kubelet(name: str, *changes: tuple[str, str]) -> Kubelet:
         ("k3s", Distro.K3S, {"memory.available": "300Mi", "nodefs.available": "5%"}, False),
     ],
 )
-def test_a_node_of_each_distribution(
-    name: str, distro: Distro, hard: dict[str, str], *, fails: bool
-) -> None:
+def test_a_node_of_each_distribution(name: str, distro: Distro, hard: dict[str, str], *, fails: bool) -> None:
     found = recorded(name)
     assert found.kubelet is not None
     assert (found.origin.distro, found.kubelets, found.swap_kib) == (distro, 1, 0)
@@ -108,9 +106,7 @@ def test_a_drop_in_is_merged_key_by_key_and_merges_no_defaults() -> None:
 
 
 def test_a_flag_beats_the_files() -> None:
-    flag = (
-        "word:11=--eviction-hard=memory.available<1Gi\nword:11=--fail-swap-on\nword:11=--kubeconf"
-    )
+    flag = "word:11=--eviction-hard=memory.available<1Gi\nword:11=--fail-swap-on\nword:11=--kubeconf"
     found = kubelet("rke2", ("word:11=--kubeconf", flag))
     assert (found.eviction_hard, found.fail_swap_on) == ({"memory.available": "1Gi"}, True)
 
@@ -126,9 +122,7 @@ def test_a_flag_beats_the_files() -> None:
         ("rke2", ("\nprocess=", "\nx="), "0 are seen"),
     ],
 )
-def test_i4_what_cannot_be_read_whole_is_unknown(
-    name: str, change: tuple[str, str], problem: str
-) -> None:
+def test_i4_what_cannot_be_read_whole_is_unknown(name: str, change: tuple[str, str], problem: str) -> None:
     found = recorded(name, change)
     assert found.kubelet is None
     assert found.problem.endswith(problem)
@@ -184,9 +178,7 @@ def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) ->
     ) as stand_in:
         assert stand_in.stdout is not None
         stand_in.stdout.read(1)
-        done = subprocess.run(
-            [*SHELLS[shell], "-c", script], capture_output=True, text=True, timeout=30
-        )
+        done = subprocess.run([*SHELLS[shell], "-c", script], capture_output=True, text=True, timeout=30)
         stand_in.communicate(b"\n")
     assert (done.stderr, done.returncode) == ("", 0)
     found = read(done.stdout)
@@ -199,7 +191,5 @@ def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) ->
 @pytest.mark.parametrize("script", ["node_config", "network"])
 def test_the_scripts_are_clean_as_they_are_sent(script: str) -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
-    done = subprocess.run(
-        [shellcheck, "-s", "sh", "-"], input=shipped(script), capture_output=True, text=True
-    )
+    done = subprocess.run([shellcheck, "-s", "sh", "-"], input=shipped(script), capture_output=True, text=True)
     assert (done.stdout, done.returncode) == ("", 0)

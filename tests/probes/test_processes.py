@@ -62,16 +62,12 @@ def test_each_data_folder_has_its_own_member() -> None:
 
 def test_an_etcd_on_the_members_ports_with_another_folder_may_be_the_member() -> None:
     """As after a cluster was built anew: the inventory is older than the layout."""
-    told = Answers(
-        "/srv/old", look("healthy"), metrics_port=22379, health=Try(True, 0.1), addresses=("a",)
-    )
+    told = Answers("/srv/old", look("healthy"), metrics_port=22379, health=Try(True, 0.1), addresses=("a",))
     own = facts("n2", told)
     assert (own.data_dir, own.other_data_dir) == ("/srv/old", "/srv/etcd/n2")
     assert (own.processes, own.listeners, own.health) == (None, None, None)
     assert own.addresses == ("a",)
-    mute = replace(
-        told, look=processes.parse(re.sub("(?m)^argv:.*\n", "", text("look-healthy.txt")))
-    )
+    mute = replace(told, look=processes.parse(re.sub("(?m)^argv:.*\n", "", text("look-healthy.txt"))))
     unread = facts("n2", mute)
     assert (unread.processes, unread.other_data_dir) == (None, None)
     free = facts("n2", replace(told, metrics_port=2381))
@@ -163,14 +159,10 @@ def test_an_rke2_member_that_is_gone_is_known_by_its_manifest() -> None:
 
 def k3s(words: str) -> processes.Look:
     """The recorded node with its etcd inside of k3s, whose command line is `words`."""
-    changed = text("look-kubeadm.txt").replace(
-        "/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s"
-    )
+    changed = text("look-kubeadm.txt").replace("/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s")
     changed = re.sub("(?m)^argv:19027=.*\n", "", changed)
     argv = "".join(f"argv:19027={word}\n" for word in words.split(" "))
-    found = processes.parse(
-        changed.replace("stressor-facts words\n", f"stressor-facts words\n{argv}")
-    )
+    found = processes.parse(changed.replace("stressor-facts words\n", f"stressor-facts words\n{argv}"))
     assert found is not None
     return found
 

@@ -80,9 +80,7 @@ def test_what_is_no_answer_says_why(status: int, body: bytes, why: str) -> None:
         parse(status, body)
 
 
-_PLAIN: st.SearchStrategy[object] = st.sampled_from(
-    [None, True, 0, -1.5, 10**400, "", "1", "NaN", "x", [], {}]
-)
+_PLAIN: st.SearchStrategy[object] = st.sampled_from([None, True, 0, -1.5, 10**400, "", "1", "NaN", "x", [], {}])
 _JSON = _PLAIN | st.lists(_PLAIN | st.lists(_PLAIN, max_size=3), max_size=3)
 
 

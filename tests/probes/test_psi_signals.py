@@ -60,9 +60,7 @@ def test_an_unreadable_file_is_unknown_and_leaves_the_others() -> None:
         assert "cannot be read" in samples[name].detail
 
 
-@pytest.mark.parametrize(
-    "after", [replace(BEFORE, boot_s=99.0), BEFORE, replace(BEFORE, boot_s=101.0, io_full_us=1)]
-)
+@pytest.mark.parametrize("after", [replace(BEFORE, boot_s=99.0), BEFORE, replace(BEFORE, boot_s=101.0, io_full_us=1)])
 def test_a_reboot_discards_the_window(after: PsiTotals) -> None:
     sample = ratios(BEFORE, after)["psi_io_full_ratio"]
     assert sample.value is None

@@ -57,9 +57,7 @@ def test_i4_what_was_not_said_is_unknown() -> None:
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 def test_the_script_answers_whole_and_says_nothing_else(shell: str) -> None:
-    done = subprocess.run(
-        [*SHELLS[shell], *argv()[1:]], capture_output=True, text=True, timeout=20, check=False
-    )
+    done = subprocess.run([*SHELLS[shell], *argv()[1:]], capture_output=True, text=True, timeout=20, check=False)
     assert (done.stderr, done.returncode) == ("", 0)
     found = parse(done.stdout)
     assert found is not None
@@ -69,7 +67,5 @@ def test_the_script_answers_whole_and_says_nothing_else(shell: str) -> None:
 
 def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
-    checked = subprocess.run(
-        [shellcheck, "-s", "sh", "-"], input=argv()[2], capture_output=True, text=True, timeout=30
-    )
+    checked = subprocess.run([shellcheck, "-s", "sh", "-"], input=argv()[2], capture_output=True, text=True, timeout=30)
     assert (checked.stdout, checked.returncode) == ("", 0)

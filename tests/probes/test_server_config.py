@@ -15,9 +15,7 @@ from stressor.probes.processes import Look, Seen
 
 RANCHER = "config.yaml.d/50-rancher.yaml"
 SECRET = "K10secret"
-UNIT = (
-    "[Service]\nExecStart=/usr/local/bin/k3s \\\n    server \\\n\t'--token' \\\n\t'K10secret' \\\n"
-)
+UNIT = "[Service]\nExecStart=/usr/local/bin/k3s \\\n    server \\\n\t'--token' \\\n\t'K10secret' \\\n"
 
 
 def read_facts(tmp_path, distro, files, shell=("sh",)):
@@ -29,9 +27,7 @@ def read_facts(tmp_path, distro, files, shell=("sh",)):
     for directory in ("/etc/rancher", "/etc/systemd/system"):
         script = script.replace(directory, str(tmp_path))
     script = script.replace("$limit systemctl", "true")
-    result = subprocess.run(
-        [*shell, flag, script, *arguments], capture_output=True, text=True, timeout=20, check=True
-    )
+    result = subprocess.run([*shell, flag, script, *arguments], capture_output=True, text=True, timeout=20, check=True)
     assert SECRET not in result.stdout + result.stderr
     parsed = replace(site.parse(result.stdout), manifest=None, places=frozenset())
     return facts("n1", Answers(f"/var/lib/rancher/{distro}/server/db/etcd", site=parsed))

@@ -64,8 +64,6 @@ def test_etcd_names_its_version_quota_and_gates() -> None:
     assert probe.of_etcd(page) == expected
 
 
-@pytest.mark.parametrize(
-    "body", [b"", b"[]", b"\xff", b'{"gitVersion": 1}', b"[" * 60_000], ids=len
-)
+@pytest.mark.parametrize("body", [b"", b"[]", b"\xff", b'{"gitVersion": 1}', b"[" * 60_000], ids=len)
 def test_i4_another_answer_says_nothing(body: bytes) -> None:
     assert probe.of_api_server(body) is probe.of_etcd(body) is probe.gates([body]) is None

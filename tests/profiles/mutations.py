@@ -50,8 +50,7 @@ def largest() -> bytes:
     and something that does not shrink."""
     places, calls, stacks = 80_000, 12, 60_000
     samples = (
-        made.packed(1, (at + 1, *((at * 7 + step * 13) % places + 1 for step in range(calls))))
-        for at in range(stacks)
+        made.packed(1, (at + 1, *((at * 7 + step * 13) % places + 1 for step in range(calls)))) for at in range(stacks)
     )
     cost = made.packed(2, made.values(1))
     lines = [made.span(4, made.number(1, at + 1)) for at in range(places)]

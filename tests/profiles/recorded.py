@@ -7,9 +7,7 @@ from stressor.profiles.decode import Profile, decode
 from stressor.profiles.stacks import Spent
 
 FIXTURES = Path(__file__).parent / "fixtures"
-_ROW = re.compile(
-    r" *([\d.]+m?s|0) +[\d.]+% +[\d.]+% +([\d.]+m?s|0) +[\d.]+% +(.*?)( \((?:partial-)?inline\))?"
-)
+_ROW = re.compile(r" *([\d.]+m?s|0) +[\d.]+% +[\d.]+% +([\d.]+m?s|0) +[\d.]+% +(.*?)( \((?:partial-)?inline\))?")
 
 
 def recorded(name: str) -> Profile:

@@ -22,13 +22,9 @@ def named(found: tuple[Change, ...]) -> list[str]:
     return [f"{'+' if one.change > 0 else '-'}{one.name}" for one in found]
 
 
-@pytest.mark.parametrize(
-    ("name", "self_part", "part"), [("allocated", 0.1572, 0.1664), ("mix", 0.1094, 0.1390)]
-)
+@pytest.mark.parametrize(("name", "self_part", "part"), [("allocated", 0.1572, 0.1664), ("mix", 0.1094, 0.1390)])
 @pytest.mark.parametrize("before", ["before", "busy"])
-def test_the_function_that_was_added_comes_first(
-    before: str, name: str, self_part: float, part: float
-) -> None:
+def test_the_function_that_was_added_comes_first(before: str, name: str, self_part: float, part: float) -> None:
     """Two real profiles of one program; what `go tool pprof -top` says of the second is known."""
     old, new = recorded(before), recorded(name)
     scale = pair(old, new)
@@ -148,9 +144,7 @@ def test_more_load_does_not_change_the_way_to_a_function() -> None:
     assert way_to("copy", old, new, scale) == ("main", "pods", "copy")
 
 
-@pytest.mark.parametrize(
-    ("was", "now"), [(20, 20), (600, 600), (600, 60), (60, 600), (10**6, 10**6)]
-)
+@pytest.mark.parametrize(("was", "now"), [(20, 20), (600, 600), (600, 60), (60, 600), (10**6, 10**6)])
 def test_from_which_share_on_a_new_function_shows(was: int, now: int) -> None:
     """By trying: one below that changes nothing, one above does."""
     before = decode(made.profile({("main",): was}))

@@ -19,9 +19,7 @@ GATEWAY = b'{"code":5, "message":"Not Found", "details":[]}'
         (Component.SCHEDULER, 404, b"404 page not found\n", "--profiling=false"),
     ],
 )
-def test_who_is_switched_off_names_the_switch(
-    component: Component, status: int, body: bytes, switch: str
-) -> None:
+def test_who_is_switched_off_names_the_switch(component: Component, status: int, body: bytes, switch: str) -> None:
     assert switch in refusal(component, status, body).why
 
 
@@ -33,9 +31,7 @@ def test_who_is_switched_off_names_the_switch(
         (Component.SCHEDULER, "/debug/pprof/profile"),
     ],
 )
-def test_a_right_that_is_missing_is_named_with_the_role_that_has_it(
-    component: Component, right: str
-) -> None:
+def test_a_right_that_is_missing_is_named_with_the_role_that_has_it(component: Component, right: str) -> None:
     found = refusal(component, 403, b'{"kind":"Status","message":"forbidden"}')
     assert (found.why, found.remedy) == (f"this login may not get {right}", ROLE)
 

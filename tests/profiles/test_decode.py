@@ -20,9 +20,7 @@ from tests.profiles.recorded import recorded, top
 ENDS = number(12, PERIOD_NS)
 NAMED = strings((*KINDS, "main", "leaf"))
 FUNCTIONS = span(5, number(1, 1) + number(2, 5)) + span(5, number(1, 2) + number(2, 6))
-PLACES = span(4, number(1, 1) + span(4, number(1, 1))) + span(
-    4, number(1, 2) + span(4, number(1, 2))
-)
+PLACES = span(4, number(1, 1) + span(4, number(1, 1))) + span(4, number(1, 2) + span(4, number(1, 2)))
 TABLES = FUNCTIONS + PLACES + NAMED + ENDS
 SAMPLE = span(2, packed(1, (2, 1)) + packed(2, (3, 3 * PERIOD_NS)))
 
@@ -61,9 +59,7 @@ def test_inlined_functions_stand_between_their_callers_and_what_they_call() -> N
 def test_numbers_may_be_packed_or_not_and_stacks_may_repeat() -> None:
     loose = span(2, one_by_one(1, (2, 1)) + one_by_one(2, (1, 5)))
     mixed = span(2, packed(1, (2,)) + number(1, 1) + number(2, 1) + packed(2, (6,)))
-    assert read(HEAD + loose + SAMPLE + mixed + TABLES).stacks == {
-        ("main", "leaf"): 3 * PERIOD_NS + 11
-    }
+    assert read(HEAD + loose + SAMPLE + mixed + TABLES).stacks == {("main", "leaf"): 3 * PERIOD_NS + 11}
 
 
 def test_fields_that_nobody_knows_are_passed_over() -> None:

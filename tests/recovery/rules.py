@@ -37,9 +37,7 @@ def _is_split(facts: Sequence[MemberFacts]) -> bool:
     return len(clusters) > 1 or any(not (one & other) for one in lists for other in lists)
 
 
-def _of_kills(
-    facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan
-) -> list[str]:
+def _of_kills(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan) -> list[str]:
     told = []
     for step in plan.steps:
         own = next((one for one in facts if one.host == step.host), None)
@@ -52,12 +50,8 @@ def _of_kills(
 def _proven(own: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bool:
     """By executable, socket, lock and start time, and with a sign or three silences."""
     pid, ticks, exe = argv[8:11]
-    same = [
-        one for one in own.processes or () if (str(one.pid), str(one.start_ticks)) == (pid, ticks)
-    ]
-    listening = {
-        str(one.pid) for one in own.listeners or () if one.port in (own.client_port, own.peer_port)
-    }
+    same = [one for one in own.processes or () if (str(one.pid), str(one.start_ticks)) == (pid, ticks)]
+    listening = {str(one.pid) for one in own.listeners or () if one.port in (own.client_port, own.peer_port)}
     named = exe.removesuffix(" (deleted)").endswith(("/etcd", "/k3s"))
     looked = bool(same) and same[0].exe == exe and named
     shown = any(one.state in "TtD" or "pipe_write" in one.wchan for one in own.threads or ())
@@ -77,9 +71,7 @@ def _proven(own: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bo
 def _of_order(plan: Plan) -> list[str]:
     """Nothing is ended or stopped before storage answered and a timer runs; all start at once."""
     told, seen = [], set[tuple[Action, str]]()
-    starting = [
-        stage for stage in plan.stages if any(s.action is Action.START for s in stage.steps)
-    ]
+    starting = [stage for stage in plan.stages if any(s.action is Action.START for s in stage.steps)]
     if len(starting) > 1:
         told.append(f"{plan.rung} starts members one after another")
     for stage in plan.stages:
@@ -116,9 +108,7 @@ def _of_majority(facts: Sequence[MemberFacts], options: Options, plan: Plan) -> 
     return [] if 2 * len(reached) > len(facts) else ["R4 without a majority"]
 
 
-def _of_replacements(
-    facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan
-) -> list[str]:
+def _of_replacements(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan) -> list[str]:
     """One member, while every other one is well; never added first, nor moved while it counts."""
     told = [] if len(plan.hosts) == 1 else ["several members are replaced at once"]
     others = [one for one in findings if one.host not in plan.hosts]

@@ -72,9 +72,7 @@ UNSEEN = [c.away(host) for host in c.HOSTS]
         ([c.healthy(host, linearizable=(), health=None) for host in c.HOSTS], None),
     ],
 )
-def test_i4_a_quorum_that_nobody_could_ask_for_is_not_lost(
-    facts: list[MemberFacts], serves: bool | None
-) -> None:
+def test_i4_a_quorum_that_nobody_could_ask_for_is_not_lost(facts: list[MemberFacts], serves: bool | None) -> None:
     """One member that knows no leader may be cut off from two that have one."""
     assert quorum(facts) is serves
     assert (complaints(WELL, facts) == ()) is (serves is not False)
@@ -125,18 +123,14 @@ def test_the_api_server_of_each_host_that_has_one_is_asked() -> None:
 
 
 def test_i11_a_host_that_may_have_an_api_server_is_not_skipped() -> None:
-    assert asked([c.away("n1")], says=StepState.DONE) == [
-        ("n1", "could not be checked: no route to host")
-    ]
+    assert asked([c.away("n1")], says=StepState.DONE) == [("n1", "could not be checked: no route to host")]
     history = [c.healthy("n1"), c.healthy("n1", serves_api=False, apiserver=None)]
     assert asked(history, says=StepState.DONE) == [("n1", "no API server runs there")]
 
 
 @pytest.mark.parametrize("serves_api", [True, False])
 @pytest.mark.parametrize("state", ["activating", "failed", None])
-def test_i11_rke2_is_not_recovered_until_its_unit_is_active(
-    state: str | None, serves_api: bool
-) -> None:
+def test_i11_rke2_is_not_recovered_until_its_unit_is_active(state: str | None, serves_api: bool) -> None:
     stuck = c.healthy("n1", Distro.RKE2, unit_state=state, serves_api=serves_api)
     detail = f"rke2-server.service is {state or 'in an unknown state'}, expected active"
     assert asked([stuck], says=StepState.DONE) == [("n1", detail)]

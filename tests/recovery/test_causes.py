@@ -50,10 +50,7 @@ def test_a_removed_host_does_not_raise_the_quorum():
 
 
 def test_a_removed_k3s_server_is_told_to_join_and_nothing_is_removed_again():
-    peers = [
-        c.healthy(host, Distro.K3S, members=LIST[:2], addresses=("10.0.0.1",))
-        for host in ("n1", "n2")
-    ]
+    peers = [c.healthy(host, Distro.K3S, members=LIST[:2], addresses=("10.0.0.1",)) for host in ("n1", "n2")]
     (refusal,) = c.decided(*peers, c.down("n3", Distro.K3S, log_tail=(REMOVED,)))
     db = "/var/lib/rancher/k3s/server/db/etcd"
     assert get_commands(refusal) == [
@@ -110,9 +107,7 @@ def test_without_accepts_hex_and_decimal_ids(name):
 def test_an_id_that_fits_two_members_is_refused():
     members = (LIST[0], replace(LIST[1], member_id="17"), LIST[2])
     facts = (c.leaderless("n1", members=members), c.away("n2"), c.away("n3"))
-    assert given_up(facts, ["11"]).mistakes == (
-        "--without 11 matches 2 members: write 0x11 or 0xb",
-    )
+    assert given_up(facts, ["11"]).mistakes == ("--without 11 matches 2 members: write 0x11 or 0xb",)
     assert given_up(facts, ["0x11"]).hosts == {"n2"}
 
 
@@ -143,8 +138,6 @@ def test_a_partitioned_member_is_not_restarted():
 
 def test_a_partition_without_a_quorum_is_named_at_once():
     leader = c.healthy("n1", status=(status("n1"),) * 2, linearizable=(), health=None)
-    isolated = [
-        c.leaderless(host, status=(status(host, leader=None),) * 2) for host in ("n2", "n3")
-    ]
+    isolated = [c.leaderless(host, status=(status(host, leader=None),) * 2) for host in ("n2", "n3")]
     (refusal,) = c.decided(leader, *isolated)
     assert "no restart helps" in refusal.next_command

@@ -84,9 +84,7 @@ def test_an_older_twin_that_serves_is_left_alone() -> None:
 
 
 def test_a_healthy_cluster_needs_nothing() -> None:
-    assert c.decided(*(c.healthy(host) for host in c.HOSTS)) == (
-        NotNeeded("every member is healthy"),
-    )
+    assert c.decided(*(c.healthy(host) for host in c.HOSTS)) == (NotNeeded("every member is healthy"),)
 
 
 @pytest.mark.parametrize(
@@ -121,9 +119,7 @@ def test_a_voter_that_never_started_is_named_and_nothing_is_stopped_for_it() -> 
     grown = (LIST[0], ListedMember("44", "", ("https://10.0.0.99:2380",)))
     decisions = c.decided(c.leaderless("n1", members=grown))
     assert rungs(decisions) == []
-    assert "member 2c (https://10.0.0.99:2380) counts as a voter and never started" in str(
-        decisions[-1]
-    )
+    assert "member 2c (https://10.0.0.99:2380) counts as a voter and never started" in str(decisions[-1])
 
 
 def test_one_member_at_a_time_while_the_quorum_holds_and_who_claims_to_lead_last() -> None:
@@ -159,9 +155,7 @@ def test_waits_first_where_nothing_shows_that_it_cannot_heal() -> None:
 def test_a_member_that_starts_is_waited_for_though_the_quorum_holds() -> None:
     young = c.silent("n1", uptime_ticks=1000 + 30 * 100, lock_owner=812)
     decisions = c.decided(young, c.healthy("n2"), c.healthy("n3"))
-    assert [(one.rung, one.hosts) for one in decisions if isinstance(one, Plan)] == [
-        (Rung.WAIT, ("n1",))
-    ]
+    assert [(one.rung, one.hosts) for one in decisions if isinstance(one, Plan)] == [(Rung.WAIT, ("n1",))]
 
 
 def test_a_member_that_its_unit_may_start_again_has_time_for_that() -> None:

@@ -42,9 +42,7 @@ def test_of_two_lost_hosts_an_address_says_which_is_meant() -> None:
 def test_a_member_that_may_be_on_either_of_two_hosts_is_refused() -> None:
     (decision,) = c.decided(*TWO_LEFT, without=frozenset({"etcd-3"}))
     assert isinstance(decision, Refusal)
-    assert decision.reasons == (
-        "--without etcd-3 may mean n2, n3: name the host, or the member's id",
-    )
+    assert decision.reasons == ("--without etcd-3 may mean n2, n3: name the host, or the member's id",)
 
 
 def test_a_name_that_two_hosts_bear_is_refused() -> None:

@@ -22,9 +22,7 @@ CASES: dict[str, tuple[Decision, ...]] = {
     "kubeadm-two-of-three-stopped": c.decided(c.stopped("n1"), c.stopped("n2"), c.leaderless("n3")),
     "kubeadm-one-stopped": c.decided(c.stopped("n1"), c.healthy("n2"), c.healthy("n3")),
     "kubeadm-all-down": c.decided(*(c.down(host) for host in c.HOSTS)),
-    "kubeadm-quota-full": c.decided(
-        *(c.healthy(host, alarms=(("22", Alarm.NOSPACE),)) for host in c.HOSTS), yes=True
-    ),
+    "kubeadm-quota-full": c.decided(*(c.healthy(host, alarms=(("22", Alarm.NOSPACE),)) for host in c.HOSTS), yes=True),
     "kubeadm-damaged-log": c.decided(c.known("n1"), c.damaged("n2"), c.known("n3"), **c.ASKED),
     "systemd-damaged-log": c.decided(
         *(
@@ -62,9 +60,7 @@ def test_the_plan_is_the_reviewed_one(name: str) -> None:
 
 def text(decisions: Sequence[Decision]) -> str:
     """Each decision as a YAML document, in the order in which they would follow each other."""
-    return yaml.safe_dump_all(
-        [_told(one) for one in decisions], sort_keys=False, width=10_000, explicit_start=True
-    )
+    return yaml.safe_dump_all([_told(one) for one in decisions], sort_keys=False, width=10_000, explicit_start=True)
 
 
 def _told(one: Decision) -> dict[str, object]:
@@ -77,8 +73,7 @@ def _told(one: Decision) -> dict[str, object]:
         {
             "stage": stage.name,
             "commands": [
-                f"{step.host or 'here'} ({step.limit_s:.0f} s): {' '.join(step.argv)}"
-                f"  -> {step.expects}"
+                f"{step.host or 'here'} ({step.limit_s:.0f} s): {' '.join(step.argv)}  -> {step.expects}"
                 for step in stage.steps
             ],
             "until": f"{stage.until}{f', {stage.wait_s:.0f} s at most' if stage.wait_s else ''}",

@@ -146,9 +146,7 @@ def listing(*rows: ListedMember) -> tuple[MemberFacts, MemberFacts]:
         ((LIST[0], LIST[2]), "0 members of the list could be it"),
     ],
 )
-def test_whose_place_it_is_follows_from_all_others(
-    rows: tuple[ListedMember, ...], reason: str
-) -> None:
+def test_whose_place_it_is_follows_from_all_others(rows: tuple[ListedMember, ...], reason: str) -> None:
     first, last = listing(*rows)
     assert reason in why_not(first, bad(), last)
 
@@ -202,9 +200,7 @@ def test_a_vote_takes_as_long_as_the_copy_of_the_db() -> None:
 
 def test_who_leads_is_asked_to_change_the_list() -> None:
     leading = (status("n3", version="3.6.5", leader="33"),)
-    plan = plan_of(
-        c.known("n1", status=(status("n1", leader="33"),)), bad(), c.known("n3", status=leading)
-    )
+    plan = plan_of(c.known("n1", status=(status("n1", leader="33"),)), bad(), c.known("n3", status=leading))
     assert ("n3", Action.REMOVE) in actions(plan)
 
 

@@ -39,9 +39,7 @@ def a_cluster(chance: random.Random) -> tuple[MemberFacts, ...]:
     facts = []
     for host in hosts:
         own = chance.choice(MEMBERS)(host, distro)
-        own = replace(
-            own, unit_state=chance.choice(("active", "active", "inactive", "failed", None))
-        )
+        own = replace(own, unit_state=chance.choice(("active", "active", "inactive", "failed", None)))
         own = replace(own, **_trouble(chance)) if chance.random() < 0.15 else own
         facts.append(c.away(host) if chance.random() < 0.1 else _lied(own, chance))
     return tuple(facts)
@@ -65,9 +63,7 @@ def _lied(own: MemberFacts, chance: random.Random) -> MemberFacts:
     """Some facts are missing, and some are of another process."""
     if chance.random() < 0.6:
         return own
-    other = Executable(
-        chance.choice((1, 812, 4000)), chance.choice(("/usr/bin/etcd", "/bin/sh")), 7
-    )
+    other = Executable(chance.choice((1, 812, 4000)), chance.choice(("/usr/bin/etcd", "/bin/sh")), 7)
     lies: dict[str, Any] = {
         "lock_owner": chance.choice((None, 4000)),
         "processes": chance.choice((None, (other,), (*(own.processes or ()), other))),

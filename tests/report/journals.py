@@ -91,9 +91,7 @@ def sample(at_s: float, value: float | None, source: str = "node1") -> Item:
     return event(ev.SampleTaken(at_s, Sample(at_s - 0.05, SLOW.signal, source, value)))
 
 
-def proven(
-    at_s: float, host: str, state: HostState = HostState.CLEAN, stopped: int = 0, cold: bool = False
-) -> Item:
+def proven(at_s: float, host: str, state: HostState = HostState.CLEAN, stopped: int = 0, cold: bool = False) -> Item:
     return event(ev.HostProven(at_s, HostProof(host, state, stopped, took_s=0.3), cold))
 
 
@@ -167,11 +165,7 @@ def unproven() -> list[Item]:
         *stopping(),
         event(ev.GuardLost(12.3, "far1", "channel closed")),
         effect(12.7, fx.ColdKill("far1")),
-        event(
-            ev.HostProven(
-                19.7, HostProof("far1", HostState.UNREACHABLE, detail="no answer: König"), True
-            )
-        ),
+        event(ev.HostProven(19.7, HostProof("far1", HostState.UNREACHABLE, detail="no answer: König"), True)),
         event(ev.HostProven(20.0, HostProof("node2", HostState.SURVIVORS, 33, (stuck,)))),
         effect(42.2, fx.CleanUp(suspend_only=True)),
         event(ev.CleanupDone(43.0, True, "2 jobs suspended")),

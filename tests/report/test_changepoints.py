@@ -19,8 +19,7 @@ CPU = (25.1, 24.6, 25.4, 24.9, 25.3, 24.7, 25.0, 25.2, 24.8, 25.1, None, None, 3
 
 def history(values: Sequence[float | None] = CPU, name: str = "cpu_percent") -> History:
     runs = tuple(
-        Run(BEGAN_S + 86400 * at, f"run-{at}", f"https://ci.example.org/builds/{at:070}")
-        for at in range(len(values))
+        Run(BEGAN_S + 86400 * at, f"run-{at}", f"https://ci.example.org/builds/{at:070}") for at in range(len(values))
     )
     metrics = {
         name: Metric(tuple(values), RULES),

@@ -24,13 +24,10 @@ def _night(last: int, acks: Iterable[Ack] = (), code: int = 0, more: int = 0) ->
     """As the verb makes it of the store. `more` metrics that went the way of the CPU."""
     runs = tuple(nights(last))
     metrics = {
-        f"density/{figure.figure.name}": _metric(runs, at)
-        for at, figure in enumerate(runs[0].phases[0].figures)
+        f"density/{figure.figure.name}": _metric(runs, at) for at, figure in enumerate(runs[0].phases[0].figures)
     }
     metrics |= {f"{HOSTILE}{at}": metrics[CPU] for at in range(more)}
-    metrics["density/gone_s"] = replace(
-        metrics[CPU], values=(*metrics[CPU].values[:10], *(None for _ in runs[10:]))
-    )
+    metrics["density/gone_s"] = replace(metrics[CPU], values=(*metrics[CPU].values[:10], *(None for _ in runs[10:])))
     told = tuple(Run(one.started_unix_s, one.run, one.job.build_url) for one in runs)
     history = History(told, metrics)
     now = tonight(history, tuple(acks))
@@ -53,15 +50,13 @@ def test_a_step_summary_has_the_verdict_first_and_orions_columns() -> None:
     ]
     table = shown.index("| Metric | Before | After | Delta | p | Since |  |")
     assert shown[table + 2 : table + 4] == [
-        "| density/kubelet_cpu_ratio | 0.25 | 0.323 | +29.2% | \\< 1e-15"
-        " | 2026-10-19T14:13:20Z | regression |",
+        "| density/kubelet_cpu_ratio | 0.25 | 0.323 | +29.2% | \\< 1e-15 | 2026-10-19T14:13:20Z | regression |",
         "| density/pod_ready_p99_s | 2 | 3 | +50.0% | \\< 1e-15"
         r" | 2026-10-19T14:13:20Z | known until 2027-01-31: issue 12 \| \<b\> |",
     ]
     head = "| ID | UUID | timestamp | build_url | value | is_changepoint | delta |"
     assert shown[shown.index(head) + 3] == (
-        "| 26 | r28 | 2026-10-19T14:13:20Z | <https://ci.example.org/28> | 0.324"
-        " | regression | +29.2% |"
+        "| 26 | r28 | 2026-10-19T14:13:20Z | <https://ci.example.org/28> | 0.324 | regression | +29.2% |"
     )
     assert "- changed: kubelet v1.33.4 -\\> v1.34.0 on node1, node2" in shown
     assert "- density/gone_s: the newest run has not measured it" in shown

@@ -59,9 +59,7 @@ def test_what_was_accepted_is_not_told() -> None:
         (137, Event.ALIVE, "nobody has proven its load dead"),
     ],
 )
-def test_a_night_without_measurement_is_told_with_what_was_asked_for(
-    code: int, event: Event, said: str
-) -> None:
+def test_a_night_without_measurement_is_told_with_what_was_asked_for(code: int, event: Event, said: str) -> None:
     (found,) = notices(Night(code, 1.0), ASKED, BUILD)
     assert (found.event, found.link) == (event, BUILD)
     assert said in found.lines[0]
@@ -84,8 +82,7 @@ def test_in_a_chat_hostile_names_are_text() -> None:
     assert len(code) == 2
     assert not set("<>`\x1b").intersection("".join(code))
     assert code[1] == (
-        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https:\u200b//evil.example|click&gt;"
-        " \\x1b[2J \\xe4"
+        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https:\u200b//evil.example|click&gt; \\x1b[2J \\xe4"
     )
 
 

@@ -44,9 +44,7 @@ def test_a_run_is_kept_with_its_figures_and_who_judged_them() -> None:
     assert kept.judged_by == __version__
     (disk,) = kept.phases
     assert (disk.phase, disk.kind, disk.doubt) == ("disk", "disk", "")
-    found = [
-        (one.figure.name, one.figure.value, one.figure.source, one.place) for one in disk.figures
-    ]
+    found = [(one.figure.name, one.figure.value, one.figure.source, one.place) for one in disk.figures]
     assert found == [
         ("sync_iops", 812.5, "fio on node1", "fio on *"),
         ("sync_iops", 801.0, "fio on node2", "fio on *"),
@@ -87,15 +85,11 @@ def test_i4_no_figure_counts_of_a_phase_that_the_run_was_in_when_it_was_read() -
 
 
 @pytest.mark.parametrize(("kind", "counts"), [("disk", False), ("density", False), ("api", True)])
-def test_i4_a_step_that_does_not_count_leaves_its_place_to_no_other_one(
-    kind: str, counts: bool
-) -> None:
+def test_i4_a_step_that_does_not_count_leaves_its_place_to_no_other_one(kind: str, counts: bool) -> None:
     two = {"steps": [{"phase": "p", "index": 4}, {"phase": "p", "index": 5}]}
     failed = PhaseResult("p", kind, Verdict.FAIL, "", reasons=("step 4: no load was held",))
     report = fold(journal([]))
-    assert kept_phase(failed, two, report, str).doubt == (
-        "" if counts else "step 0: no load was held"
-    )
+    assert kept_phase(failed, two, report, str).doubt == ("" if counts else "step 0: no load was held")
     one = {"steps": two["steps"][:1]}
     assert kept_phase(failed, one, report, str).doubt == ""
 
@@ -103,9 +97,7 @@ def test_i4_a_step_that_does_not_count_leaves_its_place_to_no_other_one(
 def test_a_step_is_counted_in_its_phase_whatever_runs_before_it() -> None:
     def sources(first: int) -> list[str]:
         steps = [{"phase": "api", "index": first + at} for at in range(2)]
-        figures = tuple(
-            Figure("api_429_count", 0.0, f"clients of step 7, step {first + at}") for at in range(2)
-        )
+        figures = tuple(Figure("api_429_count", 0.0, f"clients of step 7, step {first + at}") for at in range(2))
         judged = PhaseResult("api", "api", Verdict.PASS, "", figures=figures)
         kept = kept_phase(judged, {"steps": steps}, fold(journal([])), str)
         return [one.figure.source for one in kept.figures]

@@ -111,9 +111,7 @@ def test_a_step_that_comes_again_takes_one_line() -> None:
 
 
 def test_a_leader_that_is_moved_is_shown_with_its_undo() -> None:
-    asked = replace(
-        CPU, nodes=("cp1",), steps=({},), params={}, turns=Turns(1, 0, {}, move_leader=True)
-    )
+    asked = replace(CPU, nodes=("cp1",), steps=({},), params={}, turns=Turns(1, 0, {}, move_leader=True))
     first = INVENTORY.host("cp1")
     plane = replace(INVENTORY, hosts=(first, replace(first, name="cp2")))
     one = Outlook(planned(asked, inventory=plane), plane, "p.yaml", (), storage=False)

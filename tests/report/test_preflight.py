@@ -72,6 +72,4 @@ def test_what_a_host_said_moves_no_cursor() -> None:
 
 
 def test_a_hosts_line_counts_by_level() -> None:
-    assert host_line("n1", FINDINGS[1:3], 0.84) == (
-        "   0.8s n1                0 pass   1 warn   1 fail   0 skip"
-    )
+    assert host_line("n1", FINDINGS[1:3], 0.84) == ("   0.8s n1                0 pass   1 warn   1 fail   0 skip")

@@ -52,9 +52,7 @@ def rules(setup: Setup) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize("runtime", RUNTIMES)
 @pytest.mark.parametrize("setup", Setup)
-def test_containers_and_the_node_stay_and_what_is_around_pods_goes(
-    setup: Setup, runtime: str
-) -> None:
+def test_containers_and_the_node_stay_and_what_is_around_pods_goes(setup: Setup, runtime: str) -> None:
     counted = parse(page(runtime))
     assert isinstance(counted, CadvisorPage)
     for name in PRESSURE:

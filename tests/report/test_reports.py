@@ -82,9 +82,7 @@ def test_status(name: str, now_s: float, snapshot: SnapshotAssertion) -> None:
         ("killed", Verdict.UNKNOWN, None, "stressor abort"),
     ],
 )
-def test_verdict_and_next_command(
-    name: str, verdict: Verdict, exit_code: int | None, next_command: str
-) -> None:
+def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | None, next_command: str) -> None:
     report = fold(RUNS[name])
     told = (report.verdict, report.exit_code, report.next_command)
     assert told == (verdict, exit_code, next_command)

@@ -78,9 +78,7 @@ def test_the_last_lines_of_a_run_have_its_short_form(snapshot: SnapshotAssertion
 def test_the_last_lines_of_a_report_have_each_phase_and_the_verdict(report: RunReport) -> None:
     """However much was found: a phone shows the end."""
     many = tuple(replace(phase, findings=(*phase.findings,) * 20) for phase in PHASES)
-    *_, rule, cpu, disk, network, density, _, verdict, _ = text.render(
-        replace(report, phases=many)
-    ).splitlines()
+    *_, rule, cpu, disk, network, density, _, verdict, _ = text.render(replace(report, phases=many)).splitlines()
     assert set(rule) == {"-"}
     assert [line.split()[1] for line in (cpu, disk, network, density)] == [
         "PASS", "FAIL", "UNKNOWN", "UNKNOWN"

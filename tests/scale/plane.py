@@ -35,18 +35,14 @@ class Plane:
         words = (f"--{name.replace('_', '-')}={value}" for name, value in flags.items())
         with (self.folder / f"{program.name}.log").open("wb") as log:
             argv = ("timeout", "-k", "3", str(LIFE_S), str(program), *words)
-            child = self.ending.enter_context(
-                subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True)
-            )
+            child = self.ending.enter_context(subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True))
         on_its_own_machine(child.pid)
         self.ending.callback(child.terminate)
 
     def kubectl(self, *words: str, stdin: str | None = None) -> str | None:
         """None: it failed."""
         argv = (str(_program("kubectl")), f"--kubeconfig={self.kubeconfig}", *words)
-        done = subprocess.run(
-            argv, input=stdin, capture_output=True, text=True, timeout=300, check=False
-        )
+        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=300, check=False)
         return done.stdout if done.returncode == 0 else None
 
 

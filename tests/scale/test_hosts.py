@@ -75,9 +75,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
         argv = (sys.executable, "-m", "tests.scale.orchestrator", state / "request")
         env, log = {**os.environ, "STRESSOR_STATE": str(state)}, state / "log"
         said = stack.enter_context(log.open("wb"))
-        run = stack.enter_context(
-            subprocess.Popen(argv, env=env, stderr=said, start_new_session=True)
-        )
+        run = stack.enter_context(subprocess.Popen(argv, env=env, stderr=said, start_new_session=True))
         stack.callback(run.kill)
         on_its_own_machine(run.pid)
         wait_for(lambda: " LOAD " in log.read_text() or run.poll(), 200.0, log.read_text)
@@ -85,9 +83,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
         sixths = [_held(run, log, length_s / 6, api.api_url) for _ in range(6)]
         cores = (cpu_s(run.pid) - before_s) / length_s
         run.send_signal(signal.SIGINT)
-        assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[
-            -2000:
-        ]
+        assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[-2000:]
         assert not any(population(host.tree) for host in bed.hosts)
     path = journal_path(state, plan.run)
     sizes = {"journal_bytes": path.stat().st_size, "foretold_bytes": journal_bytes(plan)}
@@ -113,9 +109,7 @@ def _planned(api: Plane, bed: Bed, state: Path, length_s: int) -> Plan:
     )
     site = Inventory("c", hosts, kubeconfig_path=str(api.kubeconfig))
     phase = Phase("p", "cpu", tuple(one.name for one in hosts[:LOADED]), length_s, length_s + 120)
-    plan = make_plan(
-        Suite("s", 3.0, (phase,)), site, run=state.name, image="i", election_timeout_s=1.0
-    )
+    plan = make_plan(Suite("s", 3.0, (phase,)), site, run=state.name, image="i", election_timeout_s=1.0)
     publish(state, "c", hosts, time.time())
     (state / "request").write_bytes(pickle.dumps((replace(plan, limits=()), site)))
     return plan

@@ -48,9 +48,7 @@ def trial(folder: Path, count: int) -> dict[str, float]:
         _join(api, kube := open_cluster(site), names)
         argv = (sys.executable, "-m", "stressor", "plan", phases, "--inventory", inventory)
         env = {**os.environ, "STRESSOR_STATE": str(folder)}
-        plan_s = _took_s(
-            lambda: subprocess.check_output((*argv, "--dry-run=server"), env=env, timeout=300)
-        )
+        plan_s = _took_s(lambda: subprocess.check_output((*argv, "--dry-run=server"), env=env, timeout=300))
         suite = load_suite(phases, inventory=site)
         plan = make_plan(suite, site, run="r1", image=None, election_timeout_s=1.0)
         seen = {"nodes": count, "plan_s": plan_s, **_burst(api, kube, plan, count)}
@@ -90,21 +88,15 @@ def _burst(api: Plane, kube: Kube, plan: Plan, count: int) -> dict[str, float]:
 
 
 def _files(api: Plane, names: list[str]) -> tuple[Path, Path]:
-    hosts = {
-        name: {"ansible_host": f"127.1.{n // 250}.{n % 250 + 1}"} for n, name in enumerate(names)
-    }
+    hosts = {name: {"ansible_host": f"127.1.{n // 250}.{n % 250 + 1}"} for n, name in enumerate(names)}
     urls = {"etcd_metrics_url": f"{api.etcd_url}/metrics", "apiserver_url": api.api_url}
     common = {"stressor_cluster": "c", "stressor_load_image": "load:1"}
     common["stressor_kubeconfig"] = str(api.kubeconfig)
     groups = {"workers": {"hosts": hosts}, "control_plane": {"hosts": {names[0]: urls}}}
-    (inventory := api.folder / "hosts.yaml").write_text(
-        json.dumps({"all": {"vars": common, "children": groups}})
-    )
+    (inventory := api.folder / "hosts.yaml").write_text(json.dumps({"all": {"vars": common, "children": groups}}))
     phase = {"name": "p", "kind": "density", "hold": "10m", "deadline": "15m"}
     load = {"placement": {"nodes": names[:LOADED]}, "params": {"pods": len(names) // LOADED}}
-    (phases := api.folder / "phases.yaml").write_text(
-        json.dumps({"suite": "s", "phases": [{**phase, **load}]})
-    )
+    (phases := api.folder / "phases.yaml").write_text(json.dumps({"suite": "s", "phases": [{**phase, **load}]}))
     return inventory, phases
 
 

@@ -22,9 +22,7 @@ BROKEN = {**HELD, "case": "etcd-stopped", "frozen": False, "problem": "load live
 
 def test_what_did_not_hold_is_said_and_counts_in_no_figure() -> None:
     figures = {"of": 80, "cases": [HELD, BROKEN]}
-    page = render(
-        {"date": "2026-12-17", "revision": "abc", "machine": "m", "figures": figures}
-    ).splitlines()
+    page = render({"date": "2026-12-17", "revision": "abc", "machine": "m", "figures": figures}).splitlines()
     assert any("2 of 80" in " ".join(pair) for pair in itertools.pairwise(page))
     assert "| threshold | 2 | 1 | 1.2 s | 1.2 s |" in page
     seen = "6 | 1.2 s | 99 | summary   stopped / every host proven clean |"

@@ -67,9 +67,7 @@ def nights(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[Night], Path]
         found.append(played(store, len(found), plan, vain=len(found) == 4))
         assert trouble(found) == ""
         if found[-1]["figures"]:
-            page.render(
-                {"date": "", "revision": "", "machine": "m", "figures": figures(found, store)}
-            )
+            page.render({"date": "", "revision": "", "machine": "m", "figures": figures(found, store)})
     return found, store
 
 

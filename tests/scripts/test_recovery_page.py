@@ -8,6 +8,4 @@ def test_a_quorum_that_never_came_back_is_said() -> None:
     other = {**ours, "by": "playbook", "quorum_s": None, "own_s": None, "rungs": []}
     figures = {"recoveries": [{**ours, "rungs": ["R2"]}, other]}
     page = recovery_page.render({"date": "d", "revision": "r", "machine": "m", "figures": figures})
-    assert (
-        page.splitlines()[-1] == "| RKE2 imitation | x | R2 | 1 | 10 s | 10 s | 3 s | no quorum |"
-    )
+    assert page.splitlines()[-1] == "| RKE2 imitation | x | R2 | 1 | 10 s | 10 s | 3 s | no quorum |"

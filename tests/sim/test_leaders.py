@@ -39,9 +39,7 @@ CHANGE = Gate(CHANGES, Comparison.ABOVE, 1.0, window_s=300.0)
 
 
 def led(blocks: int = 2) -> Plan:
-    hosts = tuple(
-        Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS
-    )
+    hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)
     asked = Turns(blocks, 5, {}, move_leader=True)
     one = Phase("p", "cpu", HOSTS[:1], 3.0, 20.0, cool_down_s=1.0, turns=asked)
     return schedule.plan(

@@ -180,9 +180,7 @@ def test_complaint_12_an_api_that_refuses_everything_keeps_no_load_alive(seed: i
 @pytest.mark.parametrize("fault", [None, Fault.HOST_FROZEN, Fault.PROOF_LATE])
 def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
     """Each host alone and all together: two blocks of eight steps."""
-    hosts = tuple(
-        Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS
-    )
+    hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)
     one = Phase("p", "cpu", HOSTS, 3.0, 20.0, cool_down_s=1.0, turns=Turns(2, 5, {}))
     plan = schedule.plan(
         Suite("s", 2.0, (one,)),
@@ -208,7 +206,5 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
 def test_a_violation_names_its_seed_and_how_to_replay_it() -> None:
     sim = SimCluster.seeded(3)
     sim.stop_sent = True
-    with pytest.raises(
-        Violation, match=r"after the stop .*\n.*seed 3(.|\n)*STRESSOR_SIM_SEEDS=3:4"
-    ):
+    with pytest.raises(Violation, match=r"after the stop .*\n.*seed 3(.|\n)*STRESSOR_SIM_SEEDS=3:4"):
         sim.run()

@@ -65,15 +65,9 @@ FORMS = {
     "JSON array": json.dumps(LONG, indent=2).replace('"time"', '"Time"', 1),
     "wrapped JSON array": json.dumps({"count": 6, "results": LONG}),
     "Orion JSON": json.dumps(ORION, indent=2),
-    "Orion CSV": build_wide(
-        ",uuid,timestamp,ready,cpu", "{day},r{day},202603{day}02,{ready},{cpu}"
-    ),
-    "Otava CSV": build_wide(
-        "time,run,ready,cpu", "2026.03.{day} 3:00:00 +0100,r{day},{ready},{cpu}"
-    ),
-    "date and clock": build_wide(
-        "Date;Time;Run;ready;cpu", "{day}.3.2026;2:00;r{day};{ready};{cpu}"
-    ),
+    "Orion CSV": build_wide(",uuid,timestamp,ready,cpu", "{day},r{day},202603{day}02,{ready},{cpu}"),
+    "Otava CSV": build_wide("time,run,ready,cpu", "2026.03.{day} 3:00:00 +0100,r{day},{ready},{cpu}"),
+    "date and clock": build_wide("Date;Time;Run;ready;cpu", "{day}.3.2026;2:00;r{day};{ready};{cpu}"),
 }
 
 
@@ -86,8 +80,7 @@ def test_form_gives_the_result_of_the_clean_file(form: str) -> None:
 
 def test_wide_form_separates_metrics_from_labels() -> None:
     result = parse(
-        "time,commit,ocpVersion,Build ID,cluster,etcd_commit,pid,unmeasured\n"
-        "2026-03-17,1234567,4.18,77,small,2.5,3,\n"
+        "time,commit,ocpVersion,Build ID,cluster,etcd_commit,pid,unmeasured\n2026-03-17,1234567,4.18,77,small,2.5,3,\n"
     )
     assert list(result.history.metrics) == ["etcd_commit", "pid", "unmeasured"]
     assert result.label_columns == ("commit", "ocpVersion", "Build ID", "cluster")

@@ -8,8 +8,7 @@ from stressor.tables.numbers import DecimalMark, Numbers, parse_numbers
 
 def parse(*series: list[object], delimiter: str = ",", mark: DecimalMark | None = None) -> Numbers:
     columns = {
-        f"m{index}": [Cell(line, value) for line, value in enumerate(values, 2)]
-        for index, values in enumerate(series)
+        f"m{index}": [Cell(line, value) for line, value in enumerate(values, 2)] for index, values in enumerate(series)
     }
     return parse_numbers(columns, delimiter, mark)
 
@@ -45,9 +44,7 @@ def test_other_values_decide_the_decimal_mark(series: list[list[object]], expect
     assert parse(*series).values["m0"][0] == expected
 
 
-@pytest.mark.parametrize(
-    "values", [["1,234", "2,345"], ["1.234", "2.345"], ["1.234", "1,5", "1.5"]]
-)
+@pytest.mark.parametrize("values", [["1,234", "2,345"], ["1.234", "2.345"], ["1.234", "1,5", "1.5"]])
 def test_ambiguous_number_needs_the_option(values: list[object]) -> None:
     with pytest.raises(TableError, match=r"is ambiguous.*--decimal point.*--decimal comma"):
         parse(values, delimiter=";")

@@ -81,8 +81,6 @@ def test_mixed_orders_are_refused() -> None:
         parse("17/03/2026", "18/03/2026", "03/19/2026")
 
 
-@pytest.mark.parametrize(
-    "value", ["", None, "2026-02-30", "March 2026", "2026-03-17 02:00 IST", "12", "1e30", "nan"]
-)
+@pytest.mark.parametrize("value", ["", None, "2026-02-30", "March 2026", "2026-03-17 02:00 IST", "12", "1e30", "nan"])
 def test_invalid_time_is_reported_with_its_line(value: object) -> None:
     assert [problem.line for problem in parse("1773712800", value).problems] == [3]

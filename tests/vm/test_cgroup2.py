@@ -83,9 +83,7 @@ def killed(guest: Guest, guard: Line, load: Load) -> tuple[float, ProofLine]:
 
 
 @pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX, Shell.BASH], ids=str)
-def test_a_container_dies_by_one_write(
-    guest: Guest, figures: dict[str, object], shell: Shell
-) -> None:
+def test_a_container_dies_by_one_write(guest: Guest, figures: dict[str, object], shell: Shell) -> None:
     with guest.load(TREE) as plain:
         floor_s = guest.kill_plainly(plain)
     with guest.load(TREE) as load, guest.guard(shell) as guard:
@@ -106,9 +104,7 @@ def throttle(guest: Guest, load: Load) -> None:
     guest.run(words, load.cgroup, str(LIMIT_BPS))
 
 
-def test_a_throttled_writer_dies_because_its_limit_is_lifted_first(
-    guest: Guest, figures: dict[str, object]
-) -> None:
+def test_a_throttled_writer_dies_because_its_limit_is_lifted_first(guest: Guest, figures: dict[str, object]) -> None:
     with guest.load(WRITER) as held:
         throttle(guest, held)
         plain_s = guest.kill_plainly(held)
@@ -137,9 +133,7 @@ def processes(guest: Guest, run: str) -> tuple[str, ...]:
     return tuple(guest.run(_CHILDREN, run).split())
 
 
-def test_the_guard_has_a_real_time_priority_and_does_not_spin(
-    guest: Guest, figures: dict[str, object]
-) -> None:
+def test_the_guard_has_a_real_time_priority_and_does_not_spin(guest: Guest, figures: dict[str, object]) -> None:
     run = fresh_run()
     with guest.guard() as guard:
         facts = arm(guard, run)
@@ -170,9 +164,7 @@ def ticks(guest: Guest, pids: tuple[str, ...]) -> list[int]:
 
 @pytest.mark.usefixtures("slow_disk")
 @pytest.mark.parametrize("limit", ["psi_io_full=50:1", f"flush={FLUSH_MS // 2}:2"])
-def test_a_slow_disk_trips_within_a_short_window(
-    guest: Guest, figures: dict[str, object], limit: str
-) -> None:
+def test_a_slow_disk_trips_within_a_short_window(guest: Guest, figures: dict[str, object], limit: str) -> None:
     run = fresh_run()
     guest.run("dd if=/dev/zero of=/dev/slow bs=4k count=1 conv=fdatasync 2>/dev/null")
     with guest.guard() as guard:
@@ -190,18 +182,14 @@ def test_a_slow_disk_trips_within_a_short_window(
 
 
 @pytest.mark.usefixtures("slow_disk")
-def test_the_kernel_takes_stall_triggers_of_half_a_second(
-    guest: Guest, figures: dict[str, object]
-) -> None:
+def test_the_kernel_takes_stall_triggers_of_half_a_second(guest: Guest, figures: dict[str, object]) -> None:
     ask = ("python3", "-c", _TRIGGER)
     without = ("setpriv", "--bounding-set", "-sys_resource", "--inh-caps", "-sys_resource")
     with guest.load(SYNCER):
         answers = {
             "500 ms": guest.call((*ask, "some 250000 500000")).strip(),
             "400 ms": guest.call((*ask, "some 200000 400000")).strip(),
-            "500 ms without CAP_SYS_RESOURCE": guest.call(
-                (*without, *ask, "some 250000 500000")
-            ).strip(),
+            "500 ms without CAP_SYS_RESOURCE": guest.call((*without, *ask, "some 250000 500000")).strip(),
         }
     assert answers["500 ms"].isdigit(), answers
     # The last byte is overwritten: without an end of its own, 2 s become 0.2 s.
@@ -225,9 +213,7 @@ def test_a_cold_kill_needs_no_guard(guest: Guest, figures: dict[str, object]) ->
     figures["cold kill"] = {"whole_call_ms": round(took_s * 1000)}
 
 
-def test_i2_the_host_timer_alone_ends_the_load_at_the_deadline(
-    guest: Guest, figures: dict[str, object]
-) -> None:
+def test_i2_the_host_timer_alone_ends_the_load_at_the_deadline(guest: Guest, figures: dict[str, object]) -> None:
     """Every process of the guard is killed at once; nothing else would end the load by then."""
     left_s = 20
     with guest.load(TREE) as load, guest.line(guard_argv()) as guard:
@@ -243,9 +229,7 @@ def test_i2_the_host_timer_alone_ends_the_load_at_the_deadline(
     figures["host timer alone"] = {"after_deadline_s": round(after_s, 1)}
 
 
-def test_evidence_cgroup2(
-    guest: Guest, figures: dict[str, object], record: Callable[[object], None]
-) -> None:
+def test_evidence_cgroup2(guest: Guest, figures: dict[str, object], record: Callable[[object], None]) -> None:
     """Last: it writes what the trials before it have measured."""
     assert len(figures) == 11, f"run all of this file: only {sorted(figures)}"
     system = guest.run("uname -r; systemctl --version | head -n 1").split("\n")

@@ -14,10 +14,7 @@ from tests.vm.workers import LIFE_S, MARKS, beside, drill, ended, psi
 
 pytestmark = MARKS
 
-KNOWN = (
-    "known_count=sh -c 'cat /proc/pressure/cpu >/dev/null 2>&1 && more=1; "
-    "echo 1${more:-0}0.$(date +%N)'"
-)
+KNOWN = "known_count=sh -c 'cat /proc/pressure/cpu >/dev/null 2>&1 && more=1; echo 1${more:-0}0.$(date +%N)'"
 SHORT = ("--washout", "3s", "--hold", "3s", "--loops", "5000", "--repeats", "1")
 BLOCKS = ("--blocks", "3")
 """Twelve reboots: enough for an interval, too few for a p below 0.25."""

@@ -34,11 +34,7 @@ def test_the_defaults_are_sound() -> None:
 
 
 def test_its_objects_are_marked_with_their_run_and_have_a_name_for_each_client() -> None:
-    things = [
-        api.config_map("r1", "stressor-r1", STEP, node, client)
-        for node in ("cp1", "cp2")
-        for client in range(3)
-    ]
+    things = [api.config_map("r1", "stressor-r1", STEP, node, client) for node in ("cp1", "cp2") for client in range(3)]
     metas = [thing["metadata"] for thing in things]
     assert len({meta["name"] for meta in metas}) == 6  # type: ignore[index]
     for meta in metas:

@@ -106,9 +106,7 @@ def test_progress_in_the_same_lines_changes_nothing() -> None:
         ("", 0, "the output is missing or cut: not all figures of `check perf`"),
     ],
 )
-def test_i4_what_is_cut_or_contradicts_its_exit_code_is_unknown(
-    text: str, exit_code: int | None, problem: str
-) -> None:
+def test_i4_what_is_cut_or_contradicts_its_exit_code_is_unknown(text: str, exit_code: int | None, problem: str) -> None:
     result = parsed(text, exit_code)
     assert result.verdict is Verdict.UNKNOWN
     assert problem in result.problems

@@ -41,9 +41,7 @@ def test_good_parameters_have_no_mistakes() -> None:
 
 def test_a_total_is_shared_equally_or_not_at_all() -> None:
     assert cpu.shared({"workers": 6, "load": "30%"}, 3) == {"workers": 2}
-    with pytest.raises(
-        ValueError, match="`workers`: 7 cannot be shared equally by 3 nodes: write 9"
-    ):
+    with pytest.raises(ValueError, match="`workers`: 7 cannot be shared equally by 3 nodes: write 9"):
         cpu.shared({"workers": 7}, 3)
 
 

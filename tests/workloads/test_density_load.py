@@ -60,8 +60,6 @@ def test_a_pod_sleeps_and_ends_by_itself() -> None:
         ("", None, Verdict.UNKNOWN, ("the exit code is not known",)),
     ],
 )
-def test_what_a_pod_came_to(
-    said: str, code: int | None, verdict: Verdict, problem: tuple[str, ...]
-) -> None:
+def test_what_a_pod_came_to(said: str, code: int | None, verdict: Verdict, problem: tuple[str, ...]) -> None:
     result = density.parse(said, code, 20.0, "n1")
     assert (result.node, result.verdict, result.problems) == ("n1", verdict, problem)

@@ -65,9 +65,7 @@ def test_i2_a_job_ends_by_its_own_clocks_and_never_starts_again() -> None:
 def test_both_marks_are_there() -> None:
     job = built()
     assert {"name": "STRESSOR_RUN", "value": "r1"} in container(job)["env"]
-    assert pod(job)["volumes"] == [
-        {"name": "stressor-r1", "emptyDir": {"sizeLimit": str(16 * 1024 * 1024)}}
-    ]
+    assert pod(job)["volumes"] == [{"name": "stressor-r1", "emptyDir": {"sizeLimit": str(16 * 1024 * 1024)}}]
     assert container(job)["volumeMounts"] == [{"name": "stressor-r1", "mountPath": "/stressor"}]
 
 
@@ -143,9 +141,7 @@ def test_a_storage_class_gives_each_pod_a_volume_that_goes_with_it() -> None:
         "name": "scratch",
         "ephemeral": {
             "volumeClaimTemplate": {
-                "metadata": {
-                    "labels": {"app.kubernetes.io/name": "stressor", "stressor.dev/run": "r1"}
-                },
+                "metadata": {"labels": {"app.kubernetes.io/name": "stressor", "stressor.dev/run": "r1"}},
                 "spec": {
                     "accessModes": ["ReadWriteOnce"],
                     "storageClassName": "fast",

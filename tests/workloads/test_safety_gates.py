@@ -14,10 +14,7 @@ def test_a_slow_fsync_stops_at_once() -> None:
 
 def test_a_lost_leader_is_given_its_election() -> None:
     holds = [
-        gate.hold_s
-        for timeout_s in (1.0, 5.0)
-        for gate in safety_gates(timeout_s)
-        if gate.signal == "etcd_has_leader"
+        gate.hold_s for timeout_s in (1.0, 5.0) for gate in safety_gates(timeout_s) if gate.signal == "etcd_has_leader"
     ]
     assert holds == [3.0, 7.0]
 

@@ -54,9 +54,7 @@ def test_both_loads_have_to_be_there() -> None:
         without = "\n".join(line for line in text.splitlines() if f"] {stressor} " not in line)
         cut = soak.parse(without, 0, 7.0, "w-1")
         assert cut.verdict is Verdict.UNKNOWN
-        assert cut.problems == (
-            f"the output is missing or cut: no figures of the {stressor} stressor",
-        )
+        assert cut.problems == (f"the output is missing or cut: no figures of the {stressor} stressor",)
 
 
 def test_an_early_end_is_told_once() -> None:
@@ -92,9 +90,7 @@ def test_both_tools_have_their_own_command_line() -> None:
     assert (shell, flag, name) == ("sh", "-c", "soak_disk")
     assert "da ta" not in script, "data is no part of a script"
     assert steady.split() == list(soak.argv(LEVELS, 65.0))
-    assert tuple(written) == disk.argv(
-        {"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0
-    )
+    assert tuple(written) == disk.argv({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
 
 
 def test_the_output_of_two_tools_is_read_as_one_load() -> None:
@@ -127,8 +123,6 @@ def test_the_shell_waits_for_both_and_tells_how_they_ended(
     """Two small programs in the places of the tools."""
     shell, flag, script, name, *_ = soak_disk.argv({}, 1.0)
     own = script.replace("/stressor/fio.json", str(tmp_path / "none"))
-    done = subprocess.run(
-        (shell, flag, own, name, steady, written), capture_output=True, text=True, check=False
-    )
+    done = subprocess.run((shell, flag, own, name, steady, written), capture_output=True, text=True, check=False)
     assert done.returncode == code
     assert done.stdout == f"ended: stress-ng {code}, fio 0\n"

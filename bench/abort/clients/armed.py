@@ -194,9 +194,7 @@ class Armed:
             return event.host
         return None
 
-    def _gather(
-        self, names: set[str], within_s: float, word: Callable[[ev.Event], str | None]
-    ) -> dict[str, float]:
+    def _gather(self, names: set[str], within_s: float, word: Callable[[ev.Event], str | None]) -> dict[str, float]:
         """When the word of each host arrived, for those whose word did in time."""
         until_s, found = time.monotonic() + within_s, dict[str, float]()
         while len(found) < len(names) and (left_s := until_s - time.monotonic()) > 0:

@@ -31,9 +31,7 @@ def resident(argv: Sequence[str], job: Answer) -> Iterator[Callable[[str], Answe
     """Start a client process, give it its job and wait until it is ready; then ask it words, each
     answered with one JSON object. It is asked to end in any case, and killed if it does not."""
     pipe = subprocess.PIPE
-    process = subprocess.Popen(
-        argv, stdin=pipe, stdout=pipe, text=True, cwd=ROOT, start_new_session=True
-    )
+    process = subprocess.Popen(argv, stdin=pipe, stdout=pipe, text=True, cwd=ROOT, start_new_session=True)
     on_its_own_machine(process.pid)
 
     def ask(word: str, within_s: float = FIRE_S) -> Answer:

@@ -52,9 +52,7 @@ def detach(argv: Sequence[str]) -> Detached:
     """Start it, and pass on what it says. After Ctrl-C or SIGTERM it is followed to its end. And
     it is stopped where who asked has gone before it is armed: they never learn that it runs."""
     null, run, stopped = subprocess.DEVNULL, None, list[int]()
-    child = subprocess.Popen(
-        argv, stdin=null, stdout=null, stderr=subprocess.PIPE, start_new_session=True
-    )
+    child = subprocess.Popen(argv, stdin=null, stdout=null, stderr=subprocess.PIPE, start_new_session=True)
 
     def stop(number: int, _frame: object) -> None:
         stopped.append(number)

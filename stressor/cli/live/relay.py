@@ -40,9 +40,7 @@ def relayed(journal: Path, direct: Unwaited) -> Iterator[Unwaited]:
     theirs, ours = os.pipe()
     argv = (sys.executable, "-m", __name__, str(journal))
     try:
-        child = subprocess.Popen(
-            argv, stdin=theirs, stdout=subprocess.DEVNULL, start_new_session=True
-        )
+        child = subprocess.Popen(argv, stdin=theirs, stdout=subprocess.DEVNULL, start_new_session=True)
     except OSError:
         yield direct
         return

@@ -13,9 +13,7 @@ FRAME_S = 1.0
 ENTER, LEAVE = "\x1b[?1049h", "\x1b[?1049l"
 """xterm's alternate screen: what stood on the terminal before is there again afterwards."""
 _HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
-_COLOURS: Mapping[Tone, str] = MappingProxyType(
-    {Tone.HEAD: "1", Tone.DOUBT: "33", Tone.BAD: "1;31"}
-)
+_COLOURS: Mapping[Tone, str] = MappingProxyType({Tone.HEAD: "1", Tone.DOUBT: "33", Tone.BAD: "1;31"})
 
 
 def takes_frames(stream: TextIO | None, env: Mapping[str, str]) -> bool:
@@ -40,10 +38,7 @@ def view_of(stream: TextIO, keys: str, *, wide: bool = False) -> View:
 def painted(lines: Iterable[Line], env: Mapping[str, str]) -> str:
     """What makes a terminal show these lines and nothing else. Honours NO_COLOR (no-color.org)."""
     colours = {} if env.get("NO_COLOR") else _COLOURS
-    texts = (
-        f"\x1b[{colours[line.tone]}m{line.text}\x1b[0m" if line.tone in colours else line.text
-        for line in lines
-    )
+    texts = (f"\x1b[{colours[line.tone]}m{line.text}\x1b[0m" if line.tone in colours else line.text for line in lines)
     return _HOME + f"{_REST_OF_LINE}\r\n".join(texts) + _REST_OF_SCREEN
 
 

@@ -48,9 +48,7 @@ class Guarded:
     limits: tuple[TripLimit, ...]
     _loaded: bool = field(default=False, init=False)
 
-    def run(
-        self, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
-    ) -> list[dict[Host, Outcome]]:
+    def run(self, hosts: Sequence[Host], commands: Sequence[Sequence[str]]) -> list[dict[Host, Outcome]]:
         """One command after the other, each on all of `hosts` at once; how they ended. Whatever
         happens, all is killed afterwards and proven dead. Raises Halted: with 98 where it is not,
         with 99 when a guard tripped or was lost."""

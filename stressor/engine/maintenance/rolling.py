@@ -28,9 +28,7 @@ class Drains(Protocol):
     def uncordon(self, node: str) -> None: ...
 
 
-def survey(
-    site: Site, hosts: Sequence[Host], loader: Loader, *, on: bool | None
-) -> dict[Host, Boot]:
+def survey(site: Site, hosts: Sequence[Host], loader: Loader, *, on: bool | None) -> dict[Host, Boot]:
     """What each host is in, in the order of their turns, where all can be switched to `on` (None:
     to and fro). Raises Refused with every reason why not; it changes nothing."""
     said, cluster = each(site.boot, in_turn(hosts)), site.cluster()
@@ -41,9 +39,7 @@ def survey(
         # It may be left of a call that was stopped: the next drain would then have less room.
         node = cluster.node_of(boot)
         if node is not None and node.cordoned and len(hosts) > 1:
-            whys.append(
-                f"{host.name}: {_cordoned(node)}; or take it alone, or leave it out: --host"
-            )
+            whys.append(f"{host.name}: {_cordoned(node)}; or take it alone, or leave it out: --host")
     if whys:
         raise Refused("\n".join(whys))
     return boots

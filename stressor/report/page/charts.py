@@ -79,8 +79,7 @@ def _chart(timeline: Timeline, signal: str, fired: bool) -> Chart:
         meaning=next((spec.meaning for spec in SIGNALS if spec.name == signal), ""),
         top=top,
         traces=tuple(
-            Trace(name, order.index(name), _path(sources[name], top), _span(signal, sources[name]))
-            for name in drawn
+            Trace(name, order.index(name), _path(sources[name], top), _span(signal, sources[name])) for name in drawn
         ),
         hidden=len(sources) - len(drawn),
         gates=gates,

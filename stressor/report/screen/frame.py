@@ -212,10 +212,7 @@ def _hosts(board: Board, now_s: float, width: int) -> Iterator[Line]:
     yield Line("")
     guarded = board.plan.guarded
     if board.step is not None and board.stage not in (Stage.STARTING, Stage.LOADING):
-        words = [
-            (one.proven, f"{one.host} {'not yet' if one.at_s is None else one.state}")
-            for one in board.words()
-        ]
+        words = [(one.proven, f"{one.host} {'not yet' if one.at_s is None else one.state}") for one in board.words()]
         yield _listed("PROOF", words, width)
     elif board.step is not None:
         load = board.load

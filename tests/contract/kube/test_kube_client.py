@@ -150,9 +150,7 @@ def test_a_redirect_is_not_followed() -> None:
             connect(login(url)).nodes(deadline_s=ANSWER_S)
 
 
-@pytest.mark.parametrize(
-    "document", [{}, {"clusters": []}, {"current-context": "c", "contexts": [], "clusters": []}]
-)
+@pytest.mark.parametrize("document", [{}, {"clusters": []}, {"current-context": "c", "contexts": [], "clusters": []}])
 def test_a_login_that_is_none_is_named(document: dict[str, object]) -> None:
     with pytest.raises(KubeError, match="context c of k cannot be used"):
         connect(Login(document, "context c of k"))

@@ -43,9 +43,7 @@ def job_of(cluster: Cluster, index: int = 0) -> dict[str, object]:
 
 
 def prepare(cluster: Cluster) -> None:
-    manifests = namespace_manifests(
-        run=cluster.run, namespace=namespace_of(cluster), jobs=5, host_path=False
-    )
+    manifests = namespace_manifests(run=cluster.run, namespace=namespace_of(cluster), jobs=5, host_path=False)
     cluster.kube.apply_namespace(manifests, deadline_s=BUDGET_S)
 
 

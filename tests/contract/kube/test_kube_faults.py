@@ -39,9 +39,7 @@ def kube(api: MemoryApi) -> FakeKube:
 
 
 def take(kube: FakeKube, holder: str = "ann", run: str = RUN) -> Lease:
-    return kube.acquire_lease(
-        holder=holder, run=run, abort_command="a", expires_s=30, deadline_s=1.0
-    )
+    return kube.acquire_lease(holder=holder, run=run, abort_command="a", expires_s=30, deadline_s=1.0)
 
 
 def test_an_error_names_verb_object_status_and_deadline(kube: FakeKube) -> None:
@@ -49,9 +47,7 @@ def test_an_error_names_verb_object_status_and_deadline(kube: FakeKube) -> None:
     with pytest.raises(KubeRefused) as refused:
         kube.create_job(job(), deadline_s=7.0)
     assert refused.value.status == 403
-    assert str(refused.value) == (
-        "POST /apis/batch/v1/namespaces/n/jobs: 403 scripted (deadline 7 s)"
-    )
+    assert str(refused.value) == ("POST /apis/batch/v1/namespaces/n/jobs: 403 scripted (deadline 7 s)")
 
 
 def test_silence_is_an_error_and_never_an_empty_answer(kube: FakeKube) -> None:
@@ -169,9 +165,7 @@ def test_deletion_is_bound_to_what_was_listed(kube: FakeKube, api: MemoryApi) ->
 @pytest.mark.slow
 def test_a_namespace_is_ready_when_pods_can_start_in_it(api: MemoryApi) -> None:
     api.fail(Fault("GET", "serviceaccounts", status=404, times=2))
-    FakeKube(api).apply_namespace(
-        namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False), deadline_s=2.0
-    )
+    FakeKube(api).apply_namespace(namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False), deadline_s=2.0)
     assert len([r for r in api.requests if "serviceaccounts" in r.path]) == 3
     api.fail(Fault("GET", "serviceaccounts", status=404, times=99))
     with pytest.raises(KubeError, match=r"not ready in 0\.3 s"):
@@ -193,9 +187,7 @@ def test_an_expired_lock_is_free_by_the_servers_clock(kube: FakeKube, api: Memor
 
 
 @pytest.mark.parametrize("field", ["renewTime", "leaseDurationSeconds"])
-def test_a_lock_without_a_readable_end_never_expires(
-    kube: FakeKube, api: MemoryApi, field: str
-) -> None:
+def test_a_lock_without_a_readable_end_never_expires(kube: FakeKube, api: MemoryApi, field: str) -> None:
     take(kube)
     (lease,) = [o for o in api.objects.values() if o["kind"] == "Lease"]
     lease["spec"][field] = None

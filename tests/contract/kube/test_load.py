@@ -26,9 +26,7 @@ HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
 @contextmanager
-def asked(
-    tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]
-) -> Iterator[tuple[Line, list[list[bytes]]]]:
+def asked(tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[tuple[Line, list[list[bytes]]]]:
     """A line to a server that gives each request the same answer, and what came over each of its
     connections."""
     connections = list[list[bytes]]()

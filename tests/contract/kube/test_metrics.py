@@ -61,9 +61,7 @@ def trickle(stream: ssl.SSLSocket) -> None:
 
 
 @pytest.mark.parametrize("answer", [trickle, keep_silent])
-def test_a_page_that_does_not_end_is_given_up(
-    tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]
-) -> None:
+def test_a_page_that_does_not_end_is_given_up(tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> None:
     trust = credentials(login(GOOD))
     with server(GOOD, tmp_path, answer) as url:
         started_s = time.monotonic()

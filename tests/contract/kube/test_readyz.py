@@ -64,9 +64,7 @@ OTHER_NAME = pair(x509.DNSName("api.example"))
 
 
 @contextmanager
-def server(
-    identity: Pair, tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]
-) -> Iterator[str]:
+def server(identity: Pair, tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[str]:
     """A TLS server on loopback; its https URL."""
     both = tmp_path / "server.pem"
     both.write_bytes(identity.certificate + identity.key)
@@ -229,9 +227,7 @@ def test_a_server_that_never_shakes_hands_is_an_error(tmp_path: Path) -> None:
         assert time.monotonic() - started_s < SOON_S
 
 
-@pytest.mark.parametrize(
-    "text", [b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok", b"SSH-2.0-x\r\n", b""]
-)
+@pytest.mark.parametrize("text", [b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok", b"SSH-2.0-x\r\n", b""])
 def test_a_broken_answer_is_an_error(tmp_path: Path, text: bytes) -> None:
     trust = credentials(login(GOOD))
     with server(GOOD, tmp_path, say(text)) as url, pytest.raises(KubeError):

@@ -71,9 +71,7 @@ def test_i4_a_no_of_an_authorizer_that_erred_is_unknown(kube: FakeKube, api: Mem
 
 
 @pytest.mark.parametrize("status", [0, 403, 500])
-def test_i4_a_review_without_an_answer_is_unknown(
-    kube: FakeKube, api: MemoryApi, status: int
-) -> None:
+def test_i4_a_review_without_an_answer_is_unknown(kube: FakeKube, api: MemoryApi, status: int) -> None:
     api.fail(Fault("POST", "selfsubjectaccessreviews", status=status))
     answer, why = allowed(kube)
     assert (answer, "selfsubjectaccessreviews" in why) == (None, True)
@@ -108,9 +106,7 @@ def test_i4_what_did_not_judge_the_object_leaves_it_undecided(
     assert (said.accepted, message in said.message) == (None, True)
 
 
-def test_i4_silence_leaves_one_object_undecided_and_the_next_is_asked(
-    kube: FakeKube, api: MemoryApi
-) -> None:
+def test_i4_silence_leaves_one_object_undecided_and_the_next_is_asked(kube: FakeKube, api: MemoryApi) -> None:
     api.fail(Fault("POST", "namespaces"))
     said = kube.dry_run((NAMESPACE, NAMESPACE), deadline_s=1.0)
     assert [one.accepted for one in said] == [None, True]
@@ -211,15 +207,11 @@ def cluster_quota(**selector: object) -> dict[str, Any]:
         ({"labels": {"matchExpressions": [{"key": "t", "operator": "Near"}]}}, True),
     ],
 )
-def test_a_cluster_quota_counts_where_it_selects_the_namespace(
-    selector: dict[str, object], *, chosen: bool
-) -> None:
+def test_a_cluster_quota_counts_where_it_selects_the_namespace(selector: dict[str, object], *, chosen: bool) -> None:
     assert selects(cluster_quota(**selector), {LABEL: "r1"}) is chosen
 
 
-def test_cluster_quotas_are_asked_for_where_the_api_has_them(
-    kube: FakeKube, api: MemoryApi
-) -> None:
+def test_cluster_quotas_are_asked_for_where_the_api_has_them(kube: FakeKube, api: MemoryApi) -> None:
     api.denied.add(("list", "clusterresourcequotas"))
     assert kube.cluster_quotas({}, deadline_s=1.0) == ()
     api.groups.add("quota.openshift.io")
@@ -249,9 +241,7 @@ def test_a_quota_tells_scopes_and_what_it_cannot_read() -> None:
                 "hard": {"pods": "4"},
                 "scopes": ["NotTerminating"],
                 "scopeSelector": {
-                    "matchExpressions": [
-                        {"scopeName": "PriorityClass", "operator": "In", "values": ["high"]}
-                    ]
+                    "matchExpressions": [{"scopeName": "PriorityClass", "operator": "In", "values": ["high"]}]
                 },
             },
             "status": {"hard": {"pods": "3", "requests.memory": "lots"}, "used": {"pods": "1"}},
@@ -359,9 +349,7 @@ def asks(cpu: str, memory: str = "1Mi", **more: str) -> dict[str, Any]:
         (pod(asks("100m"), initContainers=[asks("some")]), None),
     ],
 )
-def test_requests_are_counted_as_the_scheduler_does(
-    one: dict[str, Any], cpu_cores: float | None
-) -> None:
+def test_requests_are_counted_as_the_scheduler_does(one: dict[str, Any], cpu_cores: float | None) -> None:
     found = node_requests("n", [one])
     assert found.cpu_cores == (None if cpu_cores is None else pytest.approx(cpu_cores))
     assert found.pods == 1

@@ -18,9 +18,7 @@ def test_each_question_gets_its_own_answer(cluster: Cluster) -> None:
 
 
 def test_a_dry_run_is_accepted_and_leaves_nothing(cluster: Cluster) -> None:
-    namespace, _ = namespace_manifests(
-        run=cluster.run, namespace=namespace_of(cluster), jobs=1, host_path=False
-    )
+    namespace, _ = namespace_manifests(run=cluster.run, namespace=namespace_of(cluster), jobs=1, host_path=False)
     (said,) = cluster.kube.dry_run((namespace,), deadline_s=BUDGET_S)
     assert (said.kind, said.name, said.accepted) == ("Namespace", namespace_of(cluster), True)
     assert said.labels["pod-security.kubernetes.io/enforce"] == "restricted"
@@ -42,9 +40,7 @@ def test_a_dry_run_of_a_job_is_decided_where_its_namespace_exists(cluster: Clust
 
 def test_a_dry_run_of_what_exists_is_refused(cluster: Cluster) -> None:
     prepare(cluster)
-    namespace, _ = namespace_manifests(
-        run=cluster.run, namespace=namespace_of(cluster), jobs=1, host_path=False
-    )
+    namespace, _ = namespace_manifests(run=cluster.run, namespace=namespace_of(cluster), jobs=1, host_path=False)
     (said,) = cluster.kube.dry_run((namespace,), deadline_s=BUDGET_S)
     assert (said.accepted, "already exists" in said.message) == (False, True)
 

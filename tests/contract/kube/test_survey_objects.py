@@ -61,9 +61,7 @@ def test_a_quota_has_limits_and_use() -> None:
 
 
 def test_a_limit_range_has_bounds_for_containers_and_claims() -> None:
-    (found,) = holding("/api/v1/namespaces/team-a/limitranges", "limitrange").limit_ranges(
-        deadline_s=1.0
-    )
+    (found,) = holding("/api/v1/namespaces/team-a/limitranges", "limitrange").limit_ranges(deadline_s=1.0)
     assert found.limits == (
         LimitFacts(
             "Container",

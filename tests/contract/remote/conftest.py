@@ -60,9 +60,7 @@ def remote(request: pytest.FixtureRequest, opened: Callable[[Host], Remote]) -> 
 
 
 @pytest.fixture(params=SSH)
-def ssh_remote(
-    request: pytest.FixtureRequest, sshd: Sshd, opened: Callable[[Host], Remote]
-) -> Remote:
+def ssh_remote(request: pytest.FixtureRequest, sshd: Sshd, opened: Callable[[Host], Remote]) -> Remote:
     """This machine behind each backend that uses ssh."""
     return opened(sshd.host(request.param))
 

@@ -94,9 +94,7 @@ def test_nothing_goes_through_a_channel_that_was_closed_here(remote: Remote) -> 
         peer.receive()
 
 
-def test_the_process_sees_the_end_of_its_input_when_the_channel_closes(
-    remote: Remote, tmp_path: Path
-) -> None:
+def test_the_process_sees_the_end_of_its_input_when_the_channel_closes(remote: Remote, tmp_path: Path) -> None:
     """At once, and not when a thread that rests in the connection next wakes."""
     seen = tmp_path / "eof"
     peer = channel(remote, ["sh", "-c", 'echo ready; cat; echo eof > "$1"', "sh", str(seen)])

@@ -108,16 +108,9 @@ def test_put_and_get_keep_bytes_and_mode(remote: Remote, tmp_path: Path) -> None
     assert [each.name for each in tmp_path.iterdir()] == [path.name]
 
 
-def test_put_replaces_and_refuses_folders_and_relative_paths(
-    remote: Remote, tmp_path: Path
-) -> None:
+def test_put_replaces_and_refuses_folders_and_relative_paths(remote: Remote, tmp_path: Path) -> None:
     (tmp_path / "old").write_text("old")
-    assert (
-        completed(
-            remote.put(b"new", str(tmp_path / "old"), mode=0o600, deadline_s=DEADLINE_S)
-        ).returncode
-        == 0
-    )
+    assert completed(remote.put(b"new", str(tmp_path / "old"), mode=0o600, deadline_s=DEADLINE_S)).returncode == 0
     assert (tmp_path / "old").read_text() == "new"
     for path in (str(tmp_path), "relative"):
         refused = completed(remote.put(b"x", path, mode=0o600, deadline_s=DEADLINE_S))

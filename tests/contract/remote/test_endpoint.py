@@ -127,9 +127,7 @@ def test_an_ended_certificate_is_seen_and_not_refused(
     assert "server" in found.subject
 
 
-def test_silence_is_a_value(
-    ssh_remote: Remote, port: int, papers: tuple[Paper, Paper, Paper]
-) -> None:
+def test_silence_is_a_value(ssh_remote: Remote, port: int, papers: tuple[Paper, Paper, Paper]) -> None:
     found = ask(ssh_remote, at(port, papers), "/slow", b"{}", deadline_s=2)
     assert isinstance(found, TimedOut), found
     assert 1.9 <= found.after_s < 4
@@ -163,9 +161,7 @@ def test_curl_where_forwarding_is_forbidden(
 
 
 @pytest.mark.parametrize("address", ["127.0.0.2", "::1"])
-def test_a_server_that_listens_on_another_address_of_its_host(
-    ssh_remote: Remote, address: str
-) -> None:
+def test_a_server_that_listens_on_another_address_of_its_host(ssh_remote: Remote, address: str) -> None:
     """etcd may listen on the host's own address only, and the host may have no curl."""
     with _Server(address) as web:
         threading.Thread(target=web.serve_forever, args=(0.05,), daemon=True).start()

@@ -58,9 +58,7 @@ def test_a_silent_sshd_is_given_up_at_the_deadline(
     assert 1.4 < time.monotonic() - start_s < LATE_S
 
 
-def test_a_changed_key_is_its_own_reason(
-    transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path
-) -> None:
+def test_a_changed_key_is_its_own_reason(transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path) -> None:
     host = sshd.host(transport, host_key=make_key(tmp_path / "other"))
     assert reasons(opened(host)) == {UnreachableReason.KEY_CHANGED}
 
@@ -77,9 +75,7 @@ def test_a_key_of_another_type_than_the_pinned_one_is_a_changed_key(
 def printed(public: str) -> str:
     """The fingerprint of a public key, as ssh-keygen prints it."""
     argv = ["ssh-keygen", "-l", "-f", "-"]
-    done = subprocess.run(
-        argv, input=public + "\n", capture_output=True, text=True, timeout=20, check=True
-    )
+    done = subprocess.run(argv, input=public + "\n", capture_output=True, text=True, timeout=20, check=True)
     return done.stdout.split()[1]
 
 
@@ -113,17 +109,13 @@ def test_a_fingerprint_of_a_key_that_the_host_shows_last_is_found(
         assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Completed)
 
 
-def test_another_fingerprint_is_a_changed_key(
-    transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path
-) -> None:
+def test_another_fingerprint_is_a_changed_key(transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path) -> None:
     pin = printed(make_key(tmp_path / "other"))
     assert reasons(opened(sshd.host(transport, host_key=pin))) == {UnreachableReason.KEY_CHANGED}
 
 
 @pytest.mark.parametrize("pin", ["SHA256:short", "SHA256:" + "*" * 43, "MD5:00:11", ""])
-def test_a_pin_that_is_nothing_is_no_trust(
-    transport: Transport, sshd: Sshd, opened: Open, pin: str
-) -> None:
+def test_a_pin_that_is_nothing_is_no_trust(transport: Transport, sshd: Sshd, opened: Open, pin: str) -> None:
     assert reasons(opened(sshd.host(transport, host_key=pin))) == {UnreachableReason.PROTOCOL}
 
 
@@ -159,9 +151,7 @@ def test_a_known_hosts_file_vouches_for_a_host(
     assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Completed)
 
 
-def test_a_revoked_key_is_refused(
-    transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path
-) -> None:
+def test_a_revoked_key_is_refused(transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path) -> None:
     known, name = tmp_path / "known", f"[127.0.0.1]:{sshd.port}"
     known.write_text(f"{name} {sshd.host_key}\n@revoked {name} {sshd.host_key}\n")
     host = sshd.host(transport, host_key=None, known_hosts_path=str(known))
@@ -177,9 +167,7 @@ def test_a_wrong_a_missing_and_no_key_fail_the_login(
         assert reasons(opened(host)) == {UnreachableReason.AUTH}
 
 
-def test_a_key_with_a_passphrase_asks_nobody(
-    transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path
-) -> None:
+def test_a_key_with_a_passphrase_asks_nobody(transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path) -> None:
     argv = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "secret", "-f", str(tmp_path / "locked")]
     subprocess.run(argv, check=True, timeout=20)
     host = sshd.host(transport, key_path=str(tmp_path / "locked"))
@@ -187,16 +175,12 @@ def test_a_key_with_a_passphrase_asks_nobody(
 
 
 def test_a_name_is_never_looked_up(transport: Transport, sshd: Sshd, opened: Open) -> None:
-    assert reasons(opened(sshd.host(transport, address="localhost"))) == {
-        UnreachableReason.PROTOCOL
-    }
+    assert reasons(opened(sshd.host(transport, address="localhost"))) == {UnreachableReason.PROTOCOL}
     jump = sshd.route(address="localhost")
     assert reasons(opened(sshd.host(transport, jumps=(jump,)))) == {UnreachableReason.PROTOCOL}
 
 
-def test_a_peer_that_is_no_sshd_is_told_apart_from_success(
-    transport: Transport, sshd: Sshd, opened: Open
-) -> None:
+def test_a_peer_that_is_no_sshd_is_told_apart_from_success(transport: Transport, sshd: Sshd, opened: Open) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         remote = opened(sshd.host(transport, port=listener.getsockname()[1]))
         listener.settimeout(5)
@@ -213,9 +197,7 @@ def test_a_peer_that_is_no_sshd_is_told_apart_from_success(
         thread.join(5)
 
 
-def test_a_frozen_host_is_given_up_at_the_deadline(
-    own_sshd: Sshd, transport: Transport, opened: Open
-) -> None:
+def test_a_frozen_host_is_given_up_at_the_deadline(own_sshd: Sshd, transport: Transport, opened: Open) -> None:
     remote = opened(own_sshd.host(transport))
     assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Completed)
     with own_sshd.frozen(whole=True):
@@ -235,9 +217,7 @@ def test_freezing_while_a_command_runs_is_a_time_out_and_a_big_put_does_not_hang
     outcomes: list[object] = []
 
     def put() -> None:
-        outcomes.append(
-            remote.run(["sh", "-c", "sleep 30; cat"], stdin=b"x" * 30_000_000, deadline_s=2.5)
-        )
+        outcomes.append(remote.run(["sh", "-c", "sleep 30; cat"], stdin=b"x" * 30_000_000, deadline_s=2.5))
 
     thread = threading.Thread(target=put, daemon=True)
     thread.start()
@@ -304,9 +284,7 @@ def test_sudo_that_wants_a_password_is_its_own_reason_in_any_language(
     assert reasons(remote) == {UnreachableReason.SUDO}
 
 
-def test_sudo_that_works_is_not_seen(
-    transport: Transport, opened: Open, with_sudo: Callable[[str], Sshd]
-) -> None:
+def test_sudo_that_works_is_not_seen(transport: Transport, opened: Open, with_sudo: Callable[[str], Sshd]) -> None:
     server = with_sudo("echo 'sudo: unable to resolve host' >&2; MARK=root exec \"$@\"")
     remote = opened(replace(server.host(transport), become=True))
     ended = remote.run(["sh", "-c", "echo $MARK; exit 1"], deadline_s=DEADLINE_S)
@@ -334,9 +312,7 @@ def test_noise_of_the_login_shell_is_not_the_commands_output(
         peer.close()
 
 
-def test_a_login_without_a_shell_is_not_a_completed_command(
-    transport: Transport, opened: Open, tmp_path: Path
-) -> None:
+def test_a_login_without_a_shell_is_not_a_completed_command(transport: Transport, opened: Open, tmp_path: Path) -> None:
     nologin = "ForceCommand echo 'This account is currently not available.' >&2; exit 0"
     with running_sshd(tmp_path / "nologin", nologin) as server:
         assert reasons(opened(server.host(transport))) == {UnreachableReason.PROTOCOL}
@@ -354,9 +330,7 @@ def test_a_jump_host_is_verified_and_passed(
     assert not isinstance(peer, Unreachable | TimedOut)
     peer.close()
     changed = own_sshd.route(host_key=make_key(tmp_path / "other"))
-    assert reasons(opened(sshd.host(transport, jumps=(changed,)))) == {
-        UnreachableReason.KEY_CHANGED
-    }
+    assert reasons(opened(sshd.host(transport, jumps=(changed,)))) == {UnreachableReason.KEY_CHANGED}
 
 
 def test_a_jump_host_that_forbids_forwarding_says_so(

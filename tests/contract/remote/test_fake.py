@@ -38,9 +38,7 @@ def readable(channel: FakeChannel) -> bool:
 def test_the_longest_beginning_of_a_command_wins_and_calls_are_recorded() -> None:
     host = machine()
     remote: Remote = FakeRemote(host)
-    assert remote.run(["echo", "a", "b"], deadline_s=1, stdin=b"in") == Completed(
-        0, b"a b", b"in", 0.0
-    )
+    assert remote.run(["echo", "a", "b"], deadline_s=1, stdin=b"in") == Completed(0, b"a b", b"in", 0.0)
     odd = remote.run(["echo", "odd", "more"], deadline_s=1)
     assert isinstance(odd, Completed)
     assert odd.returncode == 3
@@ -100,9 +98,7 @@ def test_a_frozen_host_takes_lines_and_answers_nothing() -> None:
         (FakeFault.KEY_CHANGED, UnreachableReason.KEY_CHANGED),
     ],
 )
-def test_a_host_that_cannot_be_talked_to_says_so_on_every_verb(
-    fault: FakeFault, reason: UnreachableReason
-) -> None:
+def test_a_host_that_cannot_be_talked_to_says_so_on_every_verb(fault: FakeFault, reason: UnreachableReason) -> None:
     host = machine()
     host.fault = fault
     remote = FakeRemote(host)

@@ -85,9 +85,7 @@ def test_a_host_that_lets_in_and_is_silent_is_no_reason_to_fall_back() -> None:
 
 
 @pytest.mark.ssh
-def test_everything_works_on_a_host_whose_cipher_paramiko_does_not_know(
-    tmp_path: Path, web: CountingServer
-) -> None:
+def test_everything_works_on_a_host_whose_cipher_paramiko_does_not_know(tmp_path: Path, web: CountingServer) -> None:
     with running_sshd(tmp_path / "odd", "Ciphers chacha20-poly1305@openssh.com") as sshd:
         remote = connect_any(sshd.host(Transport.PARAMIKO))
         try:

@@ -69,9 +69,7 @@ def test_a_channel_takes_a_turn_of_its_own(transport: Transport, sshd: Sshd, ope
     assert recorder.said == ["in", "logged in"]
 
 
-def test_a_turn_is_asked_for_with_the_whole_route(
-    transport: Transport, sshd: Sshd, opened: Open
-) -> None:
+def test_a_turn_is_asked_for_with_the_whole_route(transport: Transport, sshd: Sshd, opened: Open) -> None:
     recorder, jump = Recorder(), sshd.route()
     remote = gated(opened(sshd.host(transport, jumps=(jump,))), recorder)
     assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Completed)
@@ -88,9 +86,7 @@ def test_a_fall_back_takes_its_turns_too(sshd: Sshd) -> None:
     assert recorder.said == ["in", "logged in"]
 
 
-def test_a_failed_handshake_gives_its_turn_back_and_is_no_login(
-    transport: Transport, sshd: Sshd, opened: Open
-) -> None:
+def test_a_failed_handshake_gives_its_turn_back_and_is_no_login(transport: Transport, sshd: Sshd, opened: Open) -> None:
     recorder = Recorder()
     remote = gated(opened(sshd.host(transport, port=free_port())), recorder)
     assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Unreachable)

@@ -45,9 +45,7 @@ def speaker(*pieces: bytes, hold: bool = False) -> Iterator[int]:
         ((b"SS",), True, UnreachableReason.SILENT),
     ],
 )
-def test_what_is_heard(
-    pieces: tuple[bytes, ...], hold: bool, found: UnreachableReason | None
-) -> None:
+def test_what_is_heard(pieces: tuple[bytes, ...], hold: bool, found: UnreachableReason | None) -> None:
     with speaker(*pieces, hold=hold) as port:
         assert knock(Route("127.0.0.1", port), 0.5) is found
 

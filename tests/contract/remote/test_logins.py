@@ -62,9 +62,7 @@ def test_a_user_certificate_logs_in(transport: Transport, opened: Open, tmp_path
         assert reason(asked(opened(sshd.host(transport)))) is UnreachableReason.AUTH
 
 
-def test_a_certificate_passes_a_jump_host_too(
-    transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path
-) -> None:
+def test_a_certificate_passes_a_jump_host_too(transport: Transport, sshd: Sshd, opened: Open, tmp_path: Path) -> None:
     key = signed(tmp_path)
     trusts = f"TrustedUserCAKeys {tmp_path / 'ca.pub'}"
     with running_sshd(tmp_path / "sshd", trusts, BY_CERTIFICATE) as gate:
@@ -81,16 +79,13 @@ def test_a_chain_of_jump_hosts_is_passed_and_each_of_them_verified(
         assert own_sshd.sessions()
         for at in range(2):
             wrong = tuple(
-                replace(jump, host_key=last.host_key) if place == at else jump
-                for place, jump in enumerate(chain)
+                replace(jump, host_key=last.host_key) if place == at else jump for place, jump in enumerate(chain)
             )
             outcome = asked(opened(last.host(transport, jumps=wrong)))
             assert reason(outcome) is UnreachableReason.KEY_CHANGED
 
 
-def test_a_certificate_that_has_ended_is_a_refused_login(
-    transport: Transport, opened: Open, tmp_path: Path
-) -> None:
+def test_a_certificate_that_has_ended_is_a_refused_login(transport: Transport, opened: Open, tmp_path: Path) -> None:
     key = signed(tmp_path, "-V", "20200101:20200102")
     trusts = f"TrustedUserCAKeys {tmp_path / 'ca.pub'}"
     with running_sshd(tmp_path / "sshd", trusts, BY_CERTIFICATE) as sshd:
@@ -130,9 +125,7 @@ def hardware_key(path: Path) -> Path:
     whole = b"openssh-key-v1\0" + text(b"none", b"none", b"") + struct.pack(">I", 1)
     whole += text(blob, private)
     body = base64.encodebytes(whole).decode()
-    path.write_text(
-        f"-----BEGIN OPENSSH PRIVATE KEY-----\n{body}-----END OPENSSH PRIVATE KEY-----\n"
-    )
+    path.write_text(f"-----BEGIN OPENSSH PRIVATE KEY-----\n{body}-----END OPENSSH PRIVATE KEY-----\n")
     path.chmod(0o600)
     return path
 
@@ -151,9 +144,7 @@ def test_a_hardware_key_without_its_hardware_asks_nobody(
     assert reason(outcome) is UnreachableReason.AUTH
 
 
-def test_a_host_that_wants_a_password_asks_nobody(
-    transport: Transport, opened: Open, tmp_path: Path
-) -> None:
+def test_a_host_that_wants_a_password_asks_nobody(transport: Transport, opened: Open, tmp_path: Path) -> None:
     options = ("PasswordAuthentication yes", "AuthenticationMethods password")
     with running_sshd(tmp_path / "sshd", *options) as sshd:
         assert reason(asked(opened(sshd.host(transport)))) is UnreachableReason.AUTH

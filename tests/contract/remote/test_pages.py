@@ -40,9 +40,7 @@ def test_a_stream_carries_requests_one_after_the_other(remote: Remote, web: Coun
     assert web.accepted == 1
 
 
-def test_an_answer_that_is_cut_or_too_long_is_no_answer(
-    remote: Remote, web: CountingServer
-) -> None:
+def test_an_answer_that_is_cut_or_too_long_is_no_answer(remote: Remote, web: CountingServer) -> None:
     for path, limit in (("/cut", 2000), ("/long", 10)):
         carrier = stream(remote, web.server_address[1])
         with pytest.raises(HttpError):
@@ -81,9 +79,7 @@ def test_only_plain_http_to_loopback_is_scraped(remote: Remote) -> None:
 def test_forbidden_forwarding_has_its_own_reason(
     transport: Transport, forbidding: Sshd, opened: Callable[[Host], Remote], web: CountingServer
 ) -> None:
-    refused = opened(forbidding.host(transport)).forward(
-        web.server_address[1], deadline_s=DEADLINE_S
-    )
+    refused = opened(forbidding.host(transport)).forward(web.server_address[1], deadline_s=DEADLINE_S)
     assert isinstance(refused, Unreachable)
     assert refused.reason is UnreachableReason.FORBIDDEN
 

@@ -37,9 +37,7 @@ def upgrade() -> None:
         *_words("place"),
         *(sa.Column(name, sa.Double) for name in ("value", "low", "high")),
         *(sa.Column(name, sa.BigInteger) for name in ("n", "expected")),
-        sa.ForeignKeyConstraint(
-            ["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"
-        ),
+        sa.ForeignKeyConstraint(["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"),
     )
 
 
