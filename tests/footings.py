@@ -1,4 +1,4 @@
-"""A footing with something in every field, and every way to change one thing in it."""
+"""Plan inputs with every field set, and a generator of all single-field changes."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, is_dataclass, replace
@@ -94,8 +94,7 @@ FOOTING = Footing(
 
 
 def changes(value: Any, place: str = "") -> Iterator[tuple[str, Any]]:
-    """(place, `value` with the one thing at that place changed), for each field of each record and
-    each item, however deep; fields that a comparison passes over are left out."""
+    """Yield (location, changed copy) for every nested field and item that drift detection compares."""
     if is_dataclass(value) and not isinstance(value, type):
         for field in fields(value):
             if field.name != "source_path":

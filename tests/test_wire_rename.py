@@ -63,7 +63,7 @@ def choose_names(trees):
     field such as `name` cannot: that takes the type inference of a refactoring tool."""
     classes = [node for tree in trees.values() for node in find_persisted_classes(tree)]
     fields = {item.target.id for cls in classes for item in cls.body if isinstance(item, ast.AnnAssign)}
-    names = {cls.name for cls in classes} | {name for name in fields if "_" in name} | {"footing"}
+    names = {cls.name for cls in classes} | {name for name in fields if "_" in name}
     for path, tree in trees.items():
         names -= {path.stem, path.parent.name, *find_foreign_names(tree, "history" in path.parts)}
     return names

@@ -1,8 +1,7 @@
-"""Preflight's checks: scripts for hosts, and pure judgements from what they print to findings.
+"""Preflight checks: host scripts, and pure functions that turn their output into findings.
 
-A check of a host is one module here (see `base.Check`). `login`, `sshd` and `routes` judge access
-and need more than a host's answer, so they are called by name. Nothing in this package does I/O or
-reads a clock.
+`HOST_CHECKS` lists the modules that implement `HostCheck`. Checks that need more than one host's output are called
+directly. This package does no I/O and reads no clock.
 """
 
 from stressor.checks import (
@@ -38,5 +37,5 @@ CHECKS: tuple[Check, ...] = (
 
 
 def check(name: str) -> Check:
-    """The check of a host called `name`. Raises KeyError when there is none."""
+    """Return the host check called `name`. Raises KeyError if there is none."""
     return {found.NAME: found for found in CHECKS}[name]

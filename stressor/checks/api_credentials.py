@@ -16,10 +16,10 @@ _REMEDY = "renew the credential in the kubeconfig, or shorten the run"
 def check_expiry(
     kind: str, expires_unix_s: float | None, *, now_unix_s: float, run_s: float, is_final: bool
 ) -> Finding:
-    """Judge one credential against a run that lasts `run_s` at most.
+    """Check one credential against a run of at most `run_s`.
 
-    `expires_unix_s` is None if the credential does not state its expiry. `is_final` is false if the
-    kubeconfig has another credential too, or a token file that may be renewed.
+    `expires_unix_s` is None if the credential does not state its expiry. `is_final` is false if the kubeconfig has
+    another credential, or a token file that may be renewed.
     """
     if expires_unix_s is None:
         return Finding(NAME, "", Level.SKIP, f"the {kind} credential does not state its expiry")
@@ -27,10 +27,24 @@ def check_expiry(
     left_s, level = expires_unix_s - now_unix_s, Level.FAIL if is_final else Level.WARN
     if left_s <= 0.0:
         remedy = "renew the credential in the kubeconfig"
-        return Finding(NAME, "", level, f"the {kind} expired at {when}", remedy)
+        return Finding(NAME, "", level, f"the {kind} expired at {when}", remedy, code="credential-expired")
     if left_s >= run_s + CLEANUP_MARGIN_S:
         return Finding(NAME, "", Level.PASS, f"the {kind} is valid until {when}")
     text = f"the {kind} expires in {left_s / 60:.0f} min, at {when}"
     if left_s < run_s:
-        return Finding(NAME, "", level, f"{text}; the run may take {run_s / 60:.0f} min", _REMEDY)
-    return Finding(NAME, "", Level.WARN, f"{text}, possibly before clean-up has finished", _REMEDY)
+        return Finding(
+            NAME,
+            "",
+            level,
+            f"{text}; the run may take {run_s / 60:.0f} min",
+            _REMEDY,
+            code="credential-expires-during-run",
+        )
+    return Finding(
+        NAME,
+        "",
+        Level.WARN,
+        f"{text}, possibly before clean-up has finished",
+        _REMEDY,
+        code="credential-expires-before-cleanup",
+    )

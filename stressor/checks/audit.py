@@ -1,5 +1,7 @@
-"""The checks of a host for a playbook, which cannot log in as a run does: what it runs there, and
-what follows from it. Logins, the guard and the clock (its round trip counts) are left out."""
+"""Build and evaluate the host checks that playbooks/host-audit.yml runs.
+
+The login, guard and clock checks are omitted, because they need stressor's own SSH connection.
+"""
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,8 +16,9 @@ _REST = tuple(one for one in CHECKS if one not in (clock, free_disk, snapshot))
 
 
 def commands(more: Sequence[Check] = ()) -> dict[str, str]:
-    """Command lines for a shell on a host, as root. Behind `room` go further folders, each as one
-    quoted word; `snapshots` is for hosts with an etcd. `more`: checks of hosts that CHECKS has not.
+    """Return shell commands to run as root, by name. `extra_checks` are added to the built-in ones.
+
+    Extra directories can be appended to `room` as quoted arguments. `snapshots` is for etcd hosts.
     """
     argvs = {
         "checks": joined((*(one.argv(_ANY) for one in (*_REST, *more)), sshd.argv(_ANY))),
@@ -28,14 +31,13 @@ def commands(more: Sequence[Check] = ()) -> dict[str, str]:
 def findings(
     host: str, texts: Mapping[str, str], problem: str, load: sshd.Load, more: Sequence[Check] = ()
 ) -> Iterator[Finding]:
-    """What preflight would say to these answers, by the names of `commands`. `load`: what sshd has
-    to take. `problem`: why some are missing. `more` as there."""
+    """Evaluate the outputs of those commands. `problem` explains any that are missing."""
     names = {free_disk: "room", snapshot: "snapshots"}
     asked = [*_REST, *more, free_disk, *((snapshot,) if "snapshots" in texts else ())]
     for one in asked:
         yield from judge(one, Answer(host, texts.get(names.get(one, "checks")), 0.0, 0.0, problem))
     reading = read(sshd.NAME, Answer(host, texts.get("checks"), 0.0, 0.0, problem))
     if isinstance(reading, str):
-        yield unknown(sshd.NAME, host, Level.WARN, reading, "sshd -T as root")
+        yield unknown(sshd.NAME, host, Level.WARN, reading, "run sshd -T as root", code="sshd-config-unknown")
     else:
         yield from sshd.judge(reading, load)

@@ -1,7 +1,6 @@
-"""What a check is: a script for the host that prints facts, and a pure judgement of them.
+"""Preflight check types: a host script prints facts, and a pure function evaluates them.
 
-Facts in, findings out, as in pyinfra; `framing` has the script's side. What could not be read is
-said to be unknown and is never PASS (I4).
+`common.framing` has the script side. A fact that could not be read is reported as unknown, never as PASS (I4).
 """
 
 from collections.abc import Iterable
@@ -18,7 +17,7 @@ from stressor.model import Host
 
 
 class Level(StrEnum):
-    """How bad a finding is. FAIL: no load is started. SKIP: the check does not apply here."""
+    """Severity of a finding. FAIL blocks load; SKIP means that the check does not apply."""
 
     PASS = "pass"
     WARN = "warn"
@@ -29,13 +28,13 @@ class Level(StrEnum):
 _SEVERITY = (Level.PASS, Level.SKIP, Level.WARN, Level.FAIL)
 
 
-@wire.names("check host level text remedy unknown")
+@wire.names("check host level text remedy unknown code?")
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of preflight. `host` is empty for what concerns the whole cluster. `unknown` marks
-    what could not be read: then the level is WARN or FAIL and the text says "unknown".
+    """One preflight result. `host` is empty for cluster-wide findings; `code` is a stable condition name.
 
-    Raises ValueError for a WARN or FAIL without a remedy, and for an unknown that passes.
+    Raises ValueError for a WARN or FAIL without a remedy, and if `unknown` is set but the level is not WARN or FAIL or
+    the text lacks the word "unknown".
     """
 
     check: str
@@ -44,19 +43,22 @@ class Finding:
     text: str
     remedy: str = ""
     unknown: bool = False
+    code: str = ""
 
     def __post_init__(self) -> None:
         bad = self.level in (Level.WARN, Level.FAIL)
         if bad and not self.remedy.strip():
             raise ValueError(f"{self.check}: {self.level} without a remedy: {self.text}")
         if self.unknown and not (bad and "unknown" in self.text):
-            raise ValueError(f"{self.check}: unknown is said, and is WARN or FAIL: {self.text}")
+            raise ValueError(f"{self.check}: an unknown finding must say so and be WARN or FAIL: {self.text}")
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a host answered to a check's script. `text` None: nothing, and `problem` says why. The
-    caller's clock gives the Unix times just before sending and just after receiving."""
+    """A host's output for one check script. If `text` is None, `problem` gives the reason.
+
+    The Unix times are taken on the caller's clock just before sending and just after receiving.
+    """
 
     host: str
     text: str | None
@@ -67,7 +69,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """An answer whose facts arrived whole."""
+    """The complete, parsed facts of one check on one host."""
 
     host: str
     facts: Facts
@@ -76,56 +78,53 @@ class Reading:
 
 
 class Check(Protocol):
-    """One check of a host; each is a module of this package."""
+    """Interface of a host check, implemented by a module in `preflight.checks`."""
 
     NAME: str
 
     def argv(self, host: Host) -> tuple[str, ...]:
-        """What to run on `host`, as root."""
+        """Return the command to run on `host` as root."""
         ...
 
     def judge(self, reading: Reading) -> tuple[Finding, ...]:
-        """The findings, at least one."""
+        """Return at least one finding."""
         ...
 
 
 def read(name: str, answer: Answer) -> Reading | str:
-    """The reading of check `name` in `answer`, or why there is none."""
+    """Parse the facts of check `name`, or return the reason why they are missing."""
     facts = None if answer.text is None else parse_facts(name, answer.text)
     if facts is None:
-        return answer.problem or "the answer was cut off"
+        return answer.problem or "the output was truncated"
     return Reading(answer.host, facts, answer.sent_unix_s, answer.received_unix_s)
 
 
 def judge(check: Check, answer: Answer) -> tuple[Finding, ...]:
-    """What `check` makes of `answer`; a FAIL that says unknown when there is none to judge."""
+    """Evaluate a script's output. Missing or truncated output gives an unknown FAIL."""
     reading = read(check.NAME, answer)
     if isinstance(reading, str):
         remedy = f"stressor preflight --only {check.NAME}"
-        return (unknown(check.NAME, answer.host, Level.FAIL, reading, remedy),)
+        return (unknown(check.NAME, answer.host, Level.FAIL, reading, remedy, code="check-output-missing"),)
     return check.judge(reading)
 
 
-def unknown(check: str, host: str, level: Level, why: str, remedy: str) -> Finding:
-    """A finding about what could not be read. Raises ValueError when `level` is no WARN or FAIL."""
-    return Finding(check, host, level, f"unknown: {why}", remedy, unknown=True)
+def unknown(check: str, host: str, level: Level, why: str, remedy: str, code: str = "") -> Finding:
+    """Build a finding for a value that could not be read. `level` must be WARN or FAIL."""
+    return Finding(check, host, level, f"unknown: {why}", remedy, unknown=True, code=code)
 
 
 def worst(findings: Iterable[Finding]) -> Level:
-    """The worst level: FAIL, then WARN, SKIP, PASS. No finding at all is FAIL: nothing was
-    checked."""
+    """Return the worst level (FAIL, WARN, SKIP, PASS). No findings is FAIL, because nothing was checked."""
     return max((f.level for f in findings), key=_SEVERITY.index, default=Level.FAIL)
 
 
 def repeated(findings: Iterable[Finding]) -> tuple[Finding, ...]:
-    """What the screen says again at its end: warnings, then failures, so that the worst is what is
-    still in view; each in the order in which they were found."""
+    """Return warnings, then failures, so that the worst findings are last on the screen."""
     bad = (f for f in findings if f.level in (Level.WARN, Level.FAIL))
     return tuple(sorted(bad, key=lambda f: _SEVERITY.index(f.level)))
 
 
 def by_host(findings: Iterable[Finding], hosts: Iterable[str]) -> tuple[Finding, ...]:
-    """The findings in the order of `hosts`, those of other hosts and of the cluster first. Answers
-    arrive in any order; text, JSON and JUnit do not change with it."""
+    """Sort findings into a stable order: cluster-wide and unlisted hosts first, then the order of `hosts`."""
     place = {host: at for at, host in enumerate(hosts)}
     return tuple(sorted(findings, key=lambda f: (place.get(f.host, -1), f.check)))

@@ -1,4 +1,4 @@
-"""What etcd is like before any load: a slow or leaderless one is not loaded to find that out."""
+"""Check etcd before load starts: baseline health, database size and the fsync probe's rate."""
 
 from collections.abc import Iterator, Sequence
 
@@ -8,18 +8,19 @@ from stressor.model import Sample
 
 NAME = "etcd-baseline"
 WARN_MEAN_S = 0.010
-"""The etcd FAQ asks for a 99th percentile of WAL fsyncs below 10 ms. The few fsyncs of an idle
-member make no percentile, and 10 ms lies inside a bucket; a mean above it is bad in any case."""
+"""The etcd FAQ recommends a WAL fsync p99 below 10 ms. An idle member has too few fsyncs for a percentile, and 10 ms is
+not a bucket boundary, so the mean is used."""
 FAIL_P99_S = 0.128
-"""The limit of the safety gate (workloads.gates): a run would be stopped by it at once."""
-_DISK = "a faster or own disk for etcd's data; fio --fdatasync=1 there"
+"""The limit of the built-in safety gate, which would stop a run immediately."""
+_DISK = "give etcd a faster or dedicated disk; test it with fio --fdatasync=1"
 
 
 def judge(host: str, windows: Sequence[Sequence[Sample]]) -> tuple[Finding, ...]:
-    """The findings of one member from its windows without load, the last of which counts. FAIL: no
-    leader, an fsync beyond half the election time-out, or a p99 beyond the safety gate. Unknown
-    fails, too: what cannot be measured at rest is no baseline. A member that was calm only after a
-    window that would have failed is warned of: one slow fsync may have a cause that has gone."""
+    """Evaluate a member's idle sampling windows; the last one decides.
+
+    FAIL for no leader, an fsync over half the election timeout, a p99 over the safety gate, or missing data. WARN if
+    only an earlier window failed, because the cause may have been transient.
+    """
     if not windows:
         return _window(host, ())
     last = _window(host, windows[-1])
@@ -31,12 +32,12 @@ def judge(host: str, windows: Sequence[Sequence[Sample]]) -> tuple[Finding, ...]
     ]
     if bad and all(finding.level is not Level.FAIL for finding in last):
         text = f"{len(bad)} of {len(windows)} windows: {bad[0].text}"
-        return (Finding(NAME, host, Level.WARN, text, bad[0].remedy),)
+        return (Finding(NAME, host, Level.WARN, text, bad[0].remedy, code="etcd-baseline-unstable"),)
     return last
 
 
 def calm(samples: Sequence[Sample]) -> bool:
-    """Whether this window needs no other beside it."""
+    """Return whether the window has no failure, so that no further window is needed."""
     return all(finding.level is not Level.FAIL for finding in _window("", samples))
 
 
@@ -60,10 +61,10 @@ def _found(host: str, values: dict[str, Sample]) -> Iterator[Finding]:
     for signal in wanted:
         sample = values.get(signal)
         if sample is None or sample.value is None:
-            detail = "nothing was read" if sample is None else sample.detail
-            remedy = "curl its metrics URL on the host; etcd_metrics_url"
-            yield unknown(NAME, host, Level.FAIL, f"{signal}: {detail}", remedy)
-            # One cause, one line: whoever does not answer lacks every signal.
+            detail = "no sample" if sample is None else sample.detail
+            remedy = "check etcd_metrics_url: curl it on the host"
+            yield unknown(NAME, host, Level.FAIL, f"{signal}: {detail}", remedy, code="etcd-metrics-unreadable")
+            # Report only the first: an unreachable member lacks every signal.
             return
     yield from _judged(host, values)
 
@@ -79,16 +80,18 @@ def _judged(host: str, values: dict[str, Sample]) -> Iterator[Finding]:
         )
     )
     if leader < 1:
-        yield Finding(NAME, host, Level.FAIL, "has no leader", "etcdctl endpoint status --cluster")
+        yield Finding(
+            NAME, host, Level.FAIL, "has no leader", "run etcdctl endpoint status --cluster", code="etcd-no-leader"
+        )
     if slow > 0:
         text = values["etcd_wal_fsync_slow_count"].detail
-        yield Finding(NAME, host, Level.FAIL, f"without load, {text}", _DISK)
+        yield Finding(NAME, host, Level.FAIL, f"without load, {text}", _DISK, code="etcd-slow-fsync")
     if p99 > FAIL_P99_S:
-        text = f"without load, fsync p99 {_format_latency(p99)}"
-        yield Finding(NAME, host, Level.FAIL, text, _DISK)
+        text = f"without load, fsync p99 {_format_latency(p99)} (limit {_format_latency(FAIL_P99_S)})"
+        yield Finding(NAME, host, Level.FAIL, text, _DISK, code="fsync-p99-above-limit")
     elif mean > WARN_MEAN_S:
-        text = f"without load, fsync mean {_format_latency(mean)}"
-        yield Finding(NAME, host, Level.WARN, text, _DISK)
+        text = f"without load, fsync mean {_format_latency(mean)} (limit {_format_latency(WARN_MEAN_S)})"
+        yield Finding(NAME, host, Level.WARN, text, _DISK, code="fsync-mean-high")
 
 
 def _format_latency(value_s: float | None) -> str:

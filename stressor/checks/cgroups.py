@@ -1,4 +1,4 @@
-"""Which way a cgroup of load can be killed on the host, as the guard would find it."""
+"""Check how the guard can kill a load cgroup on the host."""
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
 from stressor.model import Host
@@ -17,30 +17,31 @@ for file in "${v2:-/nowhere}"/*/cgroup.freeze; do [ -e "$file" ] && echo "freeze
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The mounts of cgroup hierarchies, and the files that a kill would write."""
+    """List the cgroup mounts and the files that a kill would write."""
     return script_argv(NAME, _SCRIPT)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """PASS for each way that kills a tree at once; the text names the one in force.
+    """PASS if a process tree can be killed at once, and name the method.
 
-    Where a freezer of version 1 is mounted, the guard takes it before version 2 (hybrid hosts).
-    cgroup.kill needs Linux 5.14 and handles racing forks (runc #3199); freezing first does as well.
+    On hybrid hosts the guard prefers the v1 freezer. cgroup.kill needs Linux 5.14 and handles racing forks (runc
+    #3199), as does freezing first.
     """
     facts = reading.facts
     if facts.one("mounts") is None:
-        return (unknown(NAME, reading.host, Level.FAIL, "/proc/self/mounts", "is /proc mounted?"),)
+        reason = "/proc/self/mounts could not be read"
+        return (unknown(NAME, reading.host, Level.FAIL, reason, "check that /proc is mounted", code="cgroups-unknown"),)
     if facts.one("freezer_v1"):
         return (Finding(NAME, reading.host, Level.PASS, "v1 freezer: freeze, kill, thaw"),)
     if facts.one("kill"):
         return (Finding(NAME, reading.host, Level.PASS, "v2 with cgroup.kill"),)
     if facts.one("freeze"):
         return (Finding(NAME, reading.host, Level.PASS, "v2 without cgroup.kill: freeze, kill"),)
-    text = "no freezer, no cgroup.kill: killed one by one"
-    return (Finding(NAME, reading.host, Level.WARN, text, _remedy(facts.one("v2"))),)
+    text = "no freezer and no cgroup.kill: processes are killed individually"
+    return (Finding(NAME, reading.host, Level.WARN, text, _remedy(facts.one("v2")), code="cgroup-kill-unavailable"),)
 
 
 def _remedy(v2: str | None) -> str:
     if v2 is None:
         return "mount cgroup v2, or the v1 freezer hierarchy"
-    return "kernel 5.14 has cgroup.kill, 5.2 the v2 freezer"
+    return "upgrade to Linux 5.14 (cgroup.kill) or 5.2 (v2 freezer)"

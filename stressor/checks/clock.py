@@ -1,8 +1,7 @@
-"""The host's wall clock against the caller's.
+"""Check the host's clock against the local clock.
 
-The entry point of a load pod compares two absolute times with its node's clock: START_BY, 60 s
-after the creation of its Job, and the deadline. A node that is slow by n seconds starts load up to
-n seconds after the last moment that stressor believes in, and ends it n seconds late.
+A load pod compares two absolute times with its node's clock: START_BY, 60 s after Job creation, and the deadline. A
+node that is n seconds behind can start and end load n seconds late.
 """
 
 import re
@@ -13,32 +12,30 @@ from stressor.model import Host
 NAME = "clock"
 _SCRIPT = 'echo "unix=$(date +%s.%N </dev/null)"'
 FAIL_OFFSET_S = 2.0
-"""The margin between the 60 s of START_BY and the 62 s for which a run expects load to arrive
-(core.stopping): an offset as large uses it up, and load may start on a host counted clean."""
+"""The margin between START_BY (60 s) and the 62 s for which a run watches for late load (`controller.stop`). With a
+larger offset, load may start on a host that was already confirmed clean."""
 WARN_OFFSET_S = 0.5
-"""A synchronised clock is off by milliseconds, so this one is not. From here a quartz that runs
-free at 100 ppm is at FAIL_OFFSET_S after four hours, in the middle of a soak."""
+"""A synchronized clock is off by milliseconds. From this offset, a free-running clock at 100 ppm reaches FAIL_OFFSET_S
+in four hours, which a soak can exceed."""
 _UNIX = re.compile(r"(\d{9,11})(?:\.(\d{1,9})?.*)?")
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The host's time."""
     return script_argv(NAME, _SCRIPT)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """The offset, uncertain by half the round trip: the host read its clock at some moment in it.
+    """Estimate the offset, with half the round trip as its uncertainty.
 
-    FAIL only when proven, PASS only when proven; WARN between, and unknown where the round trip
-    was too slow to tell.
+    FAIL and PASS must hold despite the uncertainty. Otherwise WARN, as unknown if the round trip was too slow.
     """
     found = _UNIX.fullmatch(reading.facts.one("unix") or "")
-    remedy = "chronyc tracking; timedatectl: synchronise it"
+    remedy = "synchronise the clock; check with chronyc tracking or timedatectl"
     trip_s = reading.received_unix_s - reading.sent_unix_s
     if found is None or trip_s < 0:
-        why = "date gave no time" if found is None else "the caller's clock was set back"
-        return (unknown(NAME, reading.host, Level.FAIL, why, remedy),)
-    # busybox's date has no nanoseconds: then the time is somewhere in the second that it names.
+        why = "`date` printed no time" if found is None else "the local clock was set back"
+        return (unknown(NAME, reading.host, Level.FAIL, why, remedy, code="clock-unreadable"),)
+    # busybox date has no nanoseconds, so the time is anywhere within that second.
     blur_s = 0.0 if found[2] else 0.5
     host_s = float(f"{found[1]}.{found[2] or '5'}")
     offset_s = host_s - (reading.sent_unix_s + reading.received_unix_s) / 2
@@ -46,12 +43,16 @@ def judge(reading: Reading) -> tuple[Finding, ...]:
 
 
 def _judged(host: str, offset_s: float, error_s: float, remedy: str) -> Finding:
-    text = f"{offset_s:+.2f} s +- {error_s:.2f} s against here"
+    text = f"offset {offset_s:+.2f} s +- {error_s:.2f} s from the local clock"
     least_s, most_s = abs(offset_s) - error_s, abs(offset_s) + error_s
     if least_s >= FAIL_OFFSET_S:
-        return Finding(NAME, host, Level.FAIL, text, remedy)
+        return Finding(
+            NAME, host, Level.FAIL, f"{text} (limit {FAIL_OFFSET_S:g} s)", remedy, code="clock-offset-too-large"
+        )
     if most_s <= WARN_OFFSET_S:
         return Finding(NAME, host, Level.PASS, text)
     if least_s <= WARN_OFFSET_S:
-        return unknown(NAME, host, Level.WARN, text, remedy)
-    return Finding(NAME, host, Level.WARN, text, remedy)
+        return unknown(NAME, host, Level.WARN, text, remedy, code="clock-offset-uncertain")
+    return Finding(
+        NAME, host, Level.WARN, f"{text} (expected below {WARN_OFFSET_S:g} s)", remedy, code="clock-offset-high"
+    )

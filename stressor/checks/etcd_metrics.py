@@ -1,6 +1,6 @@
-"""Preflight check: every etcd on a control-plane host, etcd host or bystander has a metrics URL.
+"""Check that every etcd on a control-plane host, etcd host or bystander has a metrics URL.
 
-Whether a valid URL answers is the subject of `baseline`.
+The `etcd-baseline` check tests whether the URL responds.
 """
 
 import re
@@ -39,17 +39,19 @@ def evaluate_host(host: Host, inventory: Inventory, processes: Sequence[EtcdProc
     if servers:
         server = min(servers, key=lambda process: not process.in_host_network)
         text = gap or _describe_unexpected_etcd(host, server)
-        return Finding(NAME, host.name, Level.FAIL, text, _suggest_discovered(host, server))
+        return Finding(NAME, host.name, Level.FAIL, text, _suggest_discovered(host, server), code="etcd-not-monitored")
     if gap is not None:
         text = gap if processes is None else f"{gap}; no etcd process runs there now"
-        return Finding(NAME, host.name, Level.FAIL, text, suggest_variables(host))
+        return Finding(NAME, host.name, Level.FAIL, text, suggest_variables(host), code="etcd-metrics-url-missing")
     if processes is None:
         reason = "whether an etcd runs there: not all processes are visible"
-        return unknown(NAME, host.name, Level.FAIL, reason, "log in as root, or set ansible_become")
+        return unknown(
+            NAME, host.name, Level.FAIL, reason, "log in as root, or set ansible_become", code="etcd-processes-unknown"
+        )
     if is_assumed_member(host, inventory):
         text = "no etcd runs there, and the inventory names no member of this cluster's etcd"
         remedy = "list external etcd hosts in the group etcd, or set stressor_etcd_none"
-        return Finding(NAME, host.name, Level.WARN, text, remedy)
+        return Finding(NAME, host.name, Level.WARN, text, remedy, code="etcd-members-not-listed")
     suffix = f": {host.no_etcd_reason}" if host.no_etcd_reason else ""
     return Finding(NAME, host.name, Level.PASS, f"no etcd runs there{suffix}")
 

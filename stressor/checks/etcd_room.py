@@ -1,5 +1,3 @@
-"""How full etcd's db is: at its quota the cluster takes no more writes, and a test writes."""
-
 from stressor.checks.base import Finding, Level, unknown
 from stressor.core.room import Room, told
 
@@ -7,15 +5,16 @@ NAME = "etcd-room"
 
 
 def judge(host: str, room: Room | None) -> Finding:
-    """Of one member, by its metrics; None: they could not be read. FAIL above 95 % of the quota
-    or if that is unknown, WARN where more than half of a large file is empty (`core.room` has the
-    sources)."""
+    """Check a member's database size, because etcd rejects writes at its quota.
+
+    FAIL above 95 % of the quota or if unknown. WARN if more than half of a large file is unused.
+    """
     if room is None or room.size is None or room.quota is None:
-        why = "size or quota of its db"
-        return unknown(NAME, host, Level.FAIL, why, "stressor etcd status")
+        why = "the size or quota of the etcd database"
+        return unknown(NAME, host, Level.FAIL, why, "stressor etcd status", code="etcd-db-size-unknown")
     if room.full:
-        remedy = "stressor etcd compact, then defrag; or a larger quota"
-        return Finding(NAME, host, Level.FAIL, told(room), remedy)
+        remedy = "run stressor etcd compact, then defrag, or raise the quota"
+        return Finding(NAME, host, Level.FAIL, told(room), remedy, code="etcd-db-near-quota")
     if room.sparse:
-        return Finding(NAME, host, Level.WARN, told(room), "stressor etcd defrag")
+        return Finding(NAME, host, Level.WARN, told(room), "stressor etcd defrag", code="etcd-db-fragmented")
     return Finding(NAME, host, Level.PASS, told(room))

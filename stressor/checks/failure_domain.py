@@ -1,8 +1,5 @@
-"""What one broken machine takes along, and whether load may sit beside etcd.
-
-Control-plane nodes are counted by the hypervisor that the inventory names. Kubernetes cannot know
-it: an outage of one machine that carries most of them is the loss of etcd's quorum.
-"""
+"""Kubernetes cannot see hypervisors, so failure domains come from the inventory. Losing a machine that hosts most of
+the control plane loses etcd's quorum."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -14,7 +11,7 @@ from stressor.model import Host, Taint
 
 NAME = "failure-domain"
 _TAINT = "node-role.kubernetes.io/control-plane:NoSchedule"
-_SAY = "stressor_hypervisor: NAME for each of them in the inventory; bare metal: its own name"
+_SAY = "set stressor_hypervisor for each in the inventory (on bare metal, to the host's name)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,16 +25,14 @@ class Node:
 
 
 def judge(hosts: Sequence[Host], nodes: Sequence[Node]) -> tuple[Finding, ...]:
-    """`hosts` are those of the control plane, `nodes` its nodes by the API's word."""
+    """Check the control plane's inventory `hosts` and its `nodes` from the API."""
     return (*judge_hypervisors(hosts), *judge_taints(nodes))
 
 
 def judge_hypervisors(hosts: Sequence[Host]) -> tuple[Finding, ...]:
-    """WARN for each hypervisor whose loss leaves no majority of the control plane; all of it on one
-    is the plainest case.
+    """WARN for each hypervisor whose loss would leave no control-plane majority.
 
-    Where somebody has not said theirs, and that could make a difference: WARN that says unknown,
-    not SKIP, for one line in the inventory answers it, and storage isolation asks the same.
+    If missing hypervisor names could change the result, WARN as unknown.
     """
     if len(hosts) < 2:
         text = "one control-plane node, one failure domain: nothing to compare"
@@ -49,8 +44,8 @@ def judge_hypervisors(hosts: Sequence[Host]) -> tuple[Finding, ...]:
         return found
     if unsaid and _loses_quorum(max(carried.values(), default=0) + len(unsaid), len(hosts)):
         why = f"the hypervisor of {', '.join(unsaid)}"
-        return (unknown(NAME, "", Level.WARN, why, _SAY),)
-    text = f"no hypervisor carries a majority of {len(hosts)} control-plane nodes"
+        return (unknown(NAME, "", Level.WARN, why, _SAY, code="hypervisor-unknown"),)
+    text = f"no hypervisor hosts a majority of {len(hosts)} control-plane nodes"
     return (Finding(NAME, "", Level.PASS, text),)
 
 
@@ -59,9 +54,9 @@ def _heavy(carried: Counter[str], total: int) -> Iterator[Finding]:
         if not _loses_quorum(count, total):
             continue
         part = f"all {total}" if count == total else f"{count} of {total}"
-        text = f"{part} control-plane nodes are on {hypervisor}: without it, no quorum"
-        remedy = f"move nodes off {hypervisor}, then stressor_hypervisor: NAME"
-        yield Finding(NAME, "", Level.WARN, text, remedy)
+        text = f"{part} control-plane nodes are on {hypervisor}: losing it loses quorum"
+        remedy = f"move nodes off {hypervisor}, then update stressor_hypervisor"
+        yield Finding(NAME, "", Level.WARN, text, remedy, code="quorum-on-one-hypervisor")
 
 
 def _loses_quorum(lost: int, total: int) -> bool:
@@ -70,23 +65,27 @@ def _loses_quorum(lost: int, total: int) -> bool:
 
 
 def judge_taints(nodes: Sequence[Node]) -> tuple[Finding, ...]:
-    """WARN for each control-plane node that takes workloads: what runs there competes with etcd,
-    and what load pushes off a worker moves there."""
+    """WARN for each control-plane node that accepts workloads, which compete with etcd."""
     if not nodes:
         remedy = "kubectl get nodes --selector node-role.kubernetes.io/control-plane"
-        return (unknown(NAME, "", Level.WARN, "the API names no control-plane node", remedy),)
+        return (
+            unknown(
+                NAME, "", Level.WARN, "the API lists no control-plane node", remedy, code="control-plane-nodes-unknown"
+            ),
+        )
     found = tuple(
         Finding(
             NAME,
             "",
             Level.WARN,
-            f"control-plane node {node.name} takes workloads",
+            f"control-plane node {node.name} accepts workloads",
             _suggest_taint(node),
+            code="control-plane-schedulable",
         )
         for node in nodes
         if not find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     )
-    return found or (Finding(NAME, "", Level.PASS, "control-plane nodes take no workloads"),)
+    return found or (Finding(NAME, "", Level.PASS, "control-plane nodes accept no workloads"),)
 
 
 def _suggest_taint(node: Node) -> str:

@@ -1,4 +1,4 @@
-"""Whether /proc/diskstats counts flushes: without it there is no local disk trip."""
+"""Check that /proc/diskstats counts flushes, which the guard's disk latency limit needs."""
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
 from stressor.model import Host
@@ -14,20 +14,25 @@ _NO_DISK = ("loop", "ram", "zram", "fd", "sr")
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The lines of /proc/diskstats."""
     return script_argv(NAME, _SCRIPT)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """PASS when each real disk has the columns."""
+    """PASS if every real disk has the flush columns."""
     rows = [line.split() for line in reading.facts.all("disk")]
     disks = [row for row in rows if len(row) >= 3 and not row[2].startswith(_NO_DISK)]
     if not disks:
         why = "no disk in /proc/diskstats"
-        return (unknown(NAME, reading.host, Level.WARN, why, "cat /proc/diskstats as root"),)
+        return (
+            unknown(NAME, reading.host, Level.WARN, why, "run cat /proc/diskstats as root", code="diskstats-unknown"),
+        )
     short = [row[2] for row in disks if len(row) < FIELDS_WITH_FLUSH]
     if short:
-        text = f"no flush columns ({short[0][:20]}): no local disk trip"
-        return (Finding(NAME, reading.host, Level.WARN, text, "needs Linux 5.5 or newer"),)
-    text = f"flushes of {len(disks)} disks are counted"
+        text = f"no flush columns for {short[0][:20]}: the guard cannot watch flush latency"
+        return (
+            Finding(
+                NAME, reading.host, Level.WARN, text, "upgrade to Linux 5.5 or newer", code="flush-counters-missing"
+            ),
+        )
+    text = f"flushes are counted on {len(disks)} disks"
     return (Finding(NAME, reading.host, Level.PASS, text),)

@@ -1,4 +1,4 @@
-"""Free space and inodes where guard, kubelet, etcd and load write."""
+"""Check free space and inodes where the guard, kubelet, etcd and load write."""
 
 from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
 from stressor.framing import counted
@@ -6,7 +6,7 @@ from stressor.model import Host
 
 NAME = "free-disk"
 _PLACES = ("/run", "/var/lib")
-# A folder that is not there yet counts as the nearest one above it.
+# A directory that does not exist yet is measured at its nearest existing parent.
 _SCRIPT = """\
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 4'
@@ -22,30 +22,36 @@ for place; do
 done
 """
 FAIL_USED_PERCENT = 97
-"""The kubelet evicts pods from 90 % of space and 95 % of inodes on (its default hard eviction:
-nodefs.available < 10 %, nodefs.inodesFree < 5 %): so full, load is evicted and not measured. 97 %
-is beyond both: nothing holds the filesystem back from filling up any more."""
+"""By default the kubelet evicts pods at 90 % of space or 95 % of inodes (nodefs.available < 10 %, nodefs.inodesFree < 5
+%). At 97 %, eviction has failed to keep the filesystem from filling up."""
 WARN_USED_PERCENT = 90
 WARN_INODES_PERCENT = 95
 FAIL_FREE_BYTES = 256 * 2**20
-"""Four segments of etcd's write-ahead log, 64 MiB each: it allocates the next one beforehand, and
-an etcd without space takes no writes."""
+"""Four 64 MiB etcd WAL segments. etcd preallocates the next one and rejects writes without space."""
 FAIL_RUN_FREE_BYTES = 16 * 2**20
-"""/run is a small tmpfs, often smaller than 256 MiB on a healthy host. A guard keeps 0.1 MiB there
-and containerd some KiB a container."""
+"""/run is a tmpfs, often below 256 MiB. A guard uses 0.1 MiB, and containerd a few KiB per container."""
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """df in KiB and in inodes of /run, /var/lib, the scratch folder and etcd's data."""
+    """Run df for /run, /var/lib, the scratch directory and etcd's data directory."""
     own = [place for place in (host.scratch_dir, host.etcd_data_dir) if place]
     return script_argv(NAME, _SCRIPT, *dict.fromkeys((*_PLACES, *own)))
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """One finding a place."""
+    """Return one finding per path."""
     places = reading.facts.all("place")
     if not places:
-        return (unknown(NAME, reading.host, Level.FAIL, "df gave no answer", "df -P /run"),)
+        return (
+            unknown(
+                NAME,
+                reading.host,
+                Level.FAIL,
+                "df printed nothing",
+                "run df -P /run on the host",
+                code="disk-usage-unknown",
+            ),
+        )
     return tuple(_place(reading, place) for place in places)
 
 
@@ -53,15 +59,17 @@ def _place(reading: Reading, place: str) -> Finding:
     space = _row(reading.facts.all(f"k:{place}"))
     inodes = _inodes(reading.facts.all(f"i:{place}"))
     if space is None or inodes is None:
-        why = f"df said nothing of {place[-30:]}"
-        return unknown(NAME, reading.host, Level.FAIL, why, "df -P there, as root")
+        why = f"df printed nothing for {place[-30:]}"
+        return unknown(NAME, reading.host, Level.FAIL, why, "run df -P on that path as root", code="disk-usage-unknown")
     used, free_bytes = space[0], space[1] * 1024
     text = f"{place[-24:]}: {used} % used, {free_bytes / 2**20:.0f} MiB free"
     if inodes >= WARN_INODES_PERCENT and inodes > used:
         text = f"{place[-24:]}: {inodes} % of inodes used"
     level = _level(used, inodes, free_bytes, place)
-    remedy = "" if level is Level.PASS else "make room; crictl rmi --prune, journalctl"
-    return Finding(NAME, reading.host, level, text, remedy)
+    if level is Level.PASS:
+        return Finding(NAME, reading.host, level, text)
+    remedy = "free up space, for example with crictl rmi --prune or journalctl --vacuum-size"
+    return Finding(NAME, reading.host, level, text, remedy, code="disk-space-low")
 
 
 def _level(used: int, inodes_used: int, free_bytes: int, place: str) -> Level:
@@ -74,7 +82,7 @@ def _level(used: int, inodes_used: int, free_bytes: int, place: str) -> Level:
 
 
 def _inodes(lines: tuple[str, ...]) -> int | None:
-    """Percent of inodes used; 0 for btrfs and others without a fixed number, which print "-"."""
+    """Return the percentage of inodes used; 0 for filesystems such as btrfs, which print "-"."""
     row = _row(lines)
     if row is None:
         return 0 if lines and "-" in lines[-1].split() else None
@@ -82,8 +90,10 @@ def _inodes(lines: tuple[str, ...]) -> int | None:
 
 
 def _row(lines: tuple[str, ...]) -> tuple[int, int] | None:
-    """Percent used and units free, from the last line of df -P: blanks may be in the first and
-    the last column, so the numbers are found around the percent sign."""
+    """Parse percent used and units free from `df -P`.
+
+    The first and last columns can contain spaces, so the numbers are located by the percent sign.
+    """
     words = lines[-1].split() if lines else []
     for at, word in enumerate(words):
         if at and word.endswith("%"):

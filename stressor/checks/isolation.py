@@ -1,8 +1,5 @@
-"""Storage isolation as preflight says it: what a disk phase would meet, before anybody writes one.
-
-The rule is `core.placement`'s: shared and unknown both forbid storage load, disjoint does not. Here
-pairs of hosts with one cause share a line, for twelve lines that say the same are read by nobody.
-"""
+"""Shared or unknown storage forbids storage load (`storage.isolation`). Host pairs with the same cause are reported
+together."""
 
 from collections.abc import Iterator, Sequence
 
@@ -12,20 +9,28 @@ from stressor.core.placement import Finding as Pair
 from stressor.model import Inventory
 
 NAME = "storage"
-_UNKNOWN = '`run --accept-unknown-storage "WHY"`, or load elsewhere'
-_SHARED = "load storage that no etcd stands on"
+_UNKNOWN = '`run --accept-unknown-storage "REASON"`, or place the load elsewhere'
+_SHARED = "place the load on storage that no etcd uses"
 _NAMES_SHOWN = 3
 
 
 def judge(
     pairs: Sequence[Pair], inventory: Inventory, *, needed: bool, unknown_reason: str | None
 ) -> tuple[Finding, ...]:
-    """One finding a cause. `needed`: the plan has storage load, so what forbids it is a FAIL;
-    else it is a WARN, for load that writes to no disk may still start. What the inventory or
-    `unknown_reason` allows is a WARN as well: it heads the report."""
+    """Return one finding per cause: FAIL if the plan has storage load (`needed`), otherwise WARN.
+
+    A risk that the inventory or `unknown_reason` accepts is also WARN.
+    """
     forbids = Level.FAIL if needed else Level.WARN
     found = tuple(
-        Finding(NAME, "", forbids, flaw, "group bystanders, or stressor_bystanders_none")
+        Finding(
+            NAME,
+            "",
+            forbids,
+            flaw,
+            "add a bystanders group, or set stressor_bystanders_none",
+            code="bystanders-not-configured",
+        )
         for flaw in bystander_flaws(inventory)
     )
     found = (*found, *_causes(pairs, inventory, forbids, unknown_reason))
@@ -44,15 +49,16 @@ def _causes(
             continue
         unknown = isolation is Isolation.UNKNOWN
         remedy = _UNKNOWN if unknown else _SHARED
+        code = "storage-isolation-unknown" if unknown else "storage-shared-with-etcd"
         if inventory.disposable:
             text = f"{text}; allowed: disposable: true"
-            yield Finding(NAME, "", Level.WARN, text, remedy, unknown)
+            yield Finding(NAME, "", Level.WARN, text, remedy, unknown, code)
         elif any(pair.query_failed for pair in own):
-            yield Finding(NAME, "", forbids, text, FAILED_QUERY_HINT, unknown)
+            yield Finding(NAME, "", forbids, text, FAILED_QUERY_HINT, unknown, "storage-query-failed")
         elif unknown and unknown_reason:
-            yield Finding(NAME, "", Level.WARN, f"{text}; allowed: {unknown_reason}", remedy, True)
+            yield Finding(NAME, "", Level.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code)
         else:
-            yield Finding(NAME, "", forbids, text, remedy, unknown)
+            yield Finding(NAME, "", forbids, text, remedy, unknown, code)
 
 
 def _names(hosts: Iterator[str]) -> str:

@@ -1,9 +1,5 @@
-"""What earlier runs left in the API: namespaces with the label of a run, also those that end.
-
-A namespace with Jobs that live may hold load, which would be measured as the next run's, and which
-the next run's abort does not know. One that is Terminating stands in nobody's way, but something
-keeps it, and that is a fault to know of before load is added.
-"""
+"""Live Jobs from an earlier run may be generating load, which would distort the next run and which its abort would
+miss. A Terminating namespace blocks nothing, but shows a fault that is worth knowing before load is added."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -17,9 +13,10 @@ _RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """A namespace of a run. `live_jobs`: its Jobs that are neither ended nor suspended.
-    `terminating_since` is the API's time stamp, empty when nobody deleted it; `finalizers` and
-    `conditions` say what keeps it."""
+    """A namespace of an earlier run. `live_jobs` counts Jobs that are neither finished nor suspended.
+
+    `terminating_since` is the deletion timestamp, if any; `finalizers` and `conditions` show what blocks deletion.
+    """
 
     namespace: str
     run: str
@@ -30,18 +27,18 @@ class Left:
 
 
 def judge(left: Sequence[Left] | None, problem: str = "") -> tuple[Finding, ...]:
-    """None: the API did not say, and `problem` tells why. Live Jobs: FAIL, whether the namespace
-    ends or not. Without: WARN."""
+    """FAIL for a namespace with live Jobs, WARN for one without. None means that listing failed with `problem`."""
     if left is None:
         remedy = "kubectl get namespaces --selector stressor.dev/run"
-        return (unknown(NAME, "", Level.FAIL, problem or "no answer", remedy),)
+        return (unknown(NAME, "", Level.FAIL, problem or "no response", remedy, code="run-namespaces-unknown"),)
     found = tuple(_finding(one) for one in left)
-    return found or (Finding(NAME, "", Level.PASS, "no namespace of an earlier run"),)
+    return found or (Finding(NAME, "", Level.PASS, "no namespaces left from earlier runs"),)
 
 
 def _finding(left: Left) -> Finding:
     level = Level.FAIL if left.live_jobs else Level.WARN
-    return Finding(NAME, "", level, "; ".join(_words(left)), _remedy(left))
+    code = "leftover-live-jobs" if left.live_jobs else "leftover-namespace"
+    return Finding(NAME, "", level, "; ".join(_words(left)), _remedy(left), code=code)
 
 
 def _words(left: Left) -> Iterator[str]:
@@ -51,12 +48,12 @@ def _words(left: Left) -> Iterator[str]:
         return
     yield f"Terminating since {left.terminating_since}"
     if left.finalizers:
-        yield f"kept by finalizer {', '.join(left.finalizers)}"
+        yield f"blocked by finalizer {', '.join(left.finalizers)}"
     yield from left.conditions
 
 
 def _remedy(left: Left) -> str:
-    """The label comes from the API: only what can be a run's name goes into a command."""
+    """The label is untrusted, so it goes into a command only if it is a valid run ID."""
     if _RUN.fullmatch(left.run):
         return f"stressor cleanup --run {left.run}"
     return f"kubectl get namespace {left.namespace} --output yaml"

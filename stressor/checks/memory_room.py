@@ -1,9 +1,5 @@
-"""Whether a node has the memory that a plan is to fill there, and some to spare.
-
-Load that does not fit shows only what everybody knows: that a kernel kills. Whom it kills is not
-sure to be the load, and an etcd, an sshd or a guard among the victims is what no plan may risk. So
-such a plan is refused, whatever the node's kubelet does about evictions (docs/phases/memory.md).
-"""
+"""Load that does not fit in memory only triggers the OOM killer, which may kill etcd, sshd or a guard instead. Such a
+plan is refused regardless of the kubelet's eviction settings."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -16,43 +12,43 @@ NAME = "memory-room"
 _SCRIPT = "grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/: */=/'"
 SPARE_SHARE = 0.1
 SPARE_LEAST_BYTES = 512 * 2**20
-"""What must be left: five times the 100Mi below which a kubelet evicts by default, because other
-pods, page tables and etcd's own cache grow meanwhile; on larger nodes a tenth. Chosen, not
-measured."""
+"""Memory that must stay free: 10 % of the node, and at least five times the kubelet's default 100Mi eviction threshold,
+because other pods, page tables and etcd's cache grow meanwhile. Chosen, not measured."""
 _MIB = 2**20
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryRoom:
-    """A check of a host. `held_bytes`: what the plan's load is to hold at once, by host."""
+    """Host check for available memory. `held_bytes` is the load's peak memory by host."""
 
     held_bytes: Mapping[str, int]
     NAME = NAME
 
     def argv(self, host: Host) -> tuple[str, ...]:
-        """As `checks.base.Check`."""
         return script_argv(NAME, _SCRIPT)
 
     def judge(self, reading: Reading) -> tuple[Finding, ...]:
-        """FAIL where it does not fit, and where nobody knows."""
+        """FAIL if the load does not fit or available memory is unknown."""
         wanted = self.held_bytes.get(reading.host, 0)
         if not wanted:
-            return (Finding(NAME, reading.host, Level.SKIP, "no load is to fill memory here"),)
+            return (Finding(NAME, reading.host, Level.SKIP, "no memory load on this host"),)
         total, free = (_bytes(reading.facts.one(f"Mem{one}")) for one in ("Total", "Available"))
         if total is None or free is None:
-            why = "/proc/meminfo does not say what is available"
-            return (unknown(NAME, reading.host, Level.FAIL, why, "grep Mem /proc/meminfo"),)
+            why = "/proc/meminfo has no MemTotal or MemAvailable"
+            return (
+                unknown(NAME, reading.host, Level.FAIL, why, "grep Mem /proc/meminfo", code="available-memory-unknown"),
+            )
         spare = max(SPARE_LEAST_BYTES, round(SPARE_SHARE * total))
-        text = f"{wanted // _MIB} MiB are to be held, {free // _MIB} MiB are available"
+        text = f"the load needs {wanted // _MIB} MiB, {free // _MIB} MiB are available"
         if wanted + spare <= free:
             return (Finding(NAME, reading.host, Level.PASS, text),)
         most = max(0, free - spare) // _MIB
-        remedy = f"bytes: {most}MiB at most: {spare // _MIB} MiB must be left"
-        return (Finding(NAME, reading.host, Level.FAIL, text, remedy),)
+        remedy = f"set bytes: {most}MiB or less, so that {spare // _MIB} MiB stay free"
+        return (Finding(NAME, reading.host, Level.FAIL, text, remedy, code="memory-insufficient"),)
 
 
 def _bytes(text: str | None) -> int | None:
-    """Of `123 kB`, which the kernel calls 1024 bytes each."""
+    """Parse `123 kB`, where the kernel's kB is 1024 bytes."""
     number, _, unit = (text or "").partition(" ")
     kib = counted(number)
     return kib * 1024 if kib is not None and unit == "kB" else None

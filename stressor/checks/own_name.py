@@ -1,4 +1,4 @@
-"""Whether a host knows its own name without DNS: sudo asks for it and waits for dead resolvers."""
+"""Check that a host resolves its own name without DNS. Otherwise sudo hangs when the resolvers are down."""
 
 import shlex
 
@@ -7,7 +7,7 @@ from stressor.model import Host
 
 NAME = "own-name"
 _LONGEST = 64
-"""Of a name: HOST_NAME_MAX of Linux."""
+"""HOST_NAME_MAX on Linux."""
 _SCRIPT = """\
 name=$(hostname 2>/dev/null </dev/null) || name=$(cat /proc/sys/kernel/hostname)
 echo "name=$name"
@@ -29,29 +29,27 @@ END
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The host's name, whether /etc/hosts or nss-myhostname know it, its resolvers, and whether
-    looking it up takes more than 3 s now."""
+    """Read the hostname, its local sources and the resolvers, and time a lookup (3 s limit)."""
     return script_argv(NAME, _SCRIPT)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """WARN where only a resolver could know the name (sudoers(5), `fqdn`; sudo looks it up for
-    its log in any case): `sudo -n` then takes as long as that resolver needs to fail."""
+    """WARN if only DNS can resolve the name, because sudo always looks it up (sudoers(5), `fqdn`)."""
     facts, host = reading.facts, reading.host
     name = facts.one("name")
     if name is None or facts.one("hosts") is None:
-        why = "its own name, or /etc/hosts"
-        return (unknown(NAME, host, Level.WARN, why, "hostname; cat /etc/hosts"),)
+        why = "the hostname or /etc/hosts could not be read"
+        return (unknown(NAME, host, Level.WARN, why, "hostname; cat /etc/hosts", code="hostname-unknown"),)
     remedy = f"echo {shlex.quote(f'127.0.1.1 {name[:_LONGEST]}')} >>/etc/hosts"
     if facts.one("lookup") == "slow":
-        # Whatever the files say: this is the look-up that sudo makes, by the host's own nsswitch.
-        text = f"looking up {name[:20]} takes more than 3 s: sudo -n, too"
-        return (Finding(NAME, host, Level.WARN, text, remedy),)
+        # This is the same lookup that sudo makes, so it overrides what the files say.
+        text = f"looking up {name[:20]} takes more than 3 s, which delays sudo -n"
+        return (Finding(NAME, host, Level.WARN, text, remedy, code="hostname-lookup-slow"),)
     if facts.one("known") is not None:
-        return (Finding(NAME, host, Level.PASS, f"knows {name[:30]} without DNS"),)
+        return (Finding(NAME, host, Level.PASS, f"resolves {name[:30]} without DNS"),)
     resolvers = facts.all("resolver")
     if not resolvers:
         text = f"{name[:30]} is not in /etc/hosts, and there is no resolver to wait for"
         return (Finding(NAME, host, Level.PASS, text),)
-    text = f"{name[:30]} is not in /etc/hosts: sudo waits for {resolvers[0][:40]}"
-    return (Finding(NAME, host, Level.WARN, text, remedy),)
+    text = f"{name[:30]} is not in /etc/hosts: sudo depends on resolver {resolvers[0][:40]}"
+    return (Finding(NAME, host, Level.WARN, text, remedy, code="hostname-needs-dns"),)

@@ -1,5 +1,3 @@
-"""Whether the fsync probe is gentle enough for the disks that etcds live on, before it starts."""
-
 import math
 from collections.abc import Mapping, Sequence
 
@@ -9,15 +7,17 @@ from stressor.model import Sample
 
 NAME = "probe-pace"
 _MEAN = "etcd_wal_fsync_mean_s"
-_ACCEPT = f'`run --accept "{NAME}=WHY"`'
+_ACCEPT = f'`run --accept "{NAME}=REASON"`'
 
 Windows = Sequence[Sequence[Sample]]
 
 
 def judge(rates_per_s: Mapping[str, int], members: Mapping[str, Windows], *, disposable: bool) -> tuple[Finding, ...]:
-    """`rates_per_s`: the pace of each phase that probes; `members`: each etcd's windows without
-    load, the last of which counts. FAIL: more than MOST_SHARE of what the slowest one's disk can
-    do, or nobody knows what that is. A disposable cluster may be harmed: WARN."""
+    """Check each phase's fsync probe rate against the slowest etcd disk, using each member's last idle window.
+
+    FAIL if the rate exceeds the allowed share of that disk's capacity, or if the capacity is unknown. On a disposable
+    cluster, WARN.
+    """
     if not rates_per_s:
         return ()
     level, allowed = (Level.WARN, "; allowed: disposable: true") if disposable else (Level.FAIL, "")
@@ -26,10 +26,10 @@ def judge(rates_per_s: Mapping[str, int], members: Mapping[str, Windows], *, dis
     silent = ", ".join(host for host in members if host not in means_s)
     if means_s and not silent:
         return tuple(filter(None, found))
-    why = f"no mean fsync of the etcd on {silent}" if silent else "no etcd names its metrics"
+    why = f"no mean fsync latency from etcd on {silent}" if silent else "no host has an etcd_metrics_url"
     remedy = f"stressor preflight --only etcd-baseline; or {_ACCEPT}"
     too_fast = (one for one in found if one is not None and one.level is level)
-    return (*too_fast, unknown(NAME, "", level, f"{why}{allowed}", remedy))
+    return (*too_fast, unknown(NAME, "", level, f"{why}{allowed}", remedy, code="etcd-disk-capacity-unknown"))
 
 
 def _mean_s(windows: Windows) -> float | None:
@@ -43,12 +43,10 @@ def _paced(phase: str, rate: int, means_s: Mapping[str, float], level: Level, al
         return None
     host, part = taken
     most, can = gentle_per_s(means_s[host]), commits_per_s(means_s[host])
-    text = (
-        f"phase {phase}: {rate} fsyncs a second are {part:.0%} of the {can:.0f}"
-        f" that the disk of the etcd on {host} can do"
-    )
+    text = f"phase {phase}: {rate} fsyncs/s is {part:.0%} of the {can:.0f}/s that etcd's disk on {host} sustains"
     if rate <= most:
         return Finding(NAME, "", Level.PASS, text)
-    remedy = f"rate_iops: {most}" if most else "leave the probe out: etcd's counters say enough"
-    text = f"{text}, above {MOST_SHARE:.0%}{allowed}"
-    return Finding(NAME, "", level, text, f"{remedy}; or, if it is another disk, {_ACCEPT}")
+    remedy = f"set rate_iops: {most}" if most else "remove the probe and rely on etcd's metrics"
+    text = f"{text} (limit {MOST_SHARE:.0%}){allowed}"
+    remedy = f"{remedy}; or, if the probe uses another disk, {_ACCEPT}"
+    return Finding(NAME, "", level, text, remedy, code="probe-rate-too-high")

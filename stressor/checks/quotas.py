@@ -1,8 +1,8 @@
-"""Whether quotas, limit ranges and the room on the nodes let a plan's pods exist.
+"""Check capacity for a plan: quotas, limit ranges, node resources, memory and journal space.
 
-A run's namespace is new, so no quota but its own is in it, unless something puts quotas into every
-new namespace. That cannot be asked beforehand: one of the same name and content in three namespaces
-or more is taken for a sign of it. OpenShift's cluster quotas bind a namespace before it exists.
+A run's namespace is new, so other quotas apply only if automation adds them to every namespace. That cannot be queried;
+an identical quota in three or more namespaces is taken as evidence. OpenShift cluster quotas apply even before the
+namespace exists.
 """
 
 from collections import defaultdict
@@ -15,7 +15,7 @@ from stressor.formatting import format_number
 
 NAME = "quotas"
 TEMPLATE_FROM = 3
-"""The same quota in so many namespaces was put there by a rule; in two, it may be by hand."""
+"""An identical quota in this many namespaces suggests automation. Two copies may be manual."""
 _OF_PODS: Mapping[str, bool] = {
     "Terminating": True,
     "NotBestEffort": True,
@@ -23,17 +23,17 @@ _OF_PODS: Mapping[str, bool] = {
     "BestEffort": False,
     "CrossNamespacePodAffinity": False,
 }
-"""Whether a scope of quotas counts load pods: they have a deadline, and ask for resources."""
+"""Whether each quota scope counts load pods, which have a deadline and resource requests."""
 _OWN_NAME = "stressor"
-"""The quota in each run's namespace: those of earlier runs are nobody's rule for new namespaces."""
+"""Name of the quota in each run's namespace. Copies from earlier runs do not indicate automation."""
 _TOLERANCE = 1e-6
-"""Sums of floats are not exact; Kubernetes counts in thousandths of a core, and in bytes."""
+"""Tolerance for float sums. Kubernetes counts in millicores and bytes."""
 _SHOW = {"quota": "kubectl describe quota --all-namespaces", "range": "kubectl describe limits -A"}
 
 
 @dataclass(frozen=True, slots=True)
 class PodDemand:
-    """What one load pod asks for, in cores and bytes; `claim_bytes` 0: no volume claim."""
+    """Requests and limits of one load pod, in cores and bytes. `claim_bytes` is 0 without a volume claim."""
 
     cpu_request_cores: float
     cpu_limit_cores: float
@@ -46,9 +46,10 @@ class PodDemand:
 
 @dataclass(frozen=True, slots=True)
 class StepDemand:
-    """One step: `pods` pods on each of `nodes` (inventory names). Steps follow each other, so pods
-    of only one of them run; the objects of all stay until clean-up. `may_wait`: more pods than fit
-    are wanted."""
+    """One step's `pods` on each of `nodes` (inventory names). `may_wait` allows more pods than fit.
+
+    Steps run one at a time, but the objects of all steps remain until cleanup.
+    """
 
     index: int
     nodes: tuple[str, ...]
@@ -59,8 +60,7 @@ class StepDemand:
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """A ResourceQuota, or a cluster quota that selects the run's namespace (`namespace` empty).
-    Figures are in base units, None where they could not be read."""
+    """A ResourceQuota, or a cluster quota (empty `namespace`). Values are in base units, or None if unparsable."""
 
     namespace: str
     name: str
@@ -81,7 +81,7 @@ class Limit:
 
 @dataclass(frozen=True, slots=True)
 class LimitRange:
-    """A LimitRange of a namespace."""
+    """A LimitRange."""
 
     namespace: str
     name: str
@@ -90,8 +90,7 @@ class LimitRange:
 
 @dataclass(frozen=True, slots=True)
 class Room:
-    """A load node: what it can give to pods, and what its pods ask for now. None: unknown. `free`
-    is the difference, with the pods and addresses that are left."""
+    """A load node's allocatable and requested resources; None if unknown. `free` is the difference."""
 
     host: str
     node: str
@@ -104,7 +103,7 @@ class Room:
 
 @dataclass(frozen=True, slots=True)
 class _Objection:
-    """Why a quota or range refuses the plan. `sure` is false where a figure could not be read."""
+    """A reason why a quota or limit range rejects the plan. `is_certain` is false if a value is unknown."""
 
     text: str
     sure: bool = True
@@ -113,20 +112,21 @@ class _Objection:
 def judge(
     steps: Sequence[StepDemand], quotas: Sequence[Quota], ranges: Sequence[LimitRange], *, own: str
 ) -> tuple[Finding, ...]:
-    """`own`: the run's namespace. What binds there and would refuse a pod, Job or claim: FAIL.
-    Where a figure is unknown, or a rule only seems to put it there: WARN."""
+    """FAIL if a quota or limit range in the run's namespace would reject a pod, Job or claim.
+
+    WARN if a value is unknown, or if the rule is only likely to be added there.
+    """
     if not steps:
-        return (Finding(NAME, "", Level.SKIP, "no plan: nothing is asked of a quota"),)
+        return (Finding(NAME, "", Level.SKIP, "no phase file given, so quotas were not checked"),)
     found = (*_of_quotas(steps, quotas, own), *_of_ranges(steps, ranges, own))
-    text = "no quota and no limit range is in the plan's way"
+    text = "no quota or limit range blocks the plan"
     return found or (Finding(NAME, "", Level.PASS, text),)
 
 
 def unread(why: str) -> tuple[Finding, ...]:
-    """The finding where quotas or limit ranges could not be listed. WARN, as `rbac` has it of a
-    login without that right: a pod that a quota refuses does not start, and harms nobody."""
+    """WARN that quotas or limit ranges could not be listed. A pod that a quota rejects does no harm."""
     why = f"quotas and limit ranges: {why}"
-    return (unknown(NAME, "", Level.WARN, why, "kubectl auth can-i list resourcequotas -A"),)
+    return (unknown(NAME, "", Level.WARN, why, "kubectl auth can-i list resourcequotas -A", code="quotas-unknown"),)
 
 
 def _of_quotas(steps: Sequence[StepDemand], quotas: Sequence[Quota], own: str) -> Iterator[Finding]:
@@ -165,25 +165,26 @@ def _said(name: str, objections: Iterator[_Objection], show: str) -> Iterator[Fi
     for objection in objections:
         text = f"{name}: {objection.text}"
         if objection.sure:
-            yield Finding(NAME, "", Level.FAIL, text, f"raise it, or lower the params: {show}")
+            yield Finding(
+                NAME, "", Level.FAIL, text, f"raise it, or lower the params; see {show}", code="quota-exceeded"
+            )
         else:
-            yield unknown(NAME, "", Level.WARN, text, show)
+            yield unknown(NAME, "", Level.WARN, text, show, code="quota-usage-unknown")
 
 
 def _template(kind: str, name: str, count: int, objections: Iterator[_Objection]) -> Iterator[Finding]:
     for objection in objections:
-        text = f"{kind} {name} is in {count} namespaces, perhaps soon in the run's: "
+        text = f"{kind} {name} is in {count} namespaces and may be added to the run's: "
         text += objection.text
         remedy = "exempt namespaces with the label stressor.dev/run from that rule"
         if objection.sure:
-            yield Finding(NAME, "", Level.WARN, text, remedy)
+            yield Finding(NAME, "", Level.WARN, text, remedy, code="default-quota-exceeded")
         else:
-            yield unknown(NAME, "", Level.WARN, text, remedy)
+            yield unknown(NAME, "", Level.WARN, text, remedy, code="default-quota-unknown")
 
 
 def _demand(steps: Sequence[StepDemand]) -> Mapping[str, float]:
-    """What the plan asks of a quota at its worst moment, by the quota's words. Pods that ended
-    count for none of the pod's resources, but as objects."""
+    """Return the plan's peak usage by quota resource name. Finished pods count only as objects."""
     most: dict[str, float] = defaultdict(float)
     total: dict[str, float] = defaultdict(float)
     for step in steps:
@@ -205,7 +206,7 @@ def _compute(pod: PodDemand) -> Mapping[str, float]:
         "memory": pod.memory_request_bytes,
         "requests.memory": pod.memory_request_bytes,
         "limits.memory": pod.memory_limit_bytes,
-        # A limit without a request is the request, too.
+        # A limit without a request also sets the request.
         "ephemeral-storage": pod.ephemeral_limit_bytes,
         "requests.ephemeral-storage": pod.ephemeral_limit_bytes,
         "limits.ephemeral-storage": pod.ephemeral_limit_bytes,
@@ -239,11 +240,11 @@ def _refusals(
     for name in sorted(hard.keys() & demand.keys()):
         limit, taken, wanted = hard[name], used.get(name), demand[name]
         if limit is None or taken is None:
-            yield _Objection(f"{name}: how much is left?", sure=False)
+            yield _Objection(f"{name}: the remaining amount cannot be read", sure=False)
         elif wanted - (limit - taken) > _TOLERANCE:
             text = (
-                f"{name}: the plan asks for {format_number(wanted)},"
-                f" {format_number(limit - taken)} of {format_number(limit)} are left"
+                f"{name}: the plan needs {format_number(wanted)},"
+                f" but only {format_number(limit - taken)} of {format_number(limit)} remain"
             )
             yield _Objection(text, sure=None not in counted)
 
@@ -263,10 +264,10 @@ def _beyond(limit: Limit, step: StepDemand) -> Iterator[_Objection]:
         who = f"{name} of a {limit.kind} of step {step.index}"
         ratio = bound / request if request else 0.0
         most, least = (
-            f"its limit is {format_number(bound)}, at most",
-            f"it requests {format_number(request)}, at least",
+            f"its limit is {format_number(bound)}, the maximum is",
+            f"it requests {format_number(request)}, the minimum is",
         )
-        times = f"its limit is {format_number(ratio)} times its request, at most"
+        times = f"its limit is {format_number(ratio)} times its request, the maximum is"
         yield from _compared(f"{who}: {most}", bound, limit.most, name)
         yield from _compared(f"{who}: {times}", ratio, limit.most_ratio, name)
         yield from _compared(f"{who}: {least}", request, limit.least, name, lower=True)
@@ -284,7 +285,7 @@ def _compared(
         return
     bound = rule[name]
     if bound is None:
-        yield _Objection(f"{words}?", sure=False)
+        yield _Objection(f"{words} unreadable", sure=False)
         return
     beyond = bound - figure if lower else figure - bound
     if beyond > _TOLERANCE:
@@ -292,7 +293,7 @@ def _compared(
 
 
 def _bounds(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
-    """(request, limit) by resource. A pod is its one container."""
+    """Return (request, limit) by resource. A load pod has one container."""
     if kind == "PersistentVolumeClaim":
         return {"storage": (pod.claim_bytes, pod.claim_bytes)} if pod.claim_bytes else {}
     ephemeral = pod.ephemeral_limit_bytes
@@ -304,8 +305,10 @@ def _bounds(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
 
 
 def judge_room(steps: Sequence[StepDemand], rooms: Sequence[Room]) -> tuple[Finding, ...]:
-    """Whether each load node has room for what its pod requests: without, it waits until it may no
-    longer start. FAIL, and WARN where a figure is unknown."""
+    """FAIL if a node lacks capacity for the load's requests, because the pod would miss its start time.
+
+    WARN if a value is unknown.
+    """
     return tuple(finding for room in rooms for finding in _room(steps, room))
 
 
@@ -324,31 +327,35 @@ def _room(steps: Sequence[StepDemand], room: Room) -> Iterator[Finding]:
     )
     found = tuple(finding for figure in figures for finding in _short(room, *figure))
     found = found or tuple(f for s in steps if room.host in s.nodes for f in _crowded(room, s))
-    text = f"node {room.node} has room for what load requests"
+    text = f"node {room.node} has capacity for the load's requests"
     yield from found or (Finding(NAME, room.host, Level.PASS, text),)
 
 
 def _crowded(room: Room, step: StepDemand) -> Iterator[Finding]:
-    """Whether the node takes all pods of a step that puts several there, and what keeps it."""
+    """Check that all pods of a multi-pod step fit on the node."""
     if step.pods == 1 or room.free is None:
         return
     found = ceiling(room.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
     if found is not None and found.pods < step.pods:
-        text = f"node {room.node} takes {found.pods} of the {step.pods} pods of step {step.index}"
+        text = f"node {room.node} fits {found.pods} of the {step.pods} pods of step {step.index}"
         level = Level.WARN if step.may_wait else Level.FAIL
-        remedy = f"pods: {found.pods}, or beyond_ceiling: true"
-        yield Finding(NAME, room.host, level, f"{text}: {found.binds}", remedy)
+        remedy = f"set pods: {found.pods}, or beyond_ceiling: true"
+        yield Finding(NAME, room.host, level, f"{text}; bottleneck: {found.binds}", remedy, code="pods-do-not-fit")
     elif found is None or found.unknown:
-        missing = " and ".join(found.unknown) if found else "all"
-        text = f"how many pods node {room.node} takes: {missing}"
+        missing = " and ".join(found.unknown) if found else "any resource"
+        text = f"pod capacity of node {room.node}: could not read {missing}"
         remedy = f"kubectl describe node {room.node}"
-        yield unknown(NAME, room.host, Level.WARN, text, remedy)
+        yield unknown(NAME, room.host, Level.WARN, text, remedy, code="pod-capacity-unknown")
 
 
 def _short(room: Room, what: str, wanted: float, there: float | None, asked: float | None) -> Iterator[Finding]:
     remedy = f"kubectl describe node {room.node}"
     if there is None or asked is None:
-        yield unknown(NAME, room.host, Level.WARN, f"{what} left on node {room.node}", remedy)
+        text = f"{what} available on node {room.node}"
+        yield unknown(NAME, room.host, Level.WARN, text, remedy, code="node-capacity-unknown")
     elif wanted - (there - asked) > _TOLERANCE:
-        text = f"node {room.node}: {format_number(there - asked)} {what} left, load requests {format_number(wanted)}"
-        yield Finding(NAME, room.host, Level.FAIL, text, remedy)
+        text = (
+            f"node {room.node} has {format_number(there - asked)} {what} available,"
+            f" but the load requests {format_number(wanted)}"
+        )
+        yield Finding(NAME, room.host, Level.FAIL, text, remedy, code="node-capacity-insufficient")

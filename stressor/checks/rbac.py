@@ -1,8 +1,7 @@
-"""Whether this login may do what a run does, asked before anything is started.
+"""Check that the credentials have every permission that a run, its cleanup and preflight need.
 
-`needed` is the whole list: what a run, its clean-up and preflight itself ask of the API, and
-nothing more. It names objects where stressor names them, because a role may be bound to names. A
-right that is missing in the middle of a run leaves Jobs that nobody may delete.
+Permissions name specific objects where possible, because roles can be restricted by name. A permission that is missing
+mid-run can leave Jobs that cannot be deleted.
 """
 
 from collections import defaultdict
@@ -17,9 +16,10 @@ _LOCK_NAMESPACE, _LOCK = "kube-system", "stressor"
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """`verb` on `resource`, or on a path of the server. `namespace` empty: in all, or of a resource
-    without one; `name` empty: any. `looks`: it only tells something; without it that stays unknown,
-    and load can run."""
+    """`verb` on `resource` or a non-resource URL. An empty `namespace` or `name` means any.
+
+    Without an optional permission some facts stay unknown, but load can run.
+    """
 
     verb: str
     resource: str
@@ -32,7 +32,7 @@ class Need:
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """The API's answer to a need. `allowed` None: unknown, and `reason` says why."""
+    """Result of checking a permission. If `allowed` is None, `reason` explains why it is unknown."""
 
     need: Need
     allowed: bool | None
@@ -48,11 +48,9 @@ def needed(
     api_load: bool = False,
     calico: bool = False,
 ) -> tuple[Need, ...]:
-    """Every access that a run in `namespace` needs (empty: not chosen yet, so in any).
+    """List the permissions for a run in `namespace` (empty: any).
 
-    `storage_class`: a phase asks for a volume. `cluster_quotas`: the API has the group
-    quota.openshift.io. `ceph`: a Ceph is to say where volumes are. `api_load`: a phase asks
-    the API servers for ConfigMaps. `calico`: a phase measures a network that may be Calico's.
+    The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load and Calico.
     """
     return (
         *_of_cluster(),
@@ -67,21 +65,19 @@ def needed(
 
 
 def looked_at(*, storage_class: bool, cluster_quotas: bool, ceph: bool = False) -> tuple[Need, ...]:
-    """The part of them that `preflight` reads by itself. Its dry runs ask for the rights of a run,
-    for the API decides on them as on the real thing."""
+    """List the permissions for preflight's reads. Its dry runs need the same permissions as a run."""
     looks = _looks(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph)
     return (*_of_cluster(), *looks)
 
 
 def profiled() -> tuple[Need, ...]:
-    """What `stressor profile collect` asks for, and nobody else. The right to a kubelet's pages
-    also runs commands in pods."""
+    """List the permissions for `stressor profile collect`. nodes/proxy also allows running commands in pods."""
     return (
         Need("get", "namespaces", namespace="kube-system", name="kube-system"),
         Need("list", "nodes"),
         Need("get", "nodes", subresource="proxy"),
         Need("get", "/debug/pprof/profile"),
-        # Every login has it by default, and can be asked by it what it may do.
+        # Granted to all users by default.
         Need("create", "selfsubjectaccessreviews", "authorization.k8s.io", looks=True),
     )
 
@@ -95,7 +91,7 @@ def _of_cluster() -> Iterator[Need]:
 
 
 def _of_namespace(namespace: str) -> Iterator[Need]:
-    """A namespace's own object counts as inside of it, but its creation does not."""
+    """Getting or deleting a namespace is authorized within it; creating one is not."""
     yield Need("create", "namespaces")
     yield Need("get", "namespaces", namespace=namespace, name=namespace)
     yield Need("delete", "namespaces", namespace=namespace, name=namespace)
@@ -118,14 +114,14 @@ def _of_api_load(namespace: str) -> Iterator[Need]:
 
 def _of_lock() -> Iterator[Need]:
     group = "coordination.k8s.io"
-    # A role cannot bind a creation to a name.
+    # RBAC cannot restrict `create` by name.
     yield Need("create", "leases", group, namespace=_LOCK_NAMESPACE)
     for verb in ("get", "update", "delete"):
         yield Need(verb, "leases", group, namespace=_LOCK_NAMESPACE, name=_LOCK)
 
 
 def _looks_under_load() -> Iterator[Need]:
-    """Without it a judgement stays unknown."""
+    """Without these, some results stay unknown."""
     yield Need("list", "events", looks=True)
     yield Need("get", "/metrics", looks=True)
 
@@ -147,12 +143,20 @@ def _looks(*, storage_class: bool, cluster_quotas: bool, ceph: bool) -> Iterator
 
 
 def judge(answers: Sequence[Answered]) -> tuple[Finding, ...]:
-    """A need that is not granted: FAIL, one line a resource. An unknown one: FAIL that says so.
-    What only tells something is a WARN. No answers at all are unknown."""
+    """FAIL for denied or unknown permissions, one finding per resource; WARN if they are optional."""
     if not answers:
-        return (unknown(NAME, "", Level.FAIL, "nothing was asked", "kubectl auth can-i --list"),)
+        return (
+            unknown(
+                NAME,
+                "",
+                Level.FAIL,
+                "no permissions were checked",
+                "kubectl auth can-i --list",
+                code="permissions-unknown",
+            ),
+        )
     found = (*_short(answers), *_unsure(answers))
-    text = f"all {len(answers)} accesses that a run needs are granted"
+    text = f"all {len(answers)} permissions that a run needs are granted"
     return found or (Finding(NAME, "", Level.PASS, text),)
 
 
@@ -166,8 +170,8 @@ def _short(answers: Sequence[Answered]) -> Iterator[Finding]:
         words, name = ",".join(verbs), resource.strip("/").replace("/", "-").split(".")[0]
         flag = "non-resource-url" if resource.startswith("/") else "resource"
         remedy = f"kubectl create clusterrole stressor-{name} --verb={words} --{flag}={resource}"
-        text = f"may not {', '.join(verbs)} {resource}{where}"
-        yield Finding(NAME, "", level, text, f"{remedy}, and bind it to this login")
+        text = f"not allowed to {', '.join(verbs)} {resource}{where}"
+        yield Finding(NAME, "", level, text, f"{remedy}, and bind it to this user", code="permission-denied")
 
 
 def _unsure(answers: Sequence[Answered]) -> Iterator[Finding]:
@@ -178,8 +182,8 @@ def _unsure(answers: Sequence[Answered]) -> Iterator[Finding]:
     for (reason, level), needs in groups.items():
         first = needs[0]
         more = f" and {len(needs) - 1} more" if len(needs) > 1 else ""
-        why = f"{first.verb} {_resource(first)}{_where(first)}{more}: {reason or 'no answer'}"
-        yield unknown(NAME, "", level, f"may this login {why}", _ask(first))
+        why = f"{first.verb} {_resource(first)}{_where(first)}{more}: {reason or 'no response'}"
+        yield unknown(NAME, "", level, f"permission to {why}", _ask(first), code="permissions-unknown")
 
 
 def _level(need: Need) -> Level:
@@ -187,7 +191,7 @@ def _level(need: Need) -> Level:
 
 
 def _resource(need: Need) -> str:
-    """As kubectl writes it: `jobs.batch`, `pods/log`."""
+    """Format a resource as kubectl does: `jobs.batch`, `pods/log`."""
     dotted = f"{need.resource}.{need.group}" if need.group else need.resource
     return f"{dotted}/{need.subresource}" if need.subresource else dotted
 

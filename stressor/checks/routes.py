@@ -1,4 +1,5 @@
-"""Judging the routes to hosts before anybody logs in: what ends too soon, and what all share."""
+"""Check the routes to hosts and to the API: key lifetimes, single points of failure, and dependencies on the cluster
+under test."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -9,15 +10,16 @@ from stressor.model import Host, Role, Route
 
 NAME = "routes"
 RESERVE_S = 24 * 3600.0
-"""After the worst-case end of a run somebody still has to get in: to recover, on the next day."""
+"""How long a route must stay valid after a run's worst-case end, to allow recovery the next day."""
 
 
 @dataclass(frozen=True, slots=True)
 class RouteLife:
-    """From when and how long a route can be used. `ends_unix_s`: the earliest end of a certificate
-    or token on it, None for a plain key; `begins_unix_s`: the latest beginning of one; `known` is
-    false when that could not be read. `needs_touch`: a hardware key that somebody must touch,
-    which no script at night does; `locked`: a key with a passphrase, which nobody is asked for."""
+    """The period in which all keys on a route are valid; None means unbounded.
+
+    `known` is false if a key could not be read. `needs_touch` (hardware key) and `locked` (passphrase) make the route
+    unusable in unattended runs.
+    """
 
     route: Route
     ends_unix_s: float | None = None
@@ -34,78 +36,96 @@ def judge_lifetimes(
     worst_case_end_unix_s: float,
     now_unix_s: float | None = None,
 ) -> tuple[Finding, ...]:
-    """FAIL when no route of `host` lasts until the worst-case end + 24 h by itself. When none is
-    known to, and some are unknown: WARN. A route that falls short beside a lasting one: WARN.
+    """FAIL if no route works unattended from `now_unix_s` (None: not checked) until the worst-case end + 24 h.
 
-    A certificate that is not valid yet falls short, too: it has to be good at `now_unix_s` (None:
-    that is left to the login)."""
+    WARN if only some routes fall short, or if their validity is unknown.
+    """
     until_unix_s = worst_case_end_unix_s + RESERVE_S
     why = [(life, _shortness(life, until_unix_s, now_unix_s)) for life in lives]
     short = [(life, text) for life, text in why if text is not None]
     if not lives:
-        return (Finding(NAME, host, Level.FAIL, "no route at all", "inventory: ansible_host"),)
+        return (
+            Finding(
+                NAME,
+                host,
+                Level.FAIL,
+                "no route is configured",
+                "set ansible_host in the inventory",
+                code="route-missing",
+            ),
+        )
     if len(short) == len(why):
         return tuple(_short(host, Level.FAIL, life, text) for life, text in short)
     if not any(life.known for life, text in why if text is None):
-        told = "how long the key of a route is valid"
-        return (unknown(NAME, host, Level.WARN, told, "ssh-keygen -L -f KEY-cert.pub"),)
+        told = "the validity period of a route's key"
+        return (unknown(NAME, host, Level.WARN, told, "ssh-keygen -L -f KEY-cert.pub", code="key-validity-unknown"),)
     found = tuple(_short(host, Level.WARN, life, text) for life, text in short)
     unread = len([life for life in lives if not life.known])
     if unread:
-        told = f"how long {unread} of {len(lives)} routes are valid"
-        found = (*found, unknown(NAME, host, Level.WARN, told, "ssh-keygen -L -f KEY-cert.pub"))
+        told = f"the validity period of {unread} of {len(lives)} routes"
+        found = (
+            *found,
+            unknown(NAME, host, Level.WARN, told, "ssh-keygen -L -f KEY-cert.pub", code="key-validity-unknown"),
+        )
     text = f"all {len(lives)} routes outlast the run by a day"
     return found or (Finding(NAME, host, Level.PASS, text),)
 
 
 def _shortness(life: RouteLife, until_unix_s: float, now_unix_s: float | None) -> str | None:
-    """What keeps the route from being good all the time, None when nothing is known to."""
+    """Return why the route is not usable for the whole period, or None."""
     if life.locked:
         return "the key has a passphrase"
     if life.needs_touch:
         return "the key needs a touch"
     if life.ends_unix_s is not None and life.ends_unix_s < until_unix_s:
-        return f"ends {(until_unix_s - life.ends_unix_s) / 3600:.1f} h too early"
+        return f"the certificate expires {(until_unix_s - life.ends_unix_s) / 3600:.1f} h too early"
     if now_unix_s is not None and (life.begins_unix_s or 0.0) > now_unix_s:
-        return f"valid in {((life.begins_unix_s or 0.0) - now_unix_s) / 3600:.1f} h, not before"
+        return f"the certificate only becomes valid in {((life.begins_unix_s or 0.0) - now_unix_s) / 3600:.1f} h"
     return None
 
 
 def _short(host: str, level: Level, life: RouteLife, text: str) -> Finding:
     where = f"{life.route.user}@{life.route.address}"[:32]
-    remedy = "add a route with a plain key, or renew it"
-    return Finding(NAME, host, level, f"{where}: {text}", remedy)
+    remedy = "add a route with a plain key, or renew the certificate"
+    return Finding(NAME, host, level, f"{where}: {text}", remedy, code="key-unusable")
 
 
 def judge_shared(hosts: Sequence[Host]) -> tuple[Finding, ...]:
-    """What the way in to each host hangs on.
+    """Check for single points of failure in SSH access.
 
-    WARN for each of key, user and jump host that every route of every host depends on, or every
-    route of a host that has several: it alone decides whether anybody gets in. These concern the
-    cluster, so no host is named. FAIL for a host whose every route leads over a node of the tested
-    cluster: what the load takes down would be the way to stop it."""
+    WARN for a key, user or jump host shared by all routes of the cluster, or of a host with several routes. FAIL for a
+    host that is reachable only through nodes under test, because the load could cut off its own abort.
+    """
     routes = tuple(route for host in hosts for route in host.routes)
     if not routes:
-        return (Finding(NAME, "", Level.FAIL, "no route at all", "inventory: ansible_host"),)
+        return (
+            Finding(
+                NAME,
+                "",
+                Level.FAIL,
+                "no route is configured",
+                "set ansible_host in the inventory",
+                code="route-missing",
+            ),
+        )
     by_all = tuple(_shared(routes))
     found = (
-        *(Finding(NAME, "", Level.WARN, *words) for words in by_all),
+        *(Finding(NAME, "", Level.WARN, *words, code="shared-route-dependency") for words in by_all),
         *_shared_of_one(hosts, by_all),
     )
-    text = "no key, user or jump host is on every route"
+    text = "no key, user or jump host is shared by all routes"
     return (*(found or (Finding(NAME, "", Level.PASS, text),)), *judge_caught(hosts))
 
 
 def hops(route: Route) -> Iterator[Route]:
-    """Every machine on the way to the host and the host itself, outermost first."""
+    """Yield the jump hosts, outermost first, and then the route itself."""
     for jump in route.jumps:
         yield from hops(jump)
     yield route
 
 
 def _shared_of_one(hosts: Sequence[Host], told: Sequence[tuple[str, str]]) -> Iterator[Finding]:
-    """What all routes of one host share, once for all hosts that share the same, and not where
-    everybody does: that is `told`."""
+    """Report dependencies shared by all routes of a host, grouped, except those already reported cluster-wide."""
     whose: dict[tuple[str, str], list[str]] = {}
     for host in hosts:
         if len(host.routes) > 1:
@@ -114,7 +134,7 @@ def _shared_of_one(hosts: Sequence[Host], told: Sequence[tuple[str, str]]) -> It
                     whose.setdefault(words, []).append(host.name)
     for (text, remedy), names in whose.items():
         more = f" and {len(names) - 1} more" if len(names) > 1 else ""
-        yield Finding(NAME, "", Level.WARN, f"{names[0][:16]}{more}: {text}", remedy)
+        yield Finding(NAME, "", Level.WARN, f"{names[0][:16]}{more}: {text}", remedy, code="shared-route-dependency")
 
 
 Door = tuple[str, int]
@@ -122,8 +142,10 @@ Door = tuple[str, int]
 
 
 def judge_caught(hosts: Sequence[Host], others: Mapping[Door, Host] = MappingProxyType({})) -> tuple[Finding, ...]:
-    """FAIL for each host whose every route leads over a node of the tested cluster. `others`: jump
-    hosts that are hosts of the inventory without having an address of it."""
+    """FAIL for each host that is reachable only through nodes under test.
+
+    `aliases` maps jump hosts to the inventory hosts that they are under another address.
+    """
     return tuple(_caught(hosts, others))
 
 
@@ -132,21 +154,20 @@ def _caught(hosts: Sequence[Host], others: Mapping[Door, Host]) -> Iterator[Find
         over = [_node_on(route, host, hosts, others) for route in host.routes]
         if over and None not in over:
             names = ", ".join(dict.fromkeys(node.name for node in over if node))[:24]
-            text = f"every route leads over the tested cluster: {names}"
-            remedy = "stressor_routes: [{address: IP, jumps: []}], a way around"
-            yield Finding(NAME, host.name, Level.FAIL, text, remedy)
+            text = f"every route goes through the cluster under test: {names}"
+            remedy = "add a direct route: stressor_routes: [{address: IP, jumps: []}]"
+            yield Finding(NAME, host.name, Level.FAIL, text, remedy, code="route-through-cluster")
 
 
 def _node_on(route: Route, host: Host, hosts: Sequence[Host], others: Mapping[Door, Host]) -> Host | None:
-    """The first node of the tested cluster that the route to `host` leads over."""
+    """Return the first node under test that the route to `host` goes through."""
     met = (standing_at(j, hosts) or others.get((j.address, j.port)) for j in route.jumps)
     nodes = (one for one in met if one is not None and Role.BYSTANDER not in one.roles)
     return next((node for node in nodes if node.name != host.name), None)
 
 
 def standing_at(jump: Route, hosts: Sequence[Host]) -> Host | None:
-    """The host of the inventory that is this jump host. Where several hosts have one address (one
-    gateway with a port for each), the port decides."""
+    """Return the inventory host that is this jump host. If hosts share an address, the port decides."""
     there = [host for host in hosts if any(way.address == jump.address for way in host.routes)]
     if len(there) > 1:
         door = (jump.address, jump.port)
@@ -164,4 +185,4 @@ def _shared(routes: Sequence[Route]) -> Iterator[tuple[str, str]]:
         yield f"one user for all routes: {users.pop()[:24]}", "add a route with another user"
     jumps = [{jump.address for jump in route.jumps} for route in routes]
     for address in sorted(set.intersection(*jumps)):
-        yield f"one jump host for all routes: {address[:24]}", "add a route around it"
+        yield f"one jump host for all routes: {address[:24]}", "add a route that avoids it"

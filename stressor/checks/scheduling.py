@@ -1,4 +1,4 @@
-"""Whether the scheduler would accept load pods on a node: taints, cordon and hostname label.
+"""Check that load pods can be scheduled on a node: taints, cordon and hostname label.
 
 Preflight, `run` and `plan --dry-run=server` all use this check.
 """
@@ -15,7 +15,7 @@ NAME = "placement"
 
 
 class Node(Protocol):
-    """What the check reads of a node. `hostname` is its kubernetes.io/hostname label."""
+    """The node attributes that this check reads. `hostname` is the kubernetes.io/hostname label."""
 
     @property
     def name(self) -> str: ...
@@ -39,35 +39,41 @@ def check_steps(host: Host, node: Node, steps: Sequence[Step]) -> tuple[Finding,
         for blocking, phases in phases_by_taints.items()
         for problem in _describe_problems(host, node, blocking, f"phase {', '.join(phases)}")
     )
-    return tuple(Finding(NAME, host.name, Level.FAIL, *p) for p in dict.fromkeys(problems))
+    return tuple(
+        Finding(NAME, host.name, Level.FAIL, text, remedy, code=code) for text, remedy, code in dict.fromkeys(problems)
+    )
 
 
 def check_worker(host: Host, node: Node) -> tuple[Finding, ...]:
     """Without a phase file: a WARN for everything that would keep a `role: worker` phase off."""
     blocking = taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     problems = _describe_problems(host, node, blocking, "a phase with `role: worker`")
-    return tuple(Finding(NAME, host.name, Level.WARN, *problem) for problem in problems)
+    return tuple(Finding(NAME, host.name, Level.WARN, text, remedy, code=code) for text, remedy, code in problems)
 
 
-def _describe_problems(host: Host, node: Node, blocking: Sequence[Taint], subject: str) -> Iterator[tuple[str, str]]:
-    """Yield the text and the remedy of each problem."""
+def _describe_problems(
+    host: Host, node: Node, blocking: Sequence[Taint], subject: str
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the text, remedy and code of each problem."""
     for taint in blocking:
         if taint == taints.CORDON:
-            yield f"node {node.name} is cordoned", f"kubectl uncordon {node.name}"
+            yield f"node {node.name} is cordoned", f"kubectl uncordon {node.name}", "node-cordoned"
         elif taints.is_node_condition(taint.key):
             yield (
                 f"node {node.name} is unhealthy: it has the taint {taints.format_taint(taint)}",
                 f"fix the node first: kubectl describe node {node.name}",
+                "node-unhealthy",
             )
     if tolerable := [taint for taint in blocking if not taints.is_node_condition(taint.key)]:
         listed = ", ".join(map(taints.format_taint, tolerable))
         yield (
             f"{subject} does not tolerate the taint {listed} of node {node.name}",
             f"{_suggest_other_hosts(host)}, or add to the phase: {_format_phase_line(tolerable)}",
+            "taint-not-tolerated",
         )
     if not node.hostname:
         remedy = f"kubectl label node {node.name} kubernetes.io/hostname={node.name}"
-        yield f"node {node.name} lacks the label that load is placed by", remedy
+        yield f"node {node.name} has no kubernetes.io/hostname label", remedy, "hostname-label-missing"
 
 
 def _suggest_other_hosts(host: Host) -> str:

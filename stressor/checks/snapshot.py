@@ -1,7 +1,6 @@
-"""Whether there is a recent etcd snapshot to go back to, beside a member's data or taken from here.
+"""Check for a recent etcd snapshot, on a member or taken by stressor.
 
-A snapshot is a file that somebody saved apart from the live data. etcd's own member/snap folder is
-part of that data: it does not count.
+etcd's member/snap directory is part of the live data and does not count.
 """
 
 from collections.abc import Iterable
@@ -13,7 +12,7 @@ from stressor.server_config import PRINT_SERVER_SETTINGS
 
 NAME = "snapshot"
 FRESH_S = 24 * 3600.0
-"""RKE2 and k3s save one every 12 h by default; two missed ones are no accident."""
+"""RKE2 and k3s save one every 12 h by default, so this allows for one missed snapshot."""
 _FOLDERS = (
     "/var/lib/rancher/rke2/server/db/snapshots",
     "/var/lib/rancher/k3s/server/db/snapshots",
@@ -23,8 +22,8 @@ _FOLDERS = (
     "/var/lib/etcd-backup",
     "/backup/etcd",
 )
-"""RKE2's and k3s' defaults, RKE's, and where how-tos put `etcdctl snapshot save`. kubeadm makes
-none by itself. The script adds kubespray's /var/backups/etcd-DATE/snapshot.db."""
+"""Defaults of RKE2, k3s and RKE, and common `etcdctl snapshot save` targets (kubeadm takes no snapshots). The script
+adds kubespray's /var/backups/etcd-DATE/snapshot.db."""
 _SCRIPT = """\
 [ "$#" -eq 0 ] && echo skip=yes
 list_locations() {
@@ -51,8 +50,10 @@ _REMEDY = "etcdctl snapshot save /var/backups/etcd/now.db"
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The times of all snapshots in the folders where they usually are, and where RKE2 or k3s are
-    told to put them. An empty database makes one of 20 KiB: smaller files are something else."""
+    """List snapshot times in the usual and configured directories.
+
+    An empty database gives a 20 KiB snapshot, so smaller files are ignored.
+    """
     named = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
     has_etcd = Role.ETCD in host.roles or (named and Role.CONTROL_PLANE in host.roles)
     folders = _FOLDERS if has_etcd else ()
@@ -60,40 +61,45 @@ def argv(host: Host) -> tuple[str, ...]:
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """WARN at worst: no snapshot makes nothing less safe, but a recovery harder."""
+    """WARN at worst: a missing snapshot makes recovery harder, but the run no less safe."""
     host, facts = reading.host, reading.facts
     if facts.one("skip") is not None:
-        return (Finding(NAME, host, Level.SKIP, "no etcd of the control plane here"),)
+        return (Finding(NAME, host, Level.SKIP, "no etcd member of this cluster on this host"),)
     now = counted(facts.one("now") or "")
     if facts.one("looked") is None or now is None:
-        return (unknown(NAME, host, Level.WARN, "whether there is a snapshot", _REMEDY),)
+        return (unknown(NAME, host, Level.WARN, "snapshots could not be listed", _REMEDY, code="snapshot-unknown"),)
     times = [at for at in map(counted, facts.all("at")) if at is not None]
     if not times:
         text = "no etcd snapshot in the usual folders"
-        return (Finding(NAME, host, Level.WARN, text, _REMEDY),)
+        return (Finding(NAME, host, Level.WARN, text, _REMEDY, code="snapshot-missing"),)
     age_s = now - max(times)
     if age_s < 0:
-        why = "the newest snapshot lies in the future"
-        return (unknown(NAME, host, Level.WARN, why, "date; ls -l"),)
+        why = "the newest snapshot is dated in the future"
+        return (
+            unknown(
+                NAME, host, Level.WARN, why, "check the host's clock and the file times", code="snapshot-in-future"
+            ),
+        )
     text = f"the newest of {len(times)} snapshots is {age_s / 3600:.1f} h old"
     if age_s > FRESH_S:
-        return (Finding(NAME, host, Level.WARN, text, _REMEDY),)
+        text = f"{text} (limit {FRESH_S / 3600:g} h)"
+        return (Finding(NAME, host, Level.WARN, text, _REMEDY, code="snapshot-too-old"),)
     return (Finding(NAME, host, Level.PASS, text),)
 
 
 def judge_cluster(
     found: Iterable[Finding], taken_unix_s: float | None, now_unix_s: float, *, needed: bool
 ) -> tuple[Finding, ...]:
-    """For the cluster as a whole, where its hosts have said `found`, and the newest snapshot taken
-    by stressor from this machine is of `taken_unix_s`. One recent snapshot anywhere is enough.
-    `needed`: there is load that may cost etcd its data; without a snapshot that is a FAIL. Else the
-    hosts' own lines say it."""
+    """Check the whole cluster: one recent snapshot, on a host or taken by stressor, is enough.
+
+    `needed` means that the load can endanger etcd's data, which makes a missing snapshot a FAIL.
+    """
     levels = {finding.level for finding in found if finding.check == NAME}
     age_s = None if taken_unix_s is None else now_unix_s - taken_unix_s
     if age_s is not None and 0.0 <= age_s <= FRESH_S:
-        text = f"a proven one was taken from here {age_s / 3600:.1f} h ago"
+        text = f"stressor took a verified snapshot {age_s / 3600:.1f} h ago"
         return (Finding(NAME, "", Level.PASS, text),)
     if not needed or Level.PASS in levels:
         return ()
-    text = "storage load, and no snapshot of the last 24 h to go back to"
-    return (Finding(NAME, "", Level.FAIL, text, "stressor etcd snapshot"),)
+    text = "storage load needs an etcd snapshot from the last 24 h, and none was found"
+    return (Finding(NAME, "", Level.FAIL, text, "stressor etcd snapshot", code="snapshot-required"),)

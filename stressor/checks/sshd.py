@@ -1,7 +1,4 @@
-"""The settings of sshd on a host against the logins that a run and an abort make there.
-
-`sshd -T` leaves Match blocks out: what they change shows in the timed login only.
-"""
+"""`sshd -T` omits Match blocks, so their effects only show in the timed login."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -28,8 +25,10 @@ _PENALTY_S = re.compile(r"(\w+(?:-\w+)*):(\d+(?:\.\d+)?)")
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What this sshd must take. `handshakes` at the same moment (a jump host has those of all the
-    hosts behind it), `sessions` side by side on one connection, and whether hosts lie behind it."""
+    """What an sshd must accept: concurrent `handshakes`, and `sessions` per connection.
+
+    A jump host receives the handshakes of all hosts behind it.
+    """
 
     handshakes: int
     sessions: int
@@ -37,21 +36,33 @@ class Load:
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The settings in effect, Match blocks apart. With UseDNS, an address is looked up as sshd does
-    it with ours: one that is for documentation (RFC 5737), so that only a resolver can answer."""
+    """Print the effective sshd settings.
+
+    With UseDNS, also time a lookup of a documentation address (RFC 5737), which only a resolver can answer.
+    """
     return script_argv(NAME, _SCRIPT)
 
 
 def judge(reading: Reading, load: Load) -> tuple[Finding, ...]:
-    """One finding a setting that stands in the way, else PASS."""
+    """Return a finding for each problematic setting, or PASS."""
     settings = {key.lower(): values[-1] for key, values in reading.facts.values.items()}
     if "port" not in settings:
-        why = "sshd -T said nothing"
-        return (unknown(NAME, reading.host, Level.WARN, why, "sshd -T as root: read the error"),)
+        why = "sshd -T printed nothing"
+        return (
+            unknown(
+                NAME,
+                reading.host,
+                Level.WARN,
+                why,
+                "run sshd -T as root and read its error",
+                code="sshd-config-unknown",
+            ),
+        )
     found = tuple(
-        Finding(NAME, reading.host, bad.level, bad.text, bad.remedy, bad.unknown) for bad in _found(settings, load)
+        Finding(NAME, reading.host, bad.level, bad.text, bad.remedy, bad.unknown, bad.code)
+        for bad in _found(settings, load)
     )
-    text = f"fits {load.handshakes} logins at once"
+    text = f"accepts {load.handshakes} concurrent logins"
     return found or (Finding(NAME, reading.host, Level.PASS, text),)
 
 
@@ -61,6 +72,7 @@ class _Bad:
     text: str
     remedy: str
     unknown: bool = False
+    code: str = "sshd-config-unknown"
 
 
 _Found = Iterator[_Bad]
@@ -73,18 +85,20 @@ def _found(settings: Mapping[str, str], load: Load) -> _Found:
     yield from _penalties(settings, load.handshakes)
     yield from _forwarding(settings, is_jump=load.is_jump)
     if settings.get("usedns") == "yes":
-        # Only a warning even so: what it does to a login now is measured, and fails where it must.
+        # Only a warning: the login check measures the actual delay and fails if needed.
         slow = settings.get("stressor-lookup") == "slow"
-        text = "a look-up takes more than 3 s now" if slow else "a login waits for dead resolvers"
-        yield _Bad(Level.WARN, f"UseDNS yes: {text}", "UseDNS no")
+        text = "a lookup currently takes more than 3 s" if slow else "logins hang if DNS is down"
+        yield _Bad(Level.WARN, f"UseDNS yes: {text}", "set UseDNS no", code="sshd-use-dns")
     if settings.get("gssapiauthentication") == "yes":
-        text = "GSSAPIAuthentication yes: a login may wait for dead resolvers"
-        yield _Bad(Level.WARN, text, "GSSAPIAuthentication no")
+        text = "GSSAPIAuthentication yes: logins may hang if DNS is down"
+        yield _Bad(Level.WARN, text, "set GSSAPIAuthentication no", code="sshd-gssapi")
 
 
 def _startups(value: str, handshakes: int) -> _Found:
-    """Above `begin` sshd drops new logins by chance: 10:30:100 let 13 to 15 of 16 through, and 37
-    to 51 of 64; with 200 all of 64. At `full` it drops all (sshd_config(5))."""
+    """Above `begin` sshd drops logins at random, and at `full` it drops all (sshd_config(5)).
+
+    Measured: 10:30:100 accepted 13 to 15 of 16 logins and 37 to 51 of 64; 200 accepted all 64.
+    """
     limits = _STARTUPS.fullmatch(value)
     if limits is None:
         yield _Bad(Level.WARN, "MaxStartups unknown", "sshd -T | grep -i maxstartups", unknown=True)
@@ -93,48 +107,51 @@ def _startups(value: str, handshakes: int) -> _Found:
     if handshakes > begin:
         level = Level.FAIL if handshakes > full else Level.WARN
         text = f"MaxStartups {value[:12]}: drops some of {handshakes} logins"
-        remedy = f"MaxStartups {handshakes * 2}:30:{max(handshakes * 4, 100)}"
-        yield _Bad(level, text, remedy)
+        remedy = f"set MaxStartups {handshakes * 2}:30:{max(handshakes * 4, 100)}"
+        yield _Bad(level, text, remedy, code="sshd-max-startups")
 
 
 def _per_source(value: str, handshakes: int) -> _Found:
-    """Logins under way from one address, all of ours: what is above is dropped, always. OpenSSH 8.5
-    and later; absent before."""
+    """sshd always drops concurrent logins from one address above this limit (OpenSSH 8.5 and later)."""
     if (most := counted(value)) is not None and most < handshakes:
         text = f"PerSourceMaxStartups {value[:6]}: drops some of {handshakes} logins"
-        yield _Bad(Level.FAIL, text, f"PerSourceMaxStartups {handshakes * 2}, or none")
+        yield _Bad(
+            Level.FAIL, text, f"set PerSourceMaxStartups {handshakes * 2}, or none", code="sshd-per-source-max-startups"
+        )
     elif counted(value) is None and value != "none":
         remedy = "sshd -T | grep -i persourcemaxstartups"
         yield _Bad(Level.WARN, "PerSourceMaxStartups unknown", remedy, unknown=True)
 
 
 def _sessions(value: str, sessions: int) -> _Found:
-    """The session after the last allowed one is refused on the same connection."""
+    """sshd refuses sessions beyond this limit on one connection."""
     if counted(value) is None:
         yield _Bad(Level.WARN, "MaxSessions unknown", "sshd -T | grep -i maxsessions", unknown=True)
     elif int(value) < sessions:
         text = f"MaxSessions {value[:6]}: {sessions} are needed"
-        yield _Bad(Level.FAIL, text, f"MaxSessions {max(sessions, 10)}")
+        yield _Bad(Level.FAIL, text, f"set MaxSessions {max(sessions, 10)}", code="sshd-max-sessions")
 
 
 def _penalties(settings: Mapping[str, str], handshakes: int) -> _Found:
-    """Each failed login costs its source seconds, and from `min` on the source is refused: one
-    fan-out that fails must not lock the operator out. OpenSSH 9.8 and later; absent before."""
+    """One round of failed logins must not lock the operator out.
+
+    OpenSSH 9.8 and later add a penalty per failed login, and refuse the source once the total reaches `min`.
+    """
     value = settings.get("persourcepenalties", "no")
     exempt = settings.get("persourcepenaltyexemptlist", "none")
     if value == "no" or exempt != "none":
         return
     cost_s = {key: float(amount) for key, amount in _PENALTY_S.findall(value)}
     if not {"authfail", "noauth", "min"} <= cost_s.keys():
-        text, remedy = "PerSourcePenalties unknown", "PerSourcePenaltyExemptList YOUR-IP"
+        text, remedy = "PerSourcePenalties unknown", "set PerSourcePenaltyExemptList YOUR-IP"
         yield _Bad(Level.WARN, text, remedy, unknown=True)
     elif handshakes * max(cost_s["authfail"], cost_s["noauth"]) >= cost_s["min"]:
-        text = f"PerSourcePenalties: {handshakes} failed logins lock us out"
-        yield _Bad(Level.WARN, text, "PerSourcePenaltyExemptList YOUR-IP")
+        text = f"PerSourcePenalties: {handshakes} failed logins would lock out this machine"
+        yield _Bad(Level.WARN, text, "set PerSourcePenaltyExemptList YOUR-IP", code="sshd-per-source-penalties")
 
 
 def _forwarding(settings: Mapping[str, str], *, is_jump: bool) -> _Found:
-    """`local` and `yes` allow what scrapes and jumps need; DisableForwarding overrides both."""
+    """Scrapes and jumps need `local` or `yes`. DisableForwarding overrides both."""
     value = settings.get("allowtcpforwarding", "unknown")
     if settings.get("disableforwarding") == "yes":
         value = "no (DisableForwarding)"
@@ -143,8 +160,8 @@ def _forwarding(settings: Mapping[str, str], *, is_jump: bool) -> _Found:
     unread = value == "unknown"
     text = f"AllowTcpForwarding {value[:24]}: "
     if is_jump:
-        remedy = "AllowTcpForwarding local; DisableForwarding no"
-        yield _Bad(Level.FAIL, f"{text}no jump", remedy, unread)
+        remedy = "set AllowTcpForwarding local and DisableForwarding no"
+        yield _Bad(Level.FAIL, f"{text}cannot be used as a jump host", remedy, unread, code="sshd-jump-forbidden")
     else:
-        remedy = "have curl, wget or bash there, or allow local"
-        yield _Bad(Level.WARN, f"{text}no forward", remedy, unread)
+        remedy = "install curl, wget or bash, or set AllowTcpForwarding local"
+        yield _Bad(Level.WARN, f"{text}cannot tunnel to metrics", remedy, unread, code="sshd-forwarding-disabled")

@@ -1,5 +1,3 @@
-"""Checks that the lifeline file holds the inventory's routes, so that an abort would use them."""
-
 from collections.abc import Mapping, Sequence
 
 from stressor.checks.base import Finding, Level
@@ -10,13 +8,15 @@ PASSED = Finding(NAME, "", Level.PASS, "the lifeline file has the routes of the 
 
 
 def check_stored_routes(kept: Mapping[str, KeepReason], script_blockers: Sequence[str]) -> tuple[Finding, ...]:
-    """One finding for each host that the lifeline file or the abort script has not taken over from
-    the inventory."""
+    """Return a finding for each host whose inventory routes are not in the lifeline file or abort script."""
     script_text = "the abort script was not rewritten: this host's keys in known_hosts have changed"
     script_remedy = "correct known_hosts so that the login works, then run stressor preflight"
     return (
         *(_describe_kept_host(host, reason) for host, reason in kept.items()),
-        *(Finding(NAME, host, Level.FAIL, script_text, script_remedy) for host in script_blockers),
+        *(
+            Finding(NAME, host, Level.FAIL, script_text, script_remedy, code="abort-script-outdated")
+            for host in script_blockers
+        ),
     )
 
 
@@ -27,10 +27,12 @@ def _describe_kept_host(host: str, reason: KeepReason) -> Finding:
             "wait for the run to end, or close it with stressor abort; "
             "if the cluster was rebuilt, move its lifeline file aside"
         )
-        return Finding(NAME, host, Level.FAIL, text, remedy)
+        return Finding(NAME, host, Level.FAIL, text, remedy, code="routes-used-by-open-run")
     if reason is KeepReason.LOGIN_FAILED:
         text = "a changed route could not be verified, so abort keeps using the previous routes"
         remedy = "correct the inventory, then run stressor preflight"
-        return Finding(NAME, host, Level.FAIL, text, remedy)
+        return Finding(NAME, host, Level.FAIL, text, remedy, code="changed-route-unverified")
     text = "no longer in the inventory, but kept until every inventory host can be reached"
-    return Finding(NAME, host, Level.WARN, text, "fix the failed logins, then run stressor preflight")
+    return Finding(
+        NAME, host, Level.WARN, text, "fix the failed logins, then run stressor preflight", code="removed-host-retained"
+    )

@@ -1,5 +1,3 @@
-"""What playbooks/host-audit.yml calls: the scripts of preflight's checks, and their judgement."""
-
 import json
 import sys
 from typing import NoReturn
@@ -20,18 +18,17 @@ from stressor.report.preflight import finding_lines
 
 LOAD = sshd.Load(HANDSHAKES, SESSIONS[Transport.PARAMIKO])
 MORE = (NodeCheck(),)
-_NOT_ASKED = "Not looked at: logins, the guard, the clock, the API. stressor preflight does."
+_NOT_ASKED = "Not checked: logins, the guard, the clock, the API. Run stressor preflight for those."
 
 
 def print_scripts() -> NoReturn:
-    """What is run on the hosts, by name, as JSON."""
+    """Print the commands for playbooks/host-audit.yml as JSON and exit."""
     click.echo(json.dumps(commands(MORE), indent=1))
     sys.exit(0)
 
 
 def judge(path: str) -> NoReturn:
-    """Say what is bad in the answers at `path` (-: stdin). Exit 3 with any failure. Raises
-    ConfigError."""
+    """Print the problems in the playbook's output at `path` (-: stdin). Exits 3 on any FAIL; raises ConfigError."""
     answers = read(path, told)
     found = list[Finding]()
     for host, own in answers.items():

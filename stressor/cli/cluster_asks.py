@@ -1,8 +1,7 @@
-"""What preflight asks of the API, and which check judges the answer.
+"""Collect the API and storage facts for preflight and pass them to the checks.
 
-One question comes first: which cluster is this? Where that has no answer, nothing else is asked, so
-that one silent API makes one line and not ten; where it is another cluster than the pinned one,
-nothing else matters.
+The cluster's identity is read first. If that fails or differs from the pinned UID, nothing else is queried, so one
+cause gives one finding.
 """
 
 from collections.abc import Callable, Mapping
@@ -43,9 +42,9 @@ from stressor.workloads.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
 API_DEADLINE_S = 5.0
 AT_ONCE = 12
 STAND_IN = "default"
-"""Where Jobs are tried: their own namespace does not exist before the run."""
+"""Namespace for Job dry runs, because the run's namespace does not exist yet."""
 ROOM = f"{quotas.NAME}: room"
-"""Another question of the same check: it has its answer also where quotas may not be listed."""
+"""A separate query of the quota check, which works even if quotas cannot be listed."""
 OPENSHIFT_QUOTAS = "quota.openshift.io"
 NAMES = (
     access_path.NAME,
@@ -65,8 +64,10 @@ _REMEDY = "check stressor_kubeconfig, the context and the server"
 
 @dataclass(frozen=True, slots=True)
 class ClusterAsks:
-    """The questions about one cluster. `wants` says which checks are to be made; `notebook` is
-    told the images of the system's pods; `known_uid` is the cluster of the first contact."""
+    """Runs the API checks for which `is_selected` is true.
+
+    `notebook` records the images of system pods. `known_uid` is the cluster UID from the first contact.
+    """
 
     inventory: Inventory
     plan: Plan | None
@@ -75,17 +76,17 @@ class ClusterAsks:
     known_uid: str | None = None
 
     def findings(self) -> tuple[Finding, ...]:
-        """The findings of every wanted check. Never raises for what the API does."""
+        """Connect and run the selected checks. API errors become findings."""
         try:
             login = login_for(self.inventory)
             server = str(login.cluster.get("server", ""))
             kube = connect(login)
         except (ConfigError, KubeError) as error:
-            return (unknown(pin.NAME, "", Level.FAIL, str(error), _REMEDY),)
+            return (unknown(pin.NAME, "", Level.FAIL, str(error), _REMEDY, code="kubeconfig-unusable"),)
         return (*self._by_name(access_path.NAME, server), *self.of(kube))
 
     def of(self, kube: Kube) -> tuple[Finding, ...]:
-        """The findings that `kube` is asked for."""
+        """Run the selected checks against `kube`."""
         try:
             uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
         except KubeError as error:
@@ -99,11 +100,11 @@ class ClusterAsks:
         return access_path.judge(server) if self.wants(name) else ()
 
     def _unasked(self) -> tuple[Finding, ...]:
-        text = f"nothing else was asked of the API: see {pin.NAME}"
+        text = f"the other API checks were skipped: see {pin.NAME}"
         return (Finding("api", "", Level.SKIP, text),)
 
     def _rest(self, kube: Kube) -> tuple[Finding, ...]:
-        """Every other question, side by side."""
+        """Run the remaining checks concurrently."""
         asks: Mapping[str, Callable[[Kube], tuple[Finding, ...]]] = {
             cluster.NODES: self._nodes,
             scheduling.NAME: self._check_scheduling,
@@ -127,7 +128,7 @@ class ClusterAsks:
         return cluster.judge_nodes(self.inventory, tuple(members))
 
     def _check_scheduling(self, kube: Kube) -> tuple[Finding, ...]:
-        """The plan's nodes; without a plan, the workers."""
+        """Check the plan's nodes or, without a plan, the workers."""
         nodes = kube.nodes(deadline_s=API_DEADLINE_S)
         if self.plan is None:
             workers = nodes_of(self.inventory.with_role(Role.WORKER), nodes).items()
@@ -175,7 +176,7 @@ class ClusterAsks:
     def _images(self, kube: Kube) -> tuple[Finding, ...]:
         image = self.inventory.load_image if self.plan is None else self.plan.image
         if image is None:
-            return (Finding(images.NAME, "", Level.SKIP, "no load image is named yet"),)
+            return (Finding(images.NAME, "", Level.SKIP, "no load image is configured"),)
         if self.plan is not None and not demand.steps_of(self.plan):
             return (Finding(images.NAME, "", Level.SKIP, "the plan creates no pods"),)
         hosts = {node.name: host for host, node in self._load_nodes(kube)}
@@ -212,7 +213,7 @@ class ClusterAsks:
         )
 
     def _classes(self, kube: Kube) -> tuple[Finding, ...]:
-        """A login that may not list them is asked for that right only where a phase needs them."""
+        """Permission to list StorageClasses is required only if a phase uses one."""
         wanted = () if self.plan is None else demand.storage_classes(self.plan)
         try:
             found = kube.storage_classes(deadline_s=API_DEADLINE_S)
@@ -227,7 +228,7 @@ class ClusterAsks:
         return storage_class.judge(wanted, classes)
 
     def _quotas(self, kube: Kube) -> tuple[Finding, ...]:
-        """Quotas and limit ranges. A login that may not list them is told so, and may run load."""
+        """Check quotas and limit ranges. Missing permission to list them is a warning."""
         if self.plan is None:
             return quotas.judge((), (), (), own="")
         try:
@@ -253,7 +254,6 @@ class ClusterAsks:
         return quotas.judge(demand.steps_of(plan), limits, ranges, own=plan.namespace)
 
     def _room(self, kube: Kube) -> tuple[Finding, ...]:
-        """Whether the nodes have room left for the pods."""
         if self.plan is None:
             return ()
         return quotas.judge_room(demand.steps_of(self.plan), self._rooms(kube))
@@ -268,7 +268,7 @@ class ClusterAsks:
                 node.name,
                 node.cpu_cores,
                 node.memory_bytes,
-                # A node without any unfinished pod is not named: nothing is asked of it.
+                # A node without unfinished pods has no entry, and no requests.
                 asked[node.name].cpu_cores if node.name in asked else 0.0,
                 asked[node.name].memory_bytes if node.name in asked else 0.0,
                 free(node, asked.get(node.name)),
@@ -277,9 +277,9 @@ class ClusterAsks:
         )
 
     def _admission(self, kube: Kube) -> tuple[Finding, ...]:
-        """The run's namespace and a Job of each step, tried without being made."""
+        """Dry-run the run's namespace and one Job per step."""
         if self.plan is None:
-            text = "no plan: nothing is tried"
+            text = "no phase file given, so no dry run was made"
             return (Finding(admission.NAME, "", Level.SKIP, text),)
         taints = {host: node.taints for host, node in self._load_nodes(kube)}
         tried = demand.manifests(self.plan, STAND_IN, taints)
@@ -287,7 +287,7 @@ class ClusterAsks:
         return admission.judge(_labels(tried[0])[ENFORCE_LABEL], tuple(map(_trial, answers)))
 
     def _load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
-        """The nodes that run load pods, by inventory name. Without a plan: all of them."""
+        """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""
         hosts = self.inventory.hosts
         if self.plan is not None:
             names = {name for step in demand.steps_of(self.plan) for name in step.nodes}
@@ -296,10 +296,11 @@ class ClusterAsks:
 
 
 def _no_answer(error: KubeError) -> Finding:
-    """Why nobody knows which cluster it is. A login that is refused has a remedy of its own."""
+    """Report that the cluster UID could not be read."""
     refused = isinstance(error, KubeRefused) and error.status == HTTPStatus.UNAUTHORIZED
-    remedy = "token or certificate has ended: log in again" if refused else _REMEDY
-    return unknown(pin.NAME, "", Level.FAIL, f"which cluster is it? {error}", remedy)
+    remedy = "the token or certificate is expired or invalid: log in again" if refused else _REMEDY
+    code = "api-unauthorized" if refused else "api-unreachable"
+    return unknown(pin.NAME, "", Level.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code)
 
 
 def _guarded(name: str, ask: Callable[[Kube], tuple[Finding, ...]], kube: Kube) -> tuple[Finding, ...]:
@@ -307,7 +308,7 @@ def _guarded(name: str, ask: Callable[[Kube], tuple[Finding, ...]], kube: Kube) 
         return ask(kube)
     except KubeError as error:
         check = quotas.NAME if name == ROOM else name
-        return (unknown(check, "", Level.FAIL, str(error), _REMEDY),)
+        return (unknown(check, "", Level.FAIL, str(error), _REMEDY, code="api-request-failed"),)
 
 
 def _question(wanted: rbac.Need) -> AccessQuestion:

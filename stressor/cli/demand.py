@@ -1,5 +1,3 @@
-"""What a plan will ask of the cluster, in the words of the checks that judge it."""
-
 from collections.abc import Iterator, Mapping
 
 from stressor.checks.quotas import PodDemand, StepDemand
@@ -13,12 +11,11 @@ TRIED_AGAIN_S = 3600
 
 
 def needs_of(step: Step) -> Needs:
-    """What one pod of the step may use."""
     return workload(step.kind).needs(step.params)
 
 
 def steps_of(plan: Plan) -> tuple[StepDemand, ...]:
-    """What each step asks of quotas and nodes; what is no pod asks nothing."""
+    """Return each step's demand on quotas and nodes. Steps without pods have none."""
     return tuple(_step(step) for step in plan.steps if not on_host(step))
 
 
@@ -40,13 +37,13 @@ def _pod(needs: Needs) -> PodDemand:
 
 
 def storage_classes(plan: Plan) -> tuple[str, ...]:
-    """The StorageClasses that the plan's phases name."""
+    """List the StorageClasses that the plan uses."""
     named = (needs_of(step).storage_class for step in plan.steps)
     return tuple(dict.fromkeys(name for name in named if name is not None))
 
 
 def held_bytes(plan: Plan | None) -> Mapping[str, int]:
-    """The most that one step's load fills of each host's memory on purpose."""
+    """Return the peak memory that the load deliberately fills on each host."""
     found: dict[str, int] = {}
     for step in () if plan is None else plan.steps:
         for node in step.nodes:
@@ -55,7 +52,7 @@ def held_bytes(plan: Plan | None) -> Mapping[str, int]:
 
 
 def probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
-    """The fastest pace of the fsync probe in each phase that has one."""
+    """Return the highest fsync probe rate of each phase that has a probe."""
     found: dict[str, int] = {}
     for step in () if plan is None else plan.steps:
         if step.kind == disk.KIND and step.params.get("profile") == disk.Profile.FSYNC:
@@ -64,8 +61,10 @@ def probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
 
 
 def manifests(plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]) -> tuple[dict[str, object], ...]:
-    """The run's namespace as it would be, and a Job of each step as it would be in `namespace`,
-    for a dry run: the times in them lie far ahead. `taints` are those of each host's node."""
+    """Build the run's namespace and one Job per step in `namespace`, with far-future times, for a dry run.
+
+    `taints` are those of each host's node.
+    """
     needs = [needs_of(step) for step in plan.steps]
     jobs = sum(len(step.nodes) for step in plan.steps if not on_host(step))
     own, *_ = namespace_manifests(

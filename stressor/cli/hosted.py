@@ -1,5 +1,4 @@
-"""Load outside of pods, and an etcd whose leadership is moved: what they need of the hosts, found
-before anything is armed; and what an abort has left of such load in etcd."""
+"""Locate etcdctl or etcd's JSON gateway for etcd load and leader transfers, and remove keys that an abort left."""
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -31,9 +30,10 @@ _TELLING = (b"effect.StartLoad", b"note.Fact")
 
 
 def etcdctls_for(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
-    """How etcd is reached on each node that writes to it, and on all of its members where the plan
-    says who leads; none where it asks for neither. Raises Refused with what the hosts lack, for API
-    load, too."""
+    """Locate etcdctl on each node that writes to etcd, and on all members if the plan moves the leader.
+
+    Raises Refused if a host lacks a requirement, including those for API load.
+    """
     _refuse(api_load.flaws(plan, inventory))
     hosts = _hosts(plan, inventory)
     if not hosts:
@@ -45,8 +45,7 @@ def etcdctls_for(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
 
 
 def gateways_for(plan: Plan, inventory: Inventory) -> Mapping[str, Gateway]:
-    """The gateways of all members that answer, where the run itself writes to one; else none.
-    Raises Refused where that one does not."""
+    """Locate the gateway of each responding member if stressor writes to one. Raises Refused if a target has none."""
     nodes = _written_to(plan)
     if not nodes:
         return {}
@@ -57,7 +56,7 @@ def gateways_for(plan: Plan, inventory: Inventory) -> Mapping[str, Gateway]:
 
 
 def findings(plan: Plan | None, inventory: Inventory) -> tuple[Finding, ...]:
-    """The same for preflight; nothing where no load needs it."""
+    """Check access to etcd for preflight. Empty if no load needs it."""
     if plan is None:
         return ()
     ctls = located(_hosts(plan, inventory), _loaded(plan))
@@ -68,10 +67,10 @@ def findings(plan: Plan | None, inventory: Inventory) -> tuple[Finding, ...]:
 def _finding(one: tuple[str, Etcdctl | Gateway | Lack]) -> Finding:
     host, found = one
     if isinstance(found, Lack):
-        return Finding(NAME, host, Level.FAIL, found.why, found.remedy)
+        return Finding(NAME, host, Level.FAIL, found.why, found.remedy, code="etcd-client-unavailable")
     if isinstance(found, Gateway):
-        return Finding(NAME, host, Level.PASS, "none is needed: its etcd's JSON gateway answers")
-    return Finding(NAME, host, Level.PASS, f"{found.program} reaches its etcd")
+        return Finding(NAME, host, Level.PASS, "not needed: etcd's JSON gateway responds")
+    return Finding(NAME, host, Level.PASS, f"{found.program} can reach etcd")
 
 
 def _hosts(plan: Plan, inventory: Inventory) -> list[Host]:
@@ -84,14 +83,16 @@ def _loaded(plan: Plan) -> tuple[str, ...]:
 
 
 def _written_to(plan: Plan) -> tuple[str, ...]:
-    """By the run itself."""
+    """List the nodes whose etcd gateway stressor writes to."""
     steps = (step for step in writing(plan) if by_gateway(step.params))
     return tuple(dict.fromkeys(node for step in steps for node in step.nodes))
 
 
 def remove_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tuple[str, ...]:
-    """Remove what the run may have left in etcd by the word of its journal: nobody writes to an
-    etcd while a breach is dealt with. A line for what is left or may be."""
+    """Remove the keys that the journal says may remain in etcd, because an abort itself never writes to etcd.
+
+    Returns a line for each host where keys remain or may remain.
+    """
     nodes = _owed(journal)
     owed = [host for host in hosts if host.name in nodes]
     below = prefix(run)
@@ -102,18 +103,17 @@ def remove_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tuple[str, ..
 
     for name, ctl in _each(owed, way).items():
         if isinstance(ctl, Lack):
-            lines.append(f"etcd: keys below {below} may be left: {ctl}")
+            lines.append(f"etcd: keys under {below} may remain: {ctl}")
         elif (left := _emptied(ctl, below)) != 0:
-            count = "nobody knows how many" if left is None else left
-            lines.append(f"etcd: keys below {below} are left: {count}, by {name}")
+            count = "an unknown number of" if left is None else left
+            lines.append(f"etcd: {count} keys remain under {below} on {name}")
     return tuple(lines)
 
 
 def _owed(journal: Path) -> Mapping[str, bool]:
-    """The nodes whose load on hosts was begun and has no proof that its keys are gone, and whether
-    it went through the gateway. Without its journal nobody knows of any."""
+    """Map nodes whose keys are not confirmed deleted to whether they used the gateway. Empty without a journal."""
     try:
-        # Almost all of a journal are samples, of which nothing is wanted.
+        # Skip the samples, which make up most of a journal.
         header, *lines = journal.read_bytes().splitlines(keepends=True)
         wanted = (line for line in lines if any(kind in line for kind in _TELLING))
         phases = evidence(parse(b"".join((header, *wanted)), str(journal)))
@@ -135,16 +135,15 @@ def _emptied(ctl: Etcdctl | Gateway, below: str) -> int | None:
 
 
 def located(hosts: Sequence[Host], loaded: Collection[str]) -> dict[str, Etcdctl | Lack]:
-    """The etcdctl of each host, or why there is none to work with. Those that are `loaded` need
-    more than the others."""
+    """Locate etcdctl on each host, or report what is missing. `loaded` hosts have more requirements."""
     return _each(hosts, lambda remote, own: locate(remote, own, loads=remote.host.name in loaded))
 
 
 def _each(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:
-    """What is found on each host, by what a diagnosis knows of its member."""
+    """Call `find` on each host with the facts of its etcd member."""
     if not hosts:
         return {}
-    # Here and not above: a run without such load imports nothing of a diagnosis.
+    # Imported here so that other runs do not load the diagnosis code.
     from stressor.cli.wiring_etcd import diagnoser
 
     def on(host: Host, own: MemberFacts) -> T:
@@ -160,4 +159,6 @@ def _each(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> di
 def _refuse(reasons: Iterator[str]) -> None:
     lines = [f"  {reason}" for reason in reasons]
     if lines:
-        raise Refused("\n".join(("REFUSED: the plan works on etcd. Nothing was started.", *lines)))
+        raise Refused(
+            "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines))
+        )

@@ -1,7 +1,6 @@
-"""Everything that preflight asks, for `stressor preflight` and before every `stressor run`.
+"""Run all preflight checks, for `stressor preflight` and before every `stressor run`.
 
-Hosts and API are asked at the same time; a host's findings come as it answers, those of the cluster
-last. What is found is judged in `checks`; here are only the questions and who is asked.
+Hosts and the API are queried concurrently. Host findings are yielded as they arrive, and cluster findings last.
 """
 
 import os
@@ -98,17 +97,18 @@ OF_CLUSTER = (
 )
 NAMES = (*OF_HOSTS, *OF_CLUSTER)
 ASKED_BY_RUN = frozenset({baseline.NAME, hosted.NAME, isolation.NAME})
-"""What `run` asks by itself in any case: storage and etcdctl before it, etcd in its baseline."""
+"""Checks that `run` always performs itself: storage and etcdctl before starting, etcd during its baseline."""
 
 Ask = Callable[[], tuple[Finding, ...]]
 
 
 @dataclass(frozen=True, slots=True)
 class Inspection:
-    """What is inspected. Without a plan, only what holds for every load is asked. `only`: the names
-    of the checks; empty for all. `slow_fsync_s`: an fsync above it is slow. `lifeline` is the file
-    as it is now. `notebook` is told what is heard of how the cluster is set up.
-    `updates_lifeline`: afterwards, changed routes that work are stored in the lifeline file."""
+    """What to check. Without a plan, only checks that apply to any load are run.
+
+    `only` selects checks (empty: all). `notebook` records the cluster's configuration. With `updates_lifeline`, changed
+    routes that work are saved to the lifeline file afterwards.
+    """
 
     inventory: Inventory
     lifeline: Lifeline
@@ -121,22 +121,21 @@ class Inspection:
 
     @property
     def note(self) -> Note | None:
-        """None: nobody wants to know."""
+        """The callback that records configuration, if any."""
         return None if self.notebook is None else self.notebook.note
 
     def wants(self, name: str) -> bool:
-        """Whether this check was asked for."""
         return not self.only or name in self.only
 
     def limits(self) -> tuple[TripLimit, ...]:
-        """What the guards are to hold their hosts to: the plan's, else what holds by default."""
+        """Return the plan's guard limits, or the defaults."""
         if self.plan is not None:
             return self.plan.limits
         return trip_limits(TRIP_LIMITS, self.slow_fsync_s)
 
 
 def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]:
-    """Each host's name with its findings as they come; last the cluster's, under an empty name."""
+    """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
     machine = own(state_dir(os.environ), os.environ)
     if inspection.notebook is not None:
         inspection.notebook.ask_api_servers(inspection.inventory)
@@ -175,8 +174,7 @@ def inspect(inspection: Inspection) -> Iterator[tuple[str, tuple[Finding, ...]]]
 
 
 def _is_other_cluster(findings: Iterable[Finding]) -> bool:
-    """Whether the inventory leads to another cluster of the same name. Its routes may work, and
-    must still not replace the stored ones."""
+    """Return whether the inventory points at another cluster of the same name. Its routes must not be stored."""
     return any(f.check == pin.NAME and f.level is Level.FAIL and not f.unknown for f in findings)
 
 
@@ -193,7 +191,7 @@ def _answers(asked: Iterable[Future[tuple[Finding, ...]]]) -> Iterator[Finding]:
 
 
 def _kubelets(hosts: Inventory, note: Note | None, *, wanted: bool) -> Mapping[str, Kubelet]:
-    """By the API's word; where it has none, the files on the hosts count."""
+    """Read live kubelet configurations. If that fails, the check uses the files on the hosts."""
     try:
         return live_kubelets(open_cluster(hosts), hosts, API_DEADLINE_S, note) if wanted else {}
     except (ConfigError, KubeError):
@@ -201,7 +199,7 @@ def _kubelets(hosts: Inventory, note: Note | None, *, wanted: bool) -> Mapping[s
 
 
 def _own_word(kubelets: Future[Mapping[str, Kubelet]], host: str) -> Kubelet | None:
-    """What is known of the host's kubelet; no host waits for long for an API that hangs."""
+    """Return the host's live kubelet configuration, without waiting long for a hung API."""
     try:
         return kubelets.result(2 * API_DEADLINE_S).get(host)
     except TimeoutError:
@@ -217,34 +215,35 @@ ACCEPTABLE = (
     probe_pace.NAME,
     api_credentials.NAME,
 )
-"""Checks whose failure somebody may accept with a written reason: neither the abort nor a guard
-stands on them. Everything else is a way to lose control of load."""
+"""Checks whose failure can be accepted with a reason. Abort and guards depend on all the others."""
 
 
 def accepted(options: Sequence[str]) -> Mapping[str, str]:
-    """`--accept CHECK=REASON` as names and reasons. Raises ConfigError."""
+    """Parse `--accept CHECK=REASON` options. Raises ConfigError."""
     found = dict(option.partition("=")[::2] for option in options)
     for name, reason in found.items():
         if name not in ACCEPTABLE:
             can = ", ".join(ACCEPTABLE)
-            raise ConfigError((f"--accept {name}: not one that may be accepted; those are: {can}",))
+            raise ConfigError((f"--accept {name}: this check cannot be accepted; choose from: {can}",))
         if not reason.strip():
-            raise ConfigError((f"--accept {name}: write why: --accept '{name}=REASON'",))
+            raise ConfigError((f"--accept {name}: give a reason: --accept '{name}=REASON'",))
     return found
 
 
 def refuse_unfit(inspection: Inspection, reasons: Mapping[str, str], say: Callable[[str], None]) -> tuple[str, ...]:
-    """Say how many findings there are; what was accepted, for the report. Raises Refused with all
-    failures when there is one without a reason."""
+    """Run preflight, print a summary, and return the accepted failures for the report.
+
+    Raises Refused if any failure was not accepted.
+    """
     findings = [finding for _, found in inspect(inspection) for finding in found]
     counts = Counter(finding.level for finding in findings)
     told = ", ".join(f"{counts[level]} {level}" for level in Level)
-    say("\n".join(row("preflight", f"{told}; stressor preflight shows them")))
+    say("\n".join(row("preflight", f"{told}; run stressor preflight for details")))
     failed = by_host((f for f in findings if f.level is Level.FAIL), ())
     bad = [finding for finding in failed if finding.check not in reasons]
     if bad:
         lines = [line for finding in bad for line in finding_lines(finding)]
-        head = "REFUSED: preflight. No load was started."
+        head = "REFUSED: preflight failed. No load was started."
         raise Refused("\n".join((head, *lines, *row("NEXT", "stressor preflight"))))
     return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
 
@@ -272,7 +271,7 @@ def _check_api_credentials(inspection: Inspection) -> tuple[Finding, ...]:
         kubeconfig = kubeconfig_for(inspection.inventory)
     except ConfigError as error:
         remedy = "check stressor_kubeconfig and stressor_context"
-        return (unknown(api_credentials.NAME, "", Level.WARN, str(error), remedy),)
+        return (unknown(api_credentials.NAME, "", Level.WARN, str(error), remedy, code="kubeconfig-unusable"),)
     ends = credential_ends(kubeconfig)
     is_final = len(ends) == 1 and not kubeconfig.user.token_path
     run_s = 0.0 if inspection.plan is None else inspection.plan.deadline_s
@@ -285,8 +284,7 @@ def _check_api_credentials(inspection: Inspection) -> tuple[Finding, ...]:
 
 
 def _routes(inspection: Inspection) -> tuple[Finding, ...]:
-    """Every route must last until the end of the load and a day longer; without a plan, from now
-    on. On this machine there is no route."""
+    """Check that SSH routes stay valid for a day after the load ends or, without a plan, from now."""
     hosts = [h for h in inspection.inventory.hosts if h.transport is not Transport.LOCAL]
     load_s = 0.0 if inspection.plan is None else inspection.plan.deadline_s
     now_unix_s = time.time()
@@ -334,7 +332,7 @@ def _storage(inspection: Inspection) -> tuple[Finding, ...]:
 
 
 def _at_rest(inspection: Inspection) -> Mapping[str, probe_pace.Windows]:
-    """Every etcd that names its metrics, a bystander's too."""
+    """Sample every etcd with a metrics URL, including bystanders."""
     members = [host for host in inspection.inventory.hosts if host.etcd_metrics_url]
     look = Baseline(inspection.slow_fsync_s)
     return look.read({host.name: scrape_of(host) for host in members})
@@ -349,16 +347,16 @@ def _pace(inspection: Inspection) -> tuple[Finding, ...]:
 def _baseline(inspection: Inspection) -> tuple[Finding, ...]:
     read = _at_rest(inspection)
     found = (f for name, windows in read.items() for f in baseline.judge(name, windows))
-    why = "no host of the inventory names its etcd's metrics"
-    remedy = "etcd_metrics_url: http://127.0.0.1:2381/metrics"
-    return tuple(found) or (unknown(baseline.NAME, "", Level.FAIL, why, remedy),)
+    why = "no host has an etcd_metrics_url"
+    remedy = "set etcd_metrics_url: http://127.0.0.1:2381/metrics"
+    return tuple(found) or (unknown(baseline.NAME, "", Level.FAIL, why, remedy, code="etcd-metrics-url-missing"),)
 
 
 def _room(hosts: Inventory, note: Note | None) -> tuple[Finding, ...]:
-    """The db of each member of this cluster that names its metrics, all at once."""
+    """Check the database size of all members that have a metrics URL, concurrently."""
     members = [host for host in etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
     if not members:
-        return (Finding(etcd_room.NAME, "", Level.SKIP, "no host names its etcd's metrics"),)
+        return (Finding(etcd_room.NAME, "", Level.SKIP, "no host has an etcd_metrics_url"),)
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
         return tuple(pool.map(lambda one: etcd_room.judge(one.name, _room_of(one, note)), members))
 
@@ -374,7 +372,7 @@ def _room_of(host: Host, note: Note | None) -> Room | None:
 
 
 def _snapshot(inspection: Inspection, on_hosts: Iterable[Finding]) -> tuple[Finding, ...]:
-    """Storage load may cost etcd its data, unless the cluster may be broken."""
+    """Require a snapshot for storage load, which can endanger etcd's data, unless the cluster is disposable."""
     if not inspection.wants(snapshot.NAME):
         return ()
     suite, hosts = inspection.suite, inspection.inventory
@@ -385,7 +383,7 @@ def _snapshot(inspection: Inspection, on_hosts: Iterable[Finding]) -> tuple[Find
 
 
 def _endpoints(hosts: Inventory) -> tuple[cluster.Endpoint, ...]:
-    """All API servers at once: one that is silent delays no other."""
+    """Probe all API servers concurrently."""
     urls = {host.name: host.apiserver_url for host in hosts.hosts if host.apiserver_url}
     try:
         login = credentials(login_for(hosts))

@@ -1,5 +1,4 @@
-"""Where load and etcds store things, asked of the hosts and of the storage: what `run` and
-`preflight` share, so that one cannot allow what the other forbids."""
+"""`run` and `preflight` share the storage isolation query, so they cannot disagree."""
 
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,14 +23,14 @@ API_DEADLINE_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """The pairs of load storage and etcd, and what they mean for a run."""
+    """The comparison of each load location with each etcd, and the resulting decision."""
 
     pairs: tuple[placement.Finding, ...]
     judgement: placement.Judgement
 
 
 def storage_load(suite: Suite) -> tuple[placement.Place, ...]:
-    """What the suite's storage load writes to."""
+    """List the locations that the suite's storage load writes to."""
     kinds = storage_kinds()
     return tuple(
         placement.Place(node, needs.host_path, needs.storage_class)
@@ -44,15 +43,13 @@ def storage_load(suite: Suite) -> tuple[placement.Place, ...]:
 
 
 def possible_load(inventory: Inventory) -> tuple[placement.Place, ...]:
-    """What storage load could write to here: the scratch folder of each node that may carry load,
-    else where the kubelet keeps its volumes."""
+    """List where storage load could write: each load node's scratch directory, or else the kubelet's."""
     nodes = (h for h in inventory.hosts if h.roles & {Role.WORKER, Role.CONTROL_PLANE})
     return tuple(placement.Place(host.name, host.scratch_dir) for host in nodes)
 
 
 def ask(load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason: str | None) -> Isolation:
-    """Ask the hosts over SSH, and the storage where the inventory says how. What could not be read
-    is unknown."""
+    """Compare load and etcd storage, using SSH and any configured storage backend. Unreadable facts are unknown."""
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
         behind = pool.submit(_storage, load, inventory)
         pairs = backing.compare(
@@ -65,8 +62,7 @@ def ask(load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason:
 
 
 def volumes(names: Iterable[str], kube: Kube) -> storage.Volumes:
-    """Where volumes of these StorageClasses are made, and where those are that a claim would get
-    first. Raises KubeError."""
+    """Locate the new and unclaimed volumes that a claim of each StorageClass could get. Raises KubeError."""
     classes = {one.name: one for one in kube.storage_classes(deadline_s=API_DEADLINE_S)}
     free = kube.free_volumes(deadline_s=API_DEADLINE_S)
     found = dict[str, tuple[CsiVolume | None, ...]]()
@@ -84,7 +80,7 @@ def volumes(names: Iterable[str], kube: Kube) -> storage.Volumes:
 
 
 def _storage(load: tuple[placement.Place, ...], inventory: Inventory) -> backing.Storage:
-    """Of hosts that neither carry this load nor an etcd nothing is asked."""
+    """Query the storage backends, only for hosts that run this load or etcd."""
     classes = dict.fromkeys(place.storage_class for place in load if place.storage_class)
     places = (*(one for one in load if not one.storage_class), *placement.etcd_places(inventory))
     concerned = {place.host for place in places}

@@ -1,5 +1,3 @@
-"""`--levels-from RUN`: the soaks of a suite at the levels that earlier runs were seen to bear."""
-
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -17,19 +15,18 @@ from stressor.workloads import SOAKS
 
 
 def levels_from(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
-    """`taken` with the journals of `runs`; without any the suite as it is."""
+    """Set soak levels from the journals of `runs` (--levels-from). Without runs, return the suite unchanged."""
     reports = [fold(read(journal_of(run))) for run in runs]
     return taken(reports, suite, cluster) if reports else suite
 
 
 def taken(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
-    """The suite with each soak at the levels of `reports`. Of phases of one name the last
-    verdict counts, and the lowest level.
+    """Set each soak to the levels sustained in `reports`. For a repeated phase, use the last verdict and lowest level.
 
-    Raises ConfigError for a run of another cluster, and Refused where a phase that a soak stands on
-    has failed there, or one that it needs has not passed.
+    Raises ConfigError for a run on another cluster, and Refused if a phase in a soak's `stands_on` failed or a phase in
+    its `needs` did not pass.
     """
-    other = [f"run {r.run} was of cluster {r.cluster}" for r in reports if r.cluster != cluster]
+    other = [f"run {r.run} used cluster {r.cluster}" for r in reports if r.cluster != cluster]
     if other:
         raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in other))
     known = tuple(dict.fromkeys(one for report in reports for one in borne(report)))
@@ -37,6 +34,6 @@ def taken(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
     for soak in (phase for phase in suite.phases if phase.kind in SOAKS):
         names = soak.stands_on or tuple(dict.fromkeys(o.phase for o in sources(soak, known)))
         if why := held_back(replace(soak, stands_on=names), came_to):
-            raise Refused(f"REFUSED: --levels-from: no {soak.name}, for {why}. Nothing was started.")
+            raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {why}. Nothing was started.")
     phases = (levelled(one, known) if one.kind in SOAKS else one for one in suite.phases)
     return replace(suite, phases=tuple(phases))

@@ -1,5 +1,3 @@
-"""The PHASEFILE parameter of commands: a path, or the name of a built-in suite."""
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""`stressor plan`: what `stressor run` would do, from the files alone, or with the API's word."""
+"""`stressor plan`: show what `stressor run` would do."""
 
 import os
 import sys
@@ -29,15 +29,17 @@ from stressor.report import plan as planned
 
 @click.command()
 @click.argument("phasefile", type=PHASE_FILE)
-@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
-@click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
-@click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
-@click.option("--phases", metavar="NAME,NAME", help="Only these phases, in the file's order.")
-@click.option("--max-duration", metavar="2h", help="Refuse when the worst-case end is later.")
-@click.option("--levels-from", multiple=True, metavar="RUN", help="A soak's levels: what RUN bore.")
-@click.option("--dry-run", type=click.Choice(["server"]), help="server: ask the API, change nothing.")
-@click.option("--out", type=click.Path(path_type=Path), help="Write the plan file that `run` carries out.")
-@click.option("--force", is_flag=True, help="Let --out replace a file.")
+@click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
+@click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
+@click.option(
+    "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."
+)
+@click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
+@click.option("--max-duration", metavar="2h", help="Refuse a plan whose worst-case duration is longer.")
+@click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
+@click.option("--dry-run", type=click.Choice(["server"]), help="Also check the plan against the API (read-only).")
+@click.option("--out", type=click.Path(path_type=Path), help="Save the plan to a file for `stressor run`.")
+@click.option("--force", is_flag=True, help="Let --out replace an existing plan file.")
 @output_option
 def plan(
     phasefile: Path,
@@ -52,14 +54,16 @@ def plan(
     force: bool,
     output: str,
 ) -> None:
-    """Show what PHASEFILE, or a plan file, would do: every object, node, ceiling, privilege, gate
-    and end.
+    """Show what a run would do: objects, nodes, resource limits, privileges, gates and deadlines.
 
-    PHASEFILE is a path, or the name of a built-in suite such as smoke or cpu.
+    PHASEFILE is a phase file, a plan file, or the name of a built-in suite such as smoke or cpu.
 
-    Touches neither hosts nor the API, except that --dry-run=server reads the API. Exit 3 when a run
-    of this plan would be refused for what is known; then no plan file is written. Where storage
-    lies is asked of the hosts by `run`.
+    No host is contacted, and only --dry-run=server reads the API. If a run would be refused, the exit
+    code is 3 and no plan file is written. Storage isolation is checked later, by `stressor run`.
+
+    \b
+    Example:
+      stressor plan cpu --dry-run=server --out cpu.plan
     """
     asked = Asked(inventory, image, election_timeout, phases, max_duration, levels_from)
     source = open_source(phasefile, asked, os.environ)
@@ -77,8 +81,8 @@ def plan(
 
 
 def _server(source: Source) -> tuple[tuple[Finding, ...], ClusterFooting | None]:
-    """What the API says; without an answer that is the one finding, and a failure."""
-    # Imported here: urllib3 opens a socket when it is imported, and a plan opens none unasked.
+    """Check the plan against the API. An unreachable API gives a single FAIL."""
+    # Imported here because urllib3 opens a socket on import, and an offline plan must open none.
     from stressor.cli.clusters import open_cluster
 
     try:
@@ -86,7 +90,7 @@ def _server(source: Source) -> tuple[tuple[Finding, ...], ClusterFooting | None]
         cluster = server_checks.cluster_footing(kube)
     except (ConfigError, KubeError) as error:
         remedy = "check stressor_kubeconfig, the context and the server"
-        return (unknown(server_checks.CLUSTER, "", Level.FAIL, str(error), remedy),), None
+        return (unknown(server_checks.CLUSTER, "", Level.FAIL, str(error), remedy, code="api-unreachable"),), None
     known = first_uid(state_dir(os.environ), source.inventory)
     return server_checks.server_findings(source.plan, source.inventory, kube, known), cluster
 

@@ -1,9 +1,5 @@
-"""What a run is made from: a phase file, or a plan that somebody agreed to before.
-
-A plan's own steps count: they are what was agreed to. What they stand on must be as it was; else
-nothing is started, and each difference is said. A phase file that says something else by now is
-named and changes nothing.
-"""
+"""A saved plan runs its own steps, because those were reviewed. If its inputs have drifted, the run is refused. A
+changed phase file only produces a note."""
 
 import shlex
 from collections.abc import Callable, Iterable, Mapping
@@ -41,13 +37,13 @@ from stressor.model import Inventory, Plan, Suite
 from stressor.report.lines import ascii_only
 
 RUN_NAME = "planned"
-"""Stands for the name that `run` will draw."""
-FIXED = "is fixed by the plan: plan anew with it"
+"""Placeholder for the run ID, which `run` generates."""
+FIXED = "cannot be changed in a saved plan: create a new plan with this option"
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """The options that say what is planned; None: not given."""
+    """Command-line options that determine the plan; None if not given."""
 
     inventory: str | None = None
     image: str | None = None
@@ -57,7 +53,7 @@ class Asked:
     levels_from: tuple[str, ...] = ()
 
     def words(self) -> tuple[str, ...]:
-        """The options that make the plan another one, as a command line has them."""
+        """Return the options that affect the plan as command-line arguments."""
         given = {
             "--image": self.image,
             "--election-timeout": self.election_timeout_s,
@@ -75,14 +71,11 @@ class Asked:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What was read, planned and found sound as far as files can tell.
+    """A loaded and planned phase file or plan file.
 
-    `path` is the file that was named, `phasefile` the phase file behind it. `plan` carries
-    RUN_NAME; a run plans once more, under its own name. `max_duration_s` is the limit that the plan
-    was held against, and `phases` the names that --phases chose. `agreed` is what the plan file
-    says that the cluster was; None without one, or where its API was not asked. `notes` are worth a
-    line before anything starts. `fixed`: it is a plan file. `levels_from`: the runs that gave its
-    soaks their levels.
+    `path` is the file given, and `phasefile` the phase file behind it. `plan` uses a placeholder ID; a run plans again
+    under its real one. `planned_cluster` is the cluster state in a plan file, if recorded. `notes` are printed before
+    anything starts. `phases`, `max_duration_s` and `levels_from` record the options.
     """
 
     path: str
@@ -103,7 +96,7 @@ class Source:
 
     @property
     def late(self) -> tuple[str, ...]:
-        """Why it may take longer than --max-duration allows."""
+        """Errors if the plan can exceed --max-duration."""
         return late_flaws(self.plan, self.max_duration_s)
 
 
@@ -113,11 +106,10 @@ def open_source(
     env: Mapping[str, str],
     known: Callable[[Inventory], None] = lambda _: None,
 ) -> Source:
-    """The phase file or the plan file at `path`, whichever its content says that it is. `known` is
-    called with the inventory before anything else is read: what it has to say must not be lost to
-    a mistake in the phase file.
+    """Load a phase file or plan file, detected by content.
 
-    Raises ConfigError for mistakes, and Refused for a plan whose footing is another one now.
+    `on_inventory` is called as soon as the inventory is loaded, so that an invalid phase file cannot suppress it.
+    Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted.
     """
     if is_plan_file(path):
         return _agreed(path, asked, env, known)
@@ -133,7 +125,7 @@ def open_source(
 
 
 def narrowed(source: Source, wanted: tuple[str, ...]) -> Source:
-    """The same with the phases that are `wanted` alone, planned anew: less than was agreed to."""
+    """Plan again with only the named phases."""
     chosen = _source(
         Path(source.path),
         choose_phases(source.suite, wanted),
@@ -147,20 +139,19 @@ def narrowed(source: Source, wanted: tuple[str, ...]) -> Source:
 
 
 def refuse_late(source: Source) -> None:
-    """Raises Refused when the plan may take longer than --max-duration allows."""
+    """Raise Refused if the plan can exceed --max-duration."""
     if source.late:
         raise Refused(f"REFUSED: {'; '.join(source.late)}. Nothing was started.")
 
 
 def refuse_moved_cluster(source: Source, kube: Kube, deadline_s: float) -> None:
-    """Compares the cluster with what the plan file says of it, where it says something. Raises
-    Refused with each difference, and when the API does not answer: unknown is no "as before"."""
+    """Raise Refused if the cluster differs from the plan file's record, or cannot be read to compare."""
     if source.agreed is None:
         return
     try:
         now = cluster_footing(kube, deadline_s)
     except KubeError as error:
-        text = f"REFUSED: {source.path} knows its cluster, whose API does not say what it is now: "
+        text = f"REFUSED: {source.path} records the cluster state, but the current state cannot be read: "
         raise Refused(f"{text}{error}. Nothing was started.") from error
     _refuse(source.path, _again(source.path, source), cluster_drift(source.agreed, now))
 
@@ -191,7 +182,7 @@ def _source(
 
 
 def _settings(asked: Asked, env: Mapping[str, str]) -> Settings:
-    """Config files have a word on what is planned anew, and none on what a plan file fixes."""
+    """Load settings. Config files apply to phase files, never to saved plans."""
     given = {
         "inventory": asked.inventory,
         "image": asked.image,
@@ -204,7 +195,7 @@ def _agreed(path: Path, asked: Asked, env: Mapping[str, str], known: Callable[[I
     _refuse_fixed(path, asked)
     plan = read_plan(path)
     then = plan.footing
-    # No config file is read for it: a plan stands on its own.
+    # A saved plan is self-contained, so no config file is read.
     hosts = open_inventory(Path(asked.inventory or plan.inventory_path))
     known(hosts)
     limits = (limit_s(asked.max_duration), plan.max_duration_s)
@@ -230,15 +221,14 @@ def _refuse_fixed(path: Path, asked: Asked) -> None:
 
 
 def _phase_file(plan: PlanFile, hosts: Inventory) -> Iterable[str]:
-    """What the phase file says by now, where that is something else. It may be on another machine:
-    the plan needs it no more."""
+    """Yield notes on how the phase file has changed. It may be absent, because the plan does not need it."""
     path = Path(plan.phasefile)
     if not path.exists():
         return
     try:
         suite = choose_phases(load_suite(path, inventory=hosts, selected=plan.phases), plan.phases)
     except ConfigError as error:
-        yield f"{path} can be planned no more ({error.mistakes[0]}); the plan's own steps count"
+        yield f"{path} is no longer valid ({error.mistakes[0]}); using the saved steps"
         return
     levels = {phase.name: phase.levels for phase in plan.footing.suite.phases}
     phases = tuple(with_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
@@ -246,7 +236,7 @@ def _phase_file(plan: PlanFile, hosts: Inventory) -> Iterable[str]:
         # Version 1 of the plan file has no such field, which is no change in the phase file.
         phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)
     for difference in suite_drift(plan.footing.suite, replace(suite, phases=phases)):
-        yield f"{path} says otherwise by now, the plan's own steps count: {difference}"
+        yield f"{path} has changed; using the saved steps: {difference}"
 
 
 def _refuse(path: str, again: str, differences: tuple[Difference, ...]) -> None:
@@ -254,20 +244,20 @@ def _refuse(path: str, again: str, differences: tuple[Difference, ...]) -> None:
         return
     lines = "\n".join(f"  {ascii_only(str(one))}" for one in differences)
     raise Refused(
-        f"REFUSED: {path} stands on something else by now. Nothing was started.\n{lines}\n"
-        f"  -> look at it, then: {again}"
+        f"REFUSED: {path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
+        f"  -> review the changes, then run: {again}"
     )
 
 
 def _again(path: str, source: Source) -> str:
-    """The command that plans the same anew, into the same file."""
+    """Return the command that recreates the plan file."""
     words = ("stressor", "plan", source.phasefile, *options_of(source))
     dry_run = () if source.agreed is None else ("--dry-run=server",)
     return shlex.join((*words, *dry_run, "--out", path, "--force"))
 
 
 def options_of(source: Source) -> tuple[str, ...]:
-    """The options that make the same of its phase file."""
+    """Return the options that produce the same plan from the phase file."""
     image = None if source.image == source.inventory.load_image else source.image
     default = source.election_timeout_s == ELECTION_TIMEOUT_S
     limit = None if source.max_duration_s is None else f"{source.max_duration_s:.15g}s"

@@ -1,5 +1,7 @@
-"""From files to a Plan: what `run` and `plan` share, so that one cannot show what the other does
-not do. Nothing here talks to a host or an API."""
+"""Build a Plan from a phase file or a saved plan, and check it against the API.
+
+`run` and `plan` share this code, so what is shown is what runs. Nothing here changes a host or the cluster.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -28,11 +30,13 @@ def make_plan(
     election_timeout_s: float,
     storage_notes: Iterable[str] = (),
 ) -> Plan:
-    """The plan of `suite` under the name `run`, up to a phase that waits for a judgement. Raises
-    ConfigError when no load image is named, and for load between two nodes that has not two."""
+    """Plan `suite` up to the first phase that needs an earlier phase's result.
+
+    Raises ConfigError if no load image is set, or if client-server load does not have exactly two nodes.
+    """
     chosen = image or inventory.load_image
     if chosen is None:
-        raise ConfigError(("no load image: --image, or stressor_load_image in the inventory",))
+        raise ConfigError(("no load image: use --image, or set stressor_load_image in the inventory",))
     now, later = parted(suite.phases, SOAKS)
     plan = schedule.plan(
         replace(suite, phases=now),
@@ -52,39 +56,36 @@ def make_plan(
 
 
 def _lonely(plan: Plan) -> Iterator[str]:
-    """A server takes one client, and without one it waits for nobody."""
+    """Yield an error for each client-server step that does not have exactly two nodes."""
     for step in plan.steps:
         if workload(step.kind).needs(step.params).server and len(step.nodes) != 2:
             yield (
-                f"phase {step.phase}: {step.kind} load needs two nodes, it has {len(step.nodes)}: "
+                f"phase {step.phase}: {step.kind} load needs two nodes, but has {len(step.nodes)}: "
                 "change its `placement`, or leave the phase out with --phases"
             )
 
 
 def storage_kinds() -> frozenset[str]:
-    """The kinds of load that write to a disk."""
+    """Return the workload kinds that write to a disk."""
     return frozenset(kind.KIND for kind in WORKLOADS if kind.touches_storage)
 
 
 def soaks(suite: Suite | None) -> bool:
-    """Whether any phase of the suite is one."""
     return suite is not None and any(phase.kind in SOAKS for phase in suite.phases)
 
 
 def names(text: str | None) -> tuple[str, ...]:
-    """The names in the value of --phases, as written; none when it was not given. Raises
-    ConfigError for a value that names nothing."""
+    """Split the value of --phases; empty if not given. Raises ConfigError if it has no names."""
     if text is None:
         return ()
     found = tuple(name.strip() for name in text.split(",") if name.strip())
     if not found:
-        raise ConfigError(("--phases names no phase: write it like --phases warm,soak",))
+        raise ConfigError(("--phases is empty: list phase names, as in --phases warm,soak",))
     return found
 
 
 def choose_phases(suite: Suite, wanted: tuple[str, ...]) -> Suite:
-    """The suite with the phases that are `wanted`, in the order of its file; all when none are.
-    Raises ConfigError for names that it does not have."""
+    """Keep only the named phases (all if none), in file order. Raises ConfigError for unknown names."""
     if not wanted:
         return suite
     known = [phase.name for phase in suite.phases]
@@ -96,12 +97,12 @@ def choose_phases(suite: Suite, wanted: tuple[str, ...]) -> Suite:
 
 
 def _unknown(name: str, known: list[str]) -> str:
-    hint = did_you_mean(name, known) or f": there are {', '.join(known)}"
-    return f"no phase is called `{name}`{hint}"
+    hint = did_you_mean(name, known) or f": choose from {', '.join(known)}"
+    return f"unknown phase `{name}`{hint}"
 
 
 def limit_s(text: str | None) -> float | None:
-    """The value of --max-duration in seconds; None when it was not given. Raises ConfigError."""
+    """Parse --max-duration into seconds; None if not given. Raises ConfigError."""
     if text is None:
         return None
     try:
@@ -118,7 +119,7 @@ def footing(
     election_timeout_s: float,
     cluster: ClusterFooting | None = None,
 ) -> Footing:
-    """What `plan`, made of the suite and the inventory, stands on. Reads known_hosts files."""
+    """Collect everything that `plan` depends on. Reads known_hosts files."""
     return Footing(
         stressor_version=__version__,
         election_timeout_s=election_timeout_s,
@@ -140,7 +141,7 @@ def _known_hosts(inventory: Inventory) -> Mapping[str, tuple[str, ...]]:
 
 
 def _keys(route: Route) -> tuple[str, ...]:
-    """None where the file cannot be read: then nothing vouches for the host."""
+    """Return the route's known_hosts keys; empty if the file is unreadable."""
     try:
         trust = trust_of(route)
     except Fault:

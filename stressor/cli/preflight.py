@@ -1,4 +1,4 @@
-"""`stressor preflight`: may load start here, and could it be stopped? Starts nothing."""
+"""`stressor preflight`: check that load can start safely and can be stopped."""
 
 import os
 import shlex
@@ -23,19 +23,21 @@ from stressor.engine.lifeline_update import publish
 from stressor.errors import ConfigError
 from stressor.lifeline import state_dir
 from stressor.model import Inventory, Plan, Suite
-from stressor.report import preflight as shown
+from stressor.report import preflight as preflight_report
 from stressor.report.quorum import rule
 from stressor.workloads.gates import slow_fsync_s
 
 
 @click.command()
 @click.argument("phasefile", required=False, type=PHASE_FILE)
-@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
-@click.option("--phases", metavar="NAME,NAME", help="Only these phases of PHASEFILE.")
-@click.option("--only", multiple=True, metavar="NAME", help="Only this check; may be repeated.")
-@click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
-@click.option("--script", is_flag=True, help="Print what playbooks/host-audit.yml runs, and end.")
-@click.option("--answers", metavar="FILE", help="Judge what that playbook has brought. -: stdin.")
+@click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
+@click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
+@click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
+@click.option(
+    "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."
+)
+@click.option("--script", is_flag=True, help="Print the commands for playbooks/host-audit.yml and exit.")
+@click.option("--answers", metavar="FILE", help="Evaluate that playbook's output (- for stdin).")
 @outputs("junit")
 def preflight(
     phasefile: Path | None,
@@ -47,11 +49,18 @@ def preflight(
     answers: str | None,
     output: str,
 ) -> None:
-    """Ask hosts and API whether load may start, and whether it could be stopped.
+    """Check the hosts and the API to confirm that load can start safely and can be stopped.
 
-    With PHASEFILE (or a plan file) also what only its load needs: storage, quotas, images, taints.
-    Nothing is started, and nothing changed but the lifeline file and the abort script of this
-    machine. Exit 3 with any failure; warnings do not count.
+    With PHASEFILE (a phase file, plan file or built-in suite), also check what its load needs: storage,
+    quotas, images and taints.
+
+    No load is started. Only the local lifeline file and abort script are updated. The exit code is 3 if
+    any check fails; warnings do not affect it.
+
+    \b
+    Example:
+      stressor preflight cpu
+      stressor preflight --only login --only clock
     """
     if script:
         audit.print_scripts()
@@ -60,7 +69,7 @@ def preflight(
     unknown_names = sorted(set(only) - set(NAMES))
     if unknown_names:
         known = ", ".join(sorted(NAMES))
-        raise ConfigError((f"no check is called {', '.join(unknown_names)}; there are: {known}",))
+        raise ConfigError((f"unknown check {', '.join(unknown_names)}; choose from: {known}",))
     site = _site(phasefile, inventory, phases, election_timeout)
     hosts = site.hosts
     for text in site.notes:
@@ -75,7 +84,7 @@ def preflight(
     for name, found in inspect(inspection):
         findings += found
         if found:
-            line = shown.host_line(name, found, time.monotonic() - began_s)
+            line = preflight_report.host_line(name, found, time.monotonic() - began_s)
             click.echo(line, err=output != "text")
     took_s = time.monotonic() - began_s
     named = (*(host.name for host in hosts.hosts), *(f.host for f in findings if f.host))
@@ -84,15 +93,17 @@ def preflight(
     selection = Asked(phases=phases).words()
     load = "PHASEFILE" if phasefile is None else shlex.join((str(phasefile), *selection))
     recover = "" if site.plan is None else rule(site.plan.recover_s)
-    result = shown.Preflight(hosts.cluster, names, tuple(findings), took_s, load, commands, recover)
-    render = {"text": shown.ending, "json": shown.as_json, "junit": shown.as_junit}[output]
+    result = preflight_report.Preflight(hosts.cluster, names, tuple(findings), took_s, load, commands, recover)
+    render = {"text": preflight_report.ending, "json": preflight_report.as_json, "junit": preflight_report.as_junit}[
+        output
+    ]
     click.echo(render(result), nl=False)
     sys.exit(int(result.exit_code))
 
 
 @dataclass(frozen=True, slots=True)
 class _Site:
-    """What is inspected: the hosts, and the load where a file names it."""
+    """The inventory to check, and the suite and plan if a phase file was given."""
 
     hosts: Inventory
     election_timeout_s: float

@@ -1,7 +1,7 @@
-"""`stressor run --resume RUN`: what is left of a suite after a run that did not come to its end.
+"""`stressor run --resume RUN`: plan the phases that an earlier run did not start.
 
-It is a new run, with a name, guards and tombstones of its own: nothing starts load again in the
-old one (I3). The old journal says which phases were planned, which began, and what came of them.
+The result is a new run with a new ID, guards and tombstones; load never restarts in the old one (I3). The old journal
+provides the planned phases and their results.
 """
 
 import shlex
@@ -21,18 +21,17 @@ from stressor.workloads import SOAKS
 
 
 def resumed(run: str | None, source: Source) -> tuple[Source, Continued | None]:
-    """`gone_on` with the journal of `run`; None: no run is gone on with."""
+    """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
     if run is None:
         return source, None
     return gone_on(fold(read(journal_of(run))), source)
 
 
 def gone_on(report: RunReport, source: Source) -> tuple[Source, Continued]:
-    """`source` with the phases after the last one that began in the run of `report`, and what is
-    known from there. A soak that stands on others gets its levels from them.
+    """Restrict `source` to the phases after the last one started, and carry over the earlier results.
 
-    Raises ConfigError where that was of another suite, cluster or phase file, and Refused where
-    nothing is left to be run.
+    Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
+    cluster or phase file, and Refused if no phases remain.
     """
     names = left(report.phases, {step.phase for step in report.steps})
     _refuse_other(report, source, names)
@@ -41,8 +40,8 @@ def gone_on(report: RunReport, source: Source) -> tuple[Source, Continued]:
     wanted, skipped = go_on(phases, {phase.phase: phase.verdict for phase in known})
     if not wanted:
         why = "; ".join(f"{one.phase} is skipped: {one.why}" for one in skipped)
-        told = why or "it began its last phase"
-        raise Refused(f"REFUSED: nothing of run {report.run} is left to be run: {told}")
+        told = why or "its last phase already started"
+        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {told}")
     continued = Continued(report.run, known, skipped, borne(report))
     if source.fixed:
         return _as_agreed(report.run, source, wanted), continued
@@ -50,7 +49,7 @@ def gone_on(report: RunReport, source: Source) -> tuple[Source, Continued]:
 
 
 def onward(run: str, source: Source) -> str:
-    """The command for the phases that `run`, of `source`, leaves to another one; empty without."""
+    """Return the command that runs the phases deferred by `run`, or ""."""
     if not source.plan.later:
         return ""
     if not source.fixed:
@@ -68,14 +67,14 @@ def _levelled(source: Source, known: tuple[Borne, ...]) -> Source:
 
 
 def _as_agreed(run: str, source: Source, wanted: tuple[str, ...]) -> Source:
-    """A plan file has no steps of the phases that it leaves to later: nobody has agreed to them."""
+    """Keep only phases with steps in the plan file. Deferred phases were never reviewed."""
     agreed = tuple(name for name in wanted if any(s.phase == name for s in source.plan.steps))
     if agreed == wanted:
         return narrowed(source, wanted)
-    text = f"{source.path} has no steps of {', '.join(one for one in wanted if one not in agreed)}"
+    text = f"{source.path} has no steps for {', '.join(one for one in wanted if one not in agreed)}"
     if not agreed:
         raise Refused(f"REFUSED: {text}. Nothing was started.\n  -> {onward(run, source)}")
-    note = f"{text}: plan that afterwards, with --phases and --levels-from"
+    note = f"{text}: plan them afterwards with --phases and --levels-from"
     return narrowed(replace(source, notes=(*source.notes, note)), agreed)
 
 
@@ -85,9 +84,9 @@ def _refuse_other(report: RunReport, source: Source, names: tuple[str, ...]) -> 
         ("cluster", report.cluster, source.inventory.cluster),
         ("suite", report.suite, source.suite.name),
     )
-    wrong = [f"was of {what} {then}, not {now}" for what, then, now in pairs if then != now]
-    if not source.phases:  # Else somebody has said which of them are wanted.
+    wrong = [f"used {what} {then}, not {now}" for what, then, now in pairs if then != now]
+    if not source.phases:  # With --phases, the user chose which phases to keep.
         missing = (name for name in names if name not in there)
-        wrong += [f"has a phase `{name}`, which is not there" for name in missing]
+        wrong += [f"has phase `{name}`, which is not in this file" for name in missing]
     if wrong:
         raise ConfigError(tuple(f"{source.path}: --resume: run {report.run} {w}" for w in wrong))

@@ -1,6 +1,3 @@
-"""What only the API can say of a plan: `stressor plan --dry-run=server`, and what a plan file
-remembers of its cluster. Everything here reads; nothing is created."""
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -20,12 +17,12 @@ PLACEMENT = scheduling.NAME
 
 
 def server_findings(plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None) -> tuple[Finding, ...]:
-    """What the API says against `plan`, and for it. No answer is a failure that says unknown."""
+    """Check `plan` against the API. A failed request gives an unknown FAIL."""
     return (*_identity(inventory, kube, known_uid), *_nodes(plan, inventory, kube))
 
 
 def cluster_footing(kube: Kube, deadline_s: float = API_DEADLINE_S) -> ClusterFooting:
-    """The cluster as its API has it now. Raises KubeError."""
+    """Read the current cluster state. Raises KubeError."""
     uid = kube.cluster_uid(deadline_s=deadline_s)
     return ClusterFooting(uid, tuple(map(_node, kube.nodes(deadline_s=deadline_s))))
 
@@ -49,11 +46,11 @@ def _node(node: NodeFacts) -> NodeFooting:
 
 
 def _identity(inventory: Inventory, kube: Kube, known: str | None) -> Iterator[Finding]:
-    """Whether it is the cluster that the inventory means, by its UID."""
+    """Check by UID that this is the inventory's cluster."""
     try:
         uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield unknown(CLUSTER, "", Level.FAIL, str(error), pin.REMEDY)
+        yield unknown(CLUSTER, "", Level.FAIL, str(error), pin.REMEDY, code="cluster-uid-unknown")
         return
     yield replace(pin.judge(uid, inventory.cluster_uid, known=known)[0], check=CLUSTER)
 
@@ -62,7 +59,7 @@ def _nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Finding]:
     try:
         nodes = kube.nodes(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield unknown(PLACEMENT, "", Level.FAIL, str(error), "kubectl get nodes")
+        yield unknown(PLACEMENT, "", Level.FAIL, str(error), "kubectl get nodes", code="nodes-unknown")
         return
     members = (Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
     yield from judge_nodes(inventory, tuple(members))
@@ -83,32 +80,31 @@ def list_pod_placements(
 
 
 def node_of(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:
-    """The node that each host of the inventory is; hosts that are none are left out."""
+    """Map inventory host names to nodes, omitting hosts that are not nodes."""
     hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
     return nodes_of(hosts, nodes)
 
 
 def _placed(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[Finding]:
-    """Whether the scheduler would put load there, and whether the node can carry it."""
+    """Check that the load can be scheduled on the node and that the node is large enough."""
     against = scheduling.check_steps(host, node, steps)
     yield from against
     small = tuple(_too_small(node, steps))
     for text in small:
-        remedy = "lower the phase's params, or plan for a throttled load"
-        yield Finding(PLACEMENT, host.name, Level.WARN, text, remedy)
+        remedy = "lower the phase's params, or expect the load to be throttled"
+        yield Finding(PLACEMENT, host.name, Level.WARN, text, remedy, code="node-smaller-than-load")
     if not against and not small:
-        yield Finding(PLACEMENT, host.name, Level.PASS, f"node {node.name} takes the load")
+        yield Finding(PLACEMENT, host.name, Level.PASS, f"node {node.name} can run the load")
 
 
 def _too_small(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
-    """An unknown size says nothing against a node: the scheduler goes by requests, which are
-    small."""
+    """Yield warnings for limits above the node's size. An unknown size is fine, because requests are small."""
     for step in steps:
         needs = workload(step.kind).needs(step.params)
         if node.cpu_cores is not None and needs.cpu_limit_cores > node.cpu_cores:
-            yield (f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, node {node.name} has {node.cpu_cores:g}")
+            yield f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
         if node.memory_bytes is not None and needs.memory_limit_bytes > node.memory_bytes:
             yield (
-                f"step {step.index} may use {needs.memory_limit_bytes} bytes of memory, node "
+                f"step {step.index} may use {needs.memory_limit_bytes} bytes of memory, but node "
                 f"{node.name} has {node.memory_bytes}"
             )

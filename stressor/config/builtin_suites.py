@@ -1,4 +1,4 @@
-"""Lookup of phase files by name: the user's own file first, then a built-in suite."""
+"""Resolve the PHASEFILE argument: the user's own file first, then a built-in suite."""
 
 import os
 from pathlib import Path

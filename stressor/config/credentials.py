@@ -1,8 +1,4 @@
-"""When the credentials of a kubeconfig end, as far as they say it themselves.
-
-A run that outlives its credential loses its view of the API half-way, so preflight compares these
-with the plan's worst-case end. Nothing here verifies a signature: the API server does.
-"""
+"""Preflight compares credential expiry with the plan's worst-case end. Signatures are not verified here."""
 
 import base64
 import json
@@ -12,23 +8,21 @@ from stressor import userfile
 from stressor.config.kubeconfig import Kubeconfig
 
 _LAST_S = 253402300800.0
-"""The first second of the year 10000: what claims to end later, or at infinity, says nothing."""
+"""Start of the year 10000. A later or infinite expiry is treated as unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class CredentialEnd:
-    """`kind` is certificate, token, exec, auth-provider or password; `at_s` is UTC seconds since
-    1970, None where the credential does not say (which is not: never)."""
+    """`kind` is certificate, token, exec, auth-provider or password. `at_s` is Unix time, or None if unknown."""
 
     kind: str
     at_s: float | None
 
 
 def credential_ends(kubeconfig: Kubeconfig) -> tuple[CredentialEnd, ...]:
-    """One entry for each credential that is sent; none for an anonymous user or without https.
+    """Return the expiry of each credential that is sent; none for an anonymous user or without https.
 
-    A token file outranks a token, as kubectl reads it anew with each request; it may be renewed
-    there before it ends.
+    A token file overrides a token, as in kubectl, and may be renewed before it expires.
     """
     if not kubeconfig.sends_credentials:
         return ()
@@ -50,18 +44,14 @@ def credential_ends(kubeconfig: Kubeconfig) -> tuple[CredentialEnd, ...]:
 
 
 def credential_end(kubeconfig: Kubeconfig) -> float | None:
-    """The earliest end that is known, in UTC seconds: by then at the latest a credential is lost.
-
-    None when no credential says its end. Where several are sent, one that does not say it may end
-    sooner: `credential_ends` tells them apart.
-    """
+    """Return the earliest known expiry as Unix time, or None. A credential with unknown expiry may end sooner."""
     known = (end.at_s for end in credential_ends(kubeconfig) if end.at_s is not None)
     return min(known, default=None)
 
 
 def certificate_end(pem: bytes) -> float | None:
-    """`notAfter` of the first certificate in `pem`, which is the one that the client shows."""
-    # Only what asks for dates pays for the import; paramiko brings the package.
+    """Return `notAfter` of the first certificate in `pem`, which is the one that the client presents."""
+    # Imported here to keep startup fast.
     from cryptography import x509
 
     try:
@@ -71,7 +61,7 @@ def certificate_end(pem: bytes) -> float | None:
 
 
 def token_end(token: str) -> float | None:
-    """`exp` of a JWT (RFC 7519, section 4.1.4); None for any other token."""
+    """Return the `exp` claim of a JWT (RFC 7519, section 4.1.4), or None for any other token."""
     parts = token.split(".")
     if len(parts) != 3:
         return None
@@ -86,7 +76,7 @@ def token_end(token: str) -> float | None:
 
 
 def _content(path: str) -> bytes:
-    """A file's bytes; none where it cannot be read any more."""
+    """Read a file, or return b"" if it is unreadable."""
     if not path:
         return b""
     try:

@@ -1,7 +1,7 @@
-"""Kubeconfigs as kubectl honours them: which files, how they merge, which context, what is refused.
+"""Load and validate kubeconfigs as kubectl does, and derive the login and its expiry.
 
-Nothing is sent, no plugin is run, nothing is written; current-context is never switched. Source of
-every rule: client-go v0.34 `tools/clientcmd`; the likeness is tested against kubectl itself.
+This module sends no requests, runs no plugins and writes no files. The rules follow client-go v0.34 `tools/clientcmd`
+and are tested against kubectl.
 """
 
 import os
@@ -30,12 +30,10 @@ _MANAGEMENT_PROXY = re.compile(r"(^|/)k8s/clusters/[^/]+(/|$)")
 
 @dataclass(frozen=True, slots=True)
 class Kubeconfig:
-    """The chosen context with its cluster and user, and what there was to choose from.
+    """The selected context with its cluster and user.
 
-    `namespace` is "default" where the context names none. `contexts` is sorted by name, as
-    `kubectl config get-contexts` shows them. `paths` are the files that were read, in the order of
-    their precedence; `missing_paths` are files of KUBECONFIG that are not there, which kubectl
-    passes over in silence.
+    `namespace` defaults to "default". `contexts` is sorted by name. `paths` are the files read, in order of precedence;
+    `missing_paths` are KUBECONFIG entries that do not exist, which kubectl ignores.
     """
 
     context: Context
@@ -48,25 +46,22 @@ class Kubeconfig:
 
     @property
     def sends_credentials(self) -> bool:
-        """False for a server that is not https: kubectl then drops every credential."""
+        """False if the server is not https, in which case kubectl drops all credentials."""
         return _is_https(self.cluster.server)
 
 
 def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, context: str | None = None) -> Kubeconfig:
-    """What kubectl would use with `--kubeconfig explicit_path --context context` in `env`.
+    """Load what kubectl would use with `--kubeconfig explicit_path --context context` in `env`.
 
-    An explicit path is one file, which must exist. Without it, the files of KUBECONFIG (one to win
-    a name or the current context is the first that has it), or ~/.kube/config. "" is like None.
-    Raises ConfigError with `file:line: what` when there is nothing to use, when a file cannot be
-    decoded, when a name leads nowhere, and when kubectl would refuse the cluster or user in use.
-
-    One difference is meant: without a server, kubectl dials localhost:8080 and this refuses.
+    An explicit path must exist. Otherwise the files in KUBECONFIG are merged (the first definition wins), or
+    ~/.kube/config is read. "" is treated as None. Raises ConfigError (`file:line: message`) for anything that kubectl
+    would reject, and for a missing server, where kubectl would try localhost:8080.
     """
     wanted = _wanted_paths(explicit_path, env)
     files, missing = _read_all(wanted, must_exist=bool(explicit_path))
     if not files:
-        shown = ", ".join(missing) or "$KUBECONFIG names no file"
-        raise ConfigError((f"no kubeconfig: {shown}: name one with --kubeconfig or $KUBECONFIG",))
+        shown = ", ".join(missing) or "$KUBECONFIG lists no files"
+        raise ConfigError((f"no kubeconfig: {shown}: specify one with --kubeconfig or $KUBECONFIG",))
     contexts = _merged([file.contexts for file in files])
     chosen = _chosen_context(contexts, context, files)
     cluster = _merged([file.clusters for file in files]).get(chosen.cluster)
@@ -88,15 +83,15 @@ def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, contex
 
 
 def management_proxy(server: str) -> bool:
-    """Whether `server` is a cluster behind a management server's proxy, as Rancher's URLs are
-    (`https://rancher.example/k8s/clusters/c-m-1a2b3c4d`): it dies with that server, and its
-    credentials are the management server's."""
+    """Return whether `server` is a Rancher-style proxy URL (`https://rancher.example/k8s/clusters/ID`).
+
+    Such a URL depends on the management server's availability and credentials.
+    """
     return bool(_MANAGEMENT_PROXY.search(urlsplit(server).path))
 
 
 def _wanted_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[str, ...]:
-    """No tilde is expanded and an empty item is passed over; a value of separators alone names no
-    file, and then ~/.kube/config does not step in."""
+    """List the files to read. As in kubectl, `~` is not expanded, and a KUBECONFIG of only separators means none."""
     if explicit_path:
         return (_absolute(explicit_path),)
     listed = env.get("KUBECONFIG", "")
@@ -106,19 +101,18 @@ def _wanted_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[st
 
 
 def _absolute(path: str) -> str:
-    """Opened as it is written, so `..` after a symbolic link means what it means to the system."""
+    """Make a path absolute without normalizing it, so that `..` after a symbolic link keeps its meaning."""
     return os.path.join(os.getcwd(), path)
 
 
 def _home_path(home: str) -> str:
-    """kubectl copies ~/.kube/.kubeconfig, its place of old, to where it looks now; here it is
-    read where it stands."""
+    """Return ~/.kube/config, or the legacy ~/.kube/.kubeconfig, which kubectl would copy there."""
     now, of_old = (_absolute(os.path.join(home, ".kube", name)) for name in ("config", ".kubeconfig"))
     return of_old if not os.path.exists(now) and os.path.isfile(of_old) else now
 
 
 def _read_all(wanted: tuple[str, ...], *, must_exist: bool) -> tuple[list[KubeconfigFile], tuple[str, ...]]:
-    """The files that are there, and the paths of those that are not. All mistakes are told."""
+    """Return the parsed files and the missing paths. Raises one ConfigError with all errors."""
     files: list[KubeconfigFile] = []
     missing: list[str] = []
     mistakes: list[str] = []
@@ -130,14 +124,14 @@ def _read_all(wanted: tuple[str, ...], *, must_exist: bool) -> tuple[list[Kubeco
         except ConfigError as error:
             mistakes += error.mistakes
     if must_exist:
-        mistakes += [f"{path}:1: there is no such kubeconfig" for path in missing]
+        mistakes += [f"{path}:1: kubeconfig not found" for path in missing]
     if mistakes:
         raise ConfigError(tuple(mistakes))
     return files, tuple(missing)
 
 
 def _merged(parts: list[Mapping[str, T]]) -> dict[str, T]:
-    """The first file with a name wins, whole: nothing is added to its entry from a later file."""
+    """Merge entries by name. The first definition wins as a whole."""
     return {name: entry for part in reversed(parts) for name, entry in part.items()}
 
 
@@ -150,24 +144,24 @@ def _chosen_context(contexts: Mapping[str, Context], flag: str | None, files: li
         raise ConfigError((f"{paths}: no current-context: choose one with --context ({known})",))
     if name not in contexts:
         origin = "--context" if flag or not current else f"{current.path}: current-context"
-        raise ConfigError((f"{origin}: there is no context `{name}`{did_you_mean(name, contexts)} ({known})",))
+        raise ConfigError((f"{origin}: context `{name}` not found{did_you_mean(name, contexts)} ({known})",))
     return contexts[name]
 
 
 def _user(context: Context, users: Mapping[str, User]) -> User:
-    """A context that names no user is anonymous; one that names an unknown user is a mistake."""
+    """Return the context's user. No user means anonymous; an undefined user is an error."""
     if context.user and context.user not in users:
         raise ConfigError((_dangling(context, "user", context.user),))
     return users.get(context.user, User("", context.defined_at))
 
 
 def _dangling(context: Context, kind: str, name: str) -> str:
-    what = f"names the {kind} `{name}`, which no kubeconfig defines" if name else f"names no {kind}"
+    what = f"refers to the undefined {kind} `{name}`" if name else f"has no {kind}"
     return f"{context.defined_at}: context `{context.name}` {what}"
 
 
 def _is_https(server: str) -> bool:
-    """A server without a scheme is plain http to kubectl, whatever its port."""
+    """A server without a scheme is plain HTTP to kubectl, whatever its port."""
     return server.lower().startswith("https://")
 
 
@@ -178,9 +172,9 @@ def _cluster_mistakes(cluster: Cluster) -> Iterator[str]:
     if cluster.proxy_url and _scheme(cluster.proxy_url) not in _PROXY_SCHEMES:
         yield f"{say}: proxy-url must begin with http://, https:// or socks5://"
     if cluster.ca_path and cluster.ca_data:
-        yield f"{say}: certificate-authority and certificate-authority-data: keep one"
+        yield f"{say}: certificate-authority and certificate-authority-data are both set: remove one"
     if (cluster.ca_path or cluster.ca_data) and cluster.insecure and _is_https(cluster.server):
-        yield f"{say}: insecure-skip-tls-verify and a certificate authority: keep one"
+        yield f"{say}: insecure-skip-tls-verify and a certificate authority are both set: remove one"
     yield from _unreadable(say, "certificate-authority", cluster.ca_path)
 
 
@@ -188,26 +182,26 @@ def _user_mistakes(user: User, https: bool) -> Iterator[str]:
     say = f"{user.defined_at}: user `{user.name}`"
     yield from _certificate_mistakes(say, user)
     if user.token and (user.username or user.password):
-        yield f"{say}: token and username: keep one"
+        yield f"{say}: token and username are both set: remove one"
     if https and not user.token:
         yield from _unreadable(say, "tokenFile", user.token_path)
     if user.exec:
         yield from _exec_mistakes(say, user.exec)
         if user.auth_provider is not None:
-            yield f"{say}: exec and auth-provider: keep one"
+            yield f"{say}: exec and auth-provider are both set: remove one"
     asked = user.impersonation
     if (asked.uid or asked.groups or asked.extra) and not asked.user:
         yield f"{say}: as-uid, as-groups and as-user-extra need `as`"
 
 
 def _certificate_mistakes(say: str, user: User) -> Iterator[str]:
-    """A key without a certificate is passed over, even when it cannot be read."""
+    """A key without a certificate is ignored, even if it is unreadable."""
     if not (user.certificate_path or user.certificate_data):
         return
     if user.certificate_path and user.certificate_data:
-        yield f"{say}: client-certificate and client-certificate-data: keep one"
+        yield f"{say}: client-certificate and client-certificate-data are both set: remove one"
     if user.key_path and user.key_data:
-        yield f"{say}: client-key and client-key-data: keep one"
+        yield f"{say}: client-key and client-key-data are both set: remove one"
     if not (user.key_path or user.key_data):
         yield f"{say}: a client certificate needs client-key or client-key-data"
     yield from _unreadable(say, "client-certificate", user.certificate_path)
@@ -229,7 +223,7 @@ def _unreadable(say: str, key: str, path: str) -> Iterator[str]:
     if not path:
         return
     try:
-        # Not to hang on a pipe that nobody writes to.
+        # O_NONBLOCK avoids hanging on a FIFO without a writer.
         os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as error:
         yield f"{say}: {key} {path} cannot be read: {error.strerror}"

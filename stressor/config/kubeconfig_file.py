@@ -1,6 +1,7 @@
-"""What one kubeconfig file says: records with paths made absolute, as client-go decodes them.
+"""Parse one kubeconfig file into records with absolute paths.
 
-Source: client-go v0.34 `tools/clientcmd/api/v1`; the likeness is tested against kubectl.
+Follows client-go v0.34 `tools/clientcmd/api/v1` and is tested against kubectl. Error messages never quote a value,
+because kubeconfigs contain secrets.
 """
 
 import os
@@ -33,10 +34,10 @@ _OLD_EXEC_VERSIONS = frozenset(f"client.authentication.k8s.io/{version}" for ver
 
 @dataclass(frozen=True, slots=True)
 class ExecPlugin:
-    """A program that prints a credential. It is described here and never run.
+    """A credential plugin.
 
-    `command` with a slash is absolute; without one it is looked up in PATH when it runs.
-    `interactive_mode` is "" where neither the file nor kubectl's default for old versions sets it.
+    `command` is absolute if it has a slash, otherwise it is looked up in PATH. `interactive_mode` is "" if neither the
+    file nor kubectl's default for old API versions sets it.
     """
 
     command: str
@@ -50,7 +51,7 @@ class ExecPlugin:
 
 @dataclass(frozen=True, slots=True)
 class Impersonation:
-    """For whom requests are made (`as`, `as-uid`, `as-groups`, `as-user-extra`)."""
+    """Impersonation settings: `as`, `as-uid`, `as-groups` and `as-user-extra`."""
 
     user: str
     uid: str = ""
@@ -60,11 +61,7 @@ class Impersonation:
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """Where an API server is and how it proves itself. `defined_at` is `file:line`.
-
-    `ca_path` is absolute. `ca_path` and `ca_data` both set is a mistake that only `load_kubeconfig`
-    tells, and only for the cluster in use; so it is with the fields of `User`.
-    """
+    """A cluster entry. `defined_at` is `file:line`. Only `load_kubeconfig` validates it, if it is selected."""
 
     name: str
     defined_at: str
@@ -81,7 +78,7 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """Credentials as written, paths made absolute. Nothing of a secret shows in the repr."""
+    """A user entry. Secrets are omitted from the repr."""
 
     name: str
     defined_at: str
@@ -100,7 +97,7 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """A name for a cluster, a user and a namespace; "" is what the file leaves open."""
+    """A context entry. Unset fields are ""."""
 
     name: str
     defined_at: str
@@ -111,7 +108,7 @@ class Context:
 
 @dataclass(frozen=True, slots=True)
 class KubeconfigFile:
-    """All that one file defines, by name."""
+    """The entries of one file, by name."""
 
     path: str
     current_context: str
@@ -121,8 +118,7 @@ class KubeconfigFile:
 
 
 def read_file(path: str) -> KubeconfigFile:
-    """The file at `path`. Raises FileNotFoundError when there is none, for the caller to judge,
-    and ConfigError when it cannot be read or kubectl would not decode it. An empty one is fine."""
+    """Parse a kubeconfig, which may be empty. Raises FileNotFoundError, or ConfigError if it is invalid."""
     try:
         return _decoded(path, first_document(path, read_text(path)))
     except WrongNode as error:
@@ -135,7 +131,7 @@ def _decoded(path: str, root: yaml.Node | None) -> KubeconfigFile:
     found = fields(root)
     for key, known in (("kind", "Config"), ("apiVersion", "v1")):
         if text_of(found.get(key)) not in ("", known):
-            raise WrongNode(found[key], f"`{key}` must be {known}: this is no kubeconfig")
+            raise WrongNode(found[key], f"`{key}` must be {known}: this file is not a kubeconfig")
     entry = _Entries(path)
     return KubeconfigFile(
         path,
@@ -148,7 +144,7 @@ def _decoded(path: str, root: yaml.Node | None) -> KubeconfigFile:
 
 @dataclass(frozen=True, slots=True)
 class _Entries:
-    """Readers of the named entries of the file at `path`."""
+    """Parses the named entries of the file at `path`."""
 
     path: str
 
@@ -217,7 +213,7 @@ class _Entries:
         )
 
     def _beside(self, node: yaml.Node | None) -> str:
-        """A path as the file's folder makes it absolute; one that is absolute stays as written."""
+        """Resolve a relative path against the file's directory."""
         written = text_of(node)
         if not written or written.startswith("/"):
             return written

@@ -1,12 +1,6 @@
-"""YAML as kubectl reads it: Go's rules for plain scalars, and typed readers over the nodes.
-
-kubectl turns YAML into JSON (with Go's YAML 1.1 reader, to which a plain `y`, `1e5` or `0o17` is no
-text) and JSON into typed records. So the last of two equal keys counts, unknown keys are no
-mistake, a wrong type of a known key is, and everything after the first document is not read.
-Source: go.yaml.in/yaml/v2 as of kubectl v1.34; the likeness is tested against kubectl.
-
-No message quotes a value: a kubeconfig is full of secrets.
-"""
+"""kubectl converts YAML to JSON with Go's YAML 1.1 rules (go.yaml.in/yaml/v2, kubectl v1.34), under which a plain `y`,
+`1e5` or `0o17` is not a string. The last duplicate key wins, unknown keys are ignored, a wrong type is an error, and
+only the first document is read."""
 
 import base64
 import binascii
@@ -38,7 +32,7 @@ _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 
 
 class WrongNode(Exception):
-    """The first thing in a file that kubectl would stumble over."""
+    """A YAML node that kubectl would reject."""
 
     def __init__(self, node: yaml.Node, message: str) -> None:
         super().__init__(message)
@@ -55,7 +49,7 @@ class _GoLoader(yaml.SafeLoader):
 
 
 def _plain_type(value: str) -> str:
-    """A date is text here: Go leaves it as it is written."""
+    """Return the type of a plain scalar. Dates stay strings, as in Go."""
     if value in _TRUE | _FALSE:
         return "bool"
     if value in _NULL:
@@ -66,7 +60,7 @@ def _plain_type(value: str) -> str:
 
 
 def _number(value: str) -> bool:
-    """Numbers of more than 64 bits, and beyond a double, are text."""
+    """Integers beyond 64 bits and floats beyond a double are strings."""
     if value[0] not in "+-.0123456789":
         return False
     plain = value.replace("_", "")
@@ -78,8 +72,7 @@ def _number(value: str) -> bool:
 
 
 def read_text(path: str) -> str:
-    """The file's text. Raises FileNotFoundError when there is none, ConfigError when there is one
-    that cannot be read."""
+    """Read a file. Raises FileNotFoundError if it is missing and ConfigError if it is unreadable."""
     try:
         return userfile.decode_text(userfile.read_bytes(path))
     except FileNotFoundError:
@@ -89,7 +82,7 @@ def read_text(path: str) -> str:
 
 
 def first_document(path: str, text: str) -> yaml.Node | None:
-    """The first document's node; None when there is none. Raises ConfigError."""
+    """Return the first document's node, or None. Raises ConfigError."""
     text = _without_tabs(text)
     userfile.check_yaml(path, text)
     try:
@@ -105,7 +98,7 @@ def _line(error: yaml.YAMLError) -> int:
 
 
 def _without_tabs(text: str) -> str:
-    """JSON indented with tabs is YAML to Go and not to PyYAML; then all stands on line 1."""
+    """Re-serialize tab-indented JSON, which Go accepts and PyYAML does not. All errors then refer to line 1."""
     if "\t" in text and text.lstrip().startswith("{"):
         try:
             return json.dumps(json.loads(text), ensure_ascii=False)
@@ -115,12 +108,11 @@ def _without_tabs(text: str) -> str:
 
 
 def is_null(node: yaml.Node | None) -> bool:
-    """Whether there is no value, or null."""
     return node is None or node.tag == f"{_CORE}null"
 
 
 def fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
-    """A mapping's values by key; later ones win, also over a merge key that stood before them."""
+    """Return a mapping's values by key. Later keys win, also over an earlier merge key."""
     found: dict[str, yaml.Node] = {}
     if node is None or is_null(node):
         return found
@@ -138,7 +130,7 @@ def fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
 
 
 def items(node: yaml.Node | None) -> list[yaml.Node]:
-    """A list's items; nothing and null have none."""
+    """Return a list's items; empty for a missing or null node."""
     if node is None or is_null(node):
         return []
     if not isinstance(node, yaml.SequenceNode):
@@ -147,7 +139,7 @@ def items(node: yaml.Node | None) -> list[yaml.Node]:
 
 
 def text_of(node: yaml.Node | None) -> str:
-    """Text; nothing and null are empty. A plain number or truth value is none: it needs quotes."""
+    """Return a string; "" for a missing or null node. Unquoted numbers and booleans are rejected."""
     if node is None or is_null(node):
         return ""
     if not isinstance(node, yaml.ScalarNode):
@@ -155,17 +147,16 @@ def text_of(node: yaml.Node | None) -> str:
     if node.tag == f"{_CORE}binary":
         return _decoded(node, node.value).decode("utf-8", "replace")
     if node.tag in _NO_TEXT:
-        raise WrongNode(node, "must be text: put it in quotes, as YAML takes it for something else")
+        raise WrongNode(node, "must be text: put it in quotes, because YAML reads it as a number or boolean")
     return str(node.value)
 
 
 def texts_of(node: yaml.Node | None) -> tuple[str, ...]:
-    """A list of texts."""
     return tuple(text_of(item) for item in items(node))
 
 
 def flag_of(node: yaml.Node | None) -> bool:
-    """True or false; nothing and null are false."""
+    """Return a boolean; false for a missing or null node."""
     if node is None or is_null(node):
         return False
     if not isinstance(node, yaml.ScalarNode) or node.tag != f"{_CORE}bool":
@@ -174,7 +165,7 @@ def flag_of(node: yaml.Node | None) -> bool:
 
 
 def convert_to_json(node: yaml.Node | None) -> object:
-    """Any value, with the types that it has in kubectl's JSON."""
+    """Convert any node to the types that it has in kubectl's JSON."""
     if node is None or is_null(node):
         return None
     if isinstance(node, yaml.MappingNode):
@@ -196,12 +187,12 @@ def _convert_number(node: yaml.Node) -> float:
 
 
 def bytes_of(node: yaml.Node | None) -> bytes:
-    """The bytes that base64 text stands for."""
+    """Decode a base64 string."""
     return b"" if node is None else _decoded(node, text_of(node))
 
 
 def _decoded(node: yaml.Node, text: str) -> bytes:
-    """Base64 as Go decodes it: line ends are passed over, blanks are not."""
+    """Decode base64 as Go does: line breaks are ignored, spaces are not."""
     try:
         return base64.b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
     except (binascii.Error, ValueError) as error:

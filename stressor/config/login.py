@@ -1,8 +1,5 @@
-"""From a kubeconfig as kubectl understands it to the login that the API adapter uses.
-
-Whatever kubectl would leave out is left out here: credentials towards a server without https, a
-token where a token file stands, a key without a certificate.
-"""
+"""A login omits what kubectl omits: credentials for a non-https server, a token if there is a token file, and a key
+without a certificate."""
 
 import os
 from base64 import b64encode
@@ -20,15 +17,17 @@ _ONE = "stressor"
 
 
 def login_of(kubeconfig: Kubeconfig) -> Login:
-    """The login of the chosen context. Raises ConfigError for an `auth-provider`, which needs a
-    program of its own to be read (kubectl took the last cloud's out in 1.26), and for a plug-in
-    that always asks somebody: nobody is there to answer in the middle of a run."""
+    """Build the login for the selected context.
+
+    Raises ConfigError for an `auth-provider` (kubectl removed the last cloud provider in 1.26), and for a plugin that
+    always prompts, because a run cannot answer.
+    """
     user = kubeconfig.user
     say = f"{user.defined_at}: user `{user.name}`"
     if user.auth_provider is not None:
-        raise ConfigError((f"{say}: auth-provider is not read: use exec",))
+        raise ConfigError((f"{say}: auth-provider is not supported: use an exec plugin",))
     if user.exec is not None and user.exec.interactive_mode == "Always":
-        raise ConfigError((f"{say}: interactiveMode Always: a run cannot answer: use a token",))
+        raise ConfigError((f"{say}: interactiveMode Always is not supported: use a token",))
     sent = kubeconfig.sends_credentials
     _check_proxy(kubeconfig.cluster)
     _check_files(kubeconfig)
@@ -116,7 +115,7 @@ def _exec(plugin: ExecPlugin) -> dict[str, Any]:
 
 
 def _impersonated(asked: Impersonation) -> Iterator[tuple[str, str]]:
-    """The request headers (Kubernetes documentation, User impersonation)."""
+    """Yield the headers for Kubernetes user impersonation."""
     if not asked.user:
         return
     yield "Impersonate-User", asked.user

@@ -1,5 +1,3 @@
-"""Select the hosts of a phase from its `placement`."""
-
 from collections.abc import Sequence
 
 from stressor.config.schema import PlacementEntry
@@ -7,7 +5,7 @@ from stressor.model import Host, Inventory, Role
 
 ANY_ROLE = "any"
 LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
-"""Where load may be placed. Bystanders carry none: they belong to other clusters."""
+"""Roles that can run load. Bystanders belong to other clusters and never do."""
 PLACEMENT_ROLES = (*LOAD_ROLES, ANY_ROLE)
 
 
@@ -47,6 +45,6 @@ def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tupl
 
 
 def _may_run_etcd(host: Host) -> bool:
-    """Wider than `core.quorum.etcd_hosts`: when in doubt, keep load away from the host."""
+    """Broader than the quorum's list of etcd hosts: if unsure, keep load away from the host."""
     roles = host.roles & {Role.CONTROL_PLANE, Role.ETCD}
     return bool(roles or host.etcd_data_dir or host.etcd_metrics_url)

@@ -1,7 +1,6 @@
-"""Phase files: YAML in, a `Suite` out, or every mistake at once with its line.
+"""Load a phase file into a `Suite`, reporting all errors at once with their line numbers.
 
-Nothing is decided here about whether a phase may run; this only says whether the file means
-something, and what. The format is described in docs/phase-file.md.
+This validates the file only; it does not decide whether a phase may run.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -64,15 +63,15 @@ from stressor.workloads import COMING_S, WORKLOADS
 
 
 class Workload(Protocol):
-    """What a phase file needs to know of a workload module."""
+    """The part of a workload module that phase file validation uses."""
 
     @property
     def KIND(self) -> str:  # noqa: N802 - a module's constant
-        """The word that `kind` uses for it."""
+        """The value of `kind` that selects this workload."""
         ...
 
     def mistakes(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-        """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+        """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
         ...
 
 
@@ -84,13 +83,11 @@ def load_suite(
     signals: Iterable[SignalSpec] = SIGNALS,
     workloads: Iterable[Workload] = WORKLOADS,
 ) -> Suite:
-    """The suite in the file at `path`, its nodes chosen from `inventory`.
+    """Load the suite at `path` and select its nodes from `inventory`. Raises ConfigError with all errors.
 
-    Raises ConfigError with all mistakes. Without an inventory the file alone is checked: node names
-    are taken as they are, a `role` gives no nodes, and no plan may be made of the result.
-
-    `selected` names the phases that will run (empty: all). The others are read as if there were no
-    inventory, so they need no hosts; the caller must drop them before planning.
+    Without an inventory, node names are not checked, a `role` selects no nodes, and the result must not be planned.
+    `selected` names the phases that will run (empty: all). The others are loaded without the inventory, and the caller
+    must drop them before planning.
     """
     document = expanded(read_yaml(path))
     check = _Check(
@@ -172,10 +169,9 @@ def _gate(entry: GateEntry) -> Gate:
 
 @dataclass(frozen=True, slots=True)
 class _Check:
-    """What pydantic cannot say: words that other files define, and fields that must fit together.
+    """Validates what pydantic cannot: references to other files, and constraints between fields.
 
-    It walks the data as written and steps over whatever has the wrong shape (the schema tells
-    that), so that one broken field hides no other mistake.
+    It skips data of the wrong shape, which the schema reports, so that one error does not hide others.
     """
 
     document: Document
@@ -186,7 +182,7 @@ class _Check:
 
     def mistakes(self) -> Iterator[Mistake]:
         for place, value in self.document.opaque():
-            yield self._at(place, f"a value tagged `{value.tag}` is not read here")
+            yield self._at(place, f"a value tagged `{value.tag}` is not supported here")
         yield from self._recover()
         seen: dict[str, str] = {}
         for place, phase in self._items(self.document.data, ("phases",)):
@@ -212,26 +208,26 @@ class _Check:
         try:
             wanted = recover_s(value) is not None
         except ValueError:
-            return  # The schema tells it.
+            return  # Reported by the schema.
         if wanted and self.inventory is not None and not may_recover(self.inventory):
             yield self._at(("recover",), not_allowed(self.inventory.cluster))
 
     def _items(self, data: object, place: Place) -> Iterator[tuple[Place, dict[str, object]]]:
-        """The mappings in the list under the last key of `place`."""
+        """Yield the mappings in the list under the last key of `location`."""
         items = data.get(place[-1]) if isinstance(data, dict) else None
         for index, item in enumerate(items if isinstance(items, list) else ()):
             if isinstance(item, dict):
                 yield (*place, index), item
 
     def _needs(self, place: Place, needs: object, earlier: Mapping[str, str]) -> Iterator[Mistake]:
-        """What a phase needs must be over when its turn comes."""
+        """A phase can depend only on earlier phases."""
         for index, name in enumerate(needs if isinstance(needs, list) else ()):
             if isinstance(name, str) and name not in earlier:
                 hint = did_you_mean(name, earlier)
-                yield self._at((*place, index), f"no phase before this one is called `{name}`{hint}")
+                yield self._at((*place, index), f"no earlier phase is named `{name}`{hint}")
 
     def _name(self, place: Place, phase: dict[str, object], seen: dict[str, str]) -> Iterator[Mistake]:
-        """`seen` has the names so far, and where they stand."""
+        """`seen` maps the names so far to their positions."""
         name = phase.get("name")
         if not isinstance(name, str):
             return
@@ -251,8 +247,7 @@ class _Check:
         yield from self._params(place, phase, self.workloads[kind])
 
     def _params(self, place: Place, phase: dict[str, object], workload: Workload) -> Iterator[Mistake]:
-        """Each step's merged parameters, judged by their workload; a mistake that a step did not
-        bring is told once, where the phase says it."""
+        """Validate each step's merged parameters. Errors in inherited parameters point to the phase."""
         params, steps = phase.get("params", {}), phase.get("steps", [{}])
         if not isinstance(params, dict) or not isinstance(steps, list):
             return
@@ -277,7 +272,7 @@ class _Check:
             yield self._at(place, "`placement` needs either `nodes` or `role`")
         for key in ("count", "max_count", "avoid_etcd"):
             if nodes is not None and placement.get(key) is not None:
-                yield self._at((*place, key), f"`{key}` goes with `role`, not with `nodes`")
+                yield self._at((*place, key), f"`{key}` requires `role` and cannot be used with `nodes`")
         if placement.get("count") is not None and placement.get("max_count") is not None:
             message = "use `count` (exactly N hosts) or `max_count` (up to N hosts), not both"
             yield self._at((*place, "max_count"), message)
@@ -292,23 +287,23 @@ class _Check:
             if not isinstance(name, str):
                 continue
             if name in nodes[:index]:
-                yield self._at((*place, index), f"node `{name}` is named twice")
+                yield self._at((*place, index), f"node `{name}` is listed twice")
             elif hosts is not None and name not in hosts:
                 hint = did_you_mean(name, hosts)
                 yield self._at((*place, index), f"unknown node `{name}`{hint}")
             elif hosts is not None and not _may_carry_load(hosts[name]):
-                yield self._at((*place, index), f"no load is placed on `{name}`: not in this cluster")
+                yield self._at((*place, index), f"cannot place load on `{name}`: not a control-plane or worker host")
 
     def _role(self, place: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
         if role not in PLACEMENT_ROLES:
             known = ", ".join(PLACEMENT_ROLES)
             hint = did_you_mean(role, PLACEMENT_ROLES) or f": use one of {known}"
-            yield self._at((*place, "role"), f"no load is placed on role `{role}`{hint}")
+            yield self._at((*place, "role"), f"cannot place load on role `{role}`{hint}")
         elif self.inventory is not None:
             available = len(list_hosts(role, self.inventory))
             needed = count if isinstance(count, int) else 1
             if available < needed:
-                message = f"the phase needs {needed} of role `{role}`, the inventory has {available}"
+                message = f"the phase needs {needed} of role `{role}`, but the inventory has {available}"
                 group = "control_plane" if role == Role.CONTROL_PLANE else "workers"
                 remedies = [f"add hosts to the inventory's `{group}` group"]
                 if others := self._list_other_phases(name):
@@ -345,7 +340,7 @@ class _Check:
         warm_up = _duration(phase.get("warm_up", 0))
         at = (*place, "deadline")
         if deadline is not None and deadline > DEADLINE_LIMIT_S:
-            yield self._at(at, "`deadline` is above 24h, the longest that a step may take")
+            yield self._at(at, "`deadline` exceeds the 24h limit for a step")
         if hold == 0:
             yield self._at((*place, "hold"), "`hold` must be above 0")
         if deadline is None or hold is None or warm_up is None:
@@ -364,11 +359,11 @@ class _Check:
         move = placement.get("move_leader", False) is not False
         for key in ("seed", "move_leader") if blocks is None else ():
             if placement.get(key) is not None:
-                yield self._at((*place, "placement", key), f"`{key}` goes with `turns`")
+                yield self._at((*place, "placement", key), f"`{key}` requires `turns`")
         if not isinstance(blocks, int) or blocks < 1:
-            return  # The schema tells it.
+            return  # Reported by the schema.
         if "steps" in phase:
-            yield self._at((*place, "steps"), "`steps` do not go with `turns`, which have one load")
+            yield self._at((*place, "steps"), "`steps` cannot be used with `turns`")
         nodes = self._chosen(placement)
         load_s, rest_s = (_duration(phase.get(key, 0)) or 0.0 for key in ("deadline", "cool_down"))
         if nodes:
@@ -379,7 +374,7 @@ class _Check:
         yield from self._share(place, phase, 0 if move else len(nodes))
 
     def _share(self, place: Place, phase: dict[str, object], nodes: int) -> Iterator[Mistake]:
-        """Whether the load can be shared, where its parameters mean something at all."""
+        """Check that the load can be split across nodes, if its parameters are valid."""
         kind, params = str(phase.get("kind")), phase.get("params", {})
         known = self.workloads.get(kind)
         if known is None or not isinstance(params, dict) or known.mistakes(_scalars(params)):
@@ -392,7 +387,7 @@ class _Check:
             yield self._at((*place, *at), str(error))
 
     def _chosen(self, placement: dict[str, object]) -> tuple[str, ...]:
-        """The nodes by name; none where only an inventory could say."""
+        """Return the selected node names; empty for a role without an inventory."""
         nodes = placement.get("nodes")
         if isinstance(nodes, list):
             return tuple(map(str, nodes))

@@ -1,9 +1,8 @@
-"""The plan file: what `stressor plan --out` wrote, for `stressor run` to carry out.
+"""Read and write the plan file that `stressor plan --out` saves for `stressor run`.
 
-One JSON object whose first key, `stressor_plan`, is the version of its format. It is read strictly:
-whatever is missing, unknown or of another type is an error, and `sha256` is compared, so that a
-file that was cut or edited is not carried out. The digest is no signature: who may write the file
-can compute it anew. The file holds addresses and paths of keys, never a key; its mode is 0600.
+It is one JSON object whose first key, `stressor_plan`, is the format version. Missing, unknown or mistyped fields are
+errors, and `sha256` detects truncation and edits. The digest is not a signature. The file has mode 0600 and contains
+addresses and key paths, but no private keys.
 """
 
 import hashlib
@@ -39,18 +38,16 @@ SCHEMAS = (1, 2, 3)
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _BEGINNING = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
-_REMEDY = "make it anew: stressor plan PHASEFILE --out FILE"
+_REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
 
 
 @wire.names("written_unix_s phasefile inventory_path phases max_duration_s footing levels_from")
 @dataclass(frozen=True, slots=True)
 class PlanFile:
-    """A plan that somebody may agree to: `footing` holds its suite, its steps and what they stand
-    on.
+    """A saved plan. `inputs` holds its suite, steps and everything they depend on.
 
-    Paths are absolute. `phases` are those that --phases chose, none for all. `max_duration_s` is
-    the limit of --max-duration, None without one. `written_unix_s` is by the wall clock of the
-    machine that planned. `levels_from` are the runs whose levels are in the suite.
+    Paths are absolute. `phases` (empty: all), `max_duration_s` and `levels_from` record the command-line options.
+    `written_unix_s` uses the planning machine's clock.
     """
 
     written_unix_s: float
@@ -63,28 +60,29 @@ class PlanFile:
 
 
 def is_plan_file(path: Path) -> bool:
-    """Whether the file at `path` is a plan, whole or damaged, by its content. Raises ConfigError
-    when it cannot be read, and for the report of `stressor plan -o json`, which is no plan."""
+    """Return whether the file is a plan, even a damaged one.
+
+    Raises ConfigError if it is unreadable or is the output of `stressor plan -o json`.
+    """
     raw = _bytes(path)
     if _BEGINNING.match(raw):
         return True
     document = _object(raw)
     if document is not None and "plan" in document and "schema_version" in document:
-        message = f"{path}: is a report of `stressor plan -o json`, not a plan file: {_REMEDY}"
+        message = f"{path}: is the output of `stressor plan -o json`, not a plan file: {_REMEDY}"
         raise ConfigError((message,))
     return document is not None and MARKER in document
 
 
 def read_plan(path: Path) -> PlanFile:
-    """The plan in the file at `path`. Raises ConfigError, with the remedy, for one that is damaged,
-    was edited, or has a format that this program does not know."""
+    """Read a plan. Raises ConfigError if it is damaged, was edited or has an unknown format."""
     document = _object(_bytes(path))
     if document is None:
-        raise _damaged(path, "not JSON, or cut off")
+        raise _damaged(path, "not JSON, or truncated")
     schema = document.pop(MARKER, None)
     if schema not in SCHEMAS or isinstance(schema, bool):
         known = f"{SCHEMAS[0]} to {SCHEMAS[-1]}"
-        message = f"{path}: plan format {schema!r}, this program knows {known}: {_REMEDY}"
+        message = f"{path}: unsupported plan format {schema!r} (supported: {known}): {_REMEDY}"
         raise ConfigError((message,))
     digest = document.pop(_DIGEST, None)
     if digest != _digest(document):
@@ -93,11 +91,13 @@ def read_plan(path: Path) -> PlanFile:
 
 
 def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
-    """Write the plan as a whole or not at all, with mode 0600. Raises ConfigError when `path`
-    exists, unless `force` and it is a plan file, and when the disk refuses."""
+    """Write the plan atomically with mode 0600.
+
+    Raises ConfigError if the write fails, or if `path` exists, unless `force` is set and it is a plan file.
+    """
     if force and exists(path) and not is_plan_file(path):
-        # A phase file named by mistake would be gone.
-        raise ConfigError((f"{path}: is no plan file, and is not replaced: name another file",))
+        # Do not overwrite a phase file given by accident.
+        raise ConfigError((f"{path}: is not a plan file and will not be replaced: choose another path",))
     document = _data(plan)
     assert isinstance(document, dict)
     whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _digest(document)}
@@ -105,7 +105,7 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
     try:
         _put(path, text.encode("ascii"), force)
     except FileExistsError as error:
-        raise ConfigError((f"{path}: exists already: name another file, or --force",)) from error
+        raise ConfigError((f"{path}: already exists: choose another path, or use --force",)) from error
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
 
@@ -128,9 +128,9 @@ def _plan(path: Path, document: dict[str, object]) -> PlanFile:
         first = error.errors(include_url=False)[0]
         place = ".".join(str(part) for part in first["loc"])
         raise _damaged(path, f"{place}: {first['msg']}") from error
-    # pydantic passes over keys that it does not know, and fills in those that have a default.
+    # pydantic ignores unknown keys and fills in defaults, so compare the round trip.
     if json.loads(json.dumps(_data(plan))) != document:
-        raise _damaged(path, "it has keys that this program does not know, or lacks some")
+        raise _damaged(path, "it has unknown or missing keys")
     wrong = tuple(_mistakes(plan.footing))
     if wrong:
         raise _damaged(path, "; ".join(wrong))
@@ -138,10 +138,9 @@ def _plan(path: Path, document: dict[str, object]) -> PlanFile:
 
 
 def _mistakes(footing: Footing) -> Iterator[str]:
-    """What no phase file may say either: the suite comes from a file that somebody may have made
-    in another way than through a phase file's checks."""
+    """Repeat the phase file rules, because the plan file may have been produced by other means."""
     if not BEAT_MIN_S <= footing.suite.guard.beat_timeout_s <= BEAT_MAX_S:
-        yield f"the beat time-out is not between {BEAT_MIN_S:g}s and {BEAT_MAX_S:g}s"
+        yield f"the heartbeat timeout is not between {BEAT_MIN_S:g}s and {BEAT_MAX_S:g}s"
     yield from _recover(footing.suite.recover_s, footing.inventory)
     hosts = {host.name: host for host in footing.inventory.hosts}
     for phase in footing.suite.phases:
@@ -157,7 +156,7 @@ def _mistakes(footing: Footing) -> Iterator[str]:
 
 def _recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
     if budget_s is not None and not LEAST_S <= budget_s <= MOST_S:
-        yield f"the time for `recover` is not between {LEAST_S:g}s and {MOST_S:g}s"
+        yield f"the `recover` time limit is not between {LEAST_S:g}s and {MOST_S:g}s"
     if budget_s is not None and not may_recover(inventory):
         yield not_allowed(inventory.cluster)
 
@@ -182,10 +181,10 @@ def _load(phase: Phase) -> Iterator[str]:
 
 def _places(phase: Phase, hosts: Mapping[str, Host]) -> Iterator[str]:
     if not phase.nodes or len(set(phase.nodes)) < len(phase.nodes):
-        yield "it names no node, or one twice"
+        yield "its node list is empty or has duplicates"
     for node in phase.nodes:
         if node not in hosts or not hosts[node].roles.intersection(LOAD_ROLES):
-            yield f"no load is placed on `{node}`: not in this cluster"
+            yield f"cannot place load on `{node}`: not a control-plane or worker host"
 
 
 def _validate_tolerations(phase: Phase) -> Iterator[str]:
@@ -199,7 +198,7 @@ def _digest(document: Mapping[str, object]) -> str:
 
 
 def _data(value: object) -> object:
-    """Records as what JSON has, floats exactly. Raises ValueError for anything that it has not."""
+    """Convert records to JSON values, keeping floats exact. Raises ValueError for other types."""
     if isinstance(value, Enum):
         return _data(value.value)
     if value is None or isinstance(value, bool | int | str):
@@ -214,7 +213,7 @@ def _data(value: object) -> object:
         return [_data(item) for item in value]
     if isinstance(value, frozenset):
         return sorted((_data(item) for item in value), key=str)
-    raise ValueError(f"{value!r} has no place in a plan file")
+    raise ValueError(f"{value!r} cannot be stored in a plan file")
 
 
 def _put(path: Path, data: bytes, force: bool) -> None:
@@ -228,7 +227,7 @@ def _put(path: Path, data: bytes, force: bool) -> None:
             if force:
                 temporary.replace(path)
             else:
-                # A link, unlike a rename, never replaces what somebody else has just put there.
+                # Unlike a rename, a link never replaces a file that another process just created.
                 os.link(temporary, path)
         finally:
             temporary.unlink(missing_ok=True)
@@ -242,7 +241,7 @@ def _bytes(path: Path) -> bytes:
 
 
 def _object(raw: bytes) -> dict[str, object] | None:
-    """The JSON object in `raw`; None when it is none, says NaN, or says one name twice."""
+    """Return the JSON object in `raw`, or None if it is invalid or has NaN or duplicate keys."""
     try:
         value = userfile.parse_json(raw, object_pairs_hook=_once, parse_constant=_no_constant)
     except ValueError:
@@ -253,12 +252,12 @@ def _object(raw: bytes) -> dict[str, object] | None:
 def _once(pairs: list[tuple[str, object]]) -> dict[str, object]:
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise ValueError("a name stands twice")
+        raise ValueError("duplicate key")
     return found
 
 
 def _no_constant(name: str) -> object:
-    raise ValueError(f"{name} is no value of a plan")
+    raise ValueError(f"{name} is not allowed in a plan")
 
 
 def _damaged(path: Path, what: str) -> ConfigError:

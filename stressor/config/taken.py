@@ -1,8 +1,5 @@
-"""Suites that take their phases from other files instead of copying them.
-
-`{from: cpu.yaml}` under `phases` stands for all phases of that file. What stands beside it replaces
-the same key, as a whole, in each of them. Baseline, guard and recover are those of the suite.
-"""
+"""Includes: `{from: cpu.yaml}` under `phases` expands to all phases of that file. Sibling keys replace the same key in
+each of them. Baseline, guard and recover come from the including suite."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -20,13 +17,12 @@ from stressor.config.yamlfile import (
 )
 
 FROM, ONLY = "from", "phases"
-"""The keys of an item that takes phases: their file, and the names of those that are wanted."""
+"""Keys of an include: the file, and the names of the phases to include."""
 _ITEMS = "phases"
 
 
 def expanded(document: Document) -> Document:
-    """The document with the phases that it takes in their places. Each part remembers the line and
-    the file that says it. Raises ConfigError for a file that cannot be read as YAML."""
+    """Expand includes, keeping each value's source file and line. Raises ConfigError for invalid YAML."""
     data = document.data
     items = data.get(_ITEMS) if isinstance(data, dict) else None
     if not isinstance(data, dict) or not isinstance(items, list) or not any(map(_takes, items)):
@@ -59,14 +55,14 @@ def _takes(item: object) -> bool:
 
 
 def _below(document: Document, place: Place) -> dict[Place, int]:
-    """The lines at and under `place`, by their places from there on."""
+    """Return the line numbers at and below `location`, keyed by relative location."""
     depth = len(place)
     return {at[depth:]: line for at, line in document.lines.items() if at[:depth] == place}
 
 
 @dataclass(slots=True)
 class _Suite:
-    """What a document becomes, phase by phase."""
+    """Builds the expanded document phase by phase."""
 
     document: Document
     phases: list[object] = field(default_factory=list)
@@ -75,14 +71,14 @@ class _Suite:
     mistakes: list[Mistake] = field(default_factory=list)
 
     def put(self, phase: object, lines: Mapping[Place, int], origins: Mapping[Place, Origin]) -> None:
-        """One more phase; places are within it."""
+        """Append a phase. Locations are relative to it."""
         place = (_ITEMS, len(self.phases))
         self.phases.append(phase)
         self.lines.update({(*place, *at): line for at, line in lines.items()})
         self.origins.update({(*place, *at): origin for at, origin in origins.items()})
 
     def take(self, place: Place, item: Mapping[str, object]) -> None:
-        """The phases that `item` names, with what it says otherwise."""
+        """Append the phases that `item` includes, with its overrides applied."""
         other = self._open((*place, FROM), item[FROM])
         if other is None:
             return
@@ -101,12 +97,12 @@ class _Suite:
         path = resolve_phase_file(name, Path(self.document.path).parent)
         if not path.is_file():
             hint = did_you_mean(name, (one.name for one in path.parent.glob("*.yaml")))
-            self.wrong(place, f"`{FROM}`: there is no file {path}{hint}")
+            self.wrong(place, f"`{FROM}`: file {path} not found{hint}")
             return None
         return read_yaml(path)
 
     def _chosen(self, place: Place, wanted: object, other: Document) -> Iterator[tuple[Place, dict[str, object]]]:
-        """The phases of the other file that are wanted, all where nobody says which."""
+        """Yield the requested phases of the included file, or all of them by default."""
         there = dict(self._phases(other))
         names = {str(phase.get("name")): at for at, phase in there.items()}
         if wanted is None:
@@ -120,19 +116,18 @@ class _Suite:
                 self.wrong((*place, ONLY, index), f"{other.path} has no phase `{name}`{hint}")
 
     def _phases(self, other: Document) -> Iterator[tuple[Place, dict[str, object]]]:
-        """The phases that the file has itself: who takes them must find them there."""
+        """Yield the phases defined in the included file. Nested includes are errors."""
         items = other.data.get(_ITEMS) if isinstance(other.data, dict) else None
         if not isinstance(items, list) or not items:
-            self.mistakes.append(Mistake(1, "has no `phases` to be taken", other.path))
+            self.mistakes.append(Mistake(1, "has no `phases` to include", other.path))
             return
         for index, phase in enumerate(items):
             place = (_ITEMS, index)
             if isinstance(phase, dict) and not _takes(phase):
                 yield place, phase
             else:
-                text = "only phases that are written out here can be taken by another file"
+                text = "nested includes are not supported: an included file must define its phases directly"
                 self.mistakes.append(Mistake(other.line(place), text, other.path))
 
     def wrong(self, place: Place, message: str) -> None:
-        """A mistake of the suite itself."""
         self.mistakes.append(self.document.mistake(place, message))

@@ -1,5 +1,4 @@
-"""The `turns` of a placement: what a phase file may ask for, and what each node gets of the load
-where all carry it; or whether etcd can be led in turns from the node that carries it."""
+"""Rules for `turns`, which compare nodes by giving each the load, or etcd leadership, in turn."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -11,10 +10,9 @@ from stressor.model import Host, ParamValue, Phase, Turns
 from stressor.workloads import SHARED
 
 MOST_BLOCKS = 12
-"""They tell a p of 0.0005, and more do not tell less (core.signflip)."""
+"""Twelve blocks give p = 0.0005; the sign-flip test gains nothing from more."""
 MOST_STEPS = 200
-"""Every step leaves its Jobs and pods until the run's end, and all of them are asked for once a
-second."""
+"""Every step's Jobs and pods remain until the run ends, and all are listed once per second."""
 
 
 def turns(
@@ -25,53 +23,55 @@ def turns(
     seed: int,
     move_leader: bool = False,
 ) -> Turns:
-    """Raises ValueError where the kind cannot share its load, or not among so many nodes. Without
-    any node (a role, and no inventory) nothing is shared, nor where the load stays on its node."""
+    """Split the load across nodes. Raises ValueError if the kind or node count does not allow it.
+
+    Nothing is split with `move_leader` or without nodes (a role without an inventory).
+    """
     if kind not in SHARED:
         known = ", ".join(f"`{one}`" for one in SHARED)
-        raise ValueError(f"`turns`: load of kind `{kind}` cannot be shared by nodes (but {known})")
+        raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {known})")
     if move_leader or not nodes:
         return Turns(blocks, seed, {}, move_leader)
     return Turns(blocks, seed, SHARED[kind](params, nodes))
 
 
 def limits(blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False) -> Iterator[str]:
-    """Why so many turns are too many, or too few to compare anything."""
+    """Yield errors for too many turns, or too few nodes to compare."""
     if move_leader and nodes != 1:
-        yield f"`move_leader` leaves the load on one node, and there are {nodes}"
+        yield f"`move_leader` needs exactly 1 node, but the phase has {nodes}"
         return
     if nodes < 2 and not move_leader:
-        yield f"`turns` compares nodes: it needs at least 2, and there is {nodes}"
+        yield f"`turns` compares nodes: it needs at least 2, but the phase has {nodes}"
         return
     if blocks > MOST_BLOCKS:
-        yield f"`turns` of {blocks}: more than {MOST_BLOCKS} blocks show nothing more"
+        yield f"`turns` is {blocks} (limit {MOST_BLOCKS}): more blocks add no precision"
     steps = 2 * blocks * (nodes + 1)
     what = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
     moving_s = leadership.MOST_S if move_leader else 0.0
     worst_s = steps * (SETTLING_S + moving_s + deadline_s + cool_down_s)
     if steps > MOST_STEPS:
-        yield f"{what}, at most {MOST_STEPS} may be: choose fewer nodes or blocks"
+        yield f"{what} (limit {MOST_STEPS}): choose fewer nodes or blocks"
     elif worst_s > DEADLINE_LIMIT_S:
-        yield f"{what}, which may take {worst_s / 3600:.0f}h: above 24h; shorten `deadline`"
+        yield f"{what}, which may take {worst_s / 3600:.0f}h (limit 24h): shorten `deadline`"
 
 
 def led(nodes: Iterable[str], hosts: Iterable[Host]) -> Iterator[str]:
-    """Why the etcd of a loaded node could not lead in turns."""
+    """Yield errors for nodes to which etcd leadership cannot be moved."""
     members = {host.name for host in etcd_hosts(hosts)}
     for node in nodes:
         if node not in members:
-            yield f"`move_leader`: {node} has no member of etcd"
+            yield f"`move_leader`: {node} has no etcd member"
         elif len(members) < 2:
-            yield f"`move_leader`: {node} has the only member of etcd"
+            yield f"`move_leader`: {node} has the only etcd member"
 
 
 def flaws(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
-    """What no phase file would have made of `turns`, in an inventory of these `hosts`."""
+    """Yield errors for `turns` that no valid phase file could produce with these hosts."""
     asked = phase.turns
     if asked is None:
         return
     if phase.steps != ({},):
-        yield "it has `turns` and steps"
+        yield "it has both `turns` and `steps`"
     nodes, move = len(phase.nodes), asked.move_leader
     yield from limits(asked.blocks, nodes, phase.deadline_s, phase.cool_down_s, move)
     try:

@@ -1,17 +1,16 @@
-"""How many more pods a node takes, and what it runs out of first."""
+"""Compute how many more pods fit on a node, and which resource runs out first."""
 
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 _ROUNDING = 1e-6
-"""Sums of floats are not exact; Kubernetes counts in thousandths of a core, and in bytes."""
+"""Tolerance for float sums. Kubernetes counts in millicores and bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Free:
-    """What a node has left for pods. None: unknown. `addresses`: of the node's own range; None also
-    where the network has no such thing."""
+    """A node's unrequested resources; None if unknown. `addresses` is also None if the node has no pod CIDR."""
 
     cpu_cores: float | None
     memory_bytes: float | None
@@ -21,7 +20,7 @@ class Free:
 
 @dataclass(frozen=True, slots=True)
 class Ceiling:
-    """`pods` more fit, and then `binds` is used up. `unknown`: what may bind earlier."""
+    """`pods` more fit before `bottleneck` is exhausted. Resources in `unknown` may run out earlier."""
 
     pods: int
     binds: str
@@ -29,7 +28,7 @@ class Ceiling:
 
 
 def ceiling(free: Free, cpu_cores: float, memory_bytes: float) -> Ceiling | None:
-    """For pods that request so much each. None: nothing is known of the node."""
+    """Return the capacity for pods with these requests, or None if nothing is known about the node."""
     found = dict(_each(free, cpu_cores, memory_bytes))
     known = {name: pods for name, pods in found.items() if pods is not None}
     if not known:

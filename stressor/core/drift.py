@@ -1,9 +1,7 @@
-"""What a plan stands on, and what of it is different now.
+"""Detect drift between the inputs of a saved plan and the current state.
 
-A plan is read and agreed to by somebody, and carried out later. Between the two a host may get
-another address or key, a node another kubelet, the program other default gates: then what was
-agreed to is not what would happen. Every field of a `Footing` is compared, however deep it lies, so
-that a field added to a record of the model is compared from that day on.
+Between review and execution, a host's address or key, a kubelet version or the default gates can change. `PlanInputs`
+is compared recursively, so new model fields are covered automatically.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,13 +12,13 @@ from stressor import wire
 from stressor.model import Inventory, Step, Suite
 
 PASSED_OVER = frozenset({"source_path"})
-"""Where a file was read from is no part of what it says."""
+"""Fields that are not compared: a file's location is not part of its content."""
 ABSENT = "(none)"
 EMPTY = "(empty)"
 _NAMED = {"inventory hosts": "", "suite phases": "phase ", "cluster nodes": "cluster node "}
-"""How an item of a list is called, with its name behind."""
+"""Label prefix for the named items of a list."""
 _UNORDERED = frozenset({"inventory hosts"})
-"""Lists whose order says nothing: nodes were chosen, by name, when the plan was made."""
+"""Lists whose order is irrelevant, because the plan selected nodes by name."""
 
 
 @wire.names(
@@ -29,8 +27,9 @@ _UNORDERED = frozenset({"inventory hosts"})
 )
 @dataclass(frozen=True, slots=True)
 class NodeFooting:
-    """A node as the API had it. `hostname` is its kubernetes.io/hostname label. Readiness is no
-    part of it: it comes and goes, and every run asks for it. Sizes are allocatable; None: unknown.
+    """A node as recorded in a plan. Sizes are allocatable, or None if unknown.
+
+    `hostname` is the kubernetes.io/hostname label. Readiness is omitted: it changes, and every run checks it.
     """
 
     name: str
@@ -50,7 +49,7 @@ class NodeFooting:
 @wire.names("uid nodes")
 @dataclass(frozen=True, slots=True)
 class ClusterFooting:
-    """The cluster as its API had it. `uid` is that of the kube-system namespace."""
+    """The cluster as recorded in a plan. `uid` is that of the kube-system namespace."""
 
     uid: str
     nodes: tuple[NodeFooting, ...]
@@ -59,10 +58,10 @@ class ClusterFooting:
 @wire.names("stressor_version election_timeout_s image inventory known_hosts suite steps cluster")
 @dataclass(frozen=True, slots=True)
 class Footing:
-    """What a plan stands on. `steps` are what the program made of `suite`, its own gates included.
+    """The suite, inventory, host keys and cluster state from which a plan was built.
 
-    `known_hosts` are, for each host without a pinned key, the keys that its known_hosts file
-    vouches for ("ssh-ed25519 AAAA…"); none: nothing does. `cluster` None: its API was not asked.
+    `steps` are derived from `suite` and include the built-in gates. `known_hosts` has the known_hosts keys
+    ("ssh-ed25519 AAAA...") of each host without a pinned key. `cluster` is None if the API was not queried.
     """
 
     stressor_version: str
@@ -77,7 +76,7 @@ class Footing:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One thing that is not as it was: `place` in words ("node3 address")."""
+    """One changed value. `location` is a label such as "node3 address"."""
 
     place: str
     then: str
@@ -88,10 +87,9 @@ class Difference:
 
 
 def drift(then: Footing, now: Footing) -> tuple[Difference, ...]:
-    """What differs, in the order of the records; empty when nothing does.
+    """Return the differences in field order.
 
-    A cluster that the plan did not ask is not compared; one that it asked and that is unknown now
-    differs (I4).
+    The cluster is compared only if the plan recorded it. If it is unknown now, that is a difference (I4).
     """
     return tuple(
         difference
@@ -102,7 +100,7 @@ def drift(then: Footing, now: Footing) -> tuple[Difference, ...]:
 
 
 def cluster_drift(then: ClusterFooting | None, now: ClusterFooting | None) -> tuple[Difference, ...]:
-    """`drift` of the part that only the API knows."""
+    """Return the differences in the cluster state."""
     if then is None:
         return ()
     if now is None:
@@ -111,7 +109,7 @@ def cluster_drift(then: ClusterFooting | None, now: ClusterFooting | None) -> tu
 
 
 def suite_drift(then: Suite, now: Suite) -> tuple[Difference, ...]:
-    """`drift` of two suites: of a plan's, and of what its phase file says now."""
+    """Return the differences between a plan's suite and the current phase file."""
     return tuple(_different("suite", then, now))
 
 
@@ -123,7 +121,7 @@ def _different(place: str, then: object, now: object) -> Iterator[Difference]:
     elif isinstance(then, tuple) and isinstance(now, tuple) and _many(then, now):
         yield from _sequences(place, then, now)
     elif then != now or isinstance(then, bool) != isinstance(now, bool):
-        # True equals 1 in Python, and is no parameter's 1.
+        # True == 1 in Python, but they are different parameter values.
         yield Difference(place, _shown(then), _shown(now))
 
 
@@ -146,13 +144,13 @@ def _mappings(place: str, then: Mapping[str, object], now: Mapping[str, object])
 
 
 def _many(then: Sequence[object], now: Sequence[object]) -> bool:
-    """Whether the items have parts of their own; plain ones are shown as one list."""
+    """Return whether the items are compared one by one. Plain values are shown as one list."""
     return any(is_dataclass(item) or isinstance(item, Mapping) for item in (*then, *now))
 
 
 def _sequences(place: str, then: tuple[object, ...], now: tuple[object, ...]) -> Iterator[Difference]:
-    """Items with names are matched by name, wherever they stand; others by their position."""
-    # A host with one route has an address, not a first address.
+    """Match named items by name and others by position."""
+    # Omit the index for a host with a single route.
     alone = place.endswith(" routes") and len(then) == len(now) == 1
     base = place.removesuffix(" routes") if alone else place
     old, new = _keyed(base, then, alone), _keyed(base, now, alone)
@@ -160,7 +158,7 @@ def _sequences(place: str, then: tuple[object, ...], now: tuple[object, ...]) ->
         if key in old and key in new:
             yield from _different(key, old[key], new[key])
         else:
-            yield Difference(key, *("there" if key in one else "gone" for one in (old, new)))
+            yield Difference(key, *("present" if key in one else "absent" for one in (old, new)))
     if place not in _UNORDERED:
         yield from _order(place, [k for k in old if k in new], [k for k in new if k in old])
 

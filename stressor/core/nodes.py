@@ -1,4 +1,4 @@
-"""Which host of the inventory is which node of the cluster."""
+"""Match inventory hosts to Kubernetes nodes."""
 
 from collections.abc import Iterable
 from typing import Protocol, TypeVar
@@ -7,7 +7,7 @@ from stressor.model import Host
 
 
 class Node(Protocol):
-    """What tells which node it is."""
+    """The attributes that identify a node."""
 
     @property
     def name(self) -> str: ...
@@ -19,15 +19,13 @@ N = TypeVar("N", bound=Node)
 
 
 def is_node(host: Host, name: str, addresses: Iterable[str]) -> bool:
-    """Whether `host` is the node with this name and these addresses: inventories are free to name
-    hosts otherwise than the cluster does, and routes may lead through other addresses."""
+    """Return whether `host` matches the node by name or by any route address. Either can differ."""
     own = {route.address for route in host.routes}
     return host.name == name or not own.isdisjoint(addresses)
 
 
 def nodes_of(hosts: Iterable[Host], nodes: Iterable[N]) -> dict[str, N]:
-    """The node that each host is, by the host's name, as `is_node` tells; who is none is missing.
-    The name counts before addresses. Thousands of each take no longer than reading them."""
+    """Map host names to nodes in linear time. Names take precedence over addresses; unmatched hosts are omitted."""
     by_name, by_address = dict[str, N](), dict[str, N]()
     for node in nodes:
         by_name[node.name] = node

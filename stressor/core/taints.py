@@ -1,4 +1,4 @@
-"""Which taints stressor's Jobs tolerate, and which taints keep them off a node."""
+"""Choose tolerations for stressor's Jobs, and find the taints that keep them off a node."""
 
 from collections.abc import Iterable, Sequence
 

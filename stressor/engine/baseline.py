@@ -1,4 +1,4 @@
-"""A short look at every etcd before load: two scrapes, a window between them."""
+"""Sample each etcd member briefly before load starts."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -10,9 +10,9 @@ from stressor.engine.sampler import EtcdReader
 from stressor.model import Sample
 
 WINDOW_S = 2.0
-"""An idle cluster writes about once a second (leases); the lab's neighbour does twice."""
+"""An idle cluster writes about once per second (leases)."""
 TRIES = 3
-"""Windows at most. A quiet member is not a hung one, and one slow fsync no slow disk."""
+"""Retries keep an idle member from looking hung, and one slow fsync from looking like a slow disk."""
 AT_ONCE = 32
 
 Scrape = Callable[[float], bytes]
@@ -20,15 +20,17 @@ Scrape = Callable[[float], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Baseline:
-    """Looks at members. `sleep` and `now_s` are the caller's clock."""
+    """Samples etcd members. `sleep` and `now_s` are the caller's clock."""
 
     slow_above_s: float
     sleep: Callable[[float], None] = time.sleep
     now_s: Callable[[], float] = time.monotonic
 
     def read(self, scrapes: Mapping[str, Scrape]) -> dict[str, tuple[tuple[Sample, ...], ...]]:
-        """The windows of each member of `scrapes` up to the first calm one, all looked at side by
-        side. A scrape raises StressorError; such a window's samples have no value and say why."""
+        """Sample all members concurrently, each until its first healthy window.
+
+        If a scrape raises StressorError, that window's samples have no value and carry the reason.
+        """
         with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
             found = pool.map(lambda item: self._member(*item), scrapes.items())
             return dict(zip(scrapes, found, strict=True))

@@ -1,10 +1,6 @@
-"""Knocking at each door once, however many hosts lie behind it.
-
-sshd counts who goes away without a login: above MaxStartups it drops newcomers by chance, and
-from OpenSSH 9.8 on it refuses an address for as many seconds as there were such visits
-(PerSourcePenalties, noauth:1, from min:15 on). A knock for each of 64 hosts behind one jump host
-would shut it.
-"""
+"""sshd penalizes connections that close without a login: it drops new ones above MaxStartups, and from OpenSSH 9.8
+blocks the source (PerSourcePenalties noauth:1, min:15). Probing once for each of 64 hosts behind one jump host would
+lock stressor out."""
 
 import threading
 from collections.abc import Callable
@@ -18,7 +14,7 @@ Knock = Callable[[Route, float], UnreachableReason | None]
 
 
 class Doors:
-    """Asks `knock`; everybody who comes to the same door gets the answer that the first one got."""
+    """Probes each first-hop address and port once, and shares the result."""
 
     def __init__(self, knock: Knock) -> None:
         self._knock = knock
@@ -26,8 +22,7 @@ class Doors:
         self._answers: dict[Door, Future[UnreachableReason | None]] = {}
 
     def knock(self, route: Route, deadline_s: float) -> UnreachableReason | None:
-        """As `remote.knock.knock`. Whoever waits for somebody else's answer waits `deadline_s` at
-        most, too, and then calls the door silent."""
+        """Probe the route's first hop. A caller that waits `deadline_s` for another's probe gets SILENT."""
         first = next(hops(route))
         with self._lock:
             known = self._answers.get((first.address, first.port))

@@ -1,5 +1,3 @@
-"""Connects the etcd discovery probe to the `etcd-metrics` preflight check."""
-
 from dataclasses import dataclass
 
 from stressor.checks import etcd_metrics
@@ -12,7 +10,7 @@ from stressor.probes.host_scripts import shipped
 
 @dataclass(slots=True)
 class EtcdMetricsCheck:
-    """A host check (`checks.base.Check`) that also needs the inventory."""
+    """The `etcd-metrics` host check, which also needs the inventory."""
 
     inventory: Inventory
     NAME: str = NAME
@@ -24,6 +22,5 @@ class EtcdMetricsCheck:
         return script_argv(NAME, ":")
 
     def judge(self, reading: Reading) -> tuple[Finding, ...]:
-        """Return the host's finding."""
         host = self.inventory.host(reading.host)
         return (etcd_metrics.evaluate_host(host, self.inventory, parse_processes(reading.facts)),)

@@ -1,5 +1,3 @@
-"""Reading the files of the operator's keys: how long can each route be used?"""
-
 from pathlib import Path
 
 from stressor.checks.key_life import UNKNOWN, KeyLife, judge
@@ -10,7 +8,7 @@ LIMIT_BYTES = 64 * 1024
 
 
 def lives(host: Host) -> tuple[RouteLife, ...]:
-    """Of each route: the earliest end on it, jump hosts included."""
+    """Return the validity of each route, including its jump hosts' keys."""
     return tuple(_life(route) for route in host.routes)
 
 
@@ -29,7 +27,7 @@ def _life(route: Route) -> RouteLife:
 
 
 def locked(route: Route) -> bool:
-    """Whether some key on the way has a passphrase: then it was not even shown to the host."""
+    """Return whether any key on the route has a passphrase, in which case it was never offered."""
     return _life(route).locked
 
 

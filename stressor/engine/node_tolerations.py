@@ -1,8 +1,5 @@
-"""Tolerations for the Jobs of `pull` and `drill`.
-
-These Jobs only sleep and have no phase file, but must reach every node that a phase might use. So
-each tolerates the taints that its own node has, except those for node conditions.
-"""
+"""The Jobs of `pull` and `drill` only sleep, but must reach every node that a phase might use. Each tolerates its
+node's taints, except those for node conditions."""
 
 from stressor.core.taints import build_tolerations
 from stressor.kube.base import Kube

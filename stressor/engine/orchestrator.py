@@ -1,5 +1,3 @@
-"""What preflight wants to know of this machine itself."""
-
 import os
 import shutil
 from collections.abc import Iterator, Mapping
@@ -11,11 +9,11 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _MOUNTS = Path("/proc/self/mountinfo")
 _SYS = Path("/sys")
 _LAYERS = 8
-"""A mapped device stands on others, those on others: so deep is looked."""
+"""Maximum depth of stacked block devices to follow."""
 
 
 def own(state: Path, env: Mapping[str, str], sys: Path = _SYS) -> Own:
-    """The facts; what cannot be read (no Linux) is None. `sys` is where sysfs is mounted."""
+    """Read facts about the local machine; None where unreadable, as on macOS. `sys` is the sysfs mount point."""
     mounts = _text(_MOUNTS)
     found = None if mounts is None else mount_of(os.path.realpath(state), mounts)
     return Own(
@@ -28,7 +26,7 @@ def own(state: Path, env: Mapping[str, str], sys: Path = _SYS) -> Own:
 
 
 def free_bytes(state: Path) -> int | None:
-    """Of the disk that has this folder; None where it does not say."""
+    """Return the free space in `state`, or None if it cannot be read."""
     try:
         return shutil.disk_usage(state).free
     except OSError:
@@ -36,8 +34,10 @@ def free_bytes(state: Path) -> int | None:
 
 
 def disks(device: str, sys: Path = _SYS) -> tuple[str, ...]:
-    """The paths in sysfs of a block device MAJOR:MINOR and of what lies below it (LVM, LUKS,
-    multipath, md), sorted; empty for what is no block device, like tmpfs."""
+    """Return the sorted sysfs paths of block device MAJOR:MINOR and the devices below it (LVM, LUKS, multipath, md).
+
+    Empty if it is not a block device, as for tmpfs.
+    """
     return tuple(sorted(set(_below(os.path.realpath(sys / "dev/block" / device), _LAYERS))))
 
 

@@ -1,7 +1,7 @@
-"""Preflight's I/O: every route tried and timed, every host asked, all hosts at once.
+"""Collect preflight facts from all hosts concurrently, and from the local machine.
 
-Findings come as hosts answer, so that a dead one delays nobody's line. What is found is judged in
-`checks`; nothing here decides.
+Every route is tried and timed. Findings are yielded as hosts respond, so a dead host delays no others. The evaluation
+is in `preflight.checks`.
 """
 
 import time
@@ -46,29 +46,25 @@ from stressor.remote.command import begun, last_line, own_output
 from stressor.remote.knock import knock
 
 SCRIPT_DEADLINE_S = 8.0
-"""For one script."""
+"""Deadline for one script."""
 SCRIPTS_DEADLINE_S = 20.0
-"""For all of them in one session: each bounds what may hang in it by a few seconds."""
+"""Deadline for all scripts in one session. Each limits its own blocking calls to a few seconds."""
 HANDSHAKES = 4
-"""Logins that one host may get at the same moment: its guard, the rehearsal, a scrape, a kill."""
+"""Concurrent logins that a host may get: its guard, the drill, a scrape and a kill."""
 SESSIONS = {Transport.OPENSSH: 8, Transport.PARAMIKO: 4, Transport.LOCAL: 1}
-"""Sessions side by side on one connection (scrapes, and a kill beside them)."""
+"""Concurrent sessions on one connection: scrapes plus a kill."""
 HOST_DEADLINE_S = 60.0
-"""For everything that is asked of one host, over all of its routes. Two silent routes and a third
-one that needs all of its time fit."""
+"""Total time per host. It covers two unresponsive routes and a slow third one."""
 AT_ONCE = 256
-"""Threads, one a host. Fewer, and dead hosts that take their whole deadline would keep living ones
-waiting behind them."""
+"""One thread per host. With fewer, dead hosts would hold up live ones until their deadline."""
 WORKING = 6
-"""Hosts that have answered a knock and are logged in to at the same time. A handshake costs tens of
-milliseconds of processor here: fifty at once on two busy cores took longer than a login may, and
-eight long enough for some to be called slow. Six were as quick in all."""
+"""Concurrent logins to hosts that answered the probe. A handshake costs tens of milliseconds of local CPU: on two busy
+cores, 50 at once exceeded the login limit and 8 caused slow-login warnings. Six was as fast overall."""
 PATIENCE_S = login.WARN_S
-"""A host that keeps one of those places for longer waits for something else than this machine's
-processor, and another one is let in beside it. Without that, a few dead hosts behind a jump host,
-or whose sshd hangs after its first line, would hold up all living ones."""
+"""After this time a login is not waiting for local CPU, so another one is admitted. Otherwise a few dead hosts behind a
+jump host, or hung sshds, would block all live ones."""
 NO_SHELL = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN})
-"""What a jump host answers that lets others through and runs nothing itself, as it should."""
+"""Responses of a correctly restricted jump host, which forwards connections but runs no commands."""
 SUDO = ("sudo", "-n", "--")
 
 T = TypeVar("T")
@@ -78,14 +74,13 @@ Clock = Callable[[], float]
 
 @dataclass(slots=True)
 class Budget:
-    """What is left of the time for one host. Waiting for a place is not charged to it."""
+    """The time remaining for one host. Waiting for a login slot is not charged."""
 
     now_s: Clock
     left_s: float = HOST_DEADLINE_S
 
     def charge(self, call: Callable[[float], T], most_s: float) -> tuple[T, float]:
-        """The outcome of `call`, which is given the seconds that it may take, and how long it
-        took."""
+        """Run `call` with its allowed seconds, and return its result and duration."""
         began_s = self.now_s()
         outcome = call(max(min(most_s, self.left_s), 0.001))
         took_s = self.now_s() - began_s
@@ -93,8 +88,7 @@ class Budget:
         return outcome, took_s
 
     def run(self, remote: Remote, argv: tuple[str, ...], most_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
-        """`argv` on the host, and how long it took; nothing is sent any more when the time is
-        over."""
+        """Run `argv` on the host and return the outcome and duration. Nothing is sent once the time is used up."""
         if self.left_s <= 0.0:
             return TimedOut(remote.host.name, 0.0), 0.0
         return self.charge(lambda left_s: remote.run(argv, deadline_s=left_s, stdin=stdin), most_s)
@@ -102,25 +96,25 @@ class Budget:
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """A login on one route, and what was found out over it."""
+    """A login on one route, and the findings collected over it."""
 
     trial: login.LoginTrial
     found: tuple[Finding, ...] = ()
 
     @property
     def reached(self) -> bool:
-        """Whether somebody was let in, as root where that is needed."""
+        """Whether the login succeeded, including sudo if required."""
         return self.trial.reason is None
 
 
 @dataclass(frozen=True, slots=True)
 class Inspector:
-    """Asks hosts, once: what it has learnt it keeps. `only`: the names of the checks to run; empty
-    for all. `own` is this machine, to be told from the hosts (None: it is not asked), and
-    `disposable` says that it may be one of them. `unix_s` is the wall clock, to which the hosts'
-    clocks are compared; `now_s` measures spans. `limits` are what guards are to hold hosts to, and
-    `more` are checks of hosts that CHECKS has not. `failed_logins` collects the routes that did
-    not work."""
+    """Runs the host checks. Single use: it caches what it learns.
+
+    `only` selects checks (empty: all). `machine` is the local machine (None: not compared), which may be one of the
+    hosts if `disposable`. `unix_s` is the wall clock for the clock check, and `now_s` measures durations. `limits` are
+    the guard limits to test. `failed_logins` collects the routes that did not work.
+    """
 
     connect: Connect
     only: frozenset[str] = frozenset()
@@ -140,8 +134,7 @@ class Inspector:
         object.__setattr__(self, "_doors", Doors(self.knock))
 
     def inspect(self, hosts: Sequence[Host]) -> Iterator[tuple[Host, tuple[Finding, ...]]]:
-        """Each host with its findings, in the order in which they were ready; the jump hosts of
-        their routes among them, and last what only all answers together show of these."""
+        """Yield each host and jump host with its findings as they complete, then findings that need all results."""
         gates = jump_hosts(hosts)
         with ThreadPoolExecutor(max_workers=AT_ONCE, thread_name_prefix="preflight") as pool:
             asked = {pool.submit(self.host, host): host for host in hosts}
@@ -151,8 +144,11 @@ class Inspector:
         yield from self._disguised(gates, hosts)
 
     def _disguised(self, gates: Iterable[Host], hosts: Sequence[Host]) -> Iterator[tuple[Host, tuple[Finding, ...]]]:
-        """Jump hosts that are hosts of the inventory under addresses that tell nobody so, and whose
-        only way leads over them. Where all may be one machine, the latter says nothing."""
+        """Find jump hosts that are inventory hosts under another address, and hosts that are reachable only through
+        them.
+
+        The latter is skipped on disposable clusters, where all hosts may be one machine.
+        """
         who = {self._kernels[host]: host for host in reversed(hosts) if host in self._kernels}
         found: dict[Door, Host] = {}
         for gate in gates:
@@ -168,20 +164,22 @@ class Inspector:
                 yield host, new
 
     def jump(self, host: Host, behind: int) -> tuple[Finding, ...]:
-        """The findings of a jump host with so many hosts behind it: its own login, and whether its
-        sshd lets them through. Nothing else of it matters. An abort dials all of them at once, each
-        over a connection of its own, and forwards are no sessions (sshd_config(5), MaxSessions)."""
+        """Check a jump host's login, and that its sshd admits the hosts behind it.
+
+        An abort connects to all of them at once over separate connections. Forwards do not count toward MaxSessions.
+        """
         load = sshd.Load(max(HANDSHAKES, behind), sessions=1, is_jump=True)
         visit = self._visit(host, 0, Budget(self.now_s), lambda asking: asking.gate(load))
         if visit.trial.reason in NO_SHELL:
-            why = "it runs no command; see whether the hosts behind it are reached"
-            remedy = f"there: sshd -T; MaxStartups {2 * load.handshakes}:30:{4 * load.handshakes}"
-            return self._kept((unknown(sshd.NAME, host.name, Level.WARN, why, remedy),))
+            why = "the jump host runs no commands; see the results of the hosts behind it"
+            remedy = f"run sshd -T on it and check for MaxStartups {2 * load.handshakes}:30:{4 * load.handshakes}"
+            return self._kept(
+                (unknown(sshd.NAME, host.name, Level.WARN, why, remedy, code="jump-host-config-unknown"),)
+            )
         return self._kept((*login.judge_login(visit.trial), *visit.found))
 
     def host(self, host: Host) -> tuple[Finding, ...]:
-        """All findings of one host, asked over the first route that lets us in. One that no route
-        reaches gets no answer on anything else."""
+        """Try every route, and run the other checks over the first one that works."""
         budget, visits = Budget(self.now_s), list[Visit]()
         for route in range(len(host.routes)):
             known = any(visit.reached for visit in visits)
@@ -192,26 +190,24 @@ class Inspector:
         if host.transport is Transport.LOCAL:
             found = [Finding(login.NAME, host.name, Level.SKIP, "this machine: no login")]
         if not any(visit.reached for visit in visits):
-            text = "no other check was made: the host was not reached"
+            text = "the other checks were skipped because the host is unreachable"
             found.append(Finding("host", host.name, Level.SKIP, text))
         return self._kept((*found, *(one for visit in visits for one in visit.found)))
 
     def wants(self, name: str) -> bool:
-        """Whether this check was asked for."""
         return not self.only or name in self.only
 
     def _kept(self, found: tuple[Finding, ...]) -> tuple[Finding, ...]:
         return tuple(f for f in found if self.wants(f.check) or f.level is Level.FAIL)
 
     def _visit(self, host: Host, route: int, budget: Budget, then: "Then") -> Visit:
-        """Log in on a route and, where that works, ask `then` over the same connection: a second
-        handshake would tell nothing more."""
+        """Log in on a route and, on success, run `on_login` over the same connection."""
         way = host.routes[route]
         blank = login.LoginTrial(host.name, f"{way.user}@{way.address}:{way.port}", become=host.become)
         silent = self._knock(host, way, budget)
         if silent is not None:
             return Visit(replace(blank, reason=silent.value))
-        # The login is made as the user, so that it and sudo are told apart.
+        # Log in without sudo, so that the login and sudo are timed separately.
         connect = self.connect
         with (
             self.turns.turn() as alive,
@@ -230,13 +226,13 @@ class Inspector:
             return None
         if budget.left_s <= 0.0:
             return UnreachableReason.SILENT
-        # What somebody hears who has less time than usual is no answer for others.
+        # Do not share the result of a probe that had less time than usual.
         knock = self.knock if budget.left_s < KILL_DEADLINE_S else self._doors.knock
         return budget.charge(lambda left_s: knock(way, left_s), KILL_DEADLINE_S)[0]
 
 
 def _login(remote: Remote, blank: login.LoginTrial, budget: Budget) -> login.LoginTrial:
-    """Login and `sudo -n`, timed."""
+    """Time a login and `sudo -n`."""
     first, login_s = budget.run(remote, ("true",), KILL_DEADLINE_S)
     if not isinstance(first, Completed):
         return replace(blank, reason=_reason(first))
@@ -260,7 +256,7 @@ def _of_limits(message: protocol.Message) -> TypeGuard[protocol.Ack]:
 
 @dataclass(frozen=True, slots=True)
 class Asking:
-    """A host that has let us in: `remote` is logged in as the user, and commands run as root."""
+    """A logged-in host. `remote` is the user's connection, and commands run as root."""
 
     inspector: Inspector
     host: Host
@@ -268,7 +264,7 @@ class Asking:
     budget: Budget
 
     def scripts(self) -> Iterator[Finding]:
-        """The clock alone, for its round trip counts; everything else in one session."""
+        """Run the clock check alone, because its round trip matters, and all other scripts in one session."""
         wants = self.inspector.wants
         if wants(clock.NAME):
             yield from judge(clock, self._answer(clock.argv(self.host)))
@@ -283,7 +279,7 @@ class Asking:
             yield from self._judge_further(answer)
 
     def _guard(self) -> tuple[Finding, ...]:
-        """Start a guard as a run does, ask which limits it could hold, and end it again."""
+        """Start a guard as a run does, ask which limits it can enforce, and stop it."""
         limits = " ".join(limit_words(self.inspector.limits, self.host.etcd_metrics_url))
         host, orders = self.host.name, f"1 beat\n3 limits {limits}\n2 quit\n".encode()
         outcome, took_s = self._as_root(guard_argv(), SCRIPT_DEADLINE_S, orders)
@@ -294,11 +290,11 @@ class Asking:
         held = tuple(fact for one in words if _of_limits(one) for fact in one.facts)
         words = [one for one in words if not _of_limits(one)]
         wanted = [protocol.Refusal(1, "beat", "not-armed"), protocol.Ack(2, "quit")]
-        problem = f"it said: {' | '.join(said)[:60] or 'nothing'} (exit {outcome.returncode})"
+        problem = f"output: {' | '.join(said)[:60] or 'none'} (exit {outcome.returncode})"
         return guard_trip.judge(host, words == wanted, took_s, problem, held)
 
     def gate(self, load: sshd.Load) -> Iterator[Finding]:
-        """Of a jump host: what its sshd is set to, against `load`, and which machine it is."""
+        """Check a jump host's sshd settings and record its boot ID."""
         asked = tuple(self._further())
         if asked:
             answer = self._answer(joined(asked))
@@ -307,7 +303,7 @@ class Asking:
                 yield from _judge_sshd(answer, load)
 
     def _further(self) -> Iterator[tuple[str, ...]]:
-        """The scripts whose judgement takes more than the host's answer."""
+        """Yield the scripts whose evaluation needs more than the host's output."""
         if self.inspector.own is not None and self.inspector.wants(blast_radius.NAME):
             yield blast_radius.argv(self.host)
         if self.inspector.wants(sshd.NAME) and self.host.transport is not Transport.LOCAL:
@@ -330,11 +326,13 @@ class Asking:
         disposable = self.inspector.disposable
         if isinstance(reading, str):
             level = blast_radius.choose_level(disposable=disposable)
-            return (unknown(blast_radius.NAME, answer.host, level, reading, "run it again"),)
+            return (
+                unknown(blast_radius.NAME, answer.host, level, reading, "run preflight again", code="boot-id-unknown"),
+            )
         return blast_radius.judge_host(reading, self.host.roles, own, disposable=disposable)
 
     def _answer(self, argv: tuple[str, ...], most_s: float = SCRIPT_DEADLINE_S) -> Answer:
-        """What the host said until its end or the deadline, and what was wrong with it."""
+        """Run a script and return its output up to the deadline, with any problem."""
         unix_s = self.inspector.unix_s
         sent_unix_s = unix_s()
         outcome, _ = self._as_root(argv, most_s)
@@ -344,7 +342,7 @@ class Asking:
         return Answer(self.host.name, said, sent_unix_s, received_unix_s, problem)
 
     def _as_root(self, argv: tuple[str, ...], most_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
-        """As a backend does it where the inventory says `become`: what sudo says is no answer."""
+        """Run a command as root, discarding any output from sudo itself."""
         if not self.host.become:
             return self.budget.run(self.remote, argv, most_s, stdin)
         outcome, took_s = self.budget.run(self.remote, begun(self.host, argv), most_s, stdin)
@@ -367,13 +365,14 @@ def _nothing(_: Asking) -> Iterator[Finding]:
 def _judge_sshd(answer: Answer, load: sshd.Load) -> tuple[Finding, ...]:
     reading = read(sshd.NAME, answer)
     if isinstance(reading, str):
-        return (unknown(sshd.NAME, answer.host, Level.WARN, reading, "sshd -T as root"),)
+        return (
+            unknown(sshd.NAME, answer.host, Level.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"),
+        )
     return sshd.judge(reading, load)
 
 
 def jump_hosts(hosts: Sequence[Host]) -> dict[Host, int]:
-    """Each machine that somebody jumps over, as a host of its own, and how many hosts have a route
-    over it. It is root there or its user; nobody needs sudo on a jump host."""
+    """Return each jump host as a Host without sudo, with the number of hosts behind it."""
     found: dict[Door, Host] = {}
     behind: dict[Door, set[str]] = {}
     for host in hosts:

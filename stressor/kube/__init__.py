@@ -1,1 +1,1 @@
-"""The Kubernetes API: `base` is the seam, `client.connect` the way in, `readyz` the 1 Hz probe."""
+"""Kubernetes API access: `model` defines the interface, `client` connects and `apiserver` probes /readyz."""

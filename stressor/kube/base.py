@@ -1,8 +1,8 @@
-"""The seam to the Kubernetes API: a few verbs, every one with a deadline, facts as frozen records.
+"""The `Kube` interface and the immutable records that it returns.
 
-Raises KubeError when nothing usable came back within the deadline (the request may still take
-effect), `KubeRefused` when the API answered no. `testing.FakeKube` and the real client pass one
-contract suite (tests/contract/kube).
+Every method takes a deadline. It raises KubeError if no usable response arrives in time (the request may still take
+effect), and `KubeRefused` for an error status. The fake and the real client pass the same contract tests
+(tests/contract/kube).
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ from stressor.model import Taint
 
 
 class KubeRefused(KubeError):
-    """The API answered with an error. `status` is HTTP's: from 500 on it may have acted."""
+    """The API returned an HTTP error `status`. With 500 or above, the request may have taken effect."""
 
     def __init__(self, message: str, status: int) -> None:
         super().__init__(message)
@@ -28,14 +28,11 @@ class KubeRefused(KubeError):
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """A node. `hostname` is its kubernetes.io/hostname label, which load is placed by.
-    `memory_pressure` is its own word, like `ready`.
+    """A Node. `hostname` is the kubernetes.io/hostname label, which load uses as its node selector.
 
-    `ready` None: the node's own word is missing or "Unknown". Sizes are allocatable; None where the
-    API's quantity could not be read. `addresses` are of every type, `internal_ips` those of type
-    InternalIP; `roles` are the ends of its node-role.kubernetes.io/ labels. `labels` are all.
-    `pod_limit` is how many pods its kubelet takes, `pod_cidr` the range for their addresses (empty:
-    the network has its own). `boot_id` is that of the boot in which its kubelet last spoke.
+    `ready` and `memory_pressure` are None if the condition is missing or Unknown. Sizes are allocatable, or None if
+    unparsable. `roles` are the suffixes of the node-role.kubernetes.io/ labels. `pod_cidr` is empty if the CNI manages
+    addresses itself. `boot_id` is the one that the kubelet last reported.
     """
 
     name: str
@@ -67,7 +64,7 @@ class NodeFacts:
 
     @property
     def versions(self) -> dict[str, str]:
-        """What the node runs, by component; without what the API did not say."""
+        """The reported version of each component."""
         told = {
             "kubelet": self.kubelet_version,
             "kernel": self.kernel_version,
@@ -79,17 +76,15 @@ class NodeFacts:
 
 @dataclass(frozen=True, slots=True)
 class PodFacts:
-    """A load pod. `container_state` is waiting, running, terminated, or empty before any.
+    """A load pod. `container_state` is waiting, running, terminated or "".
 
-    `reason` and `message` are the container's, else the pod's. `ended_by` is why the whole pod was
-    ended from outside (Evicted, DeadlineExceeded, Preempting), with the API's words behind a colon;
-    a container that was killed for it says no more than "Error". Empty: it was not.
-    `exit_code` None: not ended, or the API does not know. `deleting` says that deletion was asked
-    for. `ip` is empty until it has an address. That a pod is gone from the API proves nothing about
-    its processes (I5). `nominated_node` is where the scheduler is preempting other pods for it.
-    `marked`: its load container has at least one of the run's two marks; None if the answer has no
-    containers. `hostname` is the one in its node selector. `job` comes from a label, which anyone
-    can copy; `is_owned_by_job` says that an owner reference names that Job too.
+    `reason` and `message` are the container's, or else the pod's. `ended_by` is "reason: message" if the pod was
+    terminated externally (Evicted, DeadlineExceeded, Preempting), when the container only reports "Error".
+    `nominated_node` is where the scheduler is preempting pods for it. `marked` means that the load container has a run
+    marker (None if no containers are listed). `hostname` comes from the node selector. `job` comes from a label, which
+    anyone can copy; `is_owned_by_job` means that an owner reference confirms it.
+
+    A pod's absence from the API proves nothing about its processes (I5).
     """
 
     namespace: str
@@ -116,14 +111,13 @@ class PodFacts:
 
     @property
     def finished(self) -> bool:
-        """The API's word that none of its containers will run again."""
+        """Whether the API reports that none of the containers will run again."""
         return self.phase in ("Succeeded", "Failed")
 
 
 @dataclass(frozen=True, slots=True)
 class JobFacts:
-    """A load Job. `condition` is Complete, Failed, Suspended or empty; `reason` its cause.
-    `started`: the Job controller has processed it."""
+    """A load Job. `condition` is Complete, Failed, Suspended or "". `started`: the controller has processed it."""
 
     namespace: str
     name: str
@@ -142,13 +136,13 @@ class JobFacts:
 
     @property
     def has_pods(self) -> bool:
-        """Whether its status counts a pod, running or ended."""
+        """Whether the status counts any running or finished pod."""
         return bool(self.active or self.succeeded or self.failed)
 
 
 @dataclass(frozen=True, slots=True)
 class Leftover:
-    """An object of a run that is still in the API. `detail` says what keeps it, where known."""
+    """An object of a run that still exists. `detail` explains what blocks its deletion, if known."""
 
     kind: str
     namespace: str
@@ -159,9 +153,9 @@ class Leftover:
 
 @dataclass(frozen=True, slots=True)
 class Deletion:
-    """What `delete_run` saw: how many objects it found, and which were left at its deadline.
+    """Result of `delete_run`: the number of objects found, and those that remained at the deadline.
 
-    `found` 0 is its own answer: "nothing found" is not "all deleted".
+    Zero objects means "nothing found", which is not the same as "all deleted".
     """
 
     found: int
@@ -170,7 +164,7 @@ class Deletion:
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """The cluster's lock as the API has it; times are Unix seconds by the API server's clock."""
+    """The cluster lock. Times are Unix seconds on the API server's clock."""
 
     holder: str
     run: str
@@ -184,8 +178,10 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class AccessQuestion:
-    """May this login do `verb` to `resource`, or to a path like /metrics? `group` empty: the core
-    group. `namespace` empty: in all, or a resource that has none. `name` empty: to any."""
+    """A permission to check: `verb` on `resource`, or on a path such as /metrics.
+
+    An empty `group` is the core group. An empty `namespace` or `name` means any.
+    """
 
     verb: str
     resource: str
@@ -197,7 +193,7 @@ class AccessQuestion:
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """The API's answer to a question. `allowed` None: unknown, and `reason` says why."""
+    """Result of an access review. If `allowed` is None, `reason` explains why it is unknown."""
 
     question: AccessQuestion
     allowed: bool | None
@@ -206,11 +202,10 @@ class Access:
 
 @dataclass(frozen=True, slots=True)
 class DryRun:
-    """What the API says to the creation of an object that it does not store.
+    """Result of a server-side dry run.
 
-    `accepted` False: `message` is the refusal. None: it was not decided, and `message` says why; so
-    it is with an object whose namespace does not exist yet. `labels` are those that the object
-    would have, after whatever changes objects on their way in.
+    `accepted` is None if undecided, for example because the namespace does not exist yet. `message` gives the reason
+    for that or for a rejection. `labels` are the object's labels after mutating admission.
     """
 
     kind: str
@@ -224,10 +219,9 @@ class DryRun:
 
 @dataclass(frozen=True, slots=True)
 class NodeImages:
-    """The names of a node's images (tags and digests), and how many images it `listed`.
+    """A node's image tags and digests, and the number of images `listed`.
 
-    A kubelet lists the largest 50 unless its nodeStatusMaxImages says otherwise: of an image that
-    is not in a full list, and of any where none is listed, nothing is known.
+    A kubelet lists only the largest 50 (nodeStatusMaxImages), so absence from a full or empty list proves nothing.
     """
 
     node: str
@@ -237,11 +231,9 @@ class NodeImages:
 
 @dataclass(frozen=True, slots=True)
 class RunNamespace:
-    """A namespace with the label of a run. `live_jobs` counts the Jobs in it that have pods or may
-    start some: neither ended nor suspended.
+    """A namespace with a run label. `live_jobs` counts Jobs that have pods or can start some.
 
-    `terminating_since` is the API's time stamp, empty when nobody asked for its deletion;
-    `finalizers` and `conditions` say what keeps it then.
+    `terminating_since` is the deletion timestamp, if any; `finalizers` and `conditions` show what blocks deletion.
     """
 
     name: str
@@ -254,157 +246,147 @@ class RunNamespace:
 
 
 class Kube(Protocol):
-    """One cluster, through its API. Thread-safe. Every verb raises KubeError as said above.
-
-    Verbs that take a `run` raise ValueError when it is no run id: an empty one would select more.
-    """
+    """Thread-safe access to one cluster. Methods that take a `run` raise ValueError for an invalid run ID."""
 
     def cluster_uid(self, *, deadline_s: float) -> str:
-        """The UID of the kube-system namespace, which names a cluster for its whole life."""
+        """Return the UID of the kube-system namespace, which identifies a cluster for its lifetime."""
         ...
 
     def nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
-        """All nodes, by name."""
+        """List all nodes, sorted by name."""
         ...
 
     def events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
-        """What the cluster still knows that happened to its nodes, and its evictions of pods."""
+        """List node events and pod evictions."""
         ...
 
     def events_in(self, space: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
-        """The events of one reason in the namespace `space`."""
+        """List the events with `reason` in `namespace`."""
         ...
 
     def felix(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
-        """Calico's FelixConfigurations. Refused where the API has no such thing."""
+        """List Calico's FelixConfigurations. Raises KubeRefused without Calico."""
         ...
 
     def configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
-        """What the kubelet of `node` says at /configz that it runs with."""
+        """Read the running configuration of a node's kubelet."""
         ...
 
     def cadvisor(self, node: str, *, deadline_s: float) -> bytes:
-        """The page /metrics/cadvisor of the kubelet of `node`: some ten MB for hundreds of pods."""
+        """Read a kubelet's /metrics/cadvisor, which is tens of MB for hundreds of pods."""
         ...
 
     def api_groups(self, *, deadline_s: float) -> frozenset[str]:
-        """The names of the API's groups, the core group not among them."""
+        """List the API group names, except the core group."""
         ...
 
     def may(self, questions: Sequence[AccessQuestion], *, deadline_s: float) -> tuple[Access, ...]:
-        """Whether this login may do each of `questions`, in their order.
-
-        Raises nothing: a question without an answer within the deadline has an unknown one.
-        """
+        """Check each permission, in order. Never raises: a review that fails or times out is unknown."""
         ...
 
     def dry_run(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> tuple[DryRun, ...]:
-        """What the API would say to each creation, in their order; nothing is created.
+        """Dry-run the creation of each manifest, in order.
 
-        Raises no KubeError: what got no answer within the deadline is undecided. ValueError for a
-        kind that stressor does not make.
+        A request that times out is undecided, not a KubeError. Raises ValueError for an unsupported kind.
         """
         ...
 
     def node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
-        """The images that each node says it has, by node."""
+        """List the images that each node reports, sorted by node."""
         ...
 
     def node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
-        """What the unfinished pods of each node that has any ask for, by node."""
+        """Sum the requests of unfinished pods for each node that has any, sorted by node."""
         ...
 
     def storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
-        """All StorageClasses, by name."""
+        """List StorageClasses, sorted by name."""
         ...
 
     def free_volumes(self, *, deadline_s: float) -> tuple[FreeVolume, ...]:
-        """The PersistentVolumes that nobody has claimed, by name."""
+        """List unclaimed PersistentVolumes, sorted by name."""
         ...
 
     def quotas(self, *, deadline_s: float) -> tuple[QuotaFacts, ...]:
-        """The ResourceQuotas of all namespaces, by namespace and name."""
+        """List all ResourceQuotas, sorted by namespace and name."""
         ...
 
     def cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
-        """OpenShift's ClusterResourceQuotas that select a namespace with `labels` and without
-        annotations. Empty where the API has no such thing."""
+        """List OpenShift ClusterResourceQuotas that select a namespace with `labels` and no annotations.
+
+        Empty on other distributions.
+        """
         ...
 
     def limit_ranges(self, *, deadline_s: float) -> tuple[LimitRangeFacts, ...]:
-        """The LimitRanges of all namespaces, by namespace and name."""
+        """List all LimitRanges, sorted by namespace and name."""
         ...
 
     def run_namespaces(self, *, deadline_s: float) -> tuple[RunNamespace, ...]:
-        """The namespaces of any run that exist now, by name."""
+        """List the namespaces of all runs, sorted by name."""
         ...
 
     def apply_namespace(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> None:
-        """Create a run's namespace and what belongs in it, and wait until pods can start there.
+        """Create a run's namespace and its objects, and wait until pods can start there.
 
-        What exists already is left as it is when it belongs to the same run, and refused (409)
-        otherwise.
+        An existing object is accepted if it belongs to the same run, and refused (409) otherwise.
         """
         ...
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
-        """Create a Job; repeating is safe. Raises KubeError, too, where it is `kube.rewritten`."""
+        """Create a Job; idempotent. Also raises KubeError if admission changed its safety-relevant fields."""
         ...
 
     def jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        """The run's Jobs in all namespaces, by name."""
+        """List the run's Jobs in all namespaces, sorted by name."""
         ...
 
     def pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        """The run's pods in all namespaces, by name."""
+        """List the run's pods in all namespaces, sorted by name."""
         ...
 
     def pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
-        """The load container's log from its beginning, at most `limit_bytes`."""
+        """Read the first `limit_bytes` of the load container's log."""
         ...
 
     def suspend_jobs(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
-        """Suspend the run's unfinished Jobs, so that their controllers end their pods; their names.
-
-        One failure does not keep the others from being tried; it is raised at the end.
-        """
+        """Suspend the run's unfinished Jobs and return their names. Tries all before raising an error."""
         ...
 
     def delete_pods(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
-        """Delete the run's unfinished pods, without grace; their names.
+        """Delete the run's unfinished pods with no grace period and return their names. Tries all before raising.
 
-        A pod that waits for its image, its node or its kubelet then never starts, even where the
-        Jobs' controller is away. Finished ones keep their logs. Failures as with `suspend_jobs`.
+        A pending pod then never starts, even if the Job controller is down. Finished pods keep their logs.
         """
         ...
 
     def delete_run(self, run: str, *, deadline_s: float) -> Deletion:
-        """Delete the run's Jobs, pods (without grace) and namespaces, and wait for their end.
+        """Delete the run's Jobs, pods (no grace period) and namespaces, and wait until they are gone.
 
-        Each deletion is bound to the UID that was listed. Objects without the run's label are never
-        touched, except those inside a namespace that has it.
+        Each deletion has a UID precondition. Objects without the run's label are affected only if they are in a
+        namespace that has it.
         """
         ...
 
     def leftovers(self, run: str, *, deadline_s: float) -> tuple[Leftover, ...]:
-        """The run's Jobs, pods and namespaces that exist now."""
+        """List the run's remaining Jobs, pods and namespaces."""
         ...
 
     def read_lease(self, *, deadline_s: float) -> Lease | None:
-        """The lock, whoever holds it, expired or not; None when there is none."""
+        """Read the lock, regardless of holder and expiry. None if there is no lock."""
         ...
 
     def acquire_lease(self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float) -> Lease:
-        """Take the lock for `expires_s` from now: it is free, expired, or held by this holder and
-        run. Otherwise raises LockHeld with holder, run and abort command. Of several that race, one
-        wins."""
+        """Acquire the lock for `expires_s` if it is free, expired, or already held by this holder and run.
+
+        Otherwise raises LockHeld with the holder, run and abort command. Exactly one concurrent caller wins.
+        """
         ...
 
     def renew_lease(self, lease: Lease, *, expires_s: int, deadline_s: float) -> Lease:
-        """Hold the lock for `expires_s` more. Raises LockHeld when another run took it, KubeRefused
-        (404) when it is gone."""
+        """Extend the lock. Raises LockHeld if another run holds it, and KubeRefused (404) if it is gone."""
         ...
 
     def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
-        """Give the lock back. Another's lock, or none, is left alone without complaint."""
+        """Release the lock. Does nothing if it is gone or held by another run."""
         ...

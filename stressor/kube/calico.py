@@ -1,6 +1,3 @@
-"""What Calico's Felix is told about its tunnels. Pure; what is not as Calico's schema has it is
-not set."""
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -8,12 +5,12 @@ from typing import Any
 GROUP = "crd.projectcalico.org"
 FELIX = f"/apis/{GROUP}/v1/felixconfigurations"
 _TRUTHS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
-"""As Go's strconv.ParseBool reads them."""
+"""Boolean spellings accepted by Go's strconv.ParseBool."""
 
 
 @dataclass(frozen=True, slots=True)
 class FelixFacts:
-    """A FelixConfiguration: `default` holds for all nodes, `node.NAME` for one. None: not set."""
+    """A Calico FelixConfiguration: `default` for all nodes, or `node.NAME` for one. Unset fields are None."""
 
     name: str
     overrides: str | None = None
@@ -21,14 +18,14 @@ class FelixFacts:
 
     @property
     def offload_broken(self) -> bool | None:
-        """ChecksumOffloadBroken of featureDetectOverride. None: Felix decides by itself."""
+        """ChecksumOffloadBroken from featureDetectOverride, or None if Felix detects it itself."""
         pairs = (one.partition("=") for one in (self.overrides or "").split(","))
         said = {name.strip(): value.strip().lower() for name, _, value in pairs}
         return _TRUTHS.get(said.get("ChecksumOffloadBroken", ""))
 
 
 def felix(thing: Mapping[str, Any]) -> FelixFacts:
-    """A FelixConfiguration (crd.projectcalico.org/v1)."""
+    """Parse a FelixConfiguration. Fields of the wrong type count as unset."""
     spec = thing.get("spec") or {}
     overrides, mtu = spec.get("featureDetectOverride"), spec.get("vxlanMTU")
     return FelixFacts(
@@ -39,7 +36,7 @@ def felix(thing: Mapping[str, Any]) -> FelixFacts:
 
 
 def of_node(node: str, found: Sequence[FelixFacts]) -> FelixFacts | None:
-    """What holds on a node: each of its own fields, else the default's. None: there is neither."""
+    """Merge a node's FelixConfiguration over the default one. None if neither exists."""
     own = [one for name in (f"node.{node}", "default") for one in found if one.name == name]
     if not own:
         return None

@@ -1,5 +1,3 @@
-"""Requests under one deadline, and lists page by page: what all verbs over a transport share."""
-
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -15,7 +13,7 @@ GONE, CONFLICT, NOT_FOUND = 410, 409, 404
 
 
 class Budget:
-    """A verb's deadline, shared by all the requests that it takes."""
+    """A deadline shared by all requests of one operation."""
 
     def __init__(self, what: str, deadline_s: float) -> None:
         self.what = what
@@ -23,14 +21,14 @@ class Budget:
         self._end_s = time.monotonic() + deadline_s
 
     def left_s(self) -> float:
-        """The seconds that are left. Raises KubeError when there are none."""
+        """Return the remaining seconds. Raises KubeError if the deadline has passed."""
         left_s = self._end_s - time.monotonic()
         if left_s <= 0:
-            raise KubeError(f"{self.what}: not done within {self.deadline_s:g} s")
+            raise KubeError(f"{self.what}: did not finish within {self.deadline_s:g} s")
         return left_s
 
     def pause(self) -> bool:
-        """Wait a moment before asking again; False when the deadline comes first."""
+        """Sleep for one poll interval. Return False if the deadline would pass first."""
         if self._end_s - time.monotonic() <= POLL_S:
             return False
         time.sleep(POLL_S)
@@ -38,7 +36,7 @@ class Budget:
 
 
 class Calls:
-    """Reading over a transport. Thread-safe, as the transport is."""
+    """Reads objects and paginated lists over a transport. Thread-safe."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -48,7 +46,7 @@ class Calls:
         return document(request, response, deadline_s=budget.deadline_s)
 
     def _list(self, path: str, selector: str, budget: Budget, *, fields: str = "") -> list[dict[str, Any]]:
-        """All items, page by page; started again once when the server forgot the first page."""
+        """List all items. Restarts once if the continue token expires."""
         try:
             return list(self._pages(path, selector, fields, budget))
         except KubeRefused as error:
@@ -63,7 +61,7 @@ class Calls:
             page = self._read(Request("GET", path, query), budget)
             # An empty list may have `items: null`, which the shape check has removed.
             if "items" not in page and not page.get("kind", "").endswith("List"):
-                raise KubeError(f"{budget.what}: the answer from {path} is not a list")
+                raise KubeError(f"{budget.what}: the response from {path} is not a list")
             yield from page.get("items") or []
             following = facts.metadata(page).get("continue")
             if not following:

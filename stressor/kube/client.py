@@ -1,10 +1,8 @@
-"""The way to a real API server: the kubernetes client's connection, without its typed models.
+"""Connect to a real API server through the Kubernetes client's connection pool.
 
-The client (36 and 37 alike) runs credential plugins, renews tokens and sets up TLS and proxies;
-which kubeconfig and context are meant was decided before (config.kubeconfig). Requests then go
-straight through its connection pool: the generated calls differ between the two versions, 37
-refuses bodies that 36 sends, both refuse objects that servers return, and their hidden retries make
-a time-out of 2 s last 8 s (docs/signals.md).
+The client (36 and 37) runs credential plugins, renews tokens and sets up TLS and proxies. Its generated calls are not
+used: they differ between versions, 37 rejects bodies that 36 sends, both reject objects that servers return, and hidden
+retries stretch a 2 s timeout to 8 s.
 """
 
 import json
@@ -31,28 +29,24 @@ from stressor.supervisor import build_prefix
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _OPENING = threading.Lock()
-"""The client keeps certificates in files that the whole process shares, and gives out the name of
-one before it has written it (`kube_config._create_temp_file_with_content`)."""
+"""Serializes client creation. The client shares certificate files across the process and returns a file's name before
+writing it (`kube_config._create_temp_file_with_content`)."""
 OPENING_S = 5.0
-"""Who holds it longer waits for a credential plugin, and must not hold up all others."""
+"""Maximum wait for that lock, so that a slow credential plugin does not block other threads."""
 
 
 def connect(login: Login) -> Kube:
-    """The cluster that `login` leads to. Nothing is sent yet, but a credential plugin is run.
-
-    Raises KubeError when the login cannot be used.
-    """
+    """Create a client for `login`. Runs any credential plugin but sends no request. Raises KubeError."""
     return ApiKube(PoolTransport(_client(login), login.headers))
 
 
 def headers(login: Login) -> tuple[tuple[str, str], ...]:
-    """What says who asks, for requests past the client: the token that the login has now, by a
-    plugin where it has one, and whom it stands for. Raises KubeError."""
+    """Return the current token and impersonation headers, for requests that bypass the client. Raises KubeError."""
     return (*_authorization(_client(login).configuration).items(), *login.headers)
 
 
 def _client(login: Login) -> Any:
-    # The import takes about a second and 100 MiB: only what talks to an API pays for it.
+    # The import takes about 1 s and 100 MiB, so do it only when needed.
     from kubernetes import config
 
     # Typed in some versions of the client and not in others.
@@ -91,11 +85,10 @@ class PoolTransport:
         self._headers = tuple(headers)
 
     def send(self, request: Request, *, deadline_s: float) -> Response:
-        """As `Transport.send`.
+        """Send a request with a wall-clock deadline.
 
-        The wall clock is kept by a second thread: socket time-outs bound single reads, but not a
-        peer that trickles, a name server that is silent, or a credential plugin that hangs. After
-        the deadline that thread is left to its own time-outs.
+        A worker thread makes the request, because socket timeouts do not bound a slow peer, a silent DNS server or a
+        hung credential plugin. After the deadline the thread is abandoned.
         """
         answers: queue.SimpleQueue[Response | Exception] = queue.SimpleQueue()
 
@@ -109,7 +102,7 @@ class PoolTransport:
         try:
             answer = answers.get(timeout=deadline_s)
         except queue.Empty as error:
-            raise KubeError(f"{request}: no answer within {format_number(deadline_s, 3)} s") from error
+            raise KubeError(f"{request}: no response within {format_number(deadline_s, 3)} s") from error
         if isinstance(answer, Response):
             return answer
         if isinstance(answer, HTTPError | OSError):
@@ -132,7 +125,7 @@ class PoolTransport:
         return Response(answer.status, answer.data, _date(headers.get("Date")), told)
 
     def _all_headers(self, request: Request) -> urllib3.HTTPHeaderDict:
-        """One name may come several times: Impersonate-Group does."""
+        """Build the request headers. A name can repeat, as Impersonate-Group does."""
         authorization = _authorization(self._client.configuration)
         headers = urllib3.HTTPHeaderDict(
             {
@@ -156,13 +149,13 @@ def _type(request: Request) -> dict[str, str]:
 
 
 def _authorization(settings: Any) -> dict[str, str]:
-    """The bearer token, renewed by the client where it expired; empty with client certificates."""
+    """Return the bearer token header, renewing an expired token. Empty with client certificates."""
     found = settings.auth_settings().values()
     return {one["key"]: one["value"] for one in found if one["in"] == "header" and one["value"]}
 
 
 def _warnings(headers: Iterable[str]) -> tuple[str, ...]:
-    """The quoted texts: `299 - "would violate PodSecurity"`. Quotes within are escaped."""
+    """Extract and unescape the quoted text of headers such as `299 - "would violate PodSecurity"`."""
     found = (text for header in headers for text in _WARNING.findall(header))
     return tuple(re.sub(r"\\(.)", r"\1", text) for text in found)
 

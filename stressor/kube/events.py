@@ -1,11 +1,9 @@
-"""What a cluster notes of its nodes and pods."""
-
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class EventFacts:
-    """What the cluster noted of a node or a pod. `count`: how often so far."""
+    """An Event about a node or pod. `count` is the number of occurrences."""
 
     uid: str
     reason: str

@@ -1,7 +1,7 @@
-"""API objects (parsed JSON) to facts. Pure; anything missing becomes empty or None, never a guess.
+"""Parse API objects (JSON) into records. Missing values become empty or None, never a guess.
 
-The typed models of the kubernetes client refuse objects that real servers send (nulls in required
-fields) and cost 5 to 15 times the time, so they are not used for reading.
+The Kubernetes client's typed models are not used: they reject objects that real servers send (nulls in required fields)
+and take 5 to 15 times as long.
 """
 
 import math
@@ -27,26 +27,22 @@ Object = Mapping[str, Any]
 
 _ROLE = "node-role.kubernetes.io/"
 _ABORT = re.compile(r"stressor abort( --(run|cluster) [a-z0-9][a-z0-9.-]*)*")
-"""It is offered to be typed, and whoever may write the Lease has chosen it."""
+"""Accepted form of a Lease's abort command: operators run it, but any writer of the Lease can set it."""
 
 
 def metadata(thing: Object) -> Mapping[str, Any]:
-    """The object's metadata; empty when it has none."""
     return thing.get("metadata") or {}
 
 
 def labels(thing: Object) -> Mapping[str, str]:
-    """The object's labels; empty when it has none."""
     return metadata(thing).get("labels") or {}
 
 
 def annotations(thing: Object) -> Mapping[str, str]:
-    """The object's annotations; empty when it has none."""
     return metadata(thing).get("annotations") or {}
 
 
 def node_facts(node: Object) -> NodeFacts:
-    """A Node."""
     meta, spec, status = metadata(node), node.get("spec") or {}, node.get("status") or {}
     allocatable, info = status.get("allocatable") or {}, status.get("nodeInfo") or {}
     memory, pods = quantity(allocatable.get("memory")), quantity(allocatable.get("pods"))
@@ -78,7 +74,7 @@ def node_facts(node: Object) -> NodeFacts:
 
 
 def pod_facts(pod: Object) -> PodFacts:
-    """A load Pod. The container's own reason (OOMKilled) comes before the pod's (Evicted)."""
+    """Parse a load Pod. The container's reason (OOMKilled) takes precedence over the pod's (Evicted)."""
     meta, status = metadata(pod), pod.get("status") or {}
     state, detail = _container(status)
     spec = pod.get("spec") or {}
@@ -110,7 +106,6 @@ def pod_facts(pod: Object) -> PodFacts:
 
 
 def job_facts(job: Object) -> JobFacts:
-    """A load Job."""
     meta, status = metadata(job), job.get("status") or {}
     ends = (_condition(status, kind) for kind in ("Failed", "Complete", "Suspended"))
     end: Mapping[str, Any] = next((one for one in ends if one.get("status") == "True"), {})
@@ -133,7 +128,7 @@ def job_facts(job: Object) -> JobFacts:
 
 
 def leftover(kind: str, thing: Object) -> Leftover:
-    """What an object that should be gone says about why it is not."""
+    """Describe why an object that should be gone still exists."""
     meta, status = metadata(thing), thing.get("status") or {}
     held = list(meta.get("finalizers") or [])
     words = [f"terminating since {since}"] if (since := meta.get("deletionTimestamp")) else []
@@ -153,7 +148,7 @@ def leftover(kind: str, thing: Object) -> Leftover:
 
 
 def lease(thing: Object) -> Lease:
-    """The lock. One without a readable renewal time never expires: unknown is not "free"."""
+    """Parse the lock. Without a readable renewal time it never expires: unknown does not mean free."""
     meta, spec = metadata(thing), thing.get("spec") or {}
     renewed = _unix_s(spec.get("renewTime"))
     duration_s = spec.get("leaseDurationSeconds")
@@ -195,13 +190,13 @@ def _times(meta: Mapping[str, Any], status: Mapping[str, Any], container: Mappin
         created_unix_s=_unix_s(meta.get("creationTimestamp")),
         scheduled_unix_s=since("PodScheduled"),
         networked_unix_s=since("PodReadyToStartContainers"),
-        # A container that never started has ended at the beginning of Unix time.
+        # A container that never started reports the Unix epoch.
         started_unix_s=_unix_s(container.get("startedAt")) or None,
     )
 
 
 def _container(status: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
-    """(state, its details) of the load container."""
+    """Return the load container's state and its details."""
     for container in status.get("containerStatuses") or []:
         if container.get("name") == CONTAINER:
             for state in ("terminated", "running", "waiting"):
@@ -216,12 +211,12 @@ def _unscheduled(status: Mapping[str, Any], field: str) -> str:
 
 
 def _holds(status: Mapping[str, Any], kind: str) -> bool | None:
-    """None: the condition is missing or "Unknown"."""
+    """Return None if the condition is missing or Unknown."""
     return {"True": True, "False": False}.get(_condition(status, kind).get("status", ""))
 
 
 def _ended_by(status: Mapping[str, Any]) -> str:
-    """The pod's own reason, else that of the condition which says that it was disrupted."""
+    """Return the pod's reason and message, or else those of its DisruptionTarget condition."""
     disrupted = _condition(status, "DisruptionTarget")
     told = disrupted if disrupted.get("status") == "True" else {}
     words = (status.get(one) or told.get(one) or "" for one in ("reason", "message"))

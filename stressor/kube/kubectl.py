@@ -1,5 +1,4 @@
-"""Draining a node, by the operator's own kubectl: which pods may be evicted, in which order and
-against which disruption budget is its makers' to know."""
+"""Drain and uncordon nodes with kubectl, which handles eviction order and disruption budgets."""
 
 import os
 import subprocess
@@ -12,15 +11,17 @@ from stressor.errors import KubeError
 from stressor.supervisor import supervise
 
 SLACK_S = 30.0
-"""Beyond kubectl's own time-out, which does not cover its login and its first requests."""
+"""Added to kubectl's timeout, which does not cover authentication and its first requests."""
 _POLL_S = 0.2
 _SHOWN = 400
 
 
 @dataclass(frozen=True, slots=True)
 class Kubectl:
-    """`program` with the files `kubeconfigs`. `context` is always named: the current one may be
-    another in an hour. `empty_dirs`: pods may lose what they have in an emptyDir."""
+    """Runs kubectl with an explicit `context`, because the current one can change during a run.
+
+    `empty_dirs` allows the eviction of pods with emptyDir data.
+    """
 
     program: str
     kubeconfigs: tuple[str, ...]
@@ -28,15 +29,16 @@ class Kubectl:
     empty_dirs: bool = False
 
     def drain(self, node: str, deadline_s: float, check: Callable[[], None]) -> None:
-        """Cordon it and evict its pods. Never by force: a pod that nobody would make again, or that
-        its budget keeps, makes it fail. Raises KubeError, and what `check` does, which is called
-        all the while; the node may be cordoned then."""
+        """Cordon the node and evict its pods, without force: unmanaged pods and disruption budgets make it fail.
+
+        `check` is polled meanwhile and may raise. After that, or KubeError, the node may still be cordoned.
+        """
         words = ["drain", "--ignore-daemonsets", f"--timeout={deadline_s:.0f}s"]
         words += ["--delete-emptydir-data"] * self.empty_dirs
         self._run(words, node, deadline_s + SLACK_S, check)
 
     def uncordon(self, node: str) -> None:
-        """Let pods onto it again. Raises KubeError."""
+        """Make the node schedulable again. Raises KubeError."""
         self._run(["uncordon"], node, SLACK_S, lambda: None)
 
     def _run(self, words: list[str], node: str, limit_s: float, check: Callable[[], None]) -> None:
@@ -58,7 +60,7 @@ class Kubectl:
             finally:
                 child.kill()
         if child.returncode != 0:
-            # The cause comes first, again at each try; at the end it only says that time is up.
+            # Keep the first lines: they repeat the cause, and the last only reports the timeout.
             lines = dict.fromkeys(one for one in said.splitlines() if not one.startswith("Warning"))
             raise KubeError(f"{what}: {textwrap.shorten(' '.join(lines), _SHOWN)}")
 
@@ -70,4 +72,4 @@ def _complaints(child: subprocess.Popen[bytes], limit_s: float, check: Callable[
             return child.communicate(timeout=_POLL_S)[1].decode("utf-8", "replace")
         except subprocess.TimeoutExpired:
             check()
-    return f"no end within {limit_s:.0f} s"
+    return f"did not finish within {limit_s:.0f} s"

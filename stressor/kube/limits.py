@@ -1,13 +1,13 @@
-"""What may refuse the pods of a namespace, as records: quotas and limit ranges."""
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class QuotaFacts:
-    """A ResourceQuota, or a ClusterResourceQuota (`namespace` empty). Figures are in the resource's
-    base unit, None where they could not be read. `scopes` narrow the pods that it counts."""
+    """A ResourceQuota, or a ClusterResourceQuota if `namespace` is empty.
+
+    Values are in base units, or None if unparsable. `scopes` restrict the pods that it counts.
+    """
 
     namespace: str
     name: str
@@ -28,7 +28,7 @@ class LimitFacts:
 
 @dataclass(frozen=True, slots=True)
 class LimitRangeFacts:
-    """A LimitRange: what a container, pod or claim may ask for in its namespace."""
+    """A LimitRange."""
 
     namespace: str
     name: str

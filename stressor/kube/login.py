@@ -1,5 +1,3 @@
-"""What it takes to reach and trust one API server, already chosen: no file is looked for here."""
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -7,10 +5,10 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """A kubeconfig of exactly one context, with absolute paths, as parsed YAML.
+    """A parsed kubeconfig with exactly one context and absolute paths.
 
-    `headers` go with every request (impersonation). `shown` names the login in messages. Neither
-    is shown in a repr: the document may hold a token.
+    `headers` (impersonation) go with every request. `description` identifies the login in messages. The repr omits the
+    document, which may contain a token.
     """
 
     document: Mapping[str, Any] = field(repr=False)
@@ -19,11 +17,11 @@ class Login:
 
     @property
     def cluster(self) -> Mapping[str, Any]:
-        """The one cluster's fields. Raises KeyError or IndexError where there is none."""
+        """The cluster's fields. Raises KeyError or IndexError if there is no cluster."""
         return self.document["clusters"][0]["cluster"] or {}
 
     @property
     def user(self) -> Mapping[str, Any]:
-        """The one user's fields; empty for an anonymous one."""
+        """The user's fields; empty for an anonymous user."""
         users = self.document.get("users") or [{}]
         return users[0].get("user") or {}

@@ -1,5 +1,3 @@
-"""Where the API keeps the kinds of object that stressor makes and reads."""
-
 from collections.abc import Mapping
 from typing import Any
 
@@ -10,18 +8,17 @@ NODES, EVENTS = "/api/v1/nodes", "/api/v1/events"
 
 
 def collection_of(manifest: Mapping[str, Any]) -> str:
-    """The collection that an object like `manifest` is created in."""
+    """Return the collection path in which `manifest` is created."""
     return path_of(manifest["kind"], facts.metadata(manifest).get("namespace", ""))
 
 
 def item_of(manifest: Mapping[str, Any]) -> str:
-    """The object of `manifest`'s name."""
+    """Return the path of the object that `manifest` describes."""
     return f"{collection_of(manifest)}/{facts.metadata(manifest)['name']}"
 
 
 def path_of(kind: str, namespace: str) -> str:
-    """The collection of `kind` in `namespace`. Raises ValueError for a kind that stressor does not
-    make."""
+    """Return the collection path of `kind` in `namespace`. Raises ValueError for an unsupported kind."""
     inside = f"{NAMESPACES}/{namespace}"
     known = {
         "Namespace": NAMESPACES,
@@ -31,5 +28,5 @@ def path_of(kind: str, namespace: str) -> str:
         "Job": f"/apis/batch/v1/namespaces/{namespace}/jobs",
     }
     if kind not in known:
-        raise ValueError(f"not a kind that stressor makes: {kind}")
+        raise ValueError(f"unsupported kind: {kind}")
     return known[kind]

@@ -1,5 +1,3 @@
-"""What is known of pods beside their state: when they came up, and what they ask of their node."""
-
 from dataclasses import dataclass
 
 from stressor import wire
@@ -8,12 +6,10 @@ from stressor import wire
 @wire.names("created_unix_s scheduled_unix_s networked_unix_s started_unix_s")
 @dataclass(frozen=True, slots=True)
 class PodTimes:
-    """How a pod came up, by the API's stamps: Unix seconds, cut to whole ones. None: not yet, or
-    not said any more.
+    """Pod startup timestamps in whole Unix seconds; None if not reported.
 
-    `created` and `scheduled` are by an API server's clock, `networked` (its sandbox and network are
-    ready) and `started` (its container) by the node's. Kubelets before 1.36 report `networked` only
-    after `started` (kubernetes#134660).
+    `created` and `scheduled` use an API server's clock; `networked` (sandbox and network ready) and `started` use the
+    node's. Kubelets before 1.36 report `networked` only after `started` (kubernetes#134660).
     """
 
     created_unix_s: float | None = None
@@ -24,10 +20,11 @@ class PodTimes:
 
 @dataclass(frozen=True, slots=True)
 class NodeRequests:
-    """What the unfinished pods of a node ask for, as the scheduler counts it. None: a quantity of
-    one of them could not be read. `addresses`: how many are not on the host's own network.
-    `containers`: how many they have together, side-cars among them. `images`: of the system's
-    pods among them each container, as namespace/name, with its image."""
+    """Total requests of a node's unfinished pods, as the scheduler counts them; None if unparsable.
+
+    `addresses` counts pods without hostNetwork. `containers` includes sidecars. `images` has (namespace/container,
+    image) for system pods.
+    """
 
     node: str
     cpu_cores: float | None

@@ -1,8 +1,7 @@
-"""GET of one API server, bounded by the wall clock; /readyz is light enough for once a second.
+"""Read /readyz and /metrics from a single API server within a wall-clock deadline.
 
-No kubernetes client, no kept connection: a new one each time also proves that the server still
-accepts them, and one TLS handshake a second costs it a few milliseconds of CPU. The server is
-verified against the kubeconfig's CA, always.
+Each request opens a new connection, which also proves that the server still accepts them. One TLS handshake per second
+costs it a few milliseconds of CPU. The server is always verified against the kubeconfig's CA.
 """
 
 import base64
@@ -29,7 +28,7 @@ _NAME_MISMATCHES = frozenset({62, 64})
 
 
 class Answer(NamedTuple):
-    """What /readyz answered: HTTP status, body (its first 64 KiB), seconds from dial to end."""
+    """HTTP status, first 64 KiB of the body, and total duration of a /readyz request."""
 
     status: int
     body: bytes
@@ -38,10 +37,10 @@ class Answer(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """How to trust and how to log in, from a kubeconfig.
+    """TLS context and token from a kubeconfig.
 
-    `server_name` is the name or address that the kubeconfig reaches the cluster by: certificates of
-    API servers carry it, but not always the address of each single server.
+    `server_name` is the kubeconfig's cluster address. API server certificates carry it, but not always the address of
+    the individual server.
     """
 
     context: ssl.SSLContext
@@ -51,10 +50,10 @@ class Credentials:
 
 
 def credentials(login: Login) -> Credentials:
-    """Read the CA, and the client certificate or token where the login has one itself.
+    """Load the CA and any static client certificate or token.
 
-    Credential plugins are not run: /readyz answers anonymous requests by default. Raises KubeError
-    when the login cannot be used, and when it asks not to verify the server.
+    Credential plugins are not run, because /readyz allows anonymous requests by default. Raises KubeError if the login
+    is unusable or disables server verification.
     """
     try:
         return _credentials(login)
@@ -63,10 +62,9 @@ def credentials(login: Login) -> Credentials:
 
 
 def readyz(endpoint_url: str, credentials: Credentials, deadline_s: float) -> Answer:
-    """Ask the server at `endpoint_url` (https://address:port). Any HTTP status is an answer.
+    """GET /readyz from `endpoint_url` (https://address:port) and return the response, whatever its status.
 
-    Raises KubeError when no complete answer came within `deadline_s`, a peer that trickles bytes
-    included.
+    Raises KubeError if the response is not complete within `deadline_s`, even if bytes are still arriving.
     """
     started_s = time.monotonic()
     with answering(endpoint_url, "/readyz", credentials, deadline_s) as response:
@@ -84,10 +82,9 @@ def answering(
     deadline_s: float,
     accept: str = "text/plain",
 ) -> Iterator[http.client.HTTPResponse]:
-    """The answer to a GET of `path`, to be read within the block; the connection ends with it.
+    """GET `path` and yield the response. The connection closes when the block ends.
 
-    Raises KubeError for what goes wrong while it is asked for and read, and when `deadline_s` has
-    passed, counted from the dial on.
+    Raises KubeError if the request or a read fails, or `deadline_s` after connecting began.
     """
     end_s = time.monotonic() + deadline_s
     try:
@@ -105,8 +102,7 @@ def answering(
 
 
 class Bounded(io.RawIOBase):
-    """A socket whose every operation ends at one common deadline, in the shape that http.client
-    expects of a socket."""
+    """A socket wrapper for http.client whose operations share one deadline."""
 
     def __init__(self, stream: socket.socket, end_s: float) -> None:
         self._stream = stream
@@ -118,7 +114,7 @@ class Bounded(io.RawIOBase):
 
     def makefile(self, mode: str) -> io.BufferedReader:
         assert mode == "rb"
-        # One of its own: http.client closes the socket as soon as it has made the file.
+        # Use a second wrapper: http.client closes the socket right after creating the file.
         return io.BufferedReader(Bounded(self._stream, self._end_s))
 
     def readable(self) -> bool:
@@ -153,8 +149,10 @@ def _ask(
 
 
 def dial(host: str, port: int, credentials: Credentials, end_s: float) -> ssl.SSLSocket:
-    """A verified connection, by `end_s` on the monotonic clock. A certificate that lacks this
-    server's own address must carry the name by which the kubeconfig reaches the cluster."""
+    """Open a verified TLS connection by monotonic time `end_s`.
+
+    A certificate that lacks the server's address must carry the kubeconfig's server name.
+    """
     if credentials.name_is_fixed:
         return _handshake(host, port, credentials.server_name, credentials, end_s)
     try:
@@ -178,7 +176,7 @@ def _handshake(host: str, port: int, name: str, credentials: Credentials, end_s:
 def _credentials(login: Login) -> Credentials:
     cluster, user = login.cluster, login.user
     if cluster.get("insecure-skip-tls-verify"):
-        raise ValueError("insecure-skip-tls-verify is set; name the CA instead")
+        raise ValueError("insecure-skip-tls-verify is set; set certificate-authority instead")
     fixed = cluster.get("tls-server-name")
     return Credentials(
         context=_tls(cluster, user),
@@ -202,7 +200,7 @@ def _tls(cluster: Mapping[str, Any], user: Mapping[str, Any]) -> ssl.SSLContext:
 
 
 def _pem(entry: Mapping[str, Any], key: str) -> bytes | None:
-    """The value given in place (base64), else the file."""
+    """Return the inline base64 value of `key`, or else the content of the file that it names."""
     if entry.get(f"{key}-data"):
         return base64.b64decode(entry[f"{key}-data"])
     return Path(entry[key]).read_bytes() if entry.get(key) else None

@@ -1,8 +1,5 @@
-"""What admission has changed of a Job, among the things by which its load ends and is known.
-
-Clusters add side-cars, variables and tolerations, and take images from a mirror: all that is their
-affair. Deadlines, marks, command and node are not (I2, I5).
-"""
+"""Admission may add sidecars, variables and tolerations, or use an image mirror. It must not change deadlines, markers,
+the command or the node (I2, I5)."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -15,17 +12,15 @@ _OF_CONTAINER = ("command", "args", "env", "volumeMounts")
 
 
 def rewritten(asked: Mapping[str, Any], stored: Mapping[str, Any]) -> str:
-    """Which of those fields of `asked` `stored` has lost or has otherwise, as a sentence with its
-    remedy; empty: none, or it is no Job."""
+    """Return an error message if admission changed safety-relevant fields of a Job, otherwise ""."""
     parts = _parts(asked) if asked["kind"] == "Job" else ()
     names = ", ".join(dict.fromkeys(name for name, part in parts if not _has(stored, part)))
-    remedy = f"exempt what has the label {RUN_LABEL} from that webhook or policy"
+    remedy = f"exempt objects with the label {RUN_LABEL} from that webhook or policy"
     return names and f"admission rewrites the Job's {names}: {remedy}"
 
 
 def has_mark(pod_spec: Mapping[str, Any], run: str) -> bool | None:
-    """Whether a stored pod's load container has a mark by which a guard finds it: the variable, or
-    a mount of the run's emptyDir volume. None if the spec lists no containers."""
+    """Return whether the load container has the run's variable or marker volume; None if there are no containers."""
     if not pod_spec.get("containers"):
         return None
     load = _by_name(pod_spec["containers"]).get(CONTAINER)
@@ -38,7 +33,7 @@ def has_mark(pod_spec: Mapping[str, Any], run: str) -> bool | None:
 
 
 def _parts(job: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
-    """Each field as a Job that has nothing else."""
+    """Yield each protected field as a partial Job that contains only that field."""
     pod = job["spec"]["template"]["spec"]
     (load,) = pod["containers"]
     yield "labels", {"metadata": {"labels": job["metadata"]["labels"]}}
@@ -51,8 +46,7 @@ def _parts(job: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
 
 
 def _has(whole: object, part: object) -> bool:
-    """Objects may have more fields, and lists of named objects more names: of two variables with
-    one name the last would count."""
+    """Return whether `whole` contains `part`. Lists of objects are matched by name, and the last duplicate wins."""
     if isinstance(part, dict):
         return isinstance(whole, dict) and all(_has(whole.get(key), part[key]) for key in part)
     if isinstance(part, list) and isinstance(part[0], dict):

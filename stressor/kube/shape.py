@@ -1,15 +1,11 @@
-"""What is read of the API's objects, and of which type it has to be.
-
-An answer is held against this where it comes in, so that nonsense is one named error and readers
-need not ask. A field that a reader begins to use gets a line here; tests/hostile finds those that
-have none.
-"""
+"""Responses are validated against these types on arrival, so parsers need no type checks. Add every field that a parser
+reads; tests/hostile detects missing ones."""
 
 from collections.abc import Mapping
 from typing import Any
 
 Shape = type | tuple["Shape"] | Mapping[str, "Shape"]
-"""A type; a list of one shape; or an object with these fields, where EACH stands for all others."""
+"""A type, a list of one shape, or an object's fields, where ANY_KEY matches all unlisted keys."""
 EACH = "*"
 _INT64 = 2**63
 
@@ -65,12 +61,11 @@ _OBJECT: Mapping[str, Shape] = {
     },
 }
 ANSWER: Shape = {**_OBJECT, "items": (_OBJECT,), "groups": (dict,)}
-"""One object of any kind that is asked for, or a list of them."""
+"""Shape of any requested object, or of a list of them."""
 
 
-def checked(value: object, shape: Shape, name: str = "the answer") -> Any:
-    """`value` without the nulls that servers write for what is empty. Raises ValueError with the
-    name of a field that is of another type."""
+def checked(value: object, shape: Shape, name: str = "the response") -> Any:
+    """Return `value` without null fields. Raises ValueError naming a field that has the wrong type."""
     if isinstance(shape, dict) and isinstance(value, dict):
         return {
             key: one if (own := shape.get(key, shape.get(EACH))) is None else checked(one, own, key)
@@ -80,5 +75,5 @@ def checked(value: object, shape: Shape, name: str = "the answer") -> Any:
     if isinstance(shape, tuple) and isinstance(value, list):
         return [checked(one, shape[0], name) for one in value]
     if type(value) is not shape or (isinstance(value, int) and abs(value) >= _INT64):
-        raise ValueError(f"{name!a:.60} is not of its type")
+        raise ValueError(f"{name!a:.60} has the wrong type")
     return value

@@ -1,6 +1,3 @@
-"""The verbs by which preflight asks a cluster whether it would take a plan. They change nothing:
-reviews and dry runs are posted, and not stored."""
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -8,8 +5,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from stressor.errors import KubeError
-from stressor.kube import facts
-from stressor.kube import survey_facts as found
+from stressor.kube import facts, survey_facts
 from stressor.kube.base import (
     Access,
     AccessQuestion,
@@ -30,22 +26,22 @@ from stressor.kube.volumes import FreeVolume, StorageClassFacts
 from stressor.workloads.job import RUN_LABEL
 
 AT_ONCE = 4
-"""Access reviews under way at once: they are asked of a cluster that may be in use."""
+"""Concurrent access reviews. Kept low because the cluster may be in use."""
 CLUSTER_QUOTAS = "quota.openshift.io"
 
 _REVIEW = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
-_UNENDED = ",".join(f"status.phase!={phase}" for phase in found.ENDED)
+_UNENDED = ",".join(f"status.phase!={phase}" for phase in survey_facts.ENDED)
 _REQUEST_TIMEOUT, _TOO_MANY, _SERVER_ERROR = 408, 429, 500
 _NODES_AND_EVICTIONS = ("involvedObject.kind=Node", "reason=Evicted")
-"""Of the events of an hour, which may be tens of thousands, only these are asked for."""
+"""Field selectors that avoid listing all events, which can number tens of thousands per hour."""
 NO_DRY_RUN = "does not support dry run"
-"""What the API server says (400) of a webhook with side effects: it was not asked at all."""
+"""The API server's HTTP 400 message for a webhook with side effects, which it did not call."""
 
 T = TypeVar("T")
 
 
 class Survey(Calls):
-    """The reading verbs of `Kube` that no load depends on."""
+    """The read-only methods of `Kube`. Access reviews and dry runs are posted but never stored."""
 
     def configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
         request = Request("GET", f"{NODES}/{node}/proxy/configz")
@@ -61,14 +57,14 @@ class Survey(Calls):
     def events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
         budget, wanted = Budget("list events", deadline_s), _NODES_AND_EVICTIONS
         told = (one for fields in wanted for one in self._list(EVENTS, "", budget, fields=fields))
-        return tuple({one.uid: one for one in map(found.event, told)}.values())
+        return tuple({one.uid: one for one in map(survey_facts.event, told)}.values())
 
     def events_in(self, space: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
         path, budget = f"{NAMESPACES}/{space}/events", Budget("list events", deadline_s)
-        return tuple(map(found.event, self._list(path, "", budget, fields=f"reason={reason}")))
+        return tuple(map(survey_facts.event, self._list(path, "", budget, fields=f"reason={reason}")))
 
     def felix(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
-        return tuple(self._facts(FELIX, felix, Budget("list Felix's settings", deadline_s)))
+        return tuple(self._facts(FELIX, felix, Budget("list FelixConfigurations", deadline_s)))
 
     def api_groups(self, *, deadline_s: float) -> frozenset[str]:
         return self._groups(Budget("list API groups", deadline_s))
@@ -84,52 +80,52 @@ class Survey(Calls):
 
     def node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
         nodes = self._list(NODES, "", Budget("list images", deadline_s))
-        return tuple(sorted(map(found.node_images, nodes), key=lambda node: node.node))
+        return tuple(sorted(map(survey_facts.node_images, nodes), key=lambda node: node.node))
 
     def node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
         pods = self._list(PODS, "", Budget("list requests", deadline_s), fields=_UNENDED)
         placed: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
         for pod in pods:
             placed[(pod.get("spec") or {}).get("nodeName") or ""].append(pod)
-        # Pods without a node wait for one; where they will go is not known.
+        # Ignore pods that are not scheduled yet.
         placed.pop("", None)
-        return tuple(found.node_requests(node, placed[node]) for node in sorted(placed))
+        return tuple(survey_facts.node_requests(node, placed[node]) for node in sorted(placed))
 
     def storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
         path, budget = "/apis/storage.k8s.io/v1/storageclasses", "list storage classes"
-        classes = self._facts(path, found.storage_class, Budget(budget, deadline_s))
+        classes = self._facts(path, survey_facts.storage_class, Budget(budget, deadline_s))
         return tuple(sorted(classes, key=lambda one: one.name))
 
     def free_volumes(self, *, deadline_s: float) -> tuple[FreeVolume, ...]:
         budget = Budget("list persistent volumes", deadline_s)
         volumes = self._list("/api/v1/persistentvolumes", "", budget)
-        free = (found.volume(thing) for thing in volumes if found.is_free(thing))
+        free = (survey_facts.volume(thing) for thing in volumes if survey_facts.is_free(thing))
         return tuple(sorted(free, key=lambda one: one.name))
 
     def quotas(self, *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         budget = Budget("list quotas", deadline_s)
-        quotas = self._facts("/api/v1/resourcequotas", found.quota, budget)
+        quotas = self._facts("/api/v1/resourcequotas", survey_facts.quota, budget)
         return tuple(sorted(quotas, key=lambda one: (one.namespace, one.name)))
 
     def cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         budget = Budget("list cluster quotas", deadline_s)
-        # Asked first: who may not list them is refused, whether the API has them or not.
+        # Check the API group first: RBAC refuses the list even if the resource does not exist.
         if CLUSTER_QUOTAS not in self._groups(budget):
             return ()
         things = self._list(f"/apis/{CLUSTER_QUOTAS}/v1/clusterresourcequotas", "", budget)
-        own = (found.cluster_quota(thing) for thing in things if found.selects(thing, labels))
+        own = (survey_facts.cluster_quota(thing) for thing in things if survey_facts.selects(thing, labels))
         return tuple(sorted(own, key=lambda one: one.name))
 
     def limit_ranges(self, *, deadline_s: float) -> tuple[LimitRangeFacts, ...]:
         budget = Budget("list limit ranges", deadline_s)
-        ranges = self._facts("/api/v1/limitranges", found.limit_range, budget)
+        ranges = self._facts("/api/v1/limitranges", survey_facts.limit_range, budget)
         return tuple(sorted(ranges, key=lambda one: (one.namespace, one.name)))
 
     def run_namespaces(self, *, deadline_s: float) -> tuple[RunNamespace, ...]:
-        budget = Budget("list namespaces of runs", deadline_s)
+        budget = Budget("list run namespaces", deadline_s)
         spaces = self._list(NAMESPACES, RUN_LABEL, budget)
         jobs = self._list(JOBS, RUN_LABEL, budget) if spaces else []
-        return tuple(sorted((found.run_namespace(s, jobs) for s in spaces), key=lambda one: one.name))
+        return tuple(sorted((survey_facts.run_namespace(s, jobs) for s in spaces), key=lambda one: one.name))
 
     def _facts(self, path: str, read: Callable[[Mapping[str, Any]], T], budget: Budget) -> list[T]:
         return [read(thing) for thing in self._list(path, "", budget)]
@@ -137,7 +133,7 @@ class Survey(Calls):
     def _groups(self, budget: Budget) -> frozenset[str]:
         groups = self._read(Request("GET", "/apis"), budget).get("groups")
         if not isinstance(groups, list):
-            raise KubeError(f"{budget.what}: /apis names no groups")
+            raise KubeError(f"{budget.what}: /apis returned no API groups")
         return frozenset(str(group.get("name")) for group in groups)
 
     def _may(self, budget: Budget, question: AccessQuestion) -> Access:
@@ -150,7 +146,7 @@ class Survey(Calls):
             answer = self._read(Request("POST", _REVIEW, {}, review), budget)
         except KubeError as error:
             return Access(question, None, str(error))
-        return found.access(question, answer)
+        return survey_facts.access(question, answer)
 
     def _dry_run(self, manifest: Mapping[str, Any], budget: Budget) -> DryRun:
         request = Request("POST", collection_of(manifest), {"dryRun": "All"}, manifest)
@@ -171,7 +167,7 @@ class Survey(Calls):
 
 
 def _attributes(question: AccessQuestion) -> dict[str, dict[str, str]]:
-    """What is asked, as a review has it. A path of the server itself is no resource."""
+    """Build the spec of an access review. A resource that starts with "/" is a non-resource URL."""
     if question.resource.startswith("/"):
         return {"nonResourceAttributes": {"verb": question.verb, "path": question.resource}}
     asked = {
@@ -186,8 +182,7 @@ def _attributes(question: AccessQuestion) -> dict[str, dict[str, str]]:
 
 
 def _undecided(error: KubeRefused) -> bool:
-    """Whether the API did not come to judge the object: its namespace is missing, a webhook was not
-    asked, or the server has other troubles."""
+    """Return whether admission was not reached: missing namespace, skipped webhook or server error."""
     return (
         error.status in (NOT_FOUND, _REQUEST_TIMEOUT, _TOO_MANY)
         or error.status >= _SERVER_ERROR

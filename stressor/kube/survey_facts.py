@@ -1,6 +1,3 @@
-"""API objects (parsed JSON) to the facts that preflight judges. Pure, like `facts`: anything
-missing is empty or None, never a guess."""
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -21,20 +18,19 @@ ENDED = ("Succeeded", "Failed")
 
 
 def access(question: AccessQuestion, review: Object) -> Access:
-    """A SelfSubjectAccessReview. A no that came with an error of the authorizer is unknown: it may
-    not have looked everywhere."""
+    """Parse a SelfSubjectAccessReview. A denial with an evaluation error is unknown, as it may be incomplete."""
     status = review.get("status") or {}
     allowed, error = status.get("allowed"), str(status.get("evaluationError") or "")
     reason = str(status.get("reason") or "")
     if not isinstance(allowed, bool):
-        return Access(question, None, error or "the review has no answer")
+        return Access(question, None, error or "the access review returned no result")
     if not allowed and error:
         return Access(question, None, error)
     return Access(question, allowed, reason)
 
 
 def event(thing: Object) -> EventFacts:
-    """An Event (v1). One that came more often is counted in itself, or in its series."""
+    """Parse a v1 Event. Repeats are counted in the event or in its series."""
     about, series = thing.get("involvedObject") or {}, thing.get("series") or {}
     return EventFacts(
         uid=metadata(thing).get("uid", ""),
@@ -48,14 +44,12 @@ def event(thing: Object) -> EventFacts:
 
 
 def node_images(node: Object) -> NodeImages:
-    """A Node's images."""
     images = (node.get("status") or {}).get("images") or []
     names = (name for image in images for name in image.get("names") or [])
     return NodeImages(metadata(node).get("name", ""), tuple(names), len(images))
 
 
 def storage_class(thing: Object) -> StorageClassFacts:
-    """A StorageClass. The API fills in binding and reclaim policy."""
     marks = annotations(thing)
     return StorageClassFacts(
         name=metadata(thing).get("name", ""),
@@ -68,7 +62,6 @@ def storage_class(thing: Object) -> StorageClassFacts:
 
 
 def volume(thing: Object) -> FreeVolume:
-    """A PersistentVolume."""
     spec = thing.get("spec") or {}
     csi = spec.get("csi") or {}
     return FreeVolume(
@@ -81,14 +74,13 @@ def volume(thing: Object) -> FreeVolume:
 
 
 def is_free(volume: Object) -> bool:
-    """Whether a claim may still get it. Kubernetes looks for such a volume before a new one is
-    made."""
+    """Return whether a claim can bind the volume. Kubernetes prefers it to provisioning a new one."""
     claimed = (volume.get("spec") or {}).get("claimRef")
     return not claimed and (volume.get("status") or {}).get("phase") == "Available"
 
 
 def quota(thing: Object) -> QuotaFacts:
-    """A ResourceQuota. What is in force is in its status; the spec, where that is not filled in."""
+    """Parse a ResourceQuota. The status holds the enforced limits; the spec is the fallback."""
     spec, status = thing.get("spec") or {}, thing.get("status") or {}
     return QuotaFacts(
         namespace=metadata(thing).get("namespace", ""),
@@ -100,7 +92,7 @@ def quota(thing: Object) -> QuotaFacts:
 
 
 def cluster_quota(thing: Object) -> QuotaFacts:
-    """A ClusterResourceQuota (quota.openshift.io/v1): what all its namespaces use together."""
+    """Parse an OpenShift ClusterResourceQuota, with the total usage of its namespaces."""
     spec = (thing.get("spec") or {}).get("quota") or {}
     total = (thing.get("status") or {}).get("total") or {}
     return QuotaFacts(
@@ -113,10 +105,10 @@ def cluster_quota(thing: Object) -> QuotaFacts:
 
 
 def selects(thing: Object, own: Mapping[str, str]) -> bool:
-    """Whether a ClusterResourceQuota selects a namespace with labels `own` and no annotation.
+    """Return whether a ClusterResourceQuota selects a namespace with these labels and no annotations.
 
-    Its two selectors must both match; one that is left out matches everything. An operator that is
-    not known matches: a quota too many is asked about, one too few would refuse the load.
+    Both selectors must match, and an absent one matches everything. An unknown operator matches, because an extra quota
+    costs only a check while a missed one would reject the load.
     """
     selector = (thing.get("spec") or {}).get("selector") or {}
     wanted = selector.get("labels") or {}
@@ -129,7 +121,7 @@ def selects(thing: Object, own: Mapping[str, str]) -> bool:
 
 
 def _expression(one: Mapping[str, Any], own: Mapping[str, str]) -> bool:
-    """As the API documents LabelSelectorRequirement: NotIn holds for a missing label, too."""
+    """Evaluate a LabelSelectorRequirement. NotIn also matches a missing label."""
     value, values = own.get(one.get("key", "")), one.get("values") or []
     verdicts = {
         "In": value in values,
@@ -141,7 +133,6 @@ def _expression(one: Mapping[str, Any], own: Mapping[str, str]) -> bool:
 
 
 def limit_range(thing: Object) -> LimitRangeFacts:
-    """A LimitRange."""
     items = (thing.get("spec") or {}).get("limits") or []
     return LimitRangeFacts(
         namespace=metadata(thing).get("namespace", ""),
@@ -159,7 +150,7 @@ def limit_range(thing: Object) -> LimitRangeFacts:
 
 
 def run_namespace(thing: Object, jobs: Iterable[Object]) -> RunNamespace:
-    """A namespace of a run, with the Jobs that have a run's label, wherever they are."""
+    """Parse a run's namespace. `jobs` are the Jobs with a run label in all namespaces."""
     meta, status = metadata(thing), thing.get("status") or {}
     name = meta.get("name", "")
     held = [*((thing.get("spec") or {}).get("finalizers") or []), *(meta.get("finalizers") or [])]
@@ -186,7 +177,7 @@ def _lives(job: Object) -> bool:
 
 
 def node_requests(node: str, pods: Sequence[Object]) -> NodeRequests:
-    """The sum over pods of one node."""
+    """Sum the requests of one node's pods."""
     return NodeRequests(
         node=node,
         cpu_cores=_total(pods, "cpu"),
@@ -199,7 +190,7 @@ def node_requests(node: str, pods: Sequence[Object]) -> NodeRequests:
 
 
 def _of_system(pod: Object) -> bool:
-    """What runs on every node, or is the cluster's own and stays: pods of Jobs come and go."""
+    """Return whether this is a DaemonSet pod or a long-lived cluster component. Job pods are excluded."""
     meta = metadata(pod)
     owners = {str(one.get("kind")) for one in _objects(meta.get("ownerReferences"))}
     if str(meta.get("namespace")).startswith(("kube-", "openshift-")):
@@ -220,7 +211,7 @@ def _objects(things: object) -> list[Object]:
 
 
 def _lasting(spec: Mapping[str, Any]) -> int:
-    """The containers that stay as long as the pod: all but those that only prepare it."""
+    """Count the containers that run as long as the pod, including sidecars."""
     first = spec.get("initContainers") or []
     beside = [one for one in first if one.get("restartPolicy") == "Always"]
     return len(beside) + len(spec.get("containers") or [])
@@ -231,9 +222,11 @@ def _total(pods: Sequence[Object], resource: str) -> float | None:
 
 
 def _pod_request(spec: Mapping[str, Any], resource: str) -> float | None:
-    """As the scheduler counts (k8s.io/component-helpers/resource): containers and side-cars
-    together, or the largest init container with the side-cars before it; the pod's own figure
-    where it has one; its overhead in any case."""
+    """Compute a pod's request as the scheduler does (k8s.io/component-helpers/resource).
+
+    It is the pod-level request if set, or else the larger of containers plus sidecars and the largest init container
+    plus the sidecars before it. Overhead is always added.
+    """
     own = ((spec.get("resources") or {}).get("requests") or {}).get(resource)
     overhead = (spec.get("overhead") or {}).get(resource, "0")
     asked = quantity(own) if own is not None else _containers_request(spec, resource)
@@ -260,7 +253,7 @@ def _container_request(container: Mapping[str, Any], resource: str) -> float | N
 
 
 def _sum(figures: Iterable[float | None]) -> float | None:
-    """None when one of them is."""
+    """Return the sum, or None if any value is None."""
     total = 0.0
     for figure in figures:
         if figure is None:

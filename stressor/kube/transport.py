@@ -1,4 +1,4 @@
-"""One request to the API server and what came back: the narrow place that the fake replaces."""
+"""HTTP requests to the API server: the `Transport` interface, shared deadlines and pagination."""
 
 import json
 from collections.abc import Mapping
@@ -12,8 +12,7 @@ from stressor.kube.shape import ANSWER, checked
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """`path` begins with /; `query` and `body` as the API documents them. `content_type` says how
-    the API reads the body (a patch has a type of its own)."""
+    """An API request. `path` starts with "/". Patches need a specific `content_type`."""
 
     method: str
     path: str
@@ -27,9 +26,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A complete answer. `server_unix_s` is its Date header, the server's own clock; `warnings` are
-    the texts of its Warning headers (RFC 7234, code 299), by which the API says what it let pass.
-    """
+    """A complete response. `server_unix_s` is the Date header; `warnings` are the Warning headers (code 299)."""
 
     status: int
     body: bytes
@@ -38,33 +35,38 @@ class Response:
 
 
 class Transport(Protocol):
-    """Sends one request. Raises KubeError when no complete answer came within `deadline_s`, which
-    bounds the whole call by the wall clock; any HTTP status is an answer."""
+    """Sends one request and returns the response, whatever its status.
+
+    Raises KubeError if it is not complete within `deadline_s` of wall-clock time.
+    """
 
     def send(self, request: Request, *, deadline_s: float) -> Response: ...
 
 
 def document(request: Request, response: Response, *, deadline_s: float) -> dict[str, Any]:
-    """The JSON object of a successful answer. Raises KubeRefused for an error status, KubeError for
-    anything that is no JSON object (a proxy's page, a cut body) or not of the API's shape."""
+    """Return the JSON object of a successful response.
+
+    Raises KubeRefused for an error status, and KubeError for any other body (a proxy's page, a truncated response,
+    wrong field types).
+    """
     refuse_errors(request, response, deadline_s=deadline_s)
     try:
         parsed = json.loads(response.body)
     except (ValueError, RecursionError) as error:
-        raise KubeError(f"{request}: the answer is not JSON (deadline {deadline_s:g} s)") from error
+        raise KubeError(f"{request}: the response is not JSON (deadline {deadline_s:g} s)") from error
     if not isinstance(parsed, dict):
-        raise KubeError(f"{request}: the answer is not an object (deadline {deadline_s:g} s)")
+        raise KubeError(f"{request}: the response is not an object (deadline {deadline_s:g} s)")
     if request.method == "DELETE":
-        # It may be a Status, whose fields are others. Nobody reads it.
+        # The body may be a Status, which has other fields. No caller reads it.
         return parsed
     try:
         return dict(checked(parsed, ANSWER))
     except ValueError as error:
-        raise KubeError(f"{request}: the answer is nonsense: {error}") from error
+        raise KubeError(f"{request}: the response is malformed: {error}") from error
 
 
 def refuse_errors(request: Request, response: Response, *, deadline_s: float) -> None:
-    """Raises KubeRefused when the answer is an error."""
+    """Raise KubeRefused for a status other than 2xx."""
     if 200 <= response.status < 300:
         return
     message = f"{request}: {response.status} {_message(response.body)} (deadline {deadline_s:g} s)"
@@ -72,11 +74,11 @@ def refuse_errors(request: Request, response: Response, *, deadline_s: float) ->
 
 
 def _message(body: bytes) -> str:
-    """The server's own words: the message of a Status object, else the body's beginning."""
+    """Return the message of a Status object, or else the start of the body."""
     try:
         parsed = json.loads(body)
     except (ValueError, RecursionError):
         parsed = None
     if isinstance(parsed, dict) and isinstance(parsed.get("message"), str):
         return str(parsed["message"])
-    return body[:200].decode("utf-8", "replace").strip() or "without a word"
+    return body[:200].decode("utf-8", "replace").strip() or "(empty response)"

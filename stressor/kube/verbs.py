@@ -1,7 +1,6 @@
-"""The verbs of `Kube` over a transport: paths, preconditions and waiting, without any library.
+"""Implement the `Kube` interface on top of an HTTP transport.
 
-Every write is bound to what was read (UID, resourceVersion), so that nothing is done to an object
-that took another's name meanwhile.
+Every write has a UID or resourceVersion precondition, so it cannot affect a newer object with the same name.
 """
 
 import time
@@ -35,14 +34,14 @@ _LEASE = f"{_LEASES}/{LEASE_NAME}"
 
 
 class ApiKube(Survey):
-    """`Kube` over any transport: the client's for real clusters, memory for tests."""
+    """`Kube` over any transport: the Kubernetes client's connection pool, or an in-memory fake."""
 
     def cluster_uid(self, *, deadline_s: float) -> str:
         budget = Budget("read namespace kube-system", deadline_s)
         namespace = self._read(Request("GET", f"{NAMESPACES}/kube-system"), budget)
         uid = facts.metadata(namespace).get("uid")
         if not isinstance(uid, str) or not uid:
-            raise KubeError("read namespace kube-system: it has no UID")
+            raise KubeError("read namespace kube-system: the response has no UID")
         return uid
 
     def nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
@@ -168,7 +167,7 @@ class ApiKube(Survey):
         try:
             self._read(Request("DELETE", _LEASE, {}, bound), budget)
         except KubeRefused as error:
-            # Taken over or removed between read and delete: it is no longer ours to give back.
+            # The lease was taken over or removed after the read, so there is nothing to release.
             if error.status not in (CONFLICT, NOT_FOUND):
                 raise
 
@@ -180,7 +179,7 @@ class ApiKube(Survey):
         return tuple(facts.leftover(kind, thing) for kind, path in kinds for thing in self._of_run(path, run, budget))
 
     def _delete(self, thing: Leftover, budget: Budget) -> str:
-        """What went wrong, or nothing. Gone already, or replaced by another, is no failure."""
+        """Delete an object and return the error, or "". An object that is gone or replaced is not an error."""
         options: dict[str, object] = {"preconditions": {"uid": thing.uid}}
         options["propagationPolicy"] = "Background"
         if thing.kind == "Pod":
@@ -207,11 +206,11 @@ class ApiKube(Survey):
             return existing
 
     def _read_existing(self, manifest: Mapping[str, object], budget: Budget) -> dict[str, Any]:
-        """Never raises KubeRefused, which callers would take to mean that nothing was created."""
+        """Read the existing object. Never raises KubeRefused, which callers take to mean "not created"."""
         try:
             return self._read(Request("GET", item_of(manifest)), budget)
         except KubeRefused as error:
-            raise KubeError(f"{budget.what}: it exists and cannot be read: {error}") from error
+            raise KubeError(f"{budget.what}: the object exists but cannot be read: {error}") from error
 
     def _await(self, path: str, ready: Callable[[Mapping[str, Any]], bool], budget: Budget) -> None:
         while True:
@@ -225,7 +224,7 @@ class ApiKube(Survey):
                 raise KubeError(f"{budget.what}: {path} not ready in {budget.deadline_s:g} s")
 
     def _lease(self, budget: Budget) -> tuple[Lease | None, float]:
-        """(the lock if there is one, the server's time)."""
+        """Return the lock, if any, and the API server's Unix time."""
         request = Request("GET", _LEASE)
         response = self._transport.send(request, deadline_s=budget.left_s())
         now_s = _clock_s(response)
@@ -234,7 +233,7 @@ class ApiKube(Survey):
         return facts.lease(document(request, response, deadline_s=budget.deadline_s)), now_s
 
     def _write_lease(self, wanted: Mapping[str, Any], current: Lease | None, budget: Budget) -> Lease:
-        """Create the lock, or replace just what was read. Losing the race raises LockHeld."""
+        """Create the lock, or replace the version that was read. Raises LockHeld if another client wins."""
         request = Request("POST", _LEASES, {}, wanted)
         if current is not None:
             bound = {"uid": current.uid, "resourceVersion": current.version}
@@ -255,16 +254,16 @@ def _takeable(lease: Lease, holder: str, run: str, now_s: float) -> bool:
 
 
 def _held(lease: Lease) -> LockHeld:
-    until = "for ever"
+    until = "with no expiry"
     if lease.expires_unix_s != float("inf"):
         until = "until " + _micro_time(lease.expires_unix_s)
     how = f"; abort it with: {lease.abort_command}" if lease.abort_command else ""
-    who = f"{lease.holder or 'somebody'} for run {lease.run or '(unnamed)'}"
+    who = f"{lease.holder or 'an unknown holder'} for run {lease.run or '(unnamed)'}"
     return LockHeld(f"the cluster is locked by {who} {until}{how}")
 
 
 def _clock_s(response: Response) -> float:
-    """The API server's clock: two operators' own clocks may differ by more than an expiry."""
+    """Return the API server's clock, because operators' clocks can differ by more than a lease duration."""
     return time.time() if response.server_unix_s is None else response.server_unix_s
 
 

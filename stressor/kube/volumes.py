@@ -1,13 +1,10 @@
-"""What the API says of storage for pods."""
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
 class StorageClassFacts:
-    """A StorageClass. `binding` is Immediate or WaitForFirstConsumer, `reclaim` Delete or Retain;
-    empty where the API does not say. `parameters` are for its provisioner."""
+    """A StorageClass. `binding` is Immediate or WaitForFirstConsumer, `reclaim` is Delete or Retain; "" if unset."""
 
     name: str
     provisioner: str
@@ -19,9 +16,7 @@ class StorageClassFacts:
 
 @dataclass(frozen=True, slots=True)
 class FreeVolume:
-    """A PersistentVolume that the next claim of its class may get. `driver` is that of its CSI
-    source, empty where it has another one; `attributes` are for that driver, and `handle` is what
-    it calls the volume."""
+    """An unclaimed PersistentVolume. `driver`, `attributes` and `handle` are empty unless it is a CSI volume."""
 
     name: str
     storage_class: str

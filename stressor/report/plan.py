@@ -1,5 +1,4 @@
-"""What a plan would do, for somebody who has to say yes to it: every object, node, ceiling,
-privilege, gate and end, the undo, and the way to stop it."""
+"""Render a plan for review: objects, nodes, limits, privileges, gates, deadlines, and how to stop and undo it."""
 
 import math
 import shlex
@@ -39,13 +38,11 @@ from stressor.workloads.needs import MIB, PEER, Needs
 
 @dataclass(frozen=True, slots=True)
 class Outlook:
-    """A plan and what is known of it.
+    """A plan and the results of checking it.
 
-    `source` is the file that was read; `words` are the options without which a run of it would be
-    another one. `flaws`: why a run would refuse it for what the files say. `findings`: what the API
-    says of it, and `cluster` what that is; none and None: it was not asked. `storage`: it writes to
-    a disk on purpose, so a run compares mounts before it starts. `written_to` is the plan file that
-    was written, `notes` are worth a line.
+    `source` is the file that was read, and `args` are the options needed to run the same plan. `errors` are offline
+    reasons to refuse it. `findings` and `cluster` come from the API and are empty if it was not queried. `storage`
+    means that the load writes to disk, so a run checks isolation first. `written_to` is the saved plan file.
     """
 
     plan: Plan
@@ -61,7 +58,7 @@ class Outlook:
 
     @property
     def refused(self) -> bool:
-        """Whether a run of this plan would be refused, as far as was looked."""
+        """Whether the checks so far would refuse a run of this plan."""
         return bool(self.flaws) or any(f.level is Level.FAIL for f in self.findings)
 
     @property
@@ -78,7 +75,7 @@ class Outlook:
 
 
 def as_json(outlook: Outlook) -> str:
-    """One JSON object, ending in a newline."""
+    """Render one JSON object with a trailing newline."""
     plan = outlook.plan
     ends_s = step_ends_s(plan.baseline_s, plan.steps)
     facts = {
@@ -101,7 +98,7 @@ def as_json(outlook: Outlook) -> str:
 
 
 def as_text(outlook: Outlook) -> str:
-    """The plan for a terminal, ending in a newline; verdict and next command last."""
+    """Render the plan for a terminal, with the verdict and next command last."""
     return "\n".join(_lines(outlook)) + "\n"
 
 
@@ -110,14 +107,14 @@ def _lines(outlook: Outlook) -> Iterator[str]:
     yield from row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({outlook.source})")
     yield from row("image", plan.image)
     yield from row("guarded", ", ".join(plan.guarded))
-    yield from row("baseline", f"{format_number(plan.baseline_s)} s watched without load")
+    yield from row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
     for step, end_s in zip(plan.steps, step_ends_s(plan.baseline_s, plan.steps), strict=True):
         first = next(one for one in plan.steps if replace(one, index=step.index) == step)
         if first is step:
             yield ""
             yield from _step(outlook, step, end_s)
         else:
-            yield from row("STEP", f"{step.index} as step {first.index}; gone by {_span(end_s)}")
+            yield from row("STEP", f"{step.index} same as step {first.index}; ends by {_span(end_s)}")
     for text in levels(plan):
         yield from row("LEVEL", text)
     for text in later(plan):
@@ -128,20 +125,20 @@ def _lines(outlook: Outlook) -> Iterator[str]:
         yield ""
     yield from _guards(outlook)
     yield ""
-    yield from row("OBJECTS", "in the cluster; RUN is drawn when the run starts")
+    yield from row("OBJECTS", "in the cluster; RUN is the ID assigned when the run starts")
     for thing in _objects(outlook):
         yield from item(thing)
     if outlook.cluster is None:
-        # The digest at the end of a Job's name is that of the node's hostname label.
-        yield from item("(Jobs as they are named where nodes are called as in the inventory)")
+        # A Job's name ends with a hash of the node's hostname label.
+        yield from item("(Job names assume that node names match the inventory)")
     yield ""
     yield from row(
         "END",
-        f"all load of {_steps(len(plan.steps))} is gone {_span(plan.deadline_s)} after the start "
-        "at the latest; guards and host timers end it then, whatever else fails",
+        f"all load ({_steps(len(plan.steps))}) ends at most {_span(plan.deadline_s)} "
+        "after the start; guards and host timers enforce this even if everything else fails",
     )
-    yield from row("STOP", "stressor abort   (any terminal; needs no API)")
-    yield from row("UNDO", "stressor cleanup --run RUN   (the namespace, its Jobs, and on hosts")
+    yield from row("STOP", "stressor abort   (from any terminal; does not need the API)")
+    yield from row("UNDO", "stressor cleanup --run RUN   (removes the namespace, its Jobs, and on hosts")
     yield from item("/run/stressor/RUN and the host timer)", 10)
     if plan.members:
         yield from item(UNDO, 10)
@@ -149,7 +146,7 @@ def _lines(outlook: Outlook) -> Iterator[str]:
         yield from item(left, 10)
     yield from row("RECOVER", rule(plan.recover_s))
     if outlook.storage:
-        yield from row("STORAGE", "where load and etcd keep their data is compared by run, first")
+        yield from row("STORAGE", "the run first checks whether the load shares storage with etcd")
     yield from _verdict(outlook)
 
 
@@ -168,14 +165,14 @@ def _verdict(outlook: Outlook) -> Iterator[str]:
     for flaw in outlook.flaws:
         yield from row("REFUSED", flaw)
     if outlook.refused and not outlook.flaws:
-        yield from row("REFUSED", "the API shows that it could not be carried out")
+        yield from row("REFUSED", "the plan failed its checks against the API")
     if outlook.written_to is not None:
         yield from row("WRITTEN", outlook.written_to)
     if not outlook.refused and outlook.findings:
-        yield from row("PLANNED", "nothing was started; the API was read, no host was asked")
+        yield from row("PLANNED", "nothing was started; the API was read, no host was contacted")
     elif not outlook.refused:
-        yield from row("PLANNED", "nothing was touched: no host, no API")
-    # Never wrapped: it is there to be copied.
+        yield from row("PLANNED", "nothing was started; no host or API was contacted")
+    # Not wrapped, so that it can be copied.
     yield ascii_only(f"{'NEXT':<9} {outlook.next_command}")
 
 
@@ -185,19 +182,18 @@ def _step(outlook: Outlook, step: Step, end_s: float) -> Iterator[str]:
     yield from row("STEP", f"{step.index} {step.phase}: {step.kind} on {', '.join(step.nodes)}")
     if step.phase in outlook.plan.needs:
         needed = ", ".join(outlook.plan.needs[step.phase])
-        yield from item(f"skipped unless the load of {needed} was carried")
+        yield from item(f"skipped unless the load of {needed} was sustained")
     if step.leader:
-        yield from item(f"etcd is led by {step.leader}: its leadership is moved there first")
+        yield from item(f"etcd leadership is moved to {step.leader} first")
     if argv := kind.argv(step.params, step.warm_up_s + step.hold_s):
         yield from item(f"runs: {' '.join(argv)}")
     if needs.server:
-        yield from item(f"{step.nodes[0]} serves it as {PEER}: {' '.join(needs.server)}")
+        yield from item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
     yield from item(
-        f"for: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold,"
-        f" {format_number(step.cool_down_s)} s "
-        f"cool-down; ends by its own clocks {format_number(step.deadline_s)} s after its start"
+        f"duration: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold, "
+        f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
     )
-    yield from item(f"worst case: its load is gone {_span(end_s)} after the run's start")
+    yield from item(f"worst case: load ends {_span(end_s)} after the run starts")
     yield from without_pod(step) if needs.on_host else _pod(needs, kind.touches_storage)
     if not needs.on_host:
         yield from _render_tolerations(step)
@@ -217,7 +213,7 @@ def _pod(needs: Needs, touches_storage: bool) -> Iterator[str]:
     if needs.pods > 1:
         yield from item(f"pods: {needs.pods} at once on each node")
     yield from item(f"each pod: {_ceiling(needs)}")
-    yield from item(f"asks for: {_request(needs)}; load loses against everything else")
+    yield from item(f"requests: {_request(needs)}; kept low so that other pods win under contention")
     yield from item(f"I/O: {_io(needs, touches_storage)}")
     yield from item(f"privilege: {_privilege(needs)}")
     yield from item(f"volumes: {_volumes(needs)}")
@@ -236,17 +232,17 @@ def _request(needs: Needs) -> str:
 
 def _io(needs: Needs, touches_storage: bool) -> str:
     if not touches_storage:
-        return "none on purpose"
+        return "no disk load"
     rate = needs.ios_per_s
-    speed = "as fast as the disk takes it" if rate is None else f"at most {rate} a second"
+    speed = "unlimited rate" if rate is None else f"at most {rate} per second"
     kept = needs.host_path_bytes if needs.host_path else needs.scratch_bytes
     kept = needs.claim_file_bytes if needs.storage_class else kept
-    return f"{speed}, over and over the same {_mib(kept)}"
+    return f"{speed}, repeatedly on the same {_mib(kept)}"
 
 
 def _privilege(needs: Needs) -> str:
     path = "no hostPath" if needs.host_path is None else f"hostPath {needs.host_path}"
-    network = "the network of its host" if needs.host_network else "no host network"
+    network = "host network" if needs.host_network else "no host network"
     return (
         f"uid 65534, no capabilities, {path}; read-only root, seccomp RuntimeDefault, no service "
         f"account token, {network}"
@@ -278,7 +274,7 @@ def _sources(plan: Plan, gate: Gate) -> str:
 @wire.names("name login roles load signals")
 @dataclass(frozen=True, slots=True)
 class _Guarded:
-    """A host that gets a guard: `load`, it carries some; `signals`, what it must report."""
+    """A host that gets a guard. `load`: it runs load. `signals`: what it must report."""
 
     name: str
     login: str
@@ -301,7 +297,7 @@ def _guarded(outlook: Outlook) -> Iterator[_Guarded]:
 
 
 def _login(host: Host) -> str:
-    """Each way in, in the order in which they are tried."""
+    """Describe the host's routes in the order in which they are tried."""
     if host.transport is Transport.LOCAL:
         return "this machine"
     ways = ", ".join(f"{r.user}@{r.address}:{r.port}" for r in host.routes)
@@ -311,17 +307,16 @@ def _login(host: Host) -> str:
 def _guards(outlook: Outlook) -> Iterator[str]:
     yield from row(
         "GUARDS",
-        "one on each of these hosts, armed before any load. It kills the load on its own at the "
-        f"end of its channel, after {format_number(outlook.plan.beat_timeout_s)} s"
-        " without a beat, at the "
-        "worst-case end, and where somebody else aborted",
+        "one on each host below, armed before any load. A guard kills the load if its connection closes, "
+        f"after {format_number(outlook.plan.beat_timeout_s)} s without a heartbeat, at the worst-case end, "
+        "or if another process aborts the run",
     )
     for limit in outlook.plan.limits:
         yield from item(limit_text(limit))
     if outlook.plan.limits:
-        yield from item("as far as its host shows these: preflight says which")
+        yield from item("each limit applies only if the host exposes its signal; preflight lists them")
     for host in _guarded(outlook):
-        roles = ", ".join((*host.roles, "carries load")) if host.load else ", ".join(host.roles)
+        roles = ", ".join((*host.roles, "runs load")) if host.load else ", ".join(host.roles)
         yield from item(f"{host.name} ({host.login}): {roles}")
         yield from item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
         if reason := outlook.inventory.host(host.name).no_etcd_reason:
@@ -329,7 +324,7 @@ def _guards(outlook: Outlook) -> Iterator[str]:
 
 
 def _objects(outlook: Outlook) -> Iterator[str]:
-    """What the run creates in the cluster. The run's name stands as RUN: it is drawn later."""
+    """List the objects that the run creates. RUN is a placeholder for the run ID."""
     plan = outlook.plan
     needs = ((step.phase, workload(step.kind).needs(step.params)) for step in plan.steps)
     hosted = dict.fromkeys(f"the {need.of_host} of {phase}" for phase, need in needs if need.of_host)
@@ -338,7 +333,7 @@ def _objects(outlook: Outlook) -> Iterator[str]:
     jobs, pods = sum(len(step.nodes) for step in in_pods), pods_of(in_pods)
     yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
-    yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one a step and node, never restarted"
+    yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one per step and node, never restarted"
     for step in in_pods:
         for node in step.nodes:
             yield f"Job stressor-RUN/{_job(outlook, step, node)}: step {step.index} on {node}"
@@ -352,7 +347,7 @@ def _job(outlook: Outlook, step: Step, node: str) -> str:
 
 
 def _hostname(outlook: Outlook, name: str) -> str:
-    """The node's hostname label where the API was asked, else the inventory's name for it."""
+    """Return the node's hostname label if the API was queried, or else its inventory name."""
     nodes = outlook.cluster.nodes if outlook.cluster else ()
     host = outlook.inventory.host(name)
     own = (n.hostname for n in nodes if is_node(host, n.name, n.addresses))
@@ -360,7 +355,7 @@ def _hostname(outlook: Outlook, name: str) -> str:
 
 
 def _not_undone(outlook: Outlook) -> Iterator[str]:
-    """Files of a killed fio stay, and cleanup looks for them in the inventory's scratch_dir."""
+    """Warn about files of a killed fio that cleanup misses, because it only searches the inventory's scratch_dir."""
     seen: dict[str, list[str]] = {}
     for step in outlook.plan.steps:
         path = workload(step.kind).needs(step.params).host_path
@@ -370,8 +365,8 @@ def _not_undone(outlook: Outlook) -> Iterator[str]:
     for path, nodes in seen.items():
         where = ", ".join(dict.fromkeys(nodes))
         yield (
-            f"but for files stressor-RUN.* that a kill leaves in {path} on {where}: there, too, "
-            f"with scratch_dir: {path} in the inventory"
+            f"a kill leaves stressor-RUN.* files in {path} on {where}; to have cleanup remove them, "
+            f"set scratch_dir: {path} in the inventory"
         )
 
 
@@ -396,7 +391,7 @@ def _mib(size_bytes: int) -> str:
 
 
 def _span(span_s: float) -> str:
-    """Seconds, and hours and minutes beside them where that is easier to read."""
+    """Format seconds, adding minutes and hours for long durations."""
     if span_s < 120:
         return f"{format_number(span_s)} s"
     minutes, seconds = divmod(math.ceil(span_s), 60)

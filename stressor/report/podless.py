@@ -1,5 +1,3 @@
-"""What a plan says of load that is no pod: a program on a host, or requests of the run itself."""
-
 from collections.abc import Iterable, Iterator
 
 from stressor.core.api_load import CREDIT_S, asks_api_servers, rate_per_s, total
@@ -10,15 +8,15 @@ from stressor.workloads import api
 
 
 def without_pod(step: Step) -> Iterator[str]:
-    """The lines of one step."""
+    """Render a step that has no pod: a program on a host, or requests sent by stressor itself."""
     for text in _requests(step) if asks_api_servers(step) else _on_host(step):
         yield from item(text)
 
 
 def own_objects(steps: Iterable[Step]) -> Iterator[str]:
-    """What such load creates in the run's namespace."""
+    """List the objects that API load creates in the run's namespace."""
     for step in filter(asks_api_servers, steps):
-        yield f"up to {_objects(step)} ConfigMaps in it, each created and deleted over and over"
+        yield f"up to {_objects(step)} ConfigMaps in it, each created and deleted repeatedly"
 
 
 def _objects(step: Step) -> int:
@@ -28,29 +26,27 @@ def _objects(step: Step) -> int:
 def _on_host(step: Step) -> Iterator[str]:
     if by_gateway(step.params):
         yield (
-            f"no pod: this run writes to etcd's JSON gateway over SSH, {rate_per_s(step.params)} "
-            f"times a second, {total(step)} times at most, {LOADS[load_of(step.params)].clients} "
-            "at once, as far as its decider lets it"
+            f"no pod: stressor writes to etcd's JSON gateway over SSH, {rate_per_s(step.params)} times per "
+            f"second, at most {total(step)} in total and {LOADS[load_of(step.params)].clients} at once, "
+            "subject to the controller's rate limit"
         )
     else:
-        yield f"no pod: on the host itself, as root, in stressor-RUN_{step.index}.scope"
-    yield "I/O: writes keys below /stressor/RUN/ of the cluster's etcd, and removes them"
+        yield f"no pod: runs on the host as root, in stressor-RUN_{step.index}.scope"
+    yield "I/O: writes keys under /stressor/RUN/ in the cluster's etcd, and removes them"
     if step.params.get("defrag"):
-        yield "after the run: etcd is compacted, and each member defragmented; it pauses meanwhile"
+        yield "after the run: etcd is compacted, and each member is defragmented, which pauses it"
 
 
 def _requests(step: Step) -> Iterator[str]:
     rate, clients = rate_per_s(step.params), api.clients(step.params)
+    yield (f"sends {rate} requests/s to each of these API servers, {total(step)} in total: {api.shares(step.params)}")
+    yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
     yield (
-        f"asks each of these API servers {rate} times a second, {total(step)} times in all: {api.shares(step.params)}"
+        "no pod: stressor sends the requests, subject to the controller's rate limit; requests not started "
+        f"within {CREDIT_S:g} s are dropped, and none is retried"
     )
-    yield f"together: {rate * len(step.nodes)} requests/s to the cluster"
-    yield (
-        "no pod: this run asks, as far as its decider lets it; what is not begun within "
-        f"{CREDIT_S:g} s is not asked any more, and nothing is asked twice"
-    )
-    yield f"ceiling: {clients} requests at once to each server, {api.REQUEST_S:g} s for each"
+    yield f"limit: {clients} concurrent requests per server, {api.REQUEST_S:g} s timeout each"
     yield (
         f"writes: at most {_objects(step)} ConfigMaps of {api.OBJECT_BYTES} bytes at a time, in "
-        "the run's namespace; they go with it"
+        "the run's namespace; they are deleted with it"
     )

@@ -1,5 +1,7 @@
-"""Preflight's findings as a screen, as JSON and as JUnit: a line a host as it answers, what is bad
-again at the end with its remedy, the verdict and the next command last."""
+"""Render preflight findings as text, JSON or JUnit.
+
+The text has a line per host as it responds, then the problems with their remedies, the verdict and the next command.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,18 +17,18 @@ from stressor.report.lines import RULE, ascii_only, command, item, row
 
 @dataclass(frozen=True, slots=True)
 class Preflight:
-    """All that was found, for the hosts in inventory order."""
+    """All findings, with the hosts in inventory order."""
 
     cluster: str
     hosts: tuple[str, ...]
     findings: tuple[Finding, ...]
     took_s: float
     load: str = "PHASEFILE"
-    """The phase file or plan that was asked about, as a shell wants it."""
+    """The checked phase file or plan, quoted for a shell."""
     by_hand: tuple[str, ...] = ()
-    """For each route with a known host key, the abort that needs no file of this machine."""
+    """A manual abort command for each route with a known host key. It needs no local state."""
     recover: str = ""
-    """What a run of this load may do for an etcd without a quorum; empty without any load."""
+    """The plan's automatic recovery policy; empty without a plan."""
 
     @property
     def verdict(self) -> Level:
@@ -34,7 +36,7 @@ class Preflight:
 
     @property
     def exit_code(self) -> ExitCode:
-        """3 with any FAIL: a run would be refused, or could not be stopped."""
+        """3 if any check failed."""
         return ExitCode.REFUSED if self.verdict is Level.FAIL else ExitCode.PASS
 
     @property
@@ -42,25 +44,25 @@ class Preflight:
         return "stressor preflight" if self.verdict is Level.FAIL else f"stressor run {self.load}"
 
     def ordered(self) -> tuple[Finding, ...]:
-        """The findings in an order that does not change with who answered first."""
+        """Return the findings in a stable order."""
         return by_host(self.findings, self.hosts)
 
 
 def host_line(host: str, findings: Iterable[Finding], at_s: float) -> str:
-    """One line for a host that has answered; `host` empty: the cluster."""
+    """Format a host's progress line. An empty `host` means the cluster."""
     counts = Counter(finding.level for finding in findings)
     words = "  ".join(f"{counts[level]:>2} {level}" for level in Level)
     return f"{at_s:6.1f}s {ascii_only(host or '(cluster)')[:16]:<16} {words}"
 
 
 def ending(preflight: Preflight) -> str:
-    """What is bad again, the verdict, the next command."""
+    """Render the problems, the verdict and the next command."""
     return "\n".join(_ending(preflight)) + "\n"
 
 
 def _ending(preflight: Preflight) -> Iterator[str]:
     if preflight.by_hand:
-        yield from row("BY HAND", "from any machine, with the key and without any file:")
+        yield from row("BY HAND", "to abort from any machine that has the SSH key:")
         for line in preflight.by_hand:
             yield from command(line)
     bad = repeated(preflight.ordered())
@@ -78,14 +80,14 @@ def _ending(preflight: Preflight) -> Iterator[str]:
 
 
 def finding_lines(finding: Finding) -> Iterator[str]:
-    """A finding and its remedy."""
+    """Render a finding and its remedy."""
     where = f"{finding.host}: " if finding.host else ""
     yield from row(finding.level.upper(), f"{where}{finding.check}: {finding.text}")
     yield from item(f"-> {finding.remedy}", 10)
 
 
 def as_json(preflight: Preflight) -> str:
-    """One JSON object, ending in a newline."""
+    """Render one JSON object with a trailing newline."""
     facts = {
         "cluster": preflight.cluster,
         "took_s": round(preflight.took_s, 3),
@@ -97,8 +99,10 @@ def as_json(preflight: Preflight) -> str:
 
 
 def as_junit(preflight: Preflight) -> str:
-    """A suite a host, a case a finding: FAIL is a failure, what could not be read an error, and a
-    warning passes with its words in the output (JUnit knows no warning)."""
+    """Render a suite per host and a case per finding.
+
+    FAIL is a failure, or an error if unknown. JUnit has no warnings, so WARN passes with its text as output.
+    """
     root = ElementTree.Element("testsuites", name=f"stressor preflight {preflight.cluster}")
     ordered = preflight.ordered()
     for host in ("", *preflight.hosts):

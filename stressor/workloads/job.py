@@ -1,9 +1,8 @@
-"""The only builder of load: Jobs with deadlines, never a thing that restarts.
+"""Build the manifests for load: Jobs with deadlines, and never a kind that restarts.
 
-A Job made here ends by four clocks of its own: the entry point's absolute end, the pod's and the
-Job's activeDeadlineSeconds, and it never starts late (STRESSOR_START_BY). It carries two marks by
-which a guard knows it without Kubernetes: STRESSOR_RUN in its environment and a volume named after
-the run, which /proc/PID/mountinfo shows.
+Four timers bound a Job: the entry point's absolute end time, the pod's and the Job's activeDeadlineSeconds, and
+STRESSOR_START_BY, which prevents a late start. Two markers let a guard identify it without Kubernetes: the STRESSOR_RUN
+variable, and a volume named after the run that appears in /proc/PID/mountinfo.
 """
 
 import hashlib
@@ -34,7 +33,7 @@ NOBODY = 65534
 
 _RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
 _GRACE_S = 2
-# Kinds that bring load back after it was stopped: none of them may exist in a run's namespace.
+# Kinds that would restart stopped load. The run's quota forbids them.
 _RESTARTING = (
     "count/replicationcontrollers",
     "count/deployments.apps",
@@ -48,20 +47,19 @@ Manifest = dict[str, object]
 
 
 def checked_run(run: str) -> str:
-    """`run`, when it can be part of object names and label values. Raises ValueError otherwise:
-    an empty one would select everything that has the label."""
+    """Return `run` if it is valid in names and labels. Raises ValueError: an empty ID would select every run."""
     if not _RUN.fullmatch(run):
-        raise ValueError(f"not a run id (a-z, 0-9, '-', at most 40): {run!r}")
+        raise ValueError(f"invalid run ID (use at most 40 of a-z, 0-9 and '-'): {run!r}")
     return run
 
 
 def mark_volume(run: str) -> str:
-    """The name of the volume that marks the run's processes in /proc/PID/mountinfo."""
+    """Return the name of the volume that marks the run's processes in /proc/PID/mountinfo."""
     return f"stressor-{checked_run(run)}"
 
 
 def job_name(run: str, step: int, node: str) -> str:
-    """Unique per run, step and node; node names may be too long for an object name."""
+    """Return a name unique per run, step and node. The node name is hashed because it may be too long."""
     digest = hashlib.sha256(node.encode()).hexdigest()[:8]
     return f"stressor-{checked_run(run)}-{step}-{digest}"
 
@@ -80,11 +78,10 @@ def job_manifest(
     needs: Needs,
     tolerations: Sequence[Toleration] = (),
 ) -> Manifest:
-    """The Job that puts one step's load on one node.
+    """Build the Job for one step on one node. The first pod that fails ends the Job; nothing is retried.
 
-    `node` is the node's kubernetes.io/hostname label. `deadline_s` counts from the Job's start,
-    `start_by_unix_s` and `end_by_unix_s` are absolute. Of several pods, the first that fails ends
-    all others: nothing is tried again. Raises ValueError for load without a bound.
+    `node` is the kubernetes.io/hostname label. `deadline_s` counts from the Job's start; the Unix times are absolute.
+    Raises ValueError for unbounded load.
     """
     if not argv:
         raise ValueError("no command")
@@ -126,7 +123,7 @@ def _render_toleration(toleration: Toleration) -> Manifest:
 
 
 def _counts(pods: int) -> Manifest:
-    """All pods of a Job at once, each of them once."""
+    """Run all pods of a Job in parallel, each once."""
     counts: Manifest = {"completions": pods, "parallelism": pods}
     return counts if pods == 1 else counts | {"completionMode": "Indexed"}
 
@@ -141,11 +138,9 @@ def namespace_manifests(
     pods: int | None = None,
     annotations: Mapping[str, str] | None = None,
 ) -> tuple[Manifest, ...]:
-    """The run's own namespace and the quota that keeps everything but `jobs` Jobs out of it, and
-    all but `pods` pods (None: one a Job). `annotations` (run_annotations) are for whoever finds it.
+    """Build the run's namespace and a quota that allows only `jobs` Jobs and `pods` pods (default: one per Job).
 
-    Pods live under the restricted security level; a phase that names a `host_path`, or asks for the
-    `host_network`, needs privileged, because no lower level allows either.
+    The Pod Security level is restricted, or privileged if `host_path` or `host_network` requires it.
     """
     level = security_level(host_path=host_path, host_network=host_network)
     security = dict.fromkeys((ENFORCE_LABEL, WARN_LABEL), level)
@@ -174,8 +169,7 @@ def namespace_manifests(
 
 
 def run_annotations(*, run: str, owner: str, end: str, abort_command: str) -> Mapping[str, str]:
-    """What somebody who finds the namespace of a run wants to know: whose it is, when its load ends
-    at the latest (`end`, RFC 3339 in UTC), and how to stop it."""
+    """Build namespace annotations: the run's owner, its latest end (RFC 3339, UTC) and how to abort it."""
     return {
         OWNER_ANNOTATION: owner,
         RUN_LABEL: checked_run(run),
@@ -185,13 +179,12 @@ def run_annotations(*, run: str, owner: str, end: str, abort_command: str) -> Ma
 
 
 def security_level(*, host_path: bool, host_network: bool = False) -> str:
-    """The pod security level that a run's namespace enforces."""
+    """Return the Pod Security level that a run's namespace enforces."""
     return "privileged" if host_path or host_network else "restricted"
 
 
 def ephemeral_limit_bytes(needs: Needs) -> int:
-    """The most that a load container may keep on its node's own disk: its volume, and room for logs
-    and its own files beside it."""
+    """Return a load container's ephemeral storage limit: its volume, plus space for logs and other files."""
     return needs.scratch_bytes + 64 * MIB
 
 
@@ -205,7 +198,7 @@ def lease_manifest(
     acquired: str,
     renewed: str,
 ) -> Manifest:
-    """The cluster's lock. `acquired` and `renewed` are RFC 3339 with microseconds, in UTC."""
+    """Build the cluster lock. `acquired` and `renewed` are RFC 3339 with microseconds, in UTC."""
     return {
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
@@ -249,7 +242,7 @@ def _pod(run: str, node: str, needs: Needs) -> Manifest:
 
 
 def _scratch(run: str, needs: Needs) -> tuple[Manifest, ...]:
-    """The volume at SCRATCH_MOUNT where there is one. Raises ValueError for two at once."""
+    """Build the volume for SCRATCH_MOUNT, if any. Raises ValueError if two are requested."""
     if needs.host_path is not None and needs.storage_class is not None:
         raise ValueError("scratch is a host path or a storage class's volume, not both")
     if needs.host_path is not None:
@@ -263,7 +256,7 @@ def _scratch(run: str, needs: Needs) -> tuple[Manifest, ...]:
 
 
 def _claim(run: str, storage_class: str, size_bytes: int) -> Manifest:
-    """A claim that its pod owns: it is deleted with the pod, and never used by another."""
+    """Build an ephemeral claim, which is deleted with its pod and never reused."""
     return {
         "metadata": {"labels": _labels(run)},
         "spec": {

@@ -1,12 +1,10 @@
-"""What a workload's pod may use on its node."""
-
 from dataclasses import dataclass
 
 from stressor import wire
 
 MIB = 1024 * 1024
 PEER = "PEER"
-"""Stands in a command line for the address of the pod that serves it."""
+"""Command-line placeholder for the server pod's address."""
 
 
 @wire.names(
@@ -16,33 +14,22 @@ PEER = "PEER"
 )
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """Requests and limits of one load container.
+    """Requests, limits and placement of one load container.
 
-    Requests are small on purpose: they are the load's weight against everything else on the node,
-    and load should lose. `held_bytes` is what it fills of the node's memory on purpose, however
-    little it requests: preflight looks whether the node has it. `scratch_bytes` bounds the run's
-    emptyDir. `host_path` is an existing directory of the node, mounted at /scratch, that uid 65534
-    may write to.
+    Requests are small so that load loses to other pods under contention. `held_bytes` is the memory that the load
+    deliberately fills; preflight checks that the node has it. `scratch_bytes` bounds the emptyDir.
 
-    `host_path_bytes` is the most that the load keeps there, and `ios_per_s` what it asks of a
-    disk at most; None: as fast as the disk takes it. Both are the tool's own limits, for a plan to
-    show; Kubernetes does not enforce them.
+    /scratch is either `host_path`, an existing directory writable by UID 65534, or an ephemeral `storage_class` volume
+    of `claim_bytes`. The load stores at most `host_path_bytes` or `claim_file_bytes` there, at up to `ios_per_s` (None:
+    unlimited). Kubernetes does not enforce these three limits.
 
-    `storage_class` names the StorageClass of a volume of `claim_bytes` that is made for the pod,
-    goes with it, and is mounted at /scratch; `claim_file_bytes` is the most that the load keeps in
-    it. Not together with `host_path`.
+    `server` is the command for the pod on the step's first node. The other pods start once it has an address, which
+    replaces PEER.
 
-    `host_network`: the pod has no network of its own, but its node's. `server`, where the load has
-    one, is the command line of the pod on the step's first node. The others start when that one has
-    an address, which they get in the place of PEER.
+    With `on_host` there is no pod: the load runs on the node in a transient scope, and the other fields do not apply.
+    With `from_here`, stressor itself sends requests to the node's API server or etcd.
 
-    `on_host`: no pod at all. The load is a program on the node itself, in a transient scope of the
-    run (engine.host_load), and nothing else here holds for it. With `from_here` nothing runs there
-    either: the run itself sends requests to the node's API server (engine.api_load), or to its
-    etcd (engine.gateway_load).
-
-    `pods` of them run on each node at once. `may_wait`: there may be more of them than the node has
-    room for; the others wait for it, and never run.
+    `pods` run on each node at once. With `may_wait`, pods that do not fit may stay Pending.
     """
 
     cpu_limit_cores: float = 1.0
@@ -66,7 +53,7 @@ class Needs:
 
     @property
     def of_host(self) -> str:
-        """What the pod has of its node that only the privileged level allows; empty: nothing."""
+        """The feature that requires the privileged Pod Security level, or ""."""
         if self.host_path is not None:
             return "hostPath"
         return "hostNetwork" if self.host_network else ""

@@ -1,4 +1,4 @@
-"""Recorded answers of hosts, and changes to them."""
+"""Helpers that evaluate recorded and hand-written host check output."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ from stressor.checks import check
 from stressor.checks.base import Answer, Facts, Finding, Level, Reading, judge, parse_facts
 
 FIXTURES = Path(__file__).parent / "fixtures"
-COLUMNS = 64
+COLUMNS = 120
 
 
 def recorded(name: str) -> str:

@@ -1,4 +1,4 @@
-"""Judgements of logins, of sshd's settings and of routes."""
+"""The login, sshd and routes checks."""
 
 from dataclasses import replace
 
@@ -38,9 +38,9 @@ def test_a_quick_quiet_login_passes() -> None:
 @pytest.mark.parametrize(
     ("changes", "text", "remedy"),
     [
-        ({"login_s": 5.2}, "login took 5.2 s", "UseDNS no, GSSAPIAuthentication no"),
+        ({"login_s": 5.2}, "login took 5.2 s", "UseDNS no and GSSAPIAuthentication no"),
         ({"login_s": 5.2, "command_s": 5.1, "sudo_s": 5.2}, "shell took 5.1 s", ".bashrc"),
-        ({"sudo_s": 5.1}, "sudo -n took 5.0 s", "own host name into /etc/hosts"),
+        ({"sudo_s": 5.1}, "sudo -n took 5.0 s", "hostname to /etc/hosts"),
         ({"noise_bytes": 12}, "12 bytes before our output", "noisy .bashrc"),
     ],
 )
@@ -48,7 +48,7 @@ def test_what_makes_a_login_slow_or_noisy_is_named(
     changes: dict[str, float | str | bool | None], text: str, remedy: str
 ) -> None:
     ((level, said, advice),) = trial(**changes)
-    assert (level, said.endswith(text), remedy in advice) == (WARN, True, True)
+    assert (level, text in said, remedy in advice) == (WARN, True, True)
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_as_many_logins_from_one_address_as_are_needed_are_enough() -> None:
 
 
 def test_the_defaults_of_debian_fit_one_host() -> None:
-    assert settings(Load(10, 10)) == [(PASS, "fits 10 logins at once", "", False)]
+    assert settings(Load(10, 10)) == [(PASS, "accepts 10 concurrent logins", "", False)]
 
 
 @pytest.mark.parametrize(
@@ -118,18 +118,18 @@ def test_the_defaults_of_debian_fit_one_host() -> None:
             Load(2, 2),
             {"usedns": "yes", "stressor-lookup": "slow"},
             WARN,
-            "UseDNS yes: a look-up takes more than 3 s now",
+            "UseDNS yes: a lookup currently takes more than 3 s",
             "UseDNS no",
         ),
         (Load(2, 2), {"gssapiauthentication": "yes"}, WARN, "GSSAPIAuthentication yes", "GSSAPI"),
-        (Load(2, 2), {"allowtcpforwarding": "no"}, WARN, "AllowTcpForwarding no", "have curl"),
-        (Load(2, 2), {"allowtcpforwarding": "remote"}, WARN, "AllowTcpForwarding remote", "have"),
-        (Load(2, 2), {"disableforwarding": "yes"}, WARN, "AllowTcpForwarding no (Dis", "have"),
+        (Load(2, 2), {"allowtcpforwarding": "no"}, WARN, "AllowTcpForwarding no", "install curl"),
+        (Load(2, 2), {"allowtcpforwarding": "remote"}, WARN, "AllowTcpForwarding remote", "install curl"),
+        (Load(2, 2), {"disableforwarding": "yes"}, WARN, "AllowTcpForwarding no (Dis", "install curl"),
         (
             Load(2, 2, is_jump=True),
             {"allowtcpforwarding": "no"},
             FAIL,
-            "AllowTcpForwarding no: no jump",
+            "AllowTcpForwarding no: cannot be used as a jump host",
             "AllowTcpForwarding local",
         ),
     ],
@@ -140,7 +140,7 @@ def test_settings_that_stand_in_the_way(
     ((found, said, advice, is_unknown),) = settings(load, **changes)
     assert (found, is_unknown) == (level, False)
     assert said.startswith(text)
-    assert advice.startswith(remedy)
+    assert advice.removeprefix("set ").startswith(remedy)
 
 
 PENALTIES = "crash:90 authfail:5 noauth:1 grace-exceeded:10 max:600 min:15 max-sources4:65536"
@@ -149,8 +149,8 @@ PENALTIES = "crash:90 authfail:5 noauth:1 grace-exceeded:10 max:600 min:15 max-s
 def test_penalties_that_one_failed_fan_out_would_reach() -> None:
     assert settings(Load(2, 2), persourcepenalties=PENALTIES)[0][0] is PASS
     ((level, text, remedy, _),) = settings(Load(3, 2), persourcepenalties=PENALTIES)
-    assert (level, text) == (WARN, "PerSourcePenalties: 3 failed logins lock us out")
-    assert remedy == "PerSourcePenaltyExemptList YOUR-IP"
+    assert (level, text) == (WARN, "PerSourcePenalties: 3 failed logins would lock out this machine")
+    assert remedy == "set PerSourcePenaltyExemptList YOUR-IP"
     exempt = {"persourcepenalties": PENALTIES, "persourcepenaltyexemptlist": "10.0.0.9"}
     assert settings(Load(3, 2), **exempt)[0][0] is PASS
     assert settings(Load(3, 2), persourcepenalties="no")[0][0] is PASS
@@ -208,7 +208,7 @@ def test_a_host_has_a_route_that_outlasts_the_run_by_a_day(lives: tuple[RouteLif
 
 def test_how_much_too_early_a_route_ends_is_said() -> None:
     (found,) = judge_lifetimes("cp-1", (ENDING,), worst_case_end_unix_s=END)
-    assert found.text == "ops@10.0.0.1: ends 1.0 h too early"
+    assert found.text == "ops@10.0.0.1: the certificate expires 1.0 h too early"
     (touch,) = judge_lifetimes("cp-1", (TOUCH,), worst_case_end_unix_s=END)
     assert touch.text == "ops@10.0.0.1: the key needs a touch"
 
@@ -216,7 +216,9 @@ def test_how_much_too_early_a_route_ends_is_said() -> None:
 def test_a_certificate_that_is_not_valid_yet_is_no_route_yet() -> None:
     later = RouteLife(ROUTE, begins_unix_s=END)
     found = judge_lifetimes("n", (later,), worst_case_end_unix_s=END, now_unix_s=END - 3600)
-    assert [(one.level, one.text) for one in found] == [(FAIL, "ops@10.0.0.1: valid in 1.0 h, not before")]
+    assert [(one.level, one.text) for one in found] == [
+        (FAIL, "ops@10.0.0.1: the certificate only becomes valid in 1.0 h")
+    ]
     found = judge_lifetimes("n", (later, PLAIN), worst_case_end_unix_s=END, now_unix_s=END - 3600)
     assert [one.level for one in short(found)] == [WARN]
     found = judge_lifetimes("n", (later,), worst_case_end_unix_s=END, now_unix_s=END)
@@ -246,12 +248,12 @@ def test_what_every_route_depends_on() -> None:
     second = Route("10.0.0.2", user="root", key_path="/k/b", jumps=(other, jump))
     assert shared(one, second) == [(WARN, "one jump host for all routes: 10.9.9.9")]
     direct = replace(second, jumps=())
-    assert shared(one, direct) == [(PASS, "no key, user or jump host is on every route")]
+    assert shared(one, direct) == [(PASS, "no key, user or jump host is shared by all routes")]
     assert judge_shared(())[0].level is FAIL
 
 
 def test_what_all_routes_of_one_host_depend_on() -> None:
-    """Other hosts do not: it is told for those that do, in one line however many they are."""
+    """Hosts that share the same dependency are reported in one finding."""
     gate, other = Route("10.9.9.9"), Route("10.9.9.8")
     ways = (
         replace(ROUTE, jumps=(gate,)),
@@ -266,7 +268,7 @@ def test_what_all_routes_of_one_host_depend_on() -> None:
         "h: one key for all routes: /k/a",
         "h: one user for all routes: ops",
     ]
-    assert len(judge_shared((twice,))) == 2, "what everybody shares is told once"
+    assert len(judge_shared((twice,))) == 2, "a cluster-wide dependency is reported once"
 
 
 NODE1 = Host("node1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE}))
@@ -280,11 +282,11 @@ def caught(*hosts: Host) -> list[tuple[str, str]]:
 
 def test_a_host_that_is_reached_over_the_tested_cluster_alone_fails() -> None:
     over = Route("10.0.0.2", jumps=(Route("192.0.2.1"), Route("10.0.0.1", user="gate")))
-    assert caught(Host("n2", (over,))) == [("n2", "every route leads over the tested cluster: node1")]
+    assert caught(Host("n2", (over,))) == [("n2", "every route goes through the cluster under test: node1")]
     node3 = Host("node3", (Route("10.0.0.3"),))
     third = replace(over, jumps=(Route("10.0.0.3"),))
     assert caught(node3, Host("n2", (over, third))) == [
-        ("n2", "every route leads over the tested cluster: node1, node3")
+        ("n2", "every route goes through the cluster under test: node1, node3")
     ]
     assert caught(Host("n2", (over, replace(over, jumps=())))) == []
     assert caught(Host("n2", (replace(over, jumps=(Route("10.1.0.1"),)),))) == []
@@ -298,11 +300,11 @@ def test_a_host_that_is_reached_over_an_address_of_its_own_hangs_on_no_other() -
 
 
 def test_behind_one_gateway_with_a_port_for_each_the_port_decides() -> None:
-    """Address translation: the gateway is none of the hosts, though it has their address."""
+    """With NAT the gateway has the hosts' address but is not one of them."""
     natted = [Host(f"n{at}", (Route("192.0.2.1", 2200 + at, jumps=(Route("192.0.2.1"),)),)) for at in range(2)]
     assert caught(*natted) == []
     over = Host("n2", (Route("10.0.0.2", jumps=(Route("192.0.2.1", 2201),)),))
-    assert caught(*natted, over) == [("n2", "every route leads over the tested cluster: n1")]
+    assert caught(*natted, over) == [("n2", "every route goes through the cluster under test: n1")]
 
 
 def test_routes_without_a_named_key_share_the_default_one() -> None:

@@ -1,4 +1,4 @@
-"""The security level, and what dry runs said."""
+"""The admission check: Pod Security level and dry runs."""
 
 from dataclasses import replace
 
@@ -38,6 +38,7 @@ def test_a_level_that_a_host_path_costs_is_a_warning() -> None:
 def test_a_refusal_is_a_failure_in_the_apis_words_on_one_line() -> None:
     (found,) = after_level(replace(NAMESPACE, accepted=False, message=KYVERNO))
     assert found.level is Level.FAIL
+    assert found.code == "admission-rejected"
     assert "denied the request: resource Namespace/stressor-r1 was blocked" in found.text
     assert "\n" not in found.text
 
@@ -57,7 +58,7 @@ def test_i4_what_was_not_decided_is_unknown() -> None:
 def test_acceptance_in_another_namespace_is_told_as_such() -> None:
     (found,) = after_level(STAND_IN)
     assert found.level is Level.PASS
-    assert "in the stead of the run's namespace" in found.text
+    assert "a substitute for the run's namespace" in found.text
 
 
 def test_i4_a_refusal_in_another_namespace_may_be_its_own() -> None:

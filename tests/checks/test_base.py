@@ -1,4 +1,4 @@
-"""Findings, their order, and the frame of facts."""
+"""Check findings, their order, and the framing of facts."""
 
 from itertools import pairwise
 
@@ -37,9 +37,9 @@ def test_what_is_bad_has_a_remedy(level: Level) -> None:
 
 @pytest.mark.parametrize("level", [Level.PASS, Level.SKIP])
 def test_i4_unknown_never_passes(level: Level) -> None:
-    with pytest.raises(ValueError, match="unknown is said"):
+    with pytest.raises(ValueError, match="an unknown finding must say so"):
         unknown("x", "cp-1", level, "no file", "look")
-    with pytest.raises(ValueError, match="unknown is said"):
+    with pytest.raises(ValueError, match="an unknown finding must say so"):
         Finding("x", "cp-1", Level.WARN, "no file", "look", unknown=True)
 
 
@@ -84,7 +84,7 @@ def test_i4_no_answer_and_half_an_answer_are_unknown(name: str) -> None:
     (silent,) = judge(check(name), Answer("cp-1", None, 1.0, 9.0, "no answer in 8 s"))
     assert (silent.level, silent.text) == (Level.FAIL, "unknown: no answer in 8 s")
     (cut,) = judge(check(name), Answer("cp-1", f"stressor-facts {name}\n", 1.0, 2.0))
-    assert (cut.level, cut.text) == (Level.FAIL, "unknown: the answer was cut off")
+    assert (cut.level, cut.code, cut.unknown) == (Level.FAIL, "check-output-missing", True)
     assert cut.remedy == f"stressor preflight --only {name}"
 
 

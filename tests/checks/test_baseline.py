@@ -1,4 +1,4 @@
-"""What preflight makes of an etcd without load."""
+"""The etcd baseline check."""
 
 import pytest
 
@@ -109,11 +109,11 @@ def test_a_quiet_member_gets_further_windows_before_it_is_unknown() -> None:
 
 def test_a_member_that_never_syncs_or_answers_is_unknown() -> None:
     def refuses(_deadline_s: float) -> bytes:
-        raise RemoteError("nobody listens")
+        raise RemoteError("connection refused")
 
     look = Baseline(0.5, lambda _: None, lambda: 0.0)
     read = look.read({"still": lambda _: exposition(10), "down": refuses})
     still, down = baseline.judge("still", read["still"]), baseline.judge("down", read["down"])
     assert still[0].unknown
     assert down[0].unknown
-    assert "nobody listens" in down[0].text
+    assert "connection refused" in down[0].text

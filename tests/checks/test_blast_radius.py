@@ -1,4 +1,4 @@
-"""Where this machine and the jump hosts stand."""
+"""The local machine and the jump hosts must not depend on the cluster under test."""
 
 import os
 from dataclasses import replace
@@ -30,8 +30,8 @@ def said(boot: str) -> Reading:
 @pytest.mark.parametrize(
     ("boot", "disposable", "level", "text"),
     [
-        ("b-2", False, Level.PASS, "another machine"),
-        ("b-1", False, Level.FAIL, "a node of the tested cluster: one kernel"),
+        ("b-2", False, Level.PASS, "a different machine"),
+        ("b-1", False, Level.FAIL, "shares a kernel with a node"),
         ("b-1", True, Level.WARN, "disposable: true"),
         ("", True, Level.WARN, "unknown"),
     ],
@@ -59,14 +59,14 @@ def test_a_bystander_on_this_machine_is_one_too() -> None:
 @pytest.mark.parametrize(
     ("machine", "level", "text"),
     [
-        (HERE, Level.PASS, "ext4 of /dev/vda"),
-        (replace(HERE, filesystem="nfs4", source="store:/v"), Level.FAIL, "suspect storage"),
-        (replace(HERE, filesystem="ceph"), Level.FAIL, "suspect storage"),
-        (replace(HERE, filesystem="fuse.sshfs"), Level.FAIL, "suspect storage"),
-        (replace(HERE, filesystem="fuse.ceph-fuse"), Level.FAIL, "suspect storage"),
-        (replace(HERE, filesystem="virtiofs"), Level.WARN, "machine below this one"),
-        (replace(HERE, filesystem="fuse.lxcfs"), Level.PASS, "fuse.lxcfs of"),
-        (replace(HERE, filesystem="cramfs"), Level.PASS, "cramfs of"),
+        (HERE, Level.PASS, "ext4 (/dev/vda)"),
+        (replace(HERE, filesystem="nfs4", source="store:/v"), Level.FAIL, "network storage"),
+        (replace(HERE, filesystem="ceph"), Level.FAIL, "network storage"),
+        (replace(HERE, filesystem="fuse.sshfs"), Level.FAIL, "network storage"),
+        (replace(HERE, filesystem="fuse.ceph-fuse"), Level.FAIL, "network storage"),
+        (replace(HERE, filesystem="virtiofs"), Level.WARN, "hypervisor's storage"),
+        (replace(HERE, filesystem="fuse.lxcfs"), Level.PASS, "on fuse.lxcfs"),
+        (replace(HERE, filesystem="cramfs"), Level.PASS, "on cramfs"),
         (replace(HERE, disks=("/sys/devices/rbd/0",)), Level.WARN, "a Ceph image"),
         (
             replace(HERE, disks=("/sys/devices/platform/host2/session1/target2:0:0/sda",)),
@@ -93,7 +93,7 @@ def test_jump_hosts_within_the_inventory_are_said() -> None:
         ("gate", Level.WARN),
         ("far", Level.WARN),
     ]
-    assert "the way to n1 leads over it" in found[0].text
+    assert "the route to n1 goes through it" in found[0].text
     assert "is a bystander" in found[1].text
 
 
@@ -121,7 +121,7 @@ def test_the_mount_of_a_path(path: str, found: Mount) -> None:
 
 
 def test_disks_are_followed_down_to_the_last_layer(tmp_path: Path) -> None:
-    """As in sysfs: a logical volume on two paths to one disk, a partition of which it is."""
+    """Mimic sysfs: a logical volume on a partition of an iSCSI disk."""
     devices, block = tmp_path / "devices", tmp_path / "dev" / "block"
     disk = devices / "session1" / "sda"
     for folder in (block, disk / "sda1", devices / "virtual" / "dm-0" / "slaves"):
@@ -133,7 +133,7 @@ def test_disks_are_followed_down_to_the_last_layer(tmp_path: Path) -> None:
     (finding,) = judge_own(replace(HERE, disks=found))
     assert "an iSCSI disk" in finding.text
     assert disks("0:31", tmp_path) == ()
-    # A loop, as no kernel makes one, ends.
+    # A cycle must terminate, although no kernel creates one.
     (disk / "sda1" / "slaves").mkdir()
     (disk / "sda1" / "slaves" / "dm-0").symlink_to(devices / "virtual" / "dm-0")
     assert disks("253:0", tmp_path) == found

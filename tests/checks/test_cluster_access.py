@@ -1,5 +1,4 @@
-"""Which cluster it is, how its API is reached, what one broken machine takes along, and what
-earlier runs left."""
+"""The cluster UID, API access path, failure domain and leftover run checks."""
 
 import pytest
 
@@ -63,7 +62,7 @@ def test_any_other_path_is_a_warning_too() -> None:
 def test_a_name_is_a_warning_that_leaves_abort_out() -> None:
     (found,) = access_path.judge("https://api.example:6443")
     assert found.level is Level.WARN
-    assert found.text.startswith("api.example is a name")
+    assert (found.code, found.text.split()[0]) == ("api-needs-dns", "api.example")
     assert "abort does not" in found.text
 
 
@@ -92,12 +91,12 @@ def on(*hypervisors: str | None) -> list[Host]:
     [
         (("a", "a", "a"), Level.WARN, False, "all 3 control-plane nodes are on a"),
         (("a", "a", "b"), Level.WARN, False, "2 of 3 control-plane nodes are on a"),
-        (("a", "b", "c"), Level.PASS, False, "no hypervisor carries a majority"),
-        (("a", "b", "c", "d", "a"), Level.PASS, False, "no hypervisor carries a majority"),
+        (("a", "b", "c"), Level.PASS, False, "no hypervisor hosts a majority"),
+        (("a", "b", "c", "d", "a"), Level.PASS, False, "no hypervisor hosts a majority"),
         (("a", "b"), Level.WARN, False, "1 of 2 control-plane nodes are on a"),
         ((None, None, None), Level.WARN, True, "the hypervisor of cp-1, cp-2, cp-3"),
         (("a", "b", None), Level.WARN, True, "the hypervisor of cp-3"),
-        (("a", "b", "c", "d", None), Level.PASS, False, "no hypervisor carries a majority"),
+        (("a", "b", "c", "d", None), Level.PASS, False, "no hypervisor hosts a majority"),
         (("a", "a", None), Level.WARN, False, "2 of 3 control-plane nodes are on a"),
         (("a",), Level.SKIP, False, "nothing to compare"),
         ((None,), Level.SKIP, False, "nothing to compare"),
@@ -115,7 +114,7 @@ def test_the_remedy_is_the_line_of_the_inventory() -> None:
     (found,) = failure_domain.judge_hypervisors(on(None, "b", "b"))
     assert "b" in found.text
     (found,) = failure_domain.judge_hypervisors(on("a", "b", None))
-    assert found.remedy.startswith("stressor_hypervisor: NAME")
+    assert found.remedy.startswith("set stressor_hypervisor")
 
 
 CLOSED = Node("cp-1", (Taint("node-role.kubernetes.io/control-plane", "NoSchedule"),), unschedulable=False)
@@ -142,7 +141,7 @@ def test_a_control_plane_node_that_takes_workloads_is_a_warning(node: Node, leve
 def test_the_open_one_is_named_with_the_taint_to_set() -> None:
     opened = Node("cp-2", (), unschedulable=False)
     (found,) = failure_domain.judge_taints([CLOSED, opened])
-    assert found.text == "control-plane node cp-2 takes workloads"
+    assert found.text == "control-plane node cp-2 accepts workloads"
     assert found.remedy == ("kubectl taint node cp-2 node-role.kubernetes.io/control-plane:NoSchedule")
 
 
@@ -153,7 +152,7 @@ def test_i4_an_api_without_control_plane_nodes_is_no_pass() -> None:
 
 
 def test_nothing_left_passes() -> None:
-    assert said(leftover_runs.judge([])) == [(Level.PASS, "no namespace of an earlier run")]
+    assert said(leftover_runs.judge([])) == [(Level.PASS, "no namespaces left from earlier runs")]
 
 
 def test_a_namespace_with_live_jobs_is_a_failure() -> None:
@@ -181,7 +180,7 @@ def test_a_terminating_namespace_says_what_keeps_it() -> None:
     assert found.level is Level.WARN
     assert found.text == (
         "namespace stressor-r1 of run r1, no live Jobs; Terminating since 2026-11-30T08:00:00Z; "
-        "kept by finalizer kubernetes; "
+        "blocked by finalizer kubernetes; "
         "Some resources are remaining: pods. has 1 resource instances"
     )
 

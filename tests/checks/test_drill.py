@@ -1,4 +1,4 @@
-"""How fresh a drill has to be."""
+"""The drill freshness check."""
 
 from dataclasses import replace
 
@@ -17,13 +17,13 @@ FRESH = Drilled("n1", NOW_S - 2 * DAY_S, ("cold", "guard", "script"), "aa")
 @pytest.mark.parametrize(
     ("entry", "level", "text"),
     [
-        (FRESH, Level.PASS, "3 ways proven 2.0 days ago"),
+        (FRESH, Level.PASS, "3 abort methods verified 2.0 days ago"),
         (replace(FRESH, at_unix_s=NOW_S - 30 * DAY_S), Level.PASS, "30.0 days ago"),
         (replace(FRESH, at_unix_s=NOW_S - 31 * DAY_S), Level.FAIL, "31 days old"),
-        (replace(FRESH, at_unix_s=NOW_S + DAY_S), Level.FAIL, "unknown: the last drill lies in"),
+        (replace(FRESH, at_unix_s=NOW_S + DAY_S), Level.FAIL, "unknown: the last drill is dated in"),
         (replace(FRESH, access="bb"), Level.FAIL, "have changed since"),
-        (replace(FRESH, ways=("cold", "guard")), Level.FAIL, "did not prove: script"),
-        (replace(FRESH, host="n2"), Level.FAIL, "no abort was ever tried"),
+        (replace(FRESH, ways=("cold", "guard")), Level.FAIL, "did not verify: script"),
+        (replace(FRESH, host="n2"), Level.FAIL, "never been drilled"),
     ],
 )
 def test_a_drill_is_fresh_whole_and_of_the_host_as_it_is(entry: Drilled, level: Level, text: str) -> None:
@@ -45,7 +45,7 @@ SECOND = Rehearsed("route root@10.0.0.2:22", NOW_S - DAY_S, "r2")
         ((TIMER,), Level.WARN, "route root@10.0.0.2:22 (never)"),
         ((replace(TIMER, at_unix_s=NOW_S - 31 * DAY_S), SECOND), Level.WARN, "timer (31 days ago)"),
         ((replace(TIMER, at_unix_s=NOW_S + DAY_S), SECOND), Level.WARN, "timer (dated in the futu"),
-        ((TIMER, replace(SECOND, access="r1")), Level.WARN, "10.0.0.2:22 (by another way in)"),
+        ((TIMER, replace(SECOND, access="r1")), Level.WARN, "10.0.0.2:22 (with different SSH settings)"),
     ],
 )
 def test_each_route_and_backstop_has_a_date_of_its_own(

@@ -1,4 +1,4 @@
-"""Judgements of recorded answers (Linux 6.18, Debian 12) and of changed ones."""
+"""Host checks against recorded output (Linux 6.18, Debian 12) and modified copies."""
 
 import re
 from dataclasses import replace
@@ -28,7 +28,7 @@ def test_no_way_to_kill_a_cgroup_at_once() -> None:
     none = only("cgroup", recorded("cgroup-none"))
     assert (none.level, none.remedy) == (WARN, "mount cgroup v2, or the v1 freezer hierarchy")
     bare = only("cgroup", framed("cgroup", "mounts=read", "v2=/sys/fs/cgroup"))
-    assert (bare.level, bare.remedy[:11]) == (WARN, "kernel 5.14")
+    assert (bare.level, bare.code, "Linux 5.14" in bare.remedy) == (WARN, "cgroup-kill-unavailable", True)
     assert only("cgroup", framed("cgroup")).unknown
 
 
@@ -38,7 +38,7 @@ def test_no_way_to_kill_a_cgroup_at_once() -> None:
         (("systemd_run=found", "pid1=systemd", "state=running"), PASS, "systemd is running"),
         (("systemd_run=found", "pid1=systemd", "state=degraded"), PASS, "systemd is degraded"),
         (("systemd_run=found", "pid1=systemd", "state=stopping"), WARN, "systemd is stopping"),
-        (("systemd_run=found", "pid1=systemd", "state="), WARN, "unknown: PID 1 did not answer"),
+        (("systemd_run=found", "pid1=systemd", "state="), WARN, "unknown: PID 1 did not respond"),
         (("pid1=systemd", "state=running"), WARN, "no systemd-run"),
     ],
 )
@@ -69,10 +69,10 @@ def test_psi_that_exists_and_cannot_be_read() -> None:
 
 def test_flush_columns_of_real_disks() -> None:
     text = recorded("flush-count-root")
-    assert words("flush-count", text) == [(PASS, "flushes of 1 disks are counted")]
+    assert words("flush-count", text) == [(PASS, "flushes are counted on 1 disks")]
     old = re.sub(r"(vda( \d+){15}).*", r"\1", text)
     found = only("flush-count", old)
-    assert (found.level, found.text) == (WARN, "no flush columns (vda): no local disk trip")
+    assert (found.level, found.code, "vda" in found.text) == (WARN, "flush-counters-missing", True)
     assert only("flush-count", text.replace(" vda ", " loop8 ")).unknown
 
 
@@ -80,7 +80,7 @@ def test_privileges_of_root() -> None:
     text = recorded("privileges-root")
     assert words("privileges", text) == [
         (PASS, "root"),
-        (WARN, "oom_score_adj -1000 refused: OOM may take the guard"),
+        (WARN, "oom_score_adj -1000 was refused: the OOM killer may kill the guard"),
         (PASS, "real-time priority is granted"),
     ]
     assert findings("privileges", text.replace("chrt=", "oom=-1000\nchrt="))[1].level is PASS
@@ -93,7 +93,7 @@ def test_privileges_of_somebody_else() -> None:
 
 def test_nice_is_enough_where_real_time_is_refused() -> None:
     text = recorded("privileges-root").replace("fifo=granted\n", "")
-    assert words("privileges", text)[2] == (PASS, "nice -20 is granted (real time is refused)")
+    assert words("privileges", text)[2] == (PASS, "nice -20 is granted (real-time priority is refused)")
     missing = text.replace("chrt=found", "chrt=missing")
     assert words("privileges", missing)[2] == (PASS, "nice -20 is granted (chrt is missing)")
     assert findings("privileges", text.replace("uid=0", "uid="))[0].unknown
@@ -129,7 +129,8 @@ def test_a_slow_round_trip_leaves_the_offset_unknown() -> None:
 def test_a_clock_without_fractions_is_half_a_second_uncertain() -> None:
     whole = replace(reading("clock", framed("clock", "unix=1800000009.N")), sent_unix_s=1.8e9)
     (found,) = clock.judge(replace(whole, received_unix_s=1.8e9))
-    assert (found.level, found.text) == (FAIL, "+9.50 s +- 0.50 s against here")
+    assert (found.level, found.code) == (FAIL, "clock-offset-too-large")
+    assert "+9.50 s +- 0.50 s" in found.text
 
 
 def test_a_caller_whose_clock_was_set_back_knows_nothing() -> None:
@@ -189,11 +190,11 @@ def test_tools_that_are_all_there() -> None:
 @pytest.mark.parametrize(
     ("lacking", "level", "text"),
     [
-        (("mkfifo",), FAIL, "no mkfifo: no guard"),
+        (("mkfifo",), FAIL, "no mkfifo: the guard cannot be armed"),
         (("grep",), WARN, "no grep: the scan is slow and may block"),
-        (("timeout",), WARN, "no timeout: a stuck scan is not ended"),
-        (("setsid",), WARN, "no setsid: late-comers may not be killed"),
-        (("curl", "wget", "bash"), WARN, "no curl, wget, bash: scrapes by forward only"),
+        (("timeout",), WARN, "no timeout: a stuck scan is never stopped"),
+        (("setsid",), WARN, "no setsid: load that starts late may not be killed"),
+        (("curl", "wget", "bash"), WARN, "no curl, wget or bash: scrapes need SSH port forwarding"),
         (("curl", "wget"), PASS, "all programs found"),
     ],
 )
@@ -270,15 +271,15 @@ def test_a_run_folder_that_is_read_only() -> None:
         (("name=n1", "known=hosts", "hosts=read", "resolver=192.0.2.1"), PASS, "without DNS"),
         (("name=n1", "hosts=read", "known=myhostname", "resolver=x"), PASS, "without DNS"),
         (("name=n1", "hosts=read"), PASS, "no resolver to wait for"),
-        (("name=n1", "hosts=read", "resolver=192.0.2.1"), WARN, "sudo waits for 192.0.2.1"),
+        (("name=n1", "hosts=read", "resolver=192.0.2.1"), WARN, "sudo depends on resolver 192.0.2.1"),
         (
             ("name=n1", "known=hosts", "hosts=read", "lookup=slow"),
             WARN,
             "looking up n1 takes more than 3 s",
         ),
-        (("name=n1", "hosts=read", "lookup=slow", "resolver=x"), WARN, "more than 3 s: sudo -n"),
-        (("name=n1",), WARN, "unknown: its own name"),
-        (("hosts=read",), WARN, "unknown: its own name"),
+        (("name=n1", "hosts=read", "lookup=slow", "resolver=x"), WARN, "which delays sudo -n"),
+        (("name=n1",), WARN, "unknown: the hostname"),
+        (("hosts=read",), WARN, "unknown: the hostname"),
     ],
 )
 def test_a_host_that_needs_a_resolver_for_its_own_name_is_told(lines: tuple[str, ...], level: Level, text: str) -> None:
@@ -293,10 +294,10 @@ def test_a_host_that_needs_a_resolver_for_its_own_name_is_told(lines: tuple[str,
         (("now=200000", "at=100", "at=196400", "looked=yes"), PASS, "newest of 2 snapshots is 1.0"),
         (("now=200000", "at=100000", "looked=yes"), WARN, "27.8 h old"),
         (("now=200000", "looked=yes"), WARN, "no etcd snapshot"),
-        (("now=100", "at=200", "looked=yes"), WARN, "unknown: the newest snapshot lies in"),
-        (("now=200000", "at=199999"), WARN, "unknown: whether"),
-        (("now=", "looked=yes"), WARN, "unknown: whether"),
-        (("skip=yes", "now=1", "looked=yes"), Level.SKIP, "no etcd of the control plane here"),
+        (("now=100", "at=200", "looked=yes"), WARN, "unknown: the newest snapshot is dated in"),
+        (("now=200000", "at=199999"), WARN, "unknown: snapshots"),
+        (("now=", "looked=yes"), WARN, "unknown: snapshots"),
+        (("skip=yes", "now=1", "looked=yes"), Level.SKIP, "no etcd member of this cluster"),
     ],
 )
 def test_a_recent_snapshot_is_looked_for(lines: tuple[str, ...], level: Level, text: str) -> None:
@@ -338,7 +339,7 @@ RECENT = findings("snapshot", framed("snapshot", "now=200000", "at=196400", "loo
 def test_load_that_may_cost_etcd_its_data_needs_a_snapshot(
     on_hosts: tuple[Finding, ...], taken_unix_s: float | None, needed: bool, levels: list[Level]
 ) -> None:
-    """One anywhere is enough; one from the future, or an answer that is missing, is none."""
+    """One recent snapshot anywhere is enough. A future date or missing output does not count."""
     found = snapshot.judge_cluster(on_hosts, taken_unix_s, NOW_S, needed=needed)
     assert [one.level for one in found] == levels
 
@@ -346,7 +347,7 @@ def test_load_that_may_cost_etcd_its_data_needs_a_snapshot(
 @pytest.mark.parametrize(
     ("room", "level", "remedy"),
     [
-        (Room(96, 90, 100), FAIL, "stressor etcd compact, then defrag; or a larger quota"),
+        (Room(96, 90, 100), FAIL, "run stressor etcd compact, then defrag, or raise the quota"),
         (Room(3 * 2**28, 2**28, 2**31), WARN, "stressor etcd defrag"),
         (Room(2**20, 2**19, 2**31), PASS, ""),
         (Room(2**20, 2**19, -1), PASS, ""),

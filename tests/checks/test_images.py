@@ -1,4 +1,4 @@
-"""Whether a node has the load image, by the names that runtimes give to images."""
+"""The load image check and image reference matching."""
 
 import pytest
 
@@ -29,13 +29,13 @@ def found(image: str, *names: str, listed: int = 7, policy: str = "IfNotPresent"
         ("stressor-load", "docker.io/library/stressor-load:latest"),
         ("registry.example:5000/stressor-load", "registry.example:5000/stressor-load:latest"),
         (f"registry.example/load@{DIGEST}", f"registry.example/load@{DIGEST}"),
-        # With both, runtimes go by the digest.
+        # With a tag and a digest, runtimes use the digest.
         (f"registry.example/load:1@{DIGEST}", f"registry.example/load@{DIGEST}"),
     ],
 )
 def test_an_image_is_known_by_any_of_its_names(image: str, name: str) -> None:
     one = found(image, name)
-    assert (one.level, one.text) == (Level.PASS, f"{image} is there")
+    assert (one.level, one.text) == (Level.PASS, f"{image} is present")
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_an_absent_image_would_be_pulled() -> None:
 @pytest.mark.parametrize(
     ("image", "why"),
     [
-        ("localhost/stressor-load:1", "no registry"),
+        ("localhost/stressor-load:1", "not to a registry"),
         ("stressor-load:1", "docker.io/library/stressor-load"),
         ("stressor.invalid/load:1", "RFC 2606"),
         ("stressor.invalid:5000/load:1", "RFC 2606"),
@@ -134,7 +134,7 @@ def test_what_is_no_name_of_an_image_fails_once(image: str) -> None:
     (one,) = judge(image, "IfNotPresent", nodes)
     assert (one.level, one.unknown, one.host) == (Level.FAIL, False, "")
     assert repr(image) in one.text
-    assert one.remedy.startswith("stressor_load_image: ")
+    assert one.remedy.startswith("set stressor_load_image: ")
 
 
 @pytest.mark.parametrize("image", ["a__b--c/e_f.g:V1_2.3-x", "[fd00::1]:5000/load:1", "r.io/x:1"])

@@ -1,4 +1,4 @@
-"""What preflight says of storage that load and an etcd may share."""
+"""The storage isolation check."""
 
 from dataclasses import replace
 
@@ -44,7 +44,7 @@ def test_a_disposable_cluster_is_allowed_and_told() -> None:
 def test_nobody_answered_the_question_of_bystanders() -> None:
     found = isolation.judge(UNKNOWN, Inventory("c", ()), needed=True, unknown_reason="own SAN")
     assert found[0].level is Level.FAIL
-    assert "no bystanders are listed" in found[0].text
+    assert found[0].code == "bystanders-not-configured"
 
 
 def test_nothing_to_compare_is_no_pass() -> None:

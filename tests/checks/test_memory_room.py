@@ -1,4 +1,4 @@
-"""How much load may hold on a node: what is there, less what must be left."""
+"""The memory check: load must fit in available memory minus a reserve."""
 
 import shutil
 import subprocess
@@ -31,11 +31,11 @@ def test_what_must_be_left_grows_with_the_node(total_mib: int, available_mib: in
     assert found(most_mib, *node).level is Level.PASS
     refused = found(most_mib + 1, *node)
     assert refused.level is Level.FAIL
-    assert refused.remedy.startswith(f"bytes: {most_mib}MiB at most")
+    assert refused.remedy.startswith(f"set bytes: {most_mib}MiB or less")
 
 
 def test_a_node_with_less_than_must_be_left_holds_nothing() -> None:
-    assert found(1, *meminfo(1000, 300)).remedy.startswith("bytes: 0MiB at most")
+    assert found(1, *meminfo(1000, 300)).remedy.startswith("set bytes: 0MiB or less")
 
 
 @pytest.mark.parametrize("lines", [(), ("MemTotal=4096000 kB",), ("MemAvailable=99999999",)])

@@ -1,4 +1,4 @@
-"""How fast the fsync probe may be, by what etcds say before it."""
+"""The fsync probe's rate must be a small share of the etcd disk's capacity."""
 
 import pytest
 
@@ -15,8 +15,8 @@ def judged(rate: int, *means_s: float | None, disposable: bool = False) -> tuple
 def test_the_disk_of_field_report_003_is_not_probed_20_times_a_second() -> None:
     (found,) = judged(20, 0.002, 0.043)
     assert found.level is Level.FAIL
-    assert "86% of the 23 that the disk of the etcd on n1 can do" in found.text
-    assert found.remedy.startswith("rate_iops: 2;")
+    assert "86% of the 23/s that etcd's disk on n1 sustains" in found.text
+    assert found.remedy.startswith("set rate_iops: 2;")
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_a_tenth_is_the_most(rate: int, mean_s: float, level: Level) -> None:
 
 def test_a_disk_too_slow_for_any_probe_is_told_no_rate() -> None:
     (found,) = judged(1, 0.11)
-    assert (found.level, found.remedy[:19]) == (Level.FAIL, "leave the probe out")
+    assert (found.level, found.remedy[:16]) == (Level.FAIL, "remove the probe")
 
 
 @pytest.mark.parametrize("means_s", [(), (None,), (0.0,), (0.001, None)])

@@ -1,4 +1,4 @@
-"""Quotas, limit ranges and room, against what a plan asks for."""
+"""Quotas, limit ranges and node capacity against a plan's demand."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -35,7 +35,7 @@ WITH_CLAIMS = (StepDemand(0, ("a", "b"), CLAIM), StepDemand(1, ("a",), CLAIM))
 
 
 def cluster_quota(scopes: tuple[str, ...] = (), **figures: tuple[float | None, float | None]) -> Quota:
-    """Each figure is (hard, used); `limits_cpu` stands for limits.cpu."""
+    """Each value is (hard, used); `limits_cpu` means limits.cpu."""
     names = {name: name.replace("_", ".") for name in figures}
     hard = {names[name]: pair[0] for name, pair in figures.items()}
     used = {names[name]: pair[1] for name, pair in figures.items()}
@@ -69,7 +69,8 @@ def test_i4_quotas_that_nobody_may_list_are_unknown() -> None:
 def test_a_quota_with_too_little_left_is_a_failure() -> None:
     (found,) = with_quota(cluster_quota(limits_cpu=(10.0, 5.0)))
     assert found.level is Level.FAIL
-    assert found.text == "cluster quota team: limits.cpu: the plan asks for 6, 5 of 10 are left"
+    assert found.code == "quota-exceeded"
+    assert found.text == "cluster quota team: limits.cpu: the plan needs 6, but only 5 of 10 remain"
 
 
 def test_just_enough_is_enough_though_floats_add_up_badly() -> None:
@@ -87,7 +88,7 @@ def test_pods_run_a_step_at_a_time_and_jobs_stay() -> None:
     assert with_quota(cluster_quota(pods=(3.0, 0.0)))[0].level is Level.PASS
     jobs = Quota("", "team", {"count/jobs.batch": 3.0}, {"count/jobs.batch": 0.0})
     (found,) = with_quota(jobs)
-    assert (found.level, "asks for 4, 3 of 3" in found.text) == (Level.FAIL, True)
+    assert (found.level, "needs 4, but only 3 of 3" in found.text) == (Level.FAIL, True)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +102,7 @@ def test_pods_run_a_step_at_a_time_and_jobs_stay() -> None:
 def test_claims_stay_as_long_as_their_pods(name: str) -> None:
     quota = Quota("", "team", {name: 2.0}, {name: 0.0})
     (found,) = with_quota(quota, steps=WITH_CLAIMS)
-    assert (found.level, "asks for 3" in found.text) == (Level.FAIL, True)
+    assert (found.level, "needs 3" in found.text) == (Level.FAIL, True)
     assert with_quota(quota)[0].level is Level.PASS
 
 
@@ -154,9 +155,9 @@ def test_a_quota_that_stands_everywhere_is_a_warning() -> None:
     others = [replace(cluster_quota(pods=(1.0, 1.0)), namespace=name) for name in ("x", "y", "z")]
     (found,) = with_quota(*others)
     assert found.level is Level.WARN
-    assert "in 3 namespaces, perhaps soon in the run's: pods: the plan asks for 3" in found.text
+    assert "in 3 namespaces and may be added to the run's: pods: the plan needs 3" in found.text
     roomy = [replace(one, hard={"pods": 3.0}) for one in others]
-    # Their own use is not the new namespace's.
+    # Usage in other namespaces does not count against the new one.
     assert with_quota(*roomy)[0].level is Level.PASS
 
 
@@ -180,11 +181,11 @@ def limit_range(rules: Rules, kind: str = "Container", namespace: str = OWN) -> 
 @pytest.mark.parametrize(
     ("rules", "words"),
     [
-        ({"most": {"cpu": 1.0}}, "its limit is 2, at most 1"),
-        ({"most": {"memory": 1.0}}, "at most 1"),
-        ({"most": {"ephemeral-storage": 1.0}}, "at most 1"),
-        ({"least": {"cpu": 0.1}}, "it requests 0.05, at least 0.1"),
-        ({"ratio": {"cpu": 4.0}}, "its limit is 40 times its request, at most 4"),
+        ({"most": {"cpu": 1.0}}, "its limit is 2, the maximum is 1"),
+        ({"most": {"memory": 1.0}}, "the maximum is 1"),
+        ({"most": {"ephemeral-storage": 1.0}}, "the maximum is 1"),
+        ({"least": {"cpu": 0.1}}, "it requests 0.05, the minimum is 0.1"),
+        ({"ratio": {"cpu": 4.0}}, "its limit is 40 times its request, the maximum is 4"),
     ],
 )
 def test_what_a_limit_range_forbids_is_a_failure(kind: str, rules: Rules, words: str) -> None:
@@ -236,14 +237,14 @@ def test_a_full_node_is_a_failure_for_each_thing_that_is_short() -> None:
     full = replace(FREE, cpu_asked_cores=4.0, memory_asked_bytes=8.0 * GIB)
     found = judge_room(PLAN, [full])
     assert [one.level for one in found] == [Level.FAIL, Level.FAIL]
-    assert found[0].text == "node node-a: 0 CPU left, load requests 0.05"
+    assert found[0].text == "node node-a has 0 CPU available, but the load requests 0.05"
 
 
 def test_a_node_that_carries_no_load_is_not_judged() -> None:
     assert judge_room(PLAN, [replace(FREE, host="x", cpu_asked_cores=4.0)]) == ()
 
 
-@pytest.mark.parametrize("field", ["cpu_cores", "cpu_asked_cores"])
+@pytest.mark.parametrize("field", ["cpu_cores", "cpu_requested_cores"])
 def test_i4_room_that_is_not_known_is_unknown(field: str) -> None:
     room = Room(**{**{name: getattr(FREE, name) for name in FREE.__slots__}, field: None})
     (found,) = judge_room(PLAN, [room])
@@ -257,8 +258,8 @@ FREE_PODS = replace(FREE, free=Free(3.0, 7.0 * GIB, 40))
 def test_a_node_that_does_not_take_all_pods_of_a_step_is_a_failure_with_the_figure() -> None:
     (found,) = judge_room(MANY, [FREE_PODS])
     assert found.level is Level.FAIL
-    assert found.text == ("node node-a takes 40 of the 50 pods of step 0: the kubelet's pod limit")
-    assert found.remedy == "pods: 40, or beyond_ceiling: true"
+    assert found.text == "node node-a fits 40 of the 50 pods of step 0; bottleneck: the kubelet's pod limit"
+    assert found.remedy == "set pods: 40, or beyond_ceiling: true"
     enough = replace(FREE_PODS, free=Free(3.0, 7.0 * GIB, 50))
     assert judge_room(MANY, [enough])[0].level is Level.PASS
 

@@ -1,4 +1,4 @@
-"""The list of accesses against every request that the adapter makes, and what is said of a gap."""
+"""The permission list must match every request that the API client makes."""
 
 import ast
 import sys
@@ -28,12 +28,11 @@ RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
 EVERYTHING = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True)
 PAST_THE_ADAPTER = (Request("GET", "/metrics"),)
-"""`stressor.kube.metrics` asks each API server itself."""
+"""`kube.apiserver` requests this from each API server directly."""
 NOT_A_RESOURCE = {"/apis"}
-"""Granted to every login by system:discovery."""
+"""Granted to all users by system:discovery."""
 NEVER_ASKED_FOR = AccessQuestion("get", "nodes", subresource="proxy", name="w-1")
-"""Who may do that may run commands in pods: it is used where somebody has it, and files on the host
-say the same where not."""
+"""Also allows running commands in pods, so it is used only if granted. Otherwise host files are read."""
 
 
 def job() -> dict[str, object]:
@@ -60,7 +59,7 @@ def take(kube: Kube, api: MemoryApi) -> Any:
 
 
 def locked(kube: Kube, api: MemoryApi) -> None:
-    """Taken, renewed, taken over by another holder after its end, and given back."""
+    """Acquire, renew, reacquire after expiry, and release the lock."""
     kube.renew_lease(take(kube, api), expires_s=30, deadline_s=1.0)
     api.unix_s += 60
     kube.release_lease(take(kube, api), deadline_s=1.0)
@@ -68,7 +67,7 @@ def locked(kube: Kube, api: MemoryApi) -> None:
 
 
 def twice(call: Callable[[], object]) -> None:
-    """What exists already is read, to see whose it is."""
+    """The second call reads the existing object to check its owner."""
     call()
     call()
 
@@ -79,30 +78,30 @@ def log(kube: Kube) -> None:
 
 
 USES: dict[str, Callable[[Kube, MemoryApi], object]] = {
-    "cluster_uid": lambda kube, _: kube.cluster_uid(deadline_s=1.0),
-    "nodes": lambda kube, _: kube.nodes(deadline_s=1.0),
-    "events": lambda kube, _: kube.events(deadline_s=1.0),
-    "events_in": lambda kube, _: kube.events_in(NAMESPACE, "Pulled", deadline_s=1.0),
-    "felix": lambda kube, _: kube.felix(deadline_s=1.0),
-    "configz": lambda kube, _: kube.configz("w-1", deadline_s=1.0),
-    "cadvisor": lambda kube, _: kube.cadvisor("w-1", deadline_s=1.0),
-    "api_groups": lambda kube, _: kube.api_groups(deadline_s=1.0),
-    "may": lambda kube, _: kube.may((AccessQuestion("list", "pods"),), deadline_s=1.0),
+    "get_cluster_uid": lambda kube, _: kube.cluster_uid(deadline_s=1.0),
+    "list_nodes": lambda kube, _: kube.nodes(deadline_s=1.0),
+    "list_node_events": lambda kube, _: kube.events(deadline_s=1.0),
+    "list_events": lambda kube, _: kube.events_in(NAMESPACE, "Pulled", deadline_s=1.0),
+    "list_felix_configs": lambda kube, _: kube.felix(deadline_s=1.0),
+    "read_configz": lambda kube, _: kube.configz("w-1", deadline_s=1.0),
+    "read_cadvisor": lambda kube, _: kube.cadvisor("w-1", deadline_s=1.0),
+    "list_api_groups": lambda kube, _: kube.api_groups(deadline_s=1.0),
+    "review_access": lambda kube, _: kube.may((AccessQuestion("list", "pods"),), deadline_s=1.0),
     "dry_run": lambda kube, _: kube.dry_run((*manifests(), job()), deadline_s=1.0),
-    "node_images": lambda kube, _: kube.node_images(deadline_s=1.0),
-    "node_requests": lambda kube, _: kube.node_requests(deadline_s=1.0),
-    "storage_classes": lambda kube, _: kube.storage_classes(deadline_s=1.0),
-    "free_volumes": lambda kube, _: kube.free_volumes(deadline_s=1.0),
-    "quotas": lambda kube, _: kube.quotas(deadline_s=1.0),
-    "cluster_quotas": lambda kube, _: kube.cluster_quotas({}, deadline_s=1.0),
-    "limit_ranges": lambda kube, _: kube.limit_ranges(deadline_s=1.0),
+    "list_node_images": lambda kube, _: kube.node_images(deadline_s=1.0),
+    "list_node_requests": lambda kube, _: kube.node_requests(deadline_s=1.0),
+    "list_storage_classes": lambda kube, _: kube.storage_classes(deadline_s=1.0),
+    "list_free_volumes": lambda kube, _: kube.free_volumes(deadline_s=1.0),
+    "list_quotas": lambda kube, _: kube.quotas(deadline_s=1.0),
+    "list_cluster_quotas": lambda kube, _: kube.cluster_quotas({}, deadline_s=1.0),
+    "list_limit_ranges": lambda kube, _: kube.limit_ranges(deadline_s=1.0),
     "apply_namespace": lambda kube, _: twice(lambda: kube.apply_namespace(manifests(), deadline_s=1.0)),
     "create_job": lambda kube, _: twice(lambda: kube.create_job(job(), deadline_s=1.0)),
-    "run_namespaces": lambda kube, _: kube.run_namespaces(deadline_s=1.0),
-    "jobs": lambda kube, _: kube.jobs(RUN, deadline_s=1.0),
-    "pods": lambda kube, _: kube.pods(RUN, deadline_s=1.0),
-    "pod_log": lambda kube, _: log(kube),
-    "leftovers": lambda kube, _: kube.leftovers(RUN, deadline_s=1.0),
+    "list_run_namespaces": lambda kube, _: kube.run_namespaces(deadline_s=1.0),
+    "list_jobs": lambda kube, _: kube.jobs(RUN, deadline_s=1.0),
+    "list_pods": lambda kube, _: kube.pods(RUN, deadline_s=1.0),
+    "read_pod_log": lambda kube, _: log(kube),
+    "list_leftovers": lambda kube, _: kube.leftovers(RUN, deadline_s=1.0),
     "suspend_jobs": lambda kube, _: kube.suspend_jobs(RUN, deadline_s=1.0),
     "delete_pods": lambda kube, _: kube.delete_pods(RUN, deadline_s=1.0),
     "acquire_lease": locked,
@@ -111,12 +110,11 @@ USES: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "read_lease": locked,
     "delete_run": lambda kube, _: delete_all(kube),
 }
-"""Each verb, so that it makes all the requests that it can; in an order in which they find what
-they need."""
+"""A call of each `Kube` method that makes all its requests, in dependency order."""
 
 
 def delete_all(kube: Kube) -> None:
-    """With a pod of a Job that is not suspended: it has to be deleted, too."""
+    """Include an unsuspended Job, whose pod must also be deleted."""
     kube.delete_run(RUN, deadline_s=1.0)
     kube.apply_namespace(manifests(), deadline_s=1.0)
     kube.create_job(job(), deadline_s=1.0)
@@ -137,7 +135,7 @@ def requests_of_every_verb() -> list[Request]:
 
 
 def covers(need: Need, asked: AccessQuestion) -> bool:
-    """As RBAC decides: an empty namespace or name in the list is a grant for all of them."""
+    """As in RBAC, an empty namespace or name grants all of them."""
     same = all(getattr(need, part) == getattr(asked, part) for part in ("verb", "resource", "group", "subresource"))
     return same and need.namespace in ("", asked.namespace) and need.name in ("", asked.name)
 
@@ -164,24 +162,24 @@ def test_the_list_asks_for_nothing_that_no_request_needs() -> None:
 
 @pytest.mark.parametrize("need", EVERYTHING, ids=str)
 def test_without_any_one_of_them_a_request_is_not_in_the_list(need: Need) -> None:
-    """No entry is covered by another: the list fails the first test when it is one short."""
+    """No permission is redundant."""
     rest = [one for one in EVERYTHING if one != need]
     asked = [a for a in map(question_of, requests_of_every_verb()) if a is not None]
     assert not all(any(covers(one, a) for one in rest) for a in asked)
 
 
 def request_sites() -> set[tuple[str, int]]:
-    """(file, line) of each place in the adapter that makes a request."""
+    """Return the (file, line) of each request in the client."""
     return {
         (path.name, node.lineno)
         for path in KUBE.glob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "Request"
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "KubeRequest"
     }
 
 
 def test_no_request_of_the_adapter_was_left_out_of_this_test() -> None:
-    """A new request in a branch that `USES` does not come through would be unknown to the list."""
+    """A request in a branch that the calls above miss would go unchecked."""
     seen: set[tuple[str, int]] = set()
 
     def watch(frame: FrameType, event: str, _: object) -> None:
@@ -254,7 +252,7 @@ def test_one_access_short_is_a_failure_that_names_it(need: Need) -> None:
 
 def test_the_remedy_can_be_typed() -> None:
     (found,) = judge(tuple(answers(("create", "jobs"), ("delete", "jobs"))))
-    assert found.text == "may not create, delete jobs.batch in namespace stressor-r1"
+    assert found.text == "not allowed to create, delete jobs.batch in namespace stressor-r1"
     assert found.remedy.startswith(
         "kubectl create clusterrole stressor-jobs --verb=create,delete --resource=jobs.batch"
     )
@@ -262,13 +260,13 @@ def test_the_remedy_can_be_typed() -> None:
 
 def test_a_subresource_is_written_as_kubectl_writes_it() -> None:
     (found,) = judge([Answered(n, not n.subresource) for n in EVERYTHING])
-    assert found.text == "may not get pods/log in namespace stressor-r1"
+    assert found.text == "not allowed to get pods/log in namespace stressor-r1"
     assert "clusterrole stressor-pods-log --verb=get --resource=pods/log" in found.remedy
 
 
 def test_the_servers_own_metrics_may_be_missed() -> None:
     (found,) = judge(tuple(answers(("get", "/metrics"))))
-    assert (found.level, found.text) == (Level.WARN, "may not get /metrics")
+    assert (found.level, found.text) == (Level.WARN, "not allowed to get /metrics")
     assert found.remedy.startswith(
         "kubectl create clusterrole stressor-metrics --verb=get --non-resource-url=/metrics,"
     )
@@ -278,14 +276,14 @@ def test_the_servers_own_metrics_may_be_missed() -> None:
 
 def test_what_only_preflight_looks_at_is_a_warning() -> None:
     (found,) = judge(tuple(answers(("list", "limitranges"))))
-    assert (found.level, found.text) == (Level.WARN, "may not list limitranges")
+    assert (found.level, found.text) == (Level.WARN, "not allowed to list limitranges")
 
 
 def test_i4_an_unknown_answer_is_a_failure_that_says_so() -> None:
     gaps = (("delete", "pods"), ("list", "nodes"))
     (found,) = judge(tuple(answers(*gaps, allowed=None, reason="webhook: refused")))
     assert (found.level, found.unknown) == (Level.FAIL, True)
-    assert found.text == "unknown: may this login list nodes and 1 more: webhook: refused"
+    assert found.text == "unknown: permission to list nodes and 1 more: webhook: refused"
     assert found.remedy == "kubectl auth can-i list nodes --all-namespaces"
 
 
@@ -295,11 +293,11 @@ def test_i4_no_answer_at_all_is_a_failure() -> None:
 
 
 def test_a_login_short_of_one_access_is_told_by_the_api() -> None:
-    """The whole way: the list, the reviews, the judgement."""
+    """End to end: permission list, access reviews and findings."""
     api = MemoryApi()
     api.denied.add(("delete", "pods"))
     asked = tuple(AccessQuestion(*astuple(need)[:-1]) for need in EVERYTHING)
     told = FakeKube(api).may(asked, deadline_s=5.0)
     pairs = zip(EVERYTHING, told, strict=True)
     (found,) = judge([Answered(need, access.allowed, access.reason) for need, access in pairs])
-    assert found.text == "may not delete pods in namespace stressor-r1"
+    assert found.text == "not allowed to delete pods in namespace stressor-r1"

@@ -1,4 +1,4 @@
-"""The scripts themselves: clean sh, and whole answers from the shells that are here."""
+"""The host scripts pass shellcheck and give complete output in each installed shell."""
 
 import shutil
 import subprocess
@@ -62,7 +62,7 @@ def test_joined_scripts_answer_each_in_a_frame_of_its_own(shell: str) -> None:
 
 
 def facts(shell: str, name: str, **instead: str) -> dict[str, tuple[str, ...]]:
-    """What the script of `name` finds when parts of it stand for other ones."""
+    """Run the script of `name` with parts replaced, and return its facts."""
     argv = [*SHELLS[shell], *SCRIPTS[name][1:]]
     at = len(SHELLS[shell]) + 1
     for part, other in instead.items():

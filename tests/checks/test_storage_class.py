@@ -1,4 +1,4 @@
-"""The StorageClass that a phase asks for."""
+"""The StorageClass check."""
 
 from dataclasses import replace
 
@@ -37,7 +37,7 @@ def test_a_missing_class_is_a_failure_that_names_what_there_is() -> None:
 
 def test_no_class_at_all_is_a_failure() -> None:
     (found,) = judge(("fast",), ())
-    assert (found.level, "there are: none" in found.remedy) == (Level.FAIL, True)
+    assert (found.level, "available: none" in found.remedy) == (Level.FAIL, True)
 
 
 def test_the_default_is_the_one_that_is_marked() -> None:
@@ -51,11 +51,11 @@ def test_the_default_is_the_one_that_is_marked() -> None:
 @pytest.mark.parametrize(
     ("changed", "words", "unknown"),
     [
-        (replace(FAST, binding="Immediate"), "binds at once", False),
-        (replace(FAST, binding=""), "unknown: when fast binds", True),
+        (replace(FAST, binding="Immediate"), "binds immediately", False),
+        (replace(FAST, binding=""), "unknown: the volumeBindingMode of fast", True),
         (replace(FAST, reclaim="Retain"), "keeps its volumes", False),
-        (replace(FAST, provisioner="kubernetes.io/no-provisioner"), "makes no volumes", False),
-        (replace(FAST, provisioner="rancher.io/local-path"), "the node's own disk", False),
+        (replace(FAST, provisioner="kubernetes.io/no-provisioner"), "has no provisioner", False),
+        (replace(FAST, provisioner="rancher.io/local-path"), "the node's local disk", False),
     ],
 )
 def test_what_speaks_against_a_class_is_a_warning(changed: StorageClass, words: str, unknown: bool) -> None:

@@ -1,4 +1,4 @@
-"""What preflight makes of an API: one line when it is silent, nothing more when it is another."""
+"""Preflight's API checks, and how they stop for an unreachable or wrong cluster."""
 
 from dataclasses import replace
 
@@ -21,7 +21,7 @@ def asks(site: Inventory, *only: str) -> ClusterAsks:
 
 
 class Silent(FakeKube):
-    """An API whose first answer is an error."""
+    """An API whose first request fails."""
 
     def __init__(self, error: KubeError) -> None:
         super().__init__()
@@ -34,7 +34,7 @@ class Silent(FakeKube):
 @pytest.mark.parametrize(
     ("error", "remedy"),
     [
-        (KubeError("nobody listens"), "check stressor_kubeconfig"),
+        (KubeError("connection refused"), "check stressor_kubeconfig"),
         (KubeRefused("Unauthorized", 401), "log in again"),
         (KubeRefused("Forbidden", 403), "check stressor_kubeconfig"),
     ],
@@ -51,7 +51,7 @@ def test_i4_a_silent_api_makes_one_line(error: KubeError, remedy: str) -> None:
 
 
 class Curt(FakeKube):
-    """An API that does not show its StorageClasses."""
+    """An API that forbids listing StorageClasses."""
 
     def storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
         raise KubeRefused("Forbidden", 403)

@@ -1,4 +1,4 @@
-"""What a run may have left in etcd, by the word of its journal."""
+"""Access to etcd, and removal of the keys that a journal says may remain."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -36,7 +36,7 @@ def test_i4_a_load_that_was_stopped_owes_its_keys_until_etcd_says_so(tmp_path: P
     started = effect(6.0, fx.StartLoad(WRITES, 6.0))
     for items in ((started,), (started, keys(None)), (started, keys(7))):
         (line,) = left(tmp_path, *items)
-        assert line.startswith("etcd: keys below /stressor/7f3a/ may be left: node1: ")
+        assert line.startswith("etcd: keys under /stressor/7f3a/ may remain: node1: ")
 
 
 def test_a_leader_is_moved_only_where_every_member_can_be_asked() -> None:

@@ -1,4 +1,4 @@
-"""What of preflight may be accepted with a reason, and what may not."""
+"""Running preflight, and which failures can be accepted with a reason."""
 
 import time
 from dataclasses import replace
@@ -41,7 +41,7 @@ def test_a_reason_is_kept_as_written() -> None:
 
 @pytest.mark.parametrize("option", ["free-disk", "free-disk=", "free-disk= "])
 def test_nothing_is_accepted_without_a_reason(option: str) -> None:
-    with pytest.raises(ConfigError, match="write why"):
+    with pytest.raises(ConfigError, match="give a reason"):
         accepted([option])
 
 
@@ -50,7 +50,7 @@ def test_nothing_is_accepted_without_a_reason(option: str) -> None:
     ["login", "drill", "leftovers", "run-folder", "nodes", "storage", "memory-room", "nosuch"],
 )
 def test_i1_what_an_abort_stands_on_cannot_be_accepted(name: str) -> None:
-    with pytest.raises(ConfigError, match="not one that may be accepted"):
+    with pytest.raises(ConfigError, match="cannot be accepted"):
         accepted([f"{name}=I know better"])
 
 
@@ -61,7 +61,7 @@ def test_every_name_is_a_check() -> None:
 
 
 def inspection(kind: str, only: str, *, disposable: bool = False, url: str = "") -> Inspection:
-    """This machine as the only host of a control plane, and one phase on it."""
+    """Build a request with this machine as the only control-plane host, and one phase on it."""
     role = frozenset({Role.CONTROL_PLANE})
     etcd = {"etcd_data_dir": "/nonexistent", "etcd_metrics_url": url or None}
     host = Host("cp1", (), role, transport=Transport.LOCAL, **etcd)  # type: ignore[arg-type]
@@ -81,8 +81,9 @@ def test_storage_load_without_a_snapshot_is_refused_unless_somebody_writes_why(
     disk = inspection("disk", snapshot.NAME)
     with pytest.raises(Refused, match="stressor etcd snapshot"):
         refuse(disk)
-    assert refuse(disk, "snapshot=it is made anew") == (
-        "cluster: snapshot: storage load, and no snapshot of the last 24 h to go back to; accepted: it is made anew",
+    assert refuse(disk, "snapshot=test cluster") == (
+        "cluster: snapshot: storage load needs an etcd snapshot from the last 24 h, and none was found;"
+        " accepted: test cluster",
     )
     assert refuse(inspection("cpu", snapshot.NAME)) == ()
     assert refuse(inspection("disk", snapshot.NAME, disposable=True)) == ()
@@ -135,7 +136,7 @@ def test_the_room_in_etcds_db_is_read_from_its_metrics() -> None:
         server.shutdown()
     assert found == [("cp1", Level.PASS, "db 0.0 MiB, 86% in use; 0% of its quota of 2048 MiB")]
     silent = rooms(f"http://127.0.0.1:{free_port()}/metrics")
-    assert silent == [("cp1", Level.FAIL, "unknown: size or quota of its db")]
+    assert silent == [("cp1", Level.FAIL, "unknown: the size or quota of the etcd database")]
 
 
 def test_a_node_is_asked_for_its_configuration_also_without_an_api(
@@ -152,7 +153,7 @@ def test_a_node_is_asked_for_its_configuration_also_without_an_api(
 
 @pytest.mark.parametrize(("held", "fits"), [("1MiB", True), ("16TiB", False)])
 def test_a_run_is_refused_that_is_to_hold_more_than_a_node_has(held: str, *, fits: bool) -> None:
-    """The most that one of the plan's steps holds there counts."""
+    """The step with the most memory decides."""
     steps = (one_step(i, kind="memory", nodes=("cp1",), params={"bytes": b}) for i, b in enumerate(("1MiB", held)))
     asked = replace(inspection("memory", "memory-room"), plan=a_plan(*steps))
     host = replace(asked.inventory.hosts[0], routes=(Route("127.0.0.1"),))
@@ -160,7 +161,7 @@ def test_a_run_is_refused_that_is_to_hold_more_than_a_node_has(held: str, *, fit
     if fits:
         assert refuse(here) == ()
         return
-    with pytest.raises(Refused, match="16777216 MiB are to be held"):
+    with pytest.raises(Refused, match="the load needs 16777216 MiB"):
         refuse(here)
 
 
@@ -175,6 +176,6 @@ def test_a_probe_is_refused_where_no_etcd_says_what_its_disk_can_do() -> None:
     assert "probe-pace" not in ASKED_BY_RUN
     with pytest.raises(Refused, match="probe-pace: unknown"):
         refuse(asked)
-    (kept,) = refuse(asked, "probe-pace=a disk of its own")
-    assert kept.endswith("accepted: a disk of its own")
+    (kept,) = refuse(asked, "probe-pace=separate disk")
+    assert kept.endswith("accepted: separate disk")
     assert refuse(replace(asked, plan=a_plan(steps[2]))) == ()

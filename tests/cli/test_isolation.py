@@ -1,5 +1,4 @@
-"""What `preflight` and `run` make of the word of storage: hosts and Ceph are stand-ins on this
-machine, everything between them is the real thing."""
+"""Storage isolation for `preflight` and `run`, with fake host and Ceph programs."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,7 @@
 """I11 for storage: whichever queries fail, the verdict is never more permissive than the true one.
 
-`isolation.ask` runs unchanged. The programs, the hosts and the Kubernetes API are imitated in
-process, from a generated layout of pools, volumes and mounts.
+The real query runs against in-process fakes of the programs, hosts and Kubernetes API, built from a generated layout of
+pools, volumes and mounts.
 """
 
 import json

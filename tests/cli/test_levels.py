@@ -1,4 +1,4 @@
-"""A soak that stands on other phases: it waits for their judgement, and takes its levels there."""
+"""A soak waits for the results of the phases that it depends on, and takes its levels from them."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -53,7 +53,7 @@ def source(tmp_path: Path) -> Source:
 
 
 def first(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Verdict.PASS) -> RunReport:
-    """The run that ended before the soak."""
+    """Build the report of the run that ended before the soak."""
     phases = (
         replace(judge(ramp(*latencies_s)), phase="ramp"),
         PhaseResult("held", "memory", held, "3 GiB held"),
@@ -86,7 +86,7 @@ def agreed(source: Source, folder: Path) -> Source:
 def test_a_run_ends_before_a_soak_that_waits_for_its_phases(tmp_path: Path, key: str) -> None:
     source = opened(tmp_path, SUITE.replace("stands_on", key))
     assert [step.phase for step in source.plan.steps] == ["ramp", "held"]
-    assert "LATER not in this run: soak; --resume goes on when ramp, held can" in shown(source)
+    assert "LATER not in this run: soak; continue with --resume once ramp, held can" in shown(source)
     assert onward("r1", source).endswith("inventory.yaml --resume r1")
     chosen = narrowed(source, ("ramp", "soak"))
     assert onward("r1", chosen).endswith("--phases ramp,soak --resume r1")
@@ -95,7 +95,7 @@ def test_a_run_ends_before_a_soak_that_waits_for_its_phases(tmp_path: Path, key:
 
 
 def test_it_stands_on_earlier_phases_only(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="no phase before this one is called `soak`"):
+    with pytest.raises(ConfigError, match="no earlier phase is named `soak`"):
         opened(tmp_path, SUITE.replace("[ramp, held]", "[soak]"))
 
 
@@ -125,7 +125,7 @@ def test_no_soak_starts_after_a_phase_that_failed(source: Source) -> None:
         gone_on(failed, source)
     unnamed = replace(source.suite, phases=(replace(source.suite.phases[2], stands_on=()),))
     for suite in (source.suite, unnamed):
-        with pytest.raises(Refused, match="no soak, for held failed"):
+        with pytest.raises(Refused, match="cannot run soak because held failed"):
             taken([failed], suite, "c")
 
 
@@ -138,7 +138,7 @@ def test_after_phases_that_tell_nothing_it_runs_as_written(source: Source) -> No
 def test_a_knee_of_an_inconclusive_ramp_lowers_the_level_and_never_raises_it(
     tmp_path: Path, written: str, load: str
 ) -> None:
-    """As after a ramp that has left the API slow."""
+    """For example after a ramp that left the API slow."""
     source = opened(tmp_path, SUITE.replace("workers: 1, load: 20%", written) if written else SUITE)
     run = first()
     run = replace(run, phases=(replace(run.phases[0], verdict=Verdict.UNKNOWN), *run.phases[1:]))
@@ -166,7 +166,7 @@ def test_levels_outlast_a_run_between(source: Source) -> None:
 
 
 def test_nothing_is_taken_from_elsewhere_or_over_what_steps_say(source: Source) -> None:
-    with pytest.raises(ConfigError, match="run r1 was of cluster c, not d"):
+    with pytest.raises(ConfigError, match="run r1 used cluster c, not d"):
         taken([first()], source.suite, "d")
     soak = replace(source.suite.phases[2], steps=({"load": "5%"},))
     known = (Borne("r", "ramp", "cpu", ("n1",), 2, ""), Borne("r", "held", "memory", (), 1e9, ""))
@@ -184,7 +184,7 @@ def test_a_plan_file_keeps_its_levels_without_drift(source: Source, tmp_path: Pa
     read = agreed(made, tmp_path)
     assert (read.plan, read.notes, read.levels_from) == (made.plan, (), ("r1",))
     assert gone_on(first(FLAT), read)[0].plan.steps == made.plan.steps
-    with pytest.raises(ConfigError, match="--levels-from is fixed by the plan"):
+    with pytest.raises(ConfigError, match="--levels-from cannot be changed in a saved plan"):
         open_source(tmp_path / "plan", Asked(levels_from=("r2",)), {})
 
 

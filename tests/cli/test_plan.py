@@ -1,4 +1,4 @@
-"""`stressor plan`: what it says must be what a run would do, and nobody is asked."""
+"""`stressor plan` shows what a run would do without contacting anything."""
 
 import json
 import sys
@@ -92,11 +92,11 @@ def test_a_plan_is_complete_and_ends_with_the_next_command(tmp_path: Path) -> No
     assert code == 0, said
     assert "STEP      0 warm: cpu on n1, n2" in said
     assert "stop: etcd_has_leader < 1 for 3 s at n1\n" in said
-    assert "2 Jobs in it, one a step and node" in " ".join(said.split())
+    assert "2 Jobs in it, one per step and node" in " ".join(said.split())
     assert "Namespace stressor-RUN (restricted)" in said
     *_, verdict, next_command = said.splitlines()
-    assert verdict == "PLANNED   nothing was touched: no host, no API"
-    # On one line, however long: it is there to be copied.
+    assert verdict == "PLANNED   nothing was started; no host or API was contacted"
+    # Never wrapped, so that it can be copied.
     assert next_command == f"NEXT      stressor run {tmp_path / 'phases.yaml'}"
 
 
@@ -106,7 +106,7 @@ def test_a_host_path_is_said_with_the_level_that_it_costs(tmp_path: Path) -> Non
     assert "privilege: uid 65534, no capabilities, hostPath /data" in said
     assert "privileged, for the hostPath of write" in said
     assert f"runs: {disk.argv({'host_path': '/data'}, 10.0)[0]} " in said
-    assert "is compared by run" in said
+    assert "checks whether the load shares storage with etcd" in " ".join(said.split())
 
 
 def test_a_storage_class_is_said_with_the_volume_that_it_makes(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_a_storage_class_is_said_with_the_volume_that_it_makes(tmp_path: Path) -
     assert code == 0, said
     words = " ".join(said.split())
     assert "a volume of 1024 MiB of StorageClass fast at /scratch, deleted with its pod" in words
-    assert "over and over the same 16 MiB" in words
+    assert "repeatedly on the same 16 MiB" in words
     assert "Namespace stressor-RUN (restricted)" in words
 
 
@@ -126,16 +126,16 @@ def test_load_between_two_nodes_is_said_with_its_server_and_the_level_that_it_co
     code, said = planned(tmp_path, phases)
     assert code == 0, said
     words = " ".join(said.split())
-    assert "n1 serves it as PEER: env TMPDIR=/stressor iperf3" in words
+    assert "n1 runs the server (PEER): env TMPDIR=/stressor iperf3" in words
     assert "privileged, for the hostNetwork of warm" in words
-    assert "no service account token, the network of its host" in words
+    assert "no service account token, host network" in words
 
 
 def test_load_between_two_nodes_needs_two(tmp_path: Path) -> None:
     phases = CPU.replace("cpu", "network").replace("[n1, n2]", "[n1]")
     code, said = planned(tmp_path, phases)
     assert code == 2
-    assert "phases.yaml: phase warm: network load needs two nodes, it has 1" in said
+    assert "phases.yaml: phase warm: network load needs two nodes, but has 1" in said
 
 
 def test_load_that_is_no_pod_is_said_as_such(tmp_path: Path) -> None:
@@ -143,8 +143,8 @@ def test_load_that_is_no_pod_is_said_as_such(tmp_path: Path) -> None:
     words = " ".join(said.split())
     assert code == 0, said
     assert "runs: etcdctl check perf --load=s" in words
-    assert "no pod: on the host itself, as root, in stressor-RUN_0.scope" in words
-    assert "each member defragmented; it pauses meanwhile" in words
+    assert "no pod: runs on the host as root, in stressor-RUN_0.scope" in words
+    assert "each member is defragmented, which pauses it" in words
     assert "0 Jobs in it" in words
     assert "Job stressor-RUN/" not in words
 
@@ -154,8 +154,8 @@ def test_api_load_is_said_with_its_rate_its_objects_and_its_ceilings(tmp_path: P
     words = " ".join(said.split())
     assert code == 0, said
     assert "runs:" not in said
-    assert "asks each of these API servers 30 times a second, 600 times in all: 50% list" in words
-    assert "ceiling: 5 requests at once to each server, 5 s for each" in words
+    assert "sends 30 requests/s to each of these API servers, 600 in total: 50% list" in words
+    assert "limit: 5 concurrent requests per server, 5 s timeout each" in words
     assert "at most 5 ConfigMaps of 1024 bytes at a time, in the run's namespace" in words
     assert "up to 5 ConfigMaps in it" in words
     assert "stop: apiserver_ready < 1" in words
@@ -202,7 +202,7 @@ def test_i11_a_plan_with_an_unwatched_bystander_is_refused(tmp_path):
 
 
 def test_a_soak_without_an_answer_about_bystanders_is_refused(tmp_path: Path) -> None:
-    """Though it writes to no disk: hypervisors may be shared, and it goes on for hours."""
+    """A soak writes to no disk, but runs for hours on hypervisors that may be shared."""
     code, said = planned(tmp_path, CPU.replace("kind: cpu", "kind: soak"))
     assert code == 3
     assert "REFUSED   no bystanders are listed" in said

@@ -1,4 +1,4 @@
-"""What config files and variables have to say on a plan: all of a new one, nothing of an old."""
+"""Config files and environment variables affect new plans, but not saved ones."""
 
 from pathlib import Path
 

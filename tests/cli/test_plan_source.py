@@ -1,4 +1,4 @@
-"""Phase file or plan file: what was agreed to is what is run, on the ground that was agreed to."""
+"""Loading phase files and saved plans. A saved plan runs only if its inputs are unchanged."""
 
 import json
 from dataclasses import replace
@@ -27,7 +27,7 @@ INVENTORY = answered().replace("ansible_ssh_private", "stressor_known_hosts: kno
 
 
 class Folder:
-    """A folder with phases, inventory, known hosts and a plan made of them."""
+    """A directory with a phase file, inventory, known_hosts and a plan made from them."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -38,7 +38,7 @@ class Folder:
         self.known_hosts.write_text(f"192.0.2.1,192.0.2.2 {KEY}\n")
 
     def source(self, asked: Asked | None = None) -> Source:
-        """What the phase file says."""
+        """Load the phase file."""
         asked = asked or Asked()
         flag = asked.inventory or str(self.inventory)
         return open_source(self.phases, replace(asked, inventory=flag), {})
@@ -57,16 +57,16 @@ class Folder:
         write_plan(self.plan, plan, force=True)
 
     def agreed(self, asked: Asked | None = None) -> Source:
-        """What the plan file says."""
+        """Load the plan file."""
         return open_source(self.plan, asked or Asked(), {})
 
     def refusal(self, asked: Asked | None = None) -> list[str]:
-        """The lines of the refusal, its first one and the remedy left out."""
+        """Return the differences listed in the refusal."""
         with pytest.raises(Refused) as refused:
             self.agreed(asked)
         first, *lines, remedy = str(refused.value).splitlines()
-        assert first == (f"REFUSED: {self.plan} stands on something else by now. Nothing was started.")
-        assert remedy.startswith(f"  -> look at it, then: stressor plan {self.phases} --inventory ")
+        assert first == (f"REFUSED: {self.plan} is out of date: its inputs have changed. Nothing was started.")
+        assert remedy.startswith(f"  -> review the changes, then run: stressor plan {self.phases} --inventory ")
         assert remedy.endswith(f"--out {self.plan} --force")
         return [line.removeprefix("  ") for line in lines]
 
@@ -116,7 +116,7 @@ def test_a_host_more_or_less_is_refused(folder: Folder) -> None:
         "        n2: {ansible_host: 192.0.2.2}\n",
         "        n2: {ansible_host: 192.0.2.2}\n        n3: {ansible_host: 192.0.2.3}\n",
     )
-    assert folder.refusal() == ["n3 gone -> there", "known_hosts n3 (none) -> (empty)"]
+    assert folder.refusal() == ["n3 absent -> present", "known_hosts n3 (none) -> (empty)"]
 
 
 def test_another_host_key_is_refused(folder: Folder) -> None:
@@ -138,7 +138,7 @@ def test_lines_of_other_hosts_in_known_hosts_are_no_drift(folder: Folder) -> Non
 
 
 def rewritten(folder: Folder, **changed: object) -> None:
-    """The plan file as another program would have written it."""
+    """Rewrite the plan file as another stressor version would have written it."""
     plan = read_plan(folder.plan)
     footing = replace(plan.footing, **changed)  # type: ignore[arg-type]
     write_plan(folder.plan, replace(plan, footing=footing), force=True)
@@ -162,9 +162,7 @@ def test_a_phase_file_that_changed_is_a_note_and_the_plans_own_steps_count(folde
     folder.write()
     folder.phases.write_text(DISK.replace("hold: 10s", "hold: 20s", 1))
     agreed = folder.agreed()
-    assert agreed.notes == (
-        f"{folder.phases} says otherwise by now, the plan's own steps count: phase warm hold_s 10 -> 20",
-    )
+    assert agreed.notes == (f"{folder.phases} has changed; using the saved steps: phase warm hold_s 10 -> 20",)
     assert [step.hold_s for step in agreed.plan.steps] == [10.0, 10.0]
 
 
@@ -184,7 +182,7 @@ def test_a_phase_file_that_is_broken_by_now_is_a_note(folder: Folder) -> None:
     folder.write()
     folder.phases.write_text("suite: [")
     (note,) = folder.agreed().notes
-    assert note.startswith(f"{folder.phases} can be planned no more (")
+    assert note.startswith(f"{folder.phases} is no longer valid (")
 
 
 def test_a_plan_needs_its_phase_file_no_more(folder: Folder) -> None:
@@ -218,7 +216,7 @@ def test_a_copy_of_the_inventory_may_be_named(folder: Folder) -> None:
 )
 def test_what_a_plan_fixes_cannot_be_asked_for_again(folder: Folder, asked: Asked, option: str) -> None:
     folder.write()
-    with pytest.raises(ConfigError, match=f"{option} is fixed by the plan: plan anew with it"):
+    with pytest.raises(ConfigError, match=f"{option} cannot be changed in a saved plan"):
         folder.agreed(asked)
 
 
@@ -246,10 +244,10 @@ def test_unknown_phases_are_all_named_with_a_suggestion(folder: Folder) -> None:
     with pytest.raises(ConfigError) as error:
         folder.source(Asked(phases="wram,soak"))
     assert error.value.mistakes == (
-        f"{folder.phases}: --phases: no phase is called `wram` (did you mean `warm`?)",
-        f"{folder.phases}: --phases: no phase is called `soak`: there are warm, write",
+        f"{folder.phases}: --phases: unknown phase `wram` (did you mean `warm`?)",
+        f"{folder.phases}: --phases: unknown phase `soak`: choose from warm, write",
     )
-    with pytest.raises(ConfigError, match="names no phase"):
+    with pytest.raises(ConfigError, match="--phases is empty"):
         folder.source(Asked(phases=" , "))
 
 
@@ -324,7 +322,7 @@ def test_i4_a_cluster_that_does_not_answer_is_not_as_it_was(folder: Folder) -> N
     kube = cluster()
     folder.write(cluster=cluster_footing(kube))
     kube.api.fail(Fault("GET", "/", times=9))
-    with pytest.raises(Refused, match="whose API does not say what it is now"):
+    with pytest.raises(Refused, match="the current state cannot be read"):
         refuse_moved_cluster(folder.agreed(), kube, 1.0)
 
 

@@ -1,5 +1,4 @@
-"""`stressor preflight` against real sshds that are wrong in one way each: the finding, its remedy,
-the exit code."""
+"""`stressor preflight` against real sshds with one fault each."""
 
 import contextlib
 import json
@@ -15,7 +14,7 @@ from tests.sshd import Sshd, make_key, running_sshd
 
 
 def forced(shell: str) -> str:
-    """What a login shell's start-up file would do, before each command."""
+    """Run `shell` before each command, as a shell startup file would."""
     return f'ForceCommand {shell}; eval "$SSH_ORIGINAL_COMMAND"'
 
 
@@ -50,7 +49,7 @@ def findings(folder: Path, path: Path, *only: str) -> tuple[int, list[dict[str, 
 
 @contextlib.contextmanager
 def wrong(folder: Path, what: str) -> Iterator[tuple[int, str, str]]:
-    """Port, key and pinned host key of a set-up with this fault."""
+    """Yield the port, key and pinned host key of a server with this fault."""
     if what == "silent":
         with socket.socket() as mute:
             mute.bind(("127.0.0.1", 0))
@@ -75,7 +74,7 @@ def _login(folder: Path, sshd: Sshd, what: str) -> tuple[str, str]:
         ("noise", 0, "6 bytes before our output", "noisy .bashrc"),
         ("slow", 0, "shell took 2.", "slow .bashrc"),
         ("key", 3, "the key was refused", "authorized_keys"),
-        ("host-key", 3, "the host key is another one", "find out why"),
+        ("host-key", 3, "the host key has changed", "find out why"),
         ("silent", 3, "no answer in time", "hangs"),
     ],
 )
@@ -107,7 +106,7 @@ def test_a_name_that_is_no_check_is_a_mistake(tmp_path: Path) -> None:
     argv = (sys.executable, "-m", "stressor", "preflight", "--inventory", str(path))
     done = run(*argv, "--only", "clok", state=tmp_path)
     assert done.returncode == 2
-    assert "no check is called clok; there are: " in done.stderr
+    assert "unknown check clok; choose from: " in done.stderr
 
 
 @pytest.fixture

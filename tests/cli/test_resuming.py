@@ -1,4 +1,4 @@
-"""What is left of a suite after a run that did not come to its end."""
+"""`--resume` plans the phases that an interrupted run did not start."""
 
 import sys
 from dataclasses import replace
@@ -43,7 +43,7 @@ def opened(folder: Path, asked: Asked | None = None) -> Source:
 
 
 def before(began: str, **verdicts: Verdict) -> RunReport:
-    """A run of the suite that was stopped in the last phase that `began`."""
+    """Build the report of a run that stopped in the last of the `started` phases."""
     phases = tuple(PhaseResult(name, "cpu", verdicts.get(name, Verdict.UNKNOWN), "not run") for name in NEEDS)
     steps = tuple(StepFact(at, name, "cpu", (), {}, Verdict.PASS) for at, name in enumerate(began))
     told = fold(journal(aborted()))
@@ -66,7 +66,7 @@ def test_what_needs_a_phase_that_came_to_nothing_is_skipped(source: Source) -> N
 
 
 def test_nothing_left_is_a_refusal_with_the_reason(source: Source) -> None:
-    with pytest.raises(Refused, match="it began its last phase"):
+    with pytest.raises(Refused, match="its last phase already started"):
         gone_on(before("abcde"), source)
     only = replace(before("ab"), phases=before("ab").phases[:4])
     with pytest.raises(Refused, match="c is skipped: a was not valid; d is skipped: c was not"):
@@ -78,15 +78,15 @@ def test_another_suite_or_cluster_is_a_mistake(source: Source) -> None:
     with pytest.raises(ConfigError) as told:
         gone_on(other, source)
     assert [line.partition("run r1 ")[2] for line in told.value.mistakes] == [
-        "was of cluster d, not c",
-        "was of suite t, not s",
+        "used cluster d, not c",
+        "used suite t, not s",
     ]
 
 
 def test_a_phase_that_is_gone_is_a_mistake_unless_somebody_chose(tmp_path: Path) -> None:
     more = (*before("a").phases, PhaseResult("gone", "cpu", Verdict.UNKNOWN, "not run"))
     report = replace(before("a"), phases=more)
-    with pytest.raises(ConfigError, match="has a phase `gone`, which is not there"):
+    with pytest.raises(ConfigError, match="has phase `gone`, which is not in this file"):
         gone_on(report, opened(tmp_path))
     left, _ = gone_on(report, opened(tmp_path, Asked(phases="a,b,e")))
     assert [phase.name for phase in left.suite.phases] == ["b", "e"]

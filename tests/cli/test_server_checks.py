@@ -1,4 +1,4 @@
-"""What the API says of a plan: unknown is a failure, and nothing is created."""
+"""`plan --dry-run=server` only reads, and treats unknown as a failure."""
 
 from dataclasses import replace
 
@@ -108,7 +108,7 @@ def test_a_taint_where_no_load_goes_is_nobodys_business() -> None:
 
 
 def test_a_taint_keeps_no_load_off_that_is_no_pod() -> None:
-    """Every kubeadm control plane has one. Nor does such a load ask anything of quotas."""
+    """Every kubeadm control plane is tainted. Load without pods also needs no quota."""
     kube = cluster()
     node(kube, "cp1")["spec"] = {"taints": [{"key": "cp", "effect": "NoSchedule"}]}
     suite = Suite("s", 0.0, (Phase("writes", "control_plane", ("cp1",), 60.0, 150.0),))
@@ -121,7 +121,7 @@ def test_a_taint_keeps_no_load_off_that_is_no_pod() -> None:
 def test_more_load_than_the_node_has_is_a_warning() -> None:
     kube = cluster()
     (warning,) = bad(kube, planned(workers=8), pinned(kube))
-    assert warning.text == "step 0 may use 8 CPU, node w1 has 1.9"
+    assert warning.text == "step 0 may use 8 CPU, but node w1 has 1.9"
 
 
 def test_i4_a_size_that_the_api_does_not_say_is_no_zero() -> None:

@@ -1,4 +1,4 @@
-"""Kubeconfigs by hand: which file, which context, which words when something is wrong."""
+"""Kubeconfig loading: file and context selection, error messages and credential expiry."""
 
 import base64
 import json
@@ -122,18 +122,18 @@ def test_the_place_of_old_is_read_while_there_is_no_other(tmp_path: Path) -> Non
 def test_a_kubeconfig_of_separators_does_not_mean_home(tmp_path: Path) -> None:
     put(tmp_path / ".kube", GOOD)
     (told,) = mistakes(None, {"HOME": str(tmp_path), "KUBECONFIG": ":"})
-    assert told.startswith("no kubeconfig: $KUBECONFIG names no file")
+    assert told.startswith("no kubeconfig: $KUBECONFIG lists no files")
 
 
 def test_no_file_at_all(tmp_path: Path) -> None:
     (told,) = mistakes(None, {"HOME": str(tmp_path)})
-    assert told.startswith(f"no kubeconfig: {tmp_path}/.kube/config: name one with --kubeconfig")
+    assert told.startswith(f"no kubeconfig: {tmp_path}/.kube/config: specify one with --kubeconfig")
 
 
 def test_an_explicit_file_must_exist_and_stands_alone(tmp_path: Path) -> None:
     other = put(tmp_path, GOOD)
     missing = f"{tmp_path}/none"
-    assert mistakes(missing, {"KUBECONFIG": other}) == [f"{missing}:1: there is no such kubeconfig"]
+    assert mistakes(missing, {"KUBECONFIG": other}) == [f"{missing}:1: kubeconfig not found"]
 
 
 def test_every_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
@@ -152,17 +152,13 @@ def test_every_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
 def test_names_that_lead_nowhere(tmp_path: Path) -> None:
     path = put(tmp_path, GOOD.replace("current-context: one", "current-context: ona"))
     assert mistakes(path) == [
-        f"{path}: current-context: there is no context `ona` (did you mean `one`?) (contexts: one, two)"
+        f"{path}: current-context: context `ona` not found (did you mean `one`?) (contexts: one, two)"
     ]
-    assert mistakes(path, context="x")[0].startswith("--context: there is no context `x` (contexts")
+    assert mistakes(path, context="x")[0].startswith("--context: context `x` not found (contexts")
     path = put(tmp_path, GOOD.replace("{cluster: c, user: u}", "{cluster: d, user: u}"))
-    assert mistakes(path, context="two") == [
-        f"{path}:10: context `two` names the cluster `d`, which no kubeconfig defines"
-    ]
+    assert mistakes(path, context="two") == [f"{path}:10: context `two` refers to the undefined cluster `d`"]
     path = put(tmp_path, GOOD.replace("{cluster: c, user: u}", "{cluster: c, user: v}"))
-    assert mistakes(path, context="two") == [
-        f"{path}:10: context `two` names the user `v`, which no kubeconfig defines"
-    ]
+    assert mistakes(path, context="two") == [f"{path}:10: context `two` refers to the undefined user `v`"]
 
 
 def test_no_current_context_is_no_guess(tmp_path: Path) -> None:

@@ -1,9 +1,8 @@
-"""Generated kubeconfigs: what kubectl answers is what stressor uses.
+"""Differential test: stressor must read generated kubeconfigs exactly as kubectl does.
 
-Each seed is a situation: one to three files (YAML, JSON, some missing, some broken), a way to name
-them, and every context in turn. kubectl merges them (`config view`), and is then sent to a closed
-port on loopback: it either gets as far as dialling, or refuses the configuration. stressor must
-have the same records, and refuse exactly what kubectl refuses.
+Each seed gives one to three files (YAML or JSON, some missing or broken), a way to select them, and every context in
+turn. kubectl merges them (`config view`) and then tries a closed loopback port: it either connects or rejects the
+configuration. stressor must get the same records and rejections.
 """
 
 import base64
@@ -32,16 +31,16 @@ from tests.config.kubeconfig_maker import EVERY_FILE, NAMES, ODD_TEXTS, Maker
 
 SEEDS = range(48)
 DIALLED = ("connection refused", "was refused", "proxyconnect", "socks connect")
-"""How kubectl says that it accepted the configuration and reached for the (closed) port."""
+"""kubectl output that shows it accepted the configuration and tried the closed port."""
 ASKED = ("executable", "fork/exec")
-"""It accepted the configuration and went for its plugin, which is not there."""
+"""kubectl output that shows it accepted the configuration and tried to run the missing plugin."""
 
 pytestmark = [pytest.mark.slow, pytest.mark.lab, pytest.mark.no_cluster]
 
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """Where kubectl and stressor are called, with which flag and environment."""
+    """The working directory, environment and --kubeconfig flag for both programs."""
 
     folder: Path
     env: dict[str, str]
@@ -58,7 +57,7 @@ def kubectl() -> str:
 
 @pytest.fixture(scope="module")
 def pair() -> tuple[bytes, bytes]:
-    """A certificate that signs itself, and its key: kubectl reads both before it dials."""
+    """A self-signed certificate and its key. kubectl reads both before connecting."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ops")])
     start = datetime(2026, 1, 1, tzinfo=UTC)
@@ -92,7 +91,7 @@ def situation(folder: Path, maker: Maker, pair: tuple[bytes, bytes]) -> Situatio
 
 
 def pki(home: Path, number: int, pair: tuple[bytes, bytes]) -> None:
-    """Files whose content tells the folder, so that a wrong folder shows."""
+    """Write files whose content identifies their directory."""
     (home / "pki").mkdir(parents=True)
     mark = f"# d{number}\n".encode()
     for name, text in (("ca.crt", pair[0]), ("ops.crt", pair[0]), ("ops.key", pair[1])):
@@ -115,15 +114,15 @@ def ask(kubectl: str, where: Situation, *words: str) -> subprocess.CompletedProc
 
 
 def view(kubectl: str, where: Situation, *words: str) -> Any:
-    """`config view` as JSON, None where kubectl refuses."""
+    """Return `config view` as JSON, or None if kubectl fails."""
     done = ask(kubectl, where, "config", "view", "--merge=true", "-o", "json", *words)
     return json.loads(done.stdout) if done.returncode == 0 else None
 
 
 def use(kubectl: str, where: Situation, context: str | None) -> tuple[bool, str]:
-    """Whether kubectl uses this configuration, as far as it comes without a server; what it said.
+    """Return whether kubectl accepts the configuration, and its output.
 
-    It prompts for a user without a credential; then it is given one, to see how it goes on.
+    If it prompts for a username, retry with one.
     """
     words = ["get", "--raw", "/", "--request-timeout=5s"]
     words += [] if context is None else ["--context", context]
@@ -147,7 +146,7 @@ def ours(where: Situation, context: str | None) -> Kubeconfig | ConfigError:
 
 
 def trimmed(value: Any) -> Any:
-    """Without what is null, empty or false, which JSON may leave out or not."""
+    """Drop null, empty and false values, which JSON may omit."""
     if isinstance(value, Mapping):
         return {k: trimmed(v) for k, v in value.items() if k != "extensions" and trimmed(v)}
     return [trimmed(item) for item in value] if isinstance(value, list) else value
@@ -161,8 +160,7 @@ PATHS = ("certificate-authority", "client-certificate", "client-key", "tokenFile
 
 
 def unplaced(value: Any) -> Any:
-    """JSON without the folders of its paths: `config view` shows those as they are written, so
-    where they lead is compared by other means."""
+    """Strip directories from paths. `config view` does not resolve them, so they are compared separately."""
     if not isinstance(value, dict):
         return value
     return {k: os.path.basename(v) if k in PATHS else unplaced(v) for k, v in value.items()}
@@ -173,7 +171,7 @@ def content(path: str, data: bytes) -> bytes:
 
 
 def flat_json(found: Kubeconfig) -> dict[str, Any]:
-    """Every certificate and key as `config view --flatten` puts it in."""
+    """Inline certificates and keys as `config view --flatten` does."""
     cluster, user = found.cluster, found.user
     return {
         "certificate-authority-data": b64(content(cluster.ca_path, cluster.ca_data)),
@@ -232,7 +230,7 @@ def context_json(one: Context) -> dict[str, Any]:
 
 
 def only(found: Any, key: str) -> Any:
-    """The one entry that a minified view has of a kind, or an empty one."""
+    """Return the single entry of a kind in a minified view, or an empty one."""
     entries = found[f"{key}s"] or [{key: {}}]
     assert len(entries) == 1
     return trimmed(entries[0][key])
@@ -276,7 +274,7 @@ def compare(kubectl: str, where: Situation) -> None:
         chosen = () if context is None else ("--context", context)
         small = view(kubectl, where, "--raw", "--minify", *chosen)
         if small is None or not only(small, "cluster").get("server"):
-            # Without a server kubectl dials localhost:8080; a guess is no cluster to load.
+            # Without a server kubectl tries localhost:8080, which stressor deliberately refuses.
             assert isinstance(found, ConfigError), context
             continue
         usable, said = use(kubectl, where, context)
@@ -289,7 +287,7 @@ def compare(kubectl: str, where: Situation) -> None:
 
 
 def same_refusal(found: ConfigError, said: str) -> None:
-    """A path that one cannot read is the path that the other cannot read."""
+    """Both programs must fail on the same unreadable path."""
     for path in re.findall(r"(/\S+) cannot be read", str(found)):
         assert f"open {path}: no such file" in said
 
@@ -308,9 +306,9 @@ def same_records(found: Kubeconfig, small: Any, merged: Any) -> None:
 
 
 def same_places(found: Kubeconfig, flat: Any, said: str) -> None:
-    """Certificates and keys come from the same folders, and so does the plugin's program.
+    """Certificates, keys and the plugin must resolve to the same files.
 
-    kubectl flattens nothing when one file is missing, even one that it would not use.
+    kubectl cannot flatten if any file is missing, even an unused one.
     """
     if flat is not None:
         shown = only(flat, "cluster") | only(flat, "user")
@@ -323,7 +321,7 @@ def same_places(found: Kubeconfig, flat: Any, said: str) -> None:
 
 
 def test_the_situations_are_not_all_of_a_kind(pair: tuple[bytes, bytes], tmp_path: Path) -> None:
-    """The comparison is worth something only while enough of it is accepted and enough refused."""
+    """The comparison is only useful if enough cases are accepted and enough rejected."""
     wheres = [situation(tmp_path / str(seed), Maker(seed, pair), pair) for seed in SEEDS]
     answers = [isinstance(ours(where, name), Kubeconfig) for where in wheres for name in NAMES]
     assert min(answers.count(True), answers.count(False)) > 40

@@ -1,4 +1,4 @@
-"""The login that the API adapter gets is what kubectl would send, no more."""
+"""The login contains exactly what kubectl would send."""
 
 from pathlib import Path
 from typing import Any
@@ -96,10 +96,10 @@ def test_a_plugin_is_handed_on_whole(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("user", "told"),
     [
-        ({"auth-provider": {"name": "oidc"}}, "auth-provider is not read"),
+        ({"auth-provider": {"name": "oidc"}}, "auth-provider is not supported"),
         (
             {"exec": {"apiVersion": "v1", "command": "x", "interactiveMode": "Always"}},
-            "a run cannot answer",
+            "Always is not supported",
         ),
     ],
 )

@@ -57,8 +57,8 @@ def test_role_selects_hosts(tmp_path, hosts, keys, expected):
 @pytest.mark.parametrize(
     ("placement", "message"),
     [
-        ("nodes: [w1], avoid_etcd: true", "`avoid_etcd` goes with `role`, not with `nodes`"),
-        ("nodes: [w1], max_count: 1", "`max_count` goes with `role`, not with `nodes`"),
+        ("nodes: [w1], avoid_etcd: true", "`avoid_etcd` requires `role` and cannot be used with `nodes`"),
+        ("nodes: [w1], max_count: 1", "`max_count` requires `role` and cannot be used with `nodes`"),
         ("role: worker, count: 1, max_count: 2", "or `max_count` (up to N hosts), not both"),
         ("role: worker, max_count: 0", "`max_count` must be at least 1"),
         ("role: worker, avoid_etcd: 1", "`avoid_etcd` must be true or false"),

@@ -1,4 +1,4 @@
-"""Phase files: what a good one means, and that a bad one tells every mistake with its line."""
+"""Loading phase files, and reporting every error with its line."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -145,10 +145,10 @@ phases:
     [
         ("hold: 10s\n    cool", "hold: [1]\n    cool", "8: `hold`: `[1]` is not a duration"),
         ("hold: 10s\n    cool", "hold: 0s\n    cool", "8: `hold` must be above 0"),
-        ("deadline: 60s", "deadline: 25h", "10: `deadline` is above 24h"),
+        ("deadline: 60s", "deadline: 25h", "10: `deadline` exceeds the 24h limit"),
         ("suite: demo", "suite: 12", "1: `suite` must be text"),
         ("suite: demo", "suite: De mo", "1: `suite` must be lower-case"),
-        ("kind: cpu", "kind: !vault cpu", "5: a value tagged `!vault` is not read here"),
+        ("kind: cpu", "kind: !vault cpu", "5: a value tagged `!vault` is not supported here"),
         ("load: 50%}\n", "load: [1]}\n", "11: `load` must be text, a number, true or false"),
         ("workers: 1", "workers: x", "11: `workers` must be a whole number"),
         ("{load: 25%}", "{lod: 25%}", "12: unknown parameter `lod`"),
@@ -158,12 +158,12 @@ phases:
         ("above: 0,", "", "14: a gate needs either `above` or `below`"),
         ("above: 0,", "above: 1s,", "14: `above` of `etcd_wal_fsync_slow_count`: `1s` is not a ba"),
         ("below: 250ms", "below: 250", "16: `below` of `etcd_wal_fsync_p99_s`: `250` is not a dur"),
-        ("[node1, node2]", "[node1, node1]", "6: node `node1` is named twice"),
-        ("[node1, node2]", "[other]", "6: no load is placed on `other`: not in this cluster"),
+        ("[node1, node2]", "[node1, node1]", "6: node `node1` is listed twice"),
+        ("[node1, node2]", "[other]", "6: cannot place load on `other`: not a control-plane or worker host"),
         ("[node1, node2]", "[]", "6: `nodes` must not be empty"),
         ("{nodes: [node1, node2]}", "{}", "6: `placement` needs either `nodes` or `role`"),
-        ("{nodes: [node1, node2]}", "{role: wrker}", "6: no load is placed on role `wrker` (did y"),
-        ("{nodes: [node1, node2]}", "{role: bystander}", "6: no load is placed on role `bystander"),
+        ("{nodes: [node1, node2]}", "{role: wrker}", "6: cannot place load on role `wrker` (did y"),
+        ("{nodes: [node1, node2]}", "{role: bystander}", "6: cannot place load on role `bystander"),
         ("{nodes: [node1, node2]}", "{role: worker, count: 3}", "6: the phase needs 3 of role"),
         ("{nodes: [node1, node2]}", "*here", "6: "),
     ],

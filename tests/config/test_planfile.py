@@ -1,4 +1,4 @@
-"""The plan file: what was written comes back, and nothing else is taken for it."""
+"""Plan files round-trip exactly, and anything else is rejected."""
 
 import json
 import stat
@@ -32,7 +32,7 @@ def written(tmp_path: Path, plan: PlanFile = PLAN) -> Path:
 
 
 def edited(tmp_path: Path, change: Mapping[str, Any], *, sign: bool = True) -> Path:
-    """A plan file with other top-level values; with `sign`, its digest fits."""
+    """Write a plan file with changed top-level values, and a matching digest if `sign` is set."""
     document = {**json.loads(written(tmp_path).read_text()), **change}
     kept = {k: v for k, v in document.items() if k not in ("stressor_plan", "sha256")}
     document |= {"sha256": _digest(kept)} if sign else {}
@@ -74,11 +74,11 @@ def test_what_was_written_comes_back(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_every_value_survives_the_file(tmp_path: Path) -> None:
-    """Among them floats that a rounded file would lose, and a plan that asked no API."""
+    """Includes floats that rounding would change, and a plan without cluster state."""
     others = {
         place: footing
         for place, footing in changes(FOOTING)
-        # Not: a value of another type than the record's own, and what no phase file may say.
+        # Exclude values of the wrong type and values that fail validation.
         if not place.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
         and not place.endswith(("levels+", "tolerations+"))
         and not list(_mistakes(footing))
@@ -114,7 +114,7 @@ def test_the_file_is_its_owners_alone(tmp_path: Path) -> None:
 def test_a_file_that_exists_is_replaced_by_force_only(tmp_path: Path) -> None:
     path = tmp_path / "plan.json"
     write_plan(path, replace(PLAN, phases=("kept",)))
-    with pytest.raises(ConfigError, match=r"exists already: name another file, or --force"):
+    with pytest.raises(ConfigError, match=r"already exists: choose another path, or use --force"):
         write_plan(path, PLAN)
     assert read_plan(path).phases == ("kept",)
     write_plan(path, PLAN, force=True)
@@ -126,7 +126,7 @@ def test_a_file_that_exists_is_replaced_by_force_only(tmp_path: Path) -> None:
 def test_force_replaces_plans_only(tmp_path: Path, text: str) -> None:
     path = tmp_path / "phases.yaml"
     path.write_text(text)
-    with pytest.raises(ConfigError, match="no"):
+    with pytest.raises(ConfigError, match="not a plan file"):
         write_plan(path, PLAN, force=True)
     assert path.read_text() == text
 
@@ -152,14 +152,14 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("schema", [0, 4, "1", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "this program knows 1 to 3" in refused(edited(tmp_path, {"stressor_plan": schema}))
+    assert "(supported: 1 to 3)" in refused(edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(
     ("change", "told"),
     [
         ({"max_duration_s": "2h"}, "max_duration_s"),
-        ({"added": 1}, "keys that this program does not know"),
+        ({"added": 1}, "unknown or missing keys"),
         ({"footing": {}}, "footing.stressor_version"),
         ({"phases": "warm"}, "phases"),
     ],
@@ -172,23 +172,23 @@ def test_a_key_that_is_missing_or_strange_further_down_is_refused(tmp_path: Path
     footing = json.loads(written(tmp_path).read_text())["footing"]
     (tmp_path / "plan.json").unlink()
     del footing["inventory"]["disposable"]
-    assert "or lacks some" in refused(edited(tmp_path, {"footing": footing}))
+    assert "unknown or missing keys" in refused(edited(tmp_path, {"footing": footing}))
 
 
 @pytest.mark.parametrize(
     ("change", "told"),
     [
-        ({"nodes": ("mgmt",)}, "no load is placed on `mgmt`: not in this cluster"),
-        ({"nodes": ("elsewhere",)}, "no load is placed on `elsewhere`"),
-        ({"nodes": ()}, "it names no node"),
-        ({"nodes": ("node4", "node4")}, "or one twice"),
+        ({"nodes": ("mgmt",)}, "cannot place load on `mgmt`: not a control-plane or worker host"),
+        ({"nodes": ("elsewhere",)}, "cannot place load on `elsewhere`"),
+        ({"nodes": ()}, "its node list is empty"),
+        ({"nodes": ("node4", "node4")}, "has duplicates"),
         ({"deadline_s": 90000.0}, "above 24h"),
         ({"deadline_s": 10.5}, "`deadline` is shorter than warm_up + hold"),
         ({"hold_s": 0.0}, "`hold` is 0"),
         ({"cool_down_s": -1.0}, "below 0"),
         ({"kind": "quake"}, "unknown kind `quake`"),
         ({"params": {"workers": 5000}}, "`workers` must be 1 to 1024"),
-        ({"turns": Turns(2, 0, {"workers": 1})}, "it needs at least 2, and there is 1"),
+        ({"turns": Turns(2, 0, {"workers": 1})}, "it needs at least 2, but the phase has 1"),
         (
             {"nodes": ("node3", "node4"), "turns": Turns(2, 0, {"workers": 2})},
             "`workers`: 1 cannot be shared equally by 2 nodes: write 2",
@@ -203,9 +203,9 @@ def test_a_key_that_is_missing_or_strange_further_down_is_refused(tmp_path: Path
         ),
         (
             {"nodes": ("node3", "node4"), "turns": Turns(2, 0, {}, move_leader=True)},
-            "`move_leader` leaves the load on one node, and there are 2",
+            "`move_leader` needs exactly 1 node, but the phase has 2",
         ),
-        ({"turns": Turns(2, 0, {}, move_leader=True)}, "`move_leader`: node4 has no member"),
+        ({"turns": Turns(2, 0, {}, move_leader=True)}, "`move_leader`: node4 has no etcd member"),
         ({"gates": (replace(GATE, signal="nobody_s"),)}, "unknown signal `nobody_s`"),
     ],
 )
@@ -240,7 +240,7 @@ def test_phase_files_are_no_plans_and_a_report_says_what_it_is(tmp_path: Path) -
         path.write_text(text)
         assert not is_plan_file(path)
     path.write_text('{"schema_version": 1, "plan": {}}')
-    with pytest.raises(ConfigError, match=r"a report of `stressor plan -o json`, not a plan file"):
+    with pytest.raises(ConfigError, match=r"the output of `stressor plan -o json`, not a plan file"):
         is_plan_file(path)
 
 

@@ -1,4 +1,4 @@
-"""Suites that take phases from other files: what becomes of them, and whose mistake is whose."""
+"""Including phases from other files, and where their errors are reported."""
 
 from pathlib import Path
 
@@ -57,12 +57,12 @@ def test_what_stands_beside_it_replaces_the_same_key_as_a_whole(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("item", "told"),
     [
-        ("{from: cpuu.yaml}", "s.yaml:4: `from`: there is no file cpuu.yaml (did you mean `cpu.ya"),
+        ("{from: cpuu.yaml}", "s.yaml:4: `from`: file cpuu.yaml not found (did you mean `cpu.ya"),
         ("{from: 7}", "s.yaml:4: `from` must be the name of a phase file"),
         ("{from: cpu.yaml, phases: [mor]}", "s.yaml:4: cpu.yaml has no phase `mor` (did you mean"),
         ("{from: cpu.yaml, phases: [cpu], hodl: 1s}", "s.yaml:4: unknown key `hodl` (did you mean"),
         ("{from: cpu.yaml, phases: [cpu], hold: 2}", "s.yaml:4: `hold`: `2` is not a duration"),
-        ("{from: s.yaml}", "s.yaml:4: only phases that are written out here can be taken"),
+        ("{from: s.yaml}", "s.yaml:4: nested includes are not supported"),
     ],
 )
 def test_a_mistake_of_the_suite_is_told_there(tmp_path: Path, item: str, told: str) -> None:
@@ -84,7 +84,7 @@ def test_a_mistake_of_the_other_file_is_told_there_and_who_takes_it(tmp_path: Pa
 
 @pytest.mark.parametrize("cpu", ["suite: cpu\n", "suite: cpu\nphases: []\n", "[1]\n"])
 def test_a_file_without_phases_has_none_to_give(tmp_path: Path, cpu: str) -> None:
-    told = ["cpu.yaml:1: has no `phases` to be taken"]
+    told = ["cpu.yaml:1: has no `phases` to include"]
     assert mistakes(tmp_path, "  - {from: cpu.yaml}\n", cpu) == told
 
 
@@ -101,7 +101,7 @@ def test_what_a_phase_needs_stands_before_it(tmp_path: Path) -> None:
     assert load(tmp_path, f"{item}  - {only % ('more', 'cpu')}\n").phases[1].needs == ("cpu",)
     for needed in ("more", "cpuu"):
         (told,) = mistakes(tmp_path, f"{item}  - {only % ('more', needed)}\n")
-        assert told.startswith(f"s.yaml:5: no phase before this one is called `{needed}`")
+        assert told.startswith(f"s.yaml:5: no earlier phase is named `{needed}`")
     assert mistakes(tmp_path, f"{item}  - {{from: cpu.yaml, phases: [more], needs: cpu}}\n") == [
         "s.yaml:5: `needs` must be a list"
     ]

@@ -1,4 +1,4 @@
-"""Load in turns, as a phase file asks for it: what it means, and each mistake with its line."""
+"""`turns` in phase files, and its validation errors."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -57,12 +57,12 @@ ALONE = replace(INVENTORY, hosts=(INVENTORY.hosts[0], *INVENTORY.hosts[3:]))
 @pytest.mark.parametrize(
     ("old", "new", "told", "inventory"),
     [
-        ("count: 1, ", "", "`move_leader` leaves the load on one node, and there are 3", INVENTORY),
-        ("control_plane", "worker", "`move_leader`: w1 has no member of etcd", INVENTORY),
-        ("turns", "turns", "`move_leader`: cp1 has the only member of etcd", ALONE),
-        ("turns: 6, ", "", "`move_leader` goes with `turns`", INVENTORY),
+        ("count: 1, ", "", "`move_leader` needs exactly 1 node, but the phase has 3", INVENTORY),
+        ("control_plane", "worker", "`move_leader`: w1 has no etcd member", INVENTORY),
+        ("turns", "turns", "`move_leader`: cp1 has the only etcd member", ALONE),
+        ("turns: 6, ", "", "`move_leader` requires `turns`", INVENTORY),
         ("true", "1", "`move_leader` must be true or false", INVENTORY),
-        ("turns: 6", "turns: 13", "`turns` of 13: more than 12 blocks show nothing mo", INVENTORY),
+        ("turns: 6", "turns: 13", "`turns` is 13 (limit 12)", INVENTORY),
     ],
 )
 def test_what_keeps_the_leader_from_moving_is_told_with_its_line(
@@ -89,33 +89,33 @@ def test_without_an_inventory_nobody_knows_among_how_many(tmp_path: Path) -> Non
         ("{workers: 6, load: 30%}", "{}", "5: `workers`: 1 cannot be shared equally by 3 nodes"),
         ("turns: 6", "turns: 0", "5: `turns` must be at least 1"),
         ("turns: 6", "turns: many", "5: `turns` must be a whole number"),
-        ("turns: 6", "turns: 13", "5: `turns` of 13: more than 12 blocks show nothing more"),
+        ("turns: 6", "turns: 13", "5: `turns` is 13 (limit 12)"),
         (
             "turns: 6",
             "turns: 6, count: 1",
-            "5: `turns` compares nodes: it needs at least 2, and the",
+            "5: `turns` compares nodes: it needs at least 2, but the phase has 1",
         ),
-        ("role: control_plane", "role: bystander", "5: no load is placed on role `bystander`"),
-        ("turns: 6", "seed: 6", "5: `seed` goes with `turns`"),
+        ("role: control_plane", "role: bystander", "5: cannot place load on role `bystander`"),
+        ("turns: 6", "seed: 6", "5: `seed` requires `turns`"),
         (
             "kind: cpu",
             "kind: disk",
-            "5: `turns`: load of kind `disk` cannot be shared by nodes (but",
+            "5: `turns`: load of kind `disk` cannot be split across nodes (supported:",
         ),
         (
             "    hold",
             "    steps: [{}]\n    hold",
-            "6: `steps` do not go with `turns`, which have one",
+            "6: `steps` cannot be used with `turns`",
         ),
         (
             "role: control_plane",
             "role: worker, count: 30",
-            "5: `turns`: 6 blocks on 30 nodes are 372 steps, at most 200 may be: choose fewer",
+            "5: `turns`: 6 blocks on 30 nodes are 372 steps (limit 200): choose fewer",
         ),
         (
             "deadline: 60s",
             "deadline: 1h",
-            "5: `turns`: 6 blocks on 3 nodes are 48 steps, which may take 49h: above 24h; shorten",
+            "5: `turns`: 6 blocks on 3 nodes are 48 steps, which may take 49h (limit 24h): shorten",
         ),
     ],
 )

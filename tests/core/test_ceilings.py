@@ -1,4 +1,4 @@
-"""How many more pods fit, and what binds."""
+"""Pod capacity of a node, and its bottleneck."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ FREE = Free(cpu_cores=2.7, memory_bytes=6.5 * GIB, pods=98, addresses=240)
 
 
 def test_the_ceiling_of_field_report_003_is_cpu_requests() -> None:
-    """Three nodes of 4 cores with 1.3 of them asked for: 81 pods at 100m in all."""
+    """A 4-core node with 1.3 cores requested fits 27 pods of 100m."""
     assert ceiling(FREE, 0.1, 16 << 20) == Ceiling(27, "CPU requests")
 
 
@@ -28,5 +28,5 @@ def test_i4_what_is_not_known_may_bind_earlier_and_is_named() -> None:
     found = ceiling(replace(FREE, cpu_cores=None), 0.1, GIB)
     assert found == Ceiling(6, "memory requests", ("CPU requests",))
     assert ceiling(Free(None, None, None), 0.1, GIB) is None
-    # A network without ranges of nodes is no gap in what is known.
+    # A CNI without per-node ranges does not make the result unknown.
     assert ceiling(replace(FREE, addresses=None), 0.1, 1) == Ceiling(27, "CPU requests")

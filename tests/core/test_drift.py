@@ -1,4 +1,4 @@
-"""Drift: nothing that a plan stands on may change unseen, and nothing else is called drift."""
+"""Every change to a plan's inputs is detected as drift, and nothing else is."""
 
 from dataclasses import fields, replace
 
@@ -64,13 +64,13 @@ def test_hosts_are_matched_by_name() -> None:
         return replace(FOOTING, inventory=replace(INVENTORY, hosts=hosts))  # type: ignore[arg-type]
 
     assert lines(FOOTING, of(NODE4, NODE3)) == []
-    assert lines(FOOTING, of(NODE4)) == ["node3 there -> gone"]
-    assert lines(of(NODE4), FOOTING) == ["node3 gone -> there"]
+    assert lines(FOOTING, of(NODE4)) == ["node3 present -> absent"]
+    assert lines(of(NODE4), FOOTING) == ["node3 absent -> present"]
 
 
 def test_a_second_route_is_named_by_its_place() -> None:
     twice = with_host(routes=(ROUTE, Route("10.1.0.3")))
-    assert lines(FOOTING, twice) == ["node3 routes 1 gone -> there"]
+    assert lines(FOOTING, twice) == ["node3 routes 1 absent -> present"]
     moved = with_host(routes=(ROUTE, Route("10.1.0.4")))
     assert lines(twice, moved) == ["node3 routes 1 address 10.1.0.3 -> 10.1.0.4"]
 
@@ -102,7 +102,7 @@ def test_i4_a_cluster_that_is_unknown_now_differs_and_one_never_asked_does_not()
 
 
 def test_a_new_inventory_field_is_compared_without_a_word_here() -> None:
-    """The comparison walks the records; it has no list of names that could be out of date."""
+    """The comparison walks the records, so it has no field list to keep up to date."""
     for field in fields(Inventory):
         if field.name != "source_path":
             assert any(place.startswith(f".inventory.{field.name}") for place in CHANGED)

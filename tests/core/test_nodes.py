@@ -1,4 +1,4 @@
-"""Which host is which node."""
+"""Matching inventory hosts to nodes."""
 
 from dataclasses import dataclass
 
@@ -23,7 +23,7 @@ def host(name: str, *addresses: str) -> Host:
 
 
 def test_the_name_counts_before_addresses() -> None:
-    """Behind one address there may be several machines."""
+    """Several machines can share one address."""
     nodes = [Named("w-1", ("192.0.2.1",)), Named("w-2", ("192.0.2.2",))]
     assert nodes_of([host("w-1", "192.0.2.2")], nodes) == {"w-1": nodes[0]}
     assert nodes_of([host("x", "192.0.2.9", "192.0.2.2")], nodes) == {"x": nodes[1]}
@@ -42,7 +42,7 @@ def test_it_is_a_node_that_the_host_is(hosts: dict[str, list[str]], own: dict[st
 
 
 class Counted:
-    """A node that counts how often somebody looks at its addresses."""
+    """A node that counts reads of its addresses."""
 
     def __init__(self, number: int) -> None:
         self.name, self.looks, self._own = f"n-{number}", 0, (f"address-{number}",)
@@ -54,7 +54,7 @@ class Counted:
 
 
 def test_nodes_are_not_looked_at_again_for_every_host() -> None:
-    """5,000 hosts by 5,000 nodes took 40 s."""
+    """Regression: matching 5,000 hosts to 5,000 nodes took 40 s."""
     nodes = [Counted(at) for at in range(50)]
     found = nodes_of([host(f"h-{at}", f"address-{at}") for at in range(50)], nodes)
     assert len(found) == 50

@@ -1,4 +1,4 @@
-"""One knock a door, and its answer for everybody."""
+"""Each first hop is probed once, and all callers share the result."""
 
 import threading
 
@@ -71,9 +71,9 @@ def test_nobody_waits_longer_for_an_answer_than_he_would_for_the_door() -> None:
 
 def test_a_knock_that_breaks_breaks_for_everybody() -> None:
     def knock(_route: Route, _deadline_s: float) -> None:
-        raise ValueError("no such door")
+        raise ValueError("probe failed")
 
     doors = Doors(knock)
     for _ in range(2):
-        with pytest.raises(ValueError, match="no such door"):
+        with pytest.raises(ValueError, match="probe failed"):
             doors.knock(GATE, 1.0)

@@ -1,4 +1,4 @@
-"""Preflight over real jump hosts, also one that runs nothing and one that lets nobody through."""
+"""Preflight through real jump hosts, including one without a shell and one without forwarding."""
 
 from pathlib import Path
 from shutil import which
@@ -17,7 +17,7 @@ BACKENDS = (Transport.PARAMIKO, Transport.OPENSSH)
 
 
 def findings(folder: Path, transport: Transport, *options: str, become: bool = False) -> dict[tuple[str, str], Level]:
-    """The worst level of each check, of the host and of the jump host."""
+    """Return the worst level of each check, for the host and the jump host."""
     with running_sshd(folder / "gate", *options) as gate, running_sshd(folder / "host") as sshd:
         host = Host("n1", (sshd.route(jumps=(gate.route(),)),), transport=transport, become=become)
         asked = Inspector(
@@ -57,8 +57,7 @@ def test_a_jump_host_that_runs_nothing_lets_through(tmp_path: Path, transport: T
 
 @pytest.mark.parametrize("transport", BACKENDS)
 def test_a_jump_host_that_forbids_forwarding_is_named(tmp_path: Path, transport: Transport) -> None:
-    # The setting is asked of the sshd that its own configuration names: /etc/ssh/sshd_config,
-    # which is not this one's. What the host says is enough.
+    # `sshd -T` reads /etc/ssh/sshd_config, not this server's file, so only the host's result is checked.
     found = findings(tmp_path, transport, "AllowTcpForwarding no")
     assert found["n1", "login"] is Level.FAIL
     assert ("n1", "clock") not in found

@@ -1,4 +1,4 @@
-"""Preflight of a fleet: fifty real sshds' worth of logins, with dead hosts among them."""
+"""Preflight of fifty hosts over real SSH, with dead hosts among them."""
 
 import contextlib
 import socket
@@ -21,12 +21,12 @@ pytestmark = [pytest.mark.ssh, pytest.mark.slow, pytest.mark.timeout(120), pytes
 HOSTS = 50
 PER_SSHD = 13
 LIMIT_S = 30.0
-"""The acceptance line of the change that brought it."""
+"""Time limit for checking all live hosts."""
 
 
 @contextmanager
 def silent_port() -> Iterator[int]:
-    """Connections are taken by the kernel, and nobody ever says a word."""
+    """A port whose connections the kernel accepts but that never responds."""
     with socket.socket() as mute:
         mute.bind(("127.0.1.1", 0))
         mute.listen(16)
@@ -35,7 +35,7 @@ def silent_port() -> Iterator[int]:
 
 @contextmanager
 def hung_port() -> Iterator[int]:
-    """An sshd that hangs after its first line: it answers a knock, and nobody gets in."""
+    """An sshd that hangs after its banner, so the probe succeeds and the login does not."""
     kept: list[socket.socket] = []
 
     def serve() -> None:
@@ -59,8 +59,7 @@ def hung_port() -> Iterator[int]:
 
 @contextmanager
 def fleet(folder: Path) -> Iterator[tuple[Host, ...]]:
-    """Hosts on addresses of the loopback: to the client each is a host with handshake, login and
-    scripts of its own. One sshd listens on 16 addresses at most."""
+    """Start hosts on separate loopback addresses. One sshd listens on at most 16."""
     with ExitStack() as stack:
         hosts: list[Host] = []
         for first in range(0, HOSTS, PER_SSHD):
@@ -69,7 +68,7 @@ def fleet(folder: Path) -> Iterator[tuple[Host, ...]]:
             options = (
                 *(f"ListenAddress {one}" for one in addresses),
                 "MaxStartups 500",
-                # bash then leaves .bashrc out: what root keeps there is not what is measured here.
+                # Makes bash skip .bashrc, which would distort the timing.
                 "SetEnv SHLVL=1",
             )
             sshd = stack.enter_context(running_sshd(folder / f"sshd{first}", *options))
@@ -89,7 +88,7 @@ def test_fifty_hosts_are_asked_in_time_and_dead_ones_delay_nobody(tmp_path: Path
         began_s, times = time.monotonic(), {}
         for host, found in inspector.inspect([*mute, *living]):
             times[host.name] = time.monotonic() - began_s
-            # On a busy machine a login may be slow, which is said: a WARN.
+            # On a busy machine a slow login is only a WARN.
             failed = [one for one in found if one.check == "login" and one.level is Level.FAIL]
             assert bool(failed) is (host in mute), found
     took_s = max(times[host.name] for host in living)

@@ -1,4 +1,4 @@
-"""What a node says that it runs."""
+"""The component versions that a node reports."""
 
 from stressor.kube.facts import node_facts
 

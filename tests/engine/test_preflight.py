@@ -1,4 +1,4 @@
-"""Preflight's I/O on hosts made of values: what is asked, and what silence becomes."""
+"""Preflight's host collector against fake hosts."""
 
 import threading
 from dataclasses import replace
@@ -31,7 +31,7 @@ EMPTY: dict[tuple[str, ...], Outcome] = {("true",): DONE, ("sudo", "-n", "--", "
 
 
 def spoken(_route: Route, _deadline_s: float) -> None:
-    """Every door that is knocked at opens."""
+    """An SSH probe that always succeeds."""
 
 
 def inspector(*machines: FakeHost, only: frozenset[str] = frozenset()) -> Inspector:
@@ -39,7 +39,7 @@ def inspector(*machines: FakeHost, only: frozenset[str] = frozenset()) -> Inspec
     clock = ManualClock()
 
     def connect(host: Host, _route: int) -> Remote:
-        # As the backends do: what runs under sudo is the host's word, not the machine's.
+        # As in the real backends, the Host decides whether commands run under sudo.
         return FakeRemote(replace(by_name[host.name], host=host))
 
     return Inspector(connect, only, HERE, knock=spoken, unix_s=clock.now_s, now_s=clock.now_s)
@@ -101,9 +101,9 @@ def test_the_second_route_is_used_when_the_first_is_dead() -> None:
 @pytest.mark.parametrize(
     ("said", "code", "level", "text"),
     [
-        (b"1 err beat not-armed\n2 ok quit\n", 0, Level.PASS, "starts, answers and ends"),
-        (b"2 ok quit\n", 0, Level.FAIL, "unknown: no guard: it said: 2 ok quit"),
-        (b"", 0, Level.FAIL, "it said: nothing (exit 0)"),
+        (b"1 err beat not-armed\n2 ok quit\n", 0, Level.PASS, "started, responded and exited"),
+        (b"2 ok quit\n", 0, Level.FAIL, "unknown: the guard did not start: output: 2 ok quit"),
+        (b"", 0, Level.FAIL, "output: none (exit 0)"),
         (b"sh: 1: Syntax error\n", 2, Level.FAIL, "Syntax error (exit 2)"),
     ],
 )
@@ -121,7 +121,7 @@ def test_i4_a_script_that_hangs_is_unknown_and_says_so() -> None:
     found = inspector(FakeHost(HOST, commands={**EMPTY, ("sh",): hung})).host(HOST)
     asked = [one for one in found if one.check not in ("login", "guard")]
     assert {(one.unknown, one.text) for one in asked} == {(True, "unknown: silent")}
-    assert [one.text for one in found if one.check == "guard"] == ["unknown: no guard: silent"]
+    assert [one.text for one in found if one.check == "guard"] == ["unknown: the guard did not start: silent"]
 
 
 def test_this_machine_has_no_login_to_try() -> None:
@@ -163,7 +163,7 @@ MANY = [replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}", jumps=(GATE,)
 
 
 def asked_of_the_gate(commands: dict[tuple[str, ...], Outcome]) -> list[Finding]:
-    """Findings of a jump host that has 64 hosts behind it, each with two routes over it."""
+    """Return the findings of a jump host with 64 hosts behind it, each with two routes."""
     hosts = [replace(host, routes=(*host.routes, *host.routes)) for host in MANY]
     gate = FakeHost(Host("jump 192.0.2.1", (GATE,)), commands=commands)
     machines = (gate, *(FakeHost(host, commands=EMPTY) for host in hosts))
@@ -233,26 +233,25 @@ def test_a_jump_host_that_is_a_node_under_another_address_is_told(
         for one in some
         if one.check in ("orchestrator", "routes") and one.level is not Level.PASS
     ]
-    same = (gate.name, Level.WARN, "the same machine as node1, a node of the tested cluster")
-    only = ("n2", Level.FAIL, "every route leads over the tested cluster: node1")
+    same = (gate.name, Level.WARN, "the same machine as node1, a node of the cluster under test")
+    only = ("n2", Level.FAIL, "every route goes through the cluster under test: node1")
     assert found == [same] * told + [only] * caught
 
 
 def test_dead_hosts_do_not_keep_the_living_waiting() -> None:
-    """More dead hosts than there are processors by far: each holds its thread until the last
-    living one has been heard of."""
+    """Each of many dead hosts holds its thread until the live host has been reported."""
     dead, heard = 100, threading.Event()
     hosts = [replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}"),)) for at in range(dead + 1)]
     living = FakeHost(hosts[-1], commands=EMPTY)
 
     def connect(host: Host, _route: int) -> Remote:
-        assert host.name == living.host.name, "a host that does not speak is not logged in to"
+        assert host.name == living.host.name, "no login is attempted after a failed probe"
         return FakeRemote(living)
 
     def door(route: Route, _deadline_s: float) -> UnreachableReason | None:
         if route == living.host.routes[0]:
             return None
-        assert heard.wait(30), "the living host was never heard of"
+        assert heard.wait(30), "the living host was never reported"
         return UnreachableReason.SILENT
 
     order = []
@@ -292,8 +291,8 @@ def test_one_login_a_route_and_everything_is_asked_over_it() -> None:
 @pytest.mark.parametrize(
     ("code", "said", "level", "text"),
     [
-        (0, b"motd\nstressor-begin\n1 err beat not-armed\n2 ok quit\n", Level.PASS, "starts"),
-        (1, b"motd\n", Level.FAIL, "unknown: no guard: sudo"),
+        (0, b"motd\nstressor-begin\n1 err beat not-armed\n2 ok quit\n", Level.PASS, "started"),
+        (1, b"motd\n", Level.FAIL, "unknown: the guard did not start: sudo"),
     ],
 )
 def test_what_sudo_says_is_no_answer_of_what_it_starts(code: int, said: bytes, level: Level, text: str) -> None:
@@ -306,14 +305,13 @@ def test_what_sudo_says_is_no_answer_of_what_it_starts(code: int, said: bytes, l
 
 
 def test_hosts_that_hang_after_their_first_line_do_not_keep_the_living_waiting() -> None:
-    """As behind a jump host: it answers for all of them. Each hangs until the last living one has
-    been heard of; there are more of them than hosts that are logged in to at once."""
+    """As behind a jump host, probes succeed but logins hang. There are more hung hosts than login slots."""
     hung, heard = 5 * WORKING, threading.Event()
     hosts = [replace(HOST, name=f"n{at}") for at in range(hung + 1)]
     living = FakeHost(hosts[-1], commands=EMPTY)
 
     def hang(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
-        assert heard.wait(30), "the living host was never heard of"
+        assert heard.wait(30), "the living host was never reported"
         return TimedOut("n", 8.0)
 
     def connect(host: Host, _route: int) -> Remote:
@@ -331,7 +329,7 @@ def test_hosts_that_hang_after_their_first_line_do_not_keep_the_living_waiting()
 
 
 def test_a_host_has_so_much_time_and_no_more() -> None:
-    """All of its routes and scripts together; what was not asked any more is unknown."""
+    """The deadline covers all routes and scripts. Checks that did not run are unknown."""
     clock, given = ManualClock(), list[float]()
     ways = tuple(Route(f"127.0.0.{at}") for at in range(1, 12))
     host = replace(HOST, routes=ways)
@@ -351,7 +349,7 @@ def test_a_host_has_so_much_time_and_no_more() -> None:
     asking = Inspector(lambda *_: FakeRemote(machine), knock=door, now_s=clock.now_s)
     found = asking.host(host)
     assert clock.now_s() == pytest.approx(HOST_DEADLINE_S)
-    # 13 s for each of three sessions, two whole knocks, and what is left for a third.
+    # Three sessions of 13 s, two full probes, and the remainder for a third.
     assert given == pytest.approx([8.0, 8.0, 8.0, 5.0])
     said = [one for one in found if one.check == "login"]
     assert [one.level for one in said] == [Level.PASS] + [Level.FAIL] * 10
@@ -371,7 +369,7 @@ def test_i4_what_a_host_has_no_time_left_for_is_unknown() -> None:
     )
     said = {one.check: (one.unknown, one.text) for one in found}
     assert said["psi"] == (True, "unknown: silent")
-    assert said["login"] == (True, "unknown: root@127.0.0.1:22: a step gave no answer in time")
+    assert said["login"] == (True, "unknown: root@127.0.0.1:22: a step timed out")
     assert [call[0] for call in machine.calls] == ["true"]
 
 

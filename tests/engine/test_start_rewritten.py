@@ -1,4 +1,4 @@
-"""Admission changes a Job on its way in."""
+"""Starting load when admission changes a Job."""
 
 import json
 from dataclasses import replace
@@ -12,7 +12,7 @@ from tests.engine.test_start import Bench
 
 
 def started(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, int]:
-    """What comes of it where `old` becomes `new` in each Job's JSON, and how many there are."""
+    """Start load with `old` replaced by `new` in each Job's JSON. Return the event and the Job count."""
 
     class Rewriting(MemoryApi):
         def send(self, request: Request, *, deadline_s: float) -> Response:

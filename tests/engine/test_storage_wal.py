@@ -49,7 +49,7 @@ def write(path, text):
 
 
 def judge_load_on_shm(root, role=Role.CONTROL_PLANE, data_dir="data"):
-    """Judge it as `run --accept-unknown-storage` would."""
+    """Evaluate as `run --accept-unknown-storage` would."""
     data = data_dir and str(root.parent / data_dir)
     host = Host("cp1", (), frozenset({role}), transport=Transport.LOCAL, etcd_data_dir=data)
     inventory = Inventory("c", (host,), bystanders_none_reason="none")

@@ -1,4 +1,4 @@
-"""Answers that cannot be read must not pass for "nothing there"."""
+"""An unreadable response must not be treated as an empty one."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""A journal that is too long to be kept reads as any other."""
+"""A journal that is too large to keep in memory reads like any other."""
 
 import tracemalloc
 from pathlib import Path

@@ -1,5 +1,4 @@
-"""The clocks of a load Job, each alone: no run, no guard, no host timer, the other clocks far away
-or taken out. What the only builder of Jobs made is submitted but for that."""
+"""Each deadline of a load Job must end it alone: no run, guard or host timer, and the other deadlines disabled."""
 
 import json
 import time
@@ -19,7 +18,7 @@ RUN = "rclocks"
 NAMESPACE = "stressor-rclocks"
 NODE = "node2"
 SOON_S = 12
-"""When the clock under test strikes."""
+"""When the deadline under test expires."""
 FAR_S = 600
 FAR_ARGV = ("stress-ng", "--temp-path", MARK_MOUNT, "--keep-name", "--cpu", "1")
 STEP = Step(0, "clocks", "cpu", (NODE,), {}, 0.0, 10.0, 0.0, 60.0, ())
@@ -36,7 +35,7 @@ def namespace(bed: Bed) -> Iterator[str]:
 
 
 def built(bed: Bed, *, end_s: int) -> Any:
-    """A Job whose entry point ends it in `end_s`, without a deadline of pod or Job."""
+    """Build a Job whose entry point ends it after `end_s`, with no pod or Job deadline."""
     assert bed.inventory.load_image is not None
     now = int(time.time())
     job: Any = job_manifest(
@@ -57,7 +56,7 @@ def built(bed: Bed, *, end_s: int) -> Any:
 
 
 def lives_s(bed: Bed, job: Any) -> float:
-    """From the creation of `job` to its last process gone. The load is seen alive before."""
+    """Create `job`, see its load running, and return the seconds until its last process is gone."""
     began_s = time.monotonic()
     bed.kubectl("create", "-n", NAMESPACE, "-f", "-", stdin=json.dumps(job))
     wait_for(lambda: bed.marked(NODE, RUN) or None, SOON_S, str)
@@ -89,7 +88,7 @@ def test_i2_the_jobs_deadline_alone(bed: Bed) -> None:
 
 @pytest.mark.usefixtures("namespace")
 def test_i2_without_any_of_them_the_load_lives_on(bed: Bed) -> None:
-    """What the three above would measure if the tool itself were what ends it."""
+    """Control: the load tool does not exit by itself within the measured time."""
     bed.kubectl("create", "-n", NAMESPACE, "-f", "-", stdin=json.dumps(built(bed, end_s=FAR_S)))
     wait_for(lambda: bed.marked(NODE, RUN) or None, SOON_S, str)
     end_s = time.monotonic() + SOON_S + 8

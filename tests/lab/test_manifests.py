@@ -1,4 +1,4 @@
-"""The roles that stressor prints, on a real API: what must be allowed is, and nothing else."""
+"""The generated RBAC roles on a real API allow what is needed and nothing else."""
 
 import uuid
 from collections.abc import Iterator
@@ -20,8 +20,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 @dataclass(frozen=True)
 class Account:
-    """A service account whose roles are applied. Its namespace is new: an old one may still be on
-    its way out."""
+    """A service account with its roles applied. It uses a new namespace, because an old one may be terminating."""
 
     profile: Profile
     namespace: str
@@ -31,7 +30,7 @@ class Account:
         return f"stressor-{self.profile}"
 
     def login(self, lab: Bed) -> Kube:
-        """The lab's API with a token of this account, and no other credentials."""
+        """Connect to the lab with only this account's token."""
         token = lab.kubectl("create", "token", self.name, "--namespace", self.namespace).strip()
         way = login_of(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
         (user,) = way.document["users"]
@@ -41,7 +40,7 @@ class Account:
 
 @pytest.fixture(params=Profile)
 def account(request: pytest.FixtureRequest, lab: Bed) -> Iterator[Account]:
-    """One of each profile, applied as somebody would do it."""
+    """An account for each profile, applied with kubectl."""
     made = Account(request.param, f"manifests-{uuid.uuid4().hex[:8]}")
     words = ("--profile", str(made.profile), "--namespace", made.namespace)
     printed = lab.stressor("manifests", "rbac", *words)
@@ -56,7 +55,7 @@ def account(request: pytest.FixtureRequest, lab: Bed) -> Iterator[Account]:
 def test_a_login_may_do_what_it_needs_and_nothing_else(lab: Bed, account: Account) -> None:
     kube, may_run = account.login(lab), account.profile is Profile.RUN
     asked = questions(account.profile, Extras())
-    # An API server learns of new roles within moments, by watches of its own.
+    # The API server picks up new roles asynchronously.
     wait_for(
         lambda: None if wrong_answers(kube, asked) else True,
         60.0,
@@ -64,13 +63,13 @@ def test_a_login_may_do_what_it_needs_and_nothing_else(lab: Bed, account: Accoun
     )
     namespace, *inside = kube.dry_run((*manifests(), job()), deadline_s=30.0)
     assert namespace.accepted is may_run, namespace.message
-    # That it is not there is told only to those who may make something in it.
+    # Only a user who may create objects there learns that the namespace is missing.
     for one in inside:
         assert one.accepted is (None if may_run else False), one.message
 
 
 def test_the_api_would_take_the_cronjob(lab: Bed) -> None:
-    """Nothing is made: its own rules for such objects are asked, which no schema has."""
+    """A server-side dry run applies validation rules that the schema lacks."""
     words = ("--image", "i", "--schedule", "0 2 * * *", "--max-duration", "2h")
     why = ("--why-in-pod", "nothing is run", "--namespace", "default")
     printed = lab.stressor("manifests", "cronjob", *words, *why)

@@ -1,4 +1,4 @@
-"""What somebody reads before they say yes: complete, plain, and the same in text and JSON."""
+"""The rendered plan is complete, plain ASCII, and the same in text and JSON."""
 
 import json
 import re
@@ -101,13 +101,13 @@ def test_a_step_that_comes_again_takes_one_line() -> None:
     asked = replace(CPU, steps=({},), params={"workers": 2}, turns=Turns(2, 0, {"workers": 1}))
     shown = as_text(outlook(asked))
     assert shown.count("  runs: stress-ng") == 3
-    again = re.findall(r"^STEP      (\d+) as step (\d+); gone by \d+ s \(", shown, re.MULTILINE)
+    again = re.findall(r"^STEP      (\d+) same as step (\d+); ends by \d+ s \(", shown, re.MULTILINE)
     assert len(again) == 12 - 3
     steps = planned(asked).steps
     for one, first in again:
         assert steps[int(one)].nodes == steps[int(first)].nodes
         assert int(first) < int(one)
-    assert "all load of 12 steps is gone" in shown
+    assert "all load (12 steps) ends" in shown
 
 
 def test_a_leader_that_is_moved_is_shown_with_its_undo() -> None:
@@ -117,7 +117,7 @@ def test_a_leader_that_is_moved_is_shown_with_its_undo() -> None:
     one = Outlook(planned(asked, inventory=plane), plane, "p.yaml", (), storage=False)
     shown = " ".join(as_text(one).split())
     for name in ("cp1", "cp2"):
-        assert shown.count(f"etcd is led by {name}: its leadership is moved there first") == 1
+        assert shown.count(f"etcd leadership is moved to {name} first") == 1
     assert "LEADER etcd's leadership is moved up to 4 times, while no load is on." in shown
     assert "etcd's leadership goes back to whoever had it before, by itself" in shown
     assert "leadership" not in as_text(outlook(CPU))
@@ -143,29 +143,29 @@ def test_the_api_knows_better_how_nodes_are_called() -> None:
     (first, second), _ = [step["jobs"] for step in json.loads(as_json(known))["steps"]]
     assert first.endswith(job_name("r", 0, "cp1.example")[-9:])
     assert second.endswith(job_name("r", 0, "w1")[-9:])
-    assert "where nodes are called as in the inventory" not in as_text(known)
-    assert "where nodes are called as in the inventory" in as_text(outlook(CPU))
+    assert "assume that node names match the inventory" not in as_text(known)
+    assert "assume that node names match the inventory" in as_text(outlook(CPU))
 
 
 def test_ceilings_of_disk_load_are_said_in_bytes_and_writes() -> None:
     said = " ".join(as_text(outlook(DISK)).split())
-    assert "I/O: at most 400 a second, over and over the same 4096 MiB" in said
+    assert "I/O: at most 400 per second, repeatedly on the same 4096 MiB" in said
     assert "hostPath /scratch at /scratch, at most 4096 MiB in files stressor-RUN.*" in said
     said = " ".join(as_text(outlook(EMPTY_DIR)).split())
-    assert "I/O: as fast as the disk takes it, over and over the same 80 MiB" in said
+    assert "I/O: unlimited rate, repeatedly on the same 80 MiB" in said
     assert "emptyDir stressor-RUN of 80 MiB at /stressor stop:" in said
 
 
 def test_what_cleanup_would_leave_is_said_with_the_line_that_changes_it() -> None:
     said = " ".join(as_text(outlook(DISK)).split())
-    assert "a kill leaves in /scratch on w1: there, too, with scratch_dir: /scratch" in said
+    assert "files in /scratch on w1; to have cleanup remove them, set scratch_dir: /scratch" in said
     assert "/scratch on cp1" not in said
     assert "a kill leaves" not in as_text(outlook(EMPTY_DIR))
 
 
 def test_each_guarded_host_has_a_line_with_its_ways_in() -> None:
     said = as_text(outlook(CPU))
-    assert "  w1 (root@192.0.2.2:22, openssh): worker, carries load\n" in said
+    assert "  w1 (root@192.0.2.2:22, openssh): worker, runs load\n" in said
     assert "  mgmt (root@192.0.2.9:22, paramiko): bystander\n" in said
     assert "  w2 (" not in said
     guards = json.loads(as_json(outlook(CPU)))["guards"]
@@ -186,7 +186,7 @@ def test_each_steps_end_comes_before_the_end_of_all() -> None:
         60 + 30 + 2 * (60 + 900 + 30) + 60 + 120,
     ]
     assert ends_s[-1] < document["plan"]["deadline_s"]
-    assert "1050 s (17m30s) after the run's start" in as_text(outlook())
+    assert "1050 s (17m30s) after the run starts" in as_text(outlook())
 
 
 def test_i4_an_api_that_did_not_answer_is_no_sound_plan() -> None:
@@ -194,7 +194,7 @@ def test_i4_an_api_that_did_not_answer_is_no_sound_plan() -> None:
     assert silent.exit_code == 3
     assert silent.next_command == "stressor plan p.yaml --phases warm --max-duration 1h"
     said = as_text(silent)
-    assert "REFUSED   the API shows" in said
+    assert "REFUSED   the plan failed its checks" in said
     assert "PLANNED" not in said
 
 
@@ -208,7 +208,7 @@ def test_who_brings_the_quorum_back_is_said() -> None:
 def test_warnings_alone_do_not_refuse() -> None:
     warned = replace(MOVED, flaws=(), findings=MOVED.findings[1:])
     assert warned.exit_code == 0
-    assert "PLANNED   nothing was started; the API was read, no host was asked" in as_text(warned)
+    assert "PLANNED   nothing was started; the API was read, no host was contacted" in as_text(warned)
     assert warned.next_command == "stressor run p.yaml --phases warm --max-duration 1h"
 
 

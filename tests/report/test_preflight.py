@@ -1,4 +1,4 @@
-"""What preflight shows: the worst last, remedies beside it, the same for every reader."""
+"""Preflight output: the worst findings last with their remedies, in text, JSON and JUnit."""
 
 import json
 from dataclasses import replace

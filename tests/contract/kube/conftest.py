@@ -1,4 +1,4 @@
-"""Clusters for the contract: memory, memory behind real HTTP and the real client, and the lab."""
+"""Clusters for the contract tests: in memory, in memory behind HTTP with the real client, and the lab."""
 
 import json
 import threading
@@ -24,7 +24,7 @@ from tests.lab.bed import Bed
 
 @dataclass(frozen=True)
 class Cluster:
-    """A cluster, a second way into it, and a run id that nothing else uses."""
+    """Two clients for one cluster, and a unique run ID."""
 
     kube: Kube
     other: Kube
@@ -61,7 +61,7 @@ def serve(api: MemoryApi) -> ThreadingHTTPServer:
             self.wfile.write(response.body)
 
         def log_message(self, *_: object) -> None:
-            """Silence."""
+            """Suppress request logging."""
 
     for method in ("GET", "POST", "PUT", "PATCH", "DELETE"):
         setattr(Handler, f"do_{method}", Handler.answer)
@@ -71,7 +71,7 @@ def serve(api: MemoryApi) -> ThreadingHTTPServer:
 
 
 def login(server: str, *, token: str = "sesame") -> Login:
-    """The way into `server`."""
+    """Build a login for `server`."""
     return Login(
         {
             "current-context": "c",
@@ -85,7 +85,7 @@ def login(server: str, *, token: str = "sesame") -> Login:
 
 @pytest.fixture
 def api() -> MemoryApi:
-    """The memory that stands behind the fake clusters, to script them."""
+    """The in-memory API behind the fake clusters."""
     memory = MemoryApi()
     memory.add_node("w-1")
     return memory
@@ -104,12 +104,12 @@ def http_url(api: MemoryApi) -> Iterator[str]:
     params=[
         "memory",
         "http",
-        # The first of them may bring the lab up.
+        # The first such test may start the lab.
         pytest.param("lab", marks=[pytest.mark.lab, pytest.mark.timeout(1500)]),
     ]
 )
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """One cluster of each sort. What a test made under the run's label is removed afterwards."""
+    """Each kind of cluster. Objects with the run's label are removed afterwards."""
     run = f"t{uuid.uuid4().hex[:12]}"
     if request.param == "memory":
         api = request.getfixturevalue("api")

@@ -1,4 +1,4 @@
-"""The connection of the real client: log-in, time, and what its errors say."""
+"""The real client's authentication, deadlines and error messages."""
 
 import contextlib
 import os
@@ -21,7 +21,7 @@ from .conftest import login
 
 
 def peer(answer: Callable[[socket.socket], None]) -> Iterator[tuple[str, list[int]]]:
-    """A server on loopback that does `answer` with each connection; its URL, and a count."""
+    """Serve each loopback connection with `handler`. Yield the URL and a list with one item per connection."""
     listener = socket.create_server(("127.0.0.1", 0))
     seen: list[int] = []
 
@@ -49,16 +49,15 @@ def read_request(connection: socket.socket) -> bytes:
 
 
 ANSWER_S = 20.0
-"""Longer than any answer takes here."""
+"""Longer than any response takes."""
 LONG_S = 15.0
-"""How long a bad server goes on, unless its client has gone."""
+"""How long a faulty server continues unless the client disconnects."""
 SOON_S = 5.0
-"""Whoever gave up a bad server at a deadline of 0.2 s is back by then, however busy the machine is;
-whoever waited for it is not."""
+"""A client with a 0.2 s deadline returns within this time even on a busy machine; one that waits does not."""
 
 
 def keep_silent(connection: socket.socket) -> None:
-    """Read and say nothing."""
+    """Read the request and never respond."""
     with connection, contextlib.suppress(OSError):
         connection.settimeout(LONG_S)
         read_request(connection)
@@ -72,7 +71,7 @@ def trickle(connection: socket.socket) -> None:
 
 
 def go_on(say: Callable[[], None]) -> None:
-    """Say it again and again."""
+    """Call `send` repeatedly."""
     end_s = time.monotonic() + LONG_S
     while time.monotonic() < end_s:
         say()
@@ -87,7 +86,7 @@ def silent() -> Iterator[tuple[str, list[int]]]:
 
 @pytest.fixture
 def trickling() -> Iterator[tuple[str, list[int]]]:
-    """A server that answers for ever."""
+    """A server whose response never ends."""
     yield from peer(trickle)
 
 
@@ -103,13 +102,13 @@ def test_complaint_39_a_silent_server_costs_the_deadline_once(
         kube.cluster_uid(deadline_s=0.2)
     assert 0.15 < time.monotonic() - started_s < SOON_S
     time.sleep(0.3)
-    assert len(seen) == 1, "each new try would have cost the deadline again"
+    assert len(seen) == 1, "a retry would have waited for the deadline again"
 
 
 def test_a_trickling_server_is_cut_off_by_the_wall_clock(trickling: tuple[str, list[int]]) -> None:
     kube = connect(login(trickling[0]))
     started_s = time.monotonic()
-    with pytest.raises(KubeError, match=r"no answer within|0\.2 s"):
+    with pytest.raises(KubeError, match=r"no response within|0\.2 s"):
         kube.cluster_uid(deadline_s=0.2)
     assert time.monotonic() - started_s < SOON_S
 
@@ -179,8 +178,7 @@ def test_impersonation_goes_with_each_request_group_by_group() -> None:
 
 @pytest.mark.slow
 def test_threads_that_connect_at_once_share_one_whole_file_of_the_authority(tmp_path: Path) -> None:
-    """In a process of its own, whose writes are slow. Whoever comes second used to be given the
-    file before anything was in it: preflight then refused a sound cluster."""
+    """Regression: the second thread got the CA file before it was written. Runs in a subprocess with slow writes."""
     env = {**os.environ, "TMPDIR": str(tmp_path)}
     said = subprocess.check_output((sys.executable, "-c", _AT_ONCE), env=env, text=True, timeout=60)
     assert said.split() == ["authority"] * 2
@@ -191,7 +189,7 @@ _AT_ONCE = """
 import pathlib, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from kubernetes.config import kube_config
-from stressor.kube.client import _client
+from stressor.kube.client import _create_client
 from tests.contract.kube.conftest import login
 
 writing = threading.Event()
@@ -204,9 +202,9 @@ def slow(path, mode="r"):
 def authority(second):
     if second:
         writing.wait(30)
-    way = login("https://127.0.0.1:1")
-    way.document["clusters"][0]["cluster"]["certificate-authority-data"] = "YXV0aG9yaXR5"
-    return pathlib.Path(_client(way).configuration.ssl_ca_cert).read_text()
+    kube_login = login("https://127.0.0.1:1")
+    kube_login.document["clusters"][0]["cluster"]["certificate-authority-data"] = "YXV0aG9yaXR5"
+    return pathlib.Path(_create_client(kube_login).configuration.ssl_ca_cert).read_text()
 
 kube_config.open = slow
 print(*ThreadPoolExecutor(2).map(authority, (False, True)))

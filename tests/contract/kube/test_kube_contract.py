@@ -1,7 +1,4 @@
-"""What every Kube must do: the fake, the real client against HTTP, the real client against the lab.
-
-Each test makes what it needs under a run id of its own.
-"""
+"""The `Kube` contract, run against the fake, the real client over HTTP, and the lab. Each test has a unique run ID."""
 
 import concurrent.futures
 import time
@@ -167,7 +164,7 @@ def test_another_run_is_left_alone(cluster: Cluster) -> None:
 def test_complaint_03_what_is_no_run_id_selects_nothing(cluster: Cluster, run: str) -> None:
     for verb in (cluster.kube.delete_run, cluster.kube.suspend_jobs, cluster.kube.pods):
         call: Any = verb
-        with pytest.raises(ValueError, match="not a run id"):
+        with pytest.raises(ValueError, match="invalid run ID"):
             call(run, deadline_s=BUDGET_S)
 
 
@@ -202,7 +199,7 @@ def test_a_renewed_lock_lasts_longer(cluster: Cluster) -> None:
     renewed = cluster.kube.renew_lease(lease, expires_s=900, deadline_s=BUDGET_S)
     assert renewed.expires_unix_s > lease.expires_unix_s + 800
     assert (renewed.holder, renewed.run) == (lease.holder, lease.run)
-    # An old record renews too: an answer that got lost must not lose the lock.
+    # A stale record also renews, so a lost response cannot lose the lock.
     cluster.kube.renew_lease(lease, expires_s=30, deadline_s=BUDGET_S)
     cluster.kube.release_lease(lease, deadline_s=BUDGET_S)
 
@@ -214,7 +211,7 @@ def test_a_released_lock_is_free(cluster: Cluster) -> None:
     with pytest.raises(KubeRefused):
         cluster.kube.renew_lease(lease, expires_s=30, deadline_s=BUDGET_S)
     taken = take(cluster.other, "bob@desk", "r2")
-    # The former holder gives back nothing that is another's now.
+    # The former holder cannot release the new holder's lock.
     cluster.kube.release_lease(lease, deadline_s=BUDGET_S)
     assert cluster.kube.read_lease(deadline_s=BUDGET_S) == taken
     with pytest.raises(LockHeld):

@@ -1,4 +1,4 @@
-"""What the verbs do when the API errs, stays silent, pages, or is slow to settle."""
+"""`Kube` methods when the API fails, does not respond, paginates or converges slowly."""
 
 import math
 
@@ -121,7 +121,7 @@ def test_a_finished_job_is_not_suspended(kube: FakeKube, api: MemoryApi) -> None
 
 
 def test_pods_go_though_their_jobs_controller_is_away(kube: FakeKube, api: MemoryApi) -> None:
-    """A Job that nobody looks after keeps its pod, bound to a kubelet that may come back."""
+    """Without its controller a Job keeps its pod, and the pod's kubelet may come back."""
     kube.create_job(job(0), deadline_s=1.0)
     ended = kube.create_job(job(1), deadline_s=1.0).name
     api.finish(ended, exit_code=0)
@@ -192,7 +192,7 @@ def test_a_lock_without_a_readable_end_never_expires(kube: FakeKube, api: Memory
     (lease,) = [o for o in api.objects.values() if o["kind"] == "Lease"]
     lease["spec"][field] = None
     api.unix_s += 1e6
-    with pytest.raises(LockHeld, match="for ever"):
+    with pytest.raises(LockHeld, match="with no expiry"):
         take(kube, "bob", "r2")
 
 
@@ -205,7 +205,7 @@ def test_a_lock_whose_taking_lost_its_answer_is_still_ours(kube: FakeKube, api: 
 
 def test_who_loses_the_race_is_told_the_winner(kube: FakeKube, api: MemoryApi) -> None:
     take(kube, "bob", "r2")
-    # The loser saw no lock: its own creation meets the winner's.
+    # The loser saw no lock, so its creation conflicts with the winner's.
     api.fail(Fault("GET", "leases", status=404))
     with pytest.raises(LockHeld, match="bob for run r2"):
         take(kube)
@@ -237,18 +237,18 @@ def test_release_leaves_what_was_taken_over(kube: FakeKube, api: MemoryApi) -> N
 
 
 def test_an_unknown_kind_is_never_created(kube: FakeKube) -> None:
-    with pytest.raises(ValueError, match="not a kind"):
+    with pytest.raises(ValueError, match="unsupported kind"):
         kube.create_job({"kind": "Deployment", "metadata": {"name": "x"}}, deadline_s=1.0)
 
 
 @pytest.mark.parametrize("body", [b"<html>", b"", b"[]", b'{"items": [1'])
 def test_an_answer_that_is_no_object_is_an_error(body: bytes) -> None:
-    with pytest.raises(KubeError, match="the answer is not"):
+    with pytest.raises(KubeError, match="the response is not"):
         document(Request("GET", "/x"), Response(200, body), deadline_s=1.0)
 
 
 def test_a_budget_that_is_spent_is_an_error(kube: FakeKube) -> None:
-    with pytest.raises(KubeError, match="not done within 0 s"):
+    with pytest.raises(KubeError, match="did not finish within 0 s"):
         kube.pods(RUN, deadline_s=0.0)
 
 

@@ -1,5 +1,4 @@
-"""Requests of API load over real TLS on loopback: one connection kept, each request sent once, and
-each over with its deadline."""
+"""API load requests over real TLS: one persistent connection, no retries, and a deadline per request."""
 
 import re
 import ssl
@@ -27,8 +26,7 @@ HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 @contextmanager
 def asked(tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[tuple[Line, list[list[bytes]]]]:
-    """A line to a server that gives each request the same answer, and what came over each of its
-    connections."""
+    """Yield a connection to a server that uses `respond` for every request, and the requests per connection."""
     connections = list[list[bytes]]()
 
     def serve(stream: ssl.SSLSocket) -> None:
@@ -107,7 +105,7 @@ def silence(stream: ssl.SSLSocket) -> None:
 
 
 def after_one(answer: Callable[[ssl.SSLSocket], None]) -> Callable[[ssl.SSLSocket], None]:
-    """A server that answers its first request well, and all others by `answer`."""
+    """Respond normally to the first request, and with `respond` to all others."""
     answers = iter((lambda stream: stream.sendall(OK),))
     return lambda stream: next(answers, answer)(stream)
 

@@ -1,4 +1,4 @@
-"""/metrics over real TLS on loopback: line by line, whole or not at all, and bounded in time."""
+"""/metrics over real TLS: streamed by line, complete or an error, and within a deadline."""
 
 import ssl
 import time
@@ -41,12 +41,12 @@ def test_a_long_page_is_read_to_its_end(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "why"),
     [
-        (b"HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno", "403: this login may not"),
-        (b"HTTP/1.1 429 Busy\r\nContent-Length: 2\r\n\r\nno", "answered 429"),
+        (b"HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno", "403: these credentials are not authorized"),
+        (b"HTTP/1.1 429 Busy\r\nContent-Length: 2\r\n\r\nno", "returned HTTP 429"),
         (CHUNKED + chunk(b"a 1\n"), "IncompleteRead"),
-        (CHUNKED + chunk(b"a 1\nb") + chunk(b""), "ended early"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n", "ended early"),
-        (CHUNKED + chunk(b"x" * 200_000) + chunk(b""), "without an end"),
+        (CHUNKED + chunk(b"a 1\nb") + chunk(b""), "was truncated"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n", "was truncated"),
+        (CHUNKED + chunk(b"x" * 200_000) + chunk(b""), "a line exceeds"),
     ],
 )
 def test_what_is_no_whole_page_is_an_error(tmp_path: Path, answer: bytes, why: str) -> None:

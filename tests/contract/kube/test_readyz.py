@@ -97,7 +97,7 @@ def server(identity: Pair, tmp_path: Path, answer: Callable[[ssl.SSLSocket], Non
 
 
 def login(authority: Pair, *, server: str = "https://127.0.0.1:6443", **more: Any) -> Login:
-    """A login that trusts `authority`; `more` goes into user and cluster."""
+    """Build a login that trusts `authority`. `more` adds `user` and `cluster` fields."""
     data = base64.b64encode(authority.certificate).decode()
     cluster = {"server": server, "certificate-authority-data": data, **more.get("cluster", {})}
     return Login(
@@ -134,7 +134,7 @@ def test_an_unready_server_is_an_answer(tmp_path: Path) -> None:
 
 
 def test_a_body_that_comes_after_its_headers_is_read(tmp_path: Path) -> None:
-    """The server has said that it closes the connection, as they do when they are asked to."""
+    """The server sends `Connection: close`, as requested."""
 
     def answer(stream: ssl.SSLSocket) -> None:
         read_request(stream)
@@ -242,7 +242,7 @@ def test_only_https_is_spoken(tmp_path: Path, url: str) -> None:
 
 def test_a_kubeconfig_that_forgoes_verification_is_refused(tmp_path: Path) -> None:
     way = login(GOOD, cluster={"insecure-skip-tls-verify": True})
-    with pytest.raises(KubeError, match="name the CA instead"):
+    with pytest.raises(KubeError, match="set certificate-authority instead"):
         credentials(way)
 
 

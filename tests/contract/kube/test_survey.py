@@ -1,5 +1,4 @@
-"""What preflight's questions make of errors, silence, warnings, and of objects as servers send
-them."""
+"""The read-only `Kube` methods with errors, timeouts, warnings and realistic objects."""
 
 from typing import Any
 
@@ -229,7 +228,7 @@ def test_cluster_quotas_are_asked_for_where_the_api_has_them(kube: FakeKube, api
 
 def test_i4_an_api_that_names_no_groups_is_an_error(kube: FakeKube, api: MemoryApi) -> None:
     api.objects["/apis"] = {"kind": "Status"}
-    with pytest.raises(KubeError, match="names no groups"):
+    with pytest.raises(KubeError, match="returned no API groups"):
         kube.cluster_quotas({}, deadline_s=1.0)
 
 

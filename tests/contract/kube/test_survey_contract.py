@@ -1,4 +1,4 @@
-"""What preflight's questions must answer: the fake, the real client over HTTP, and the lab."""
+"""The contract of the read-only `Kube` methods: the fake, the real client over HTTP, and the lab."""
 
 from stressor.kube.base import AccessQuestion
 from stressor.workloads.job import namespace_manifests

@@ -1,4 +1,4 @@
-"""Whole objects, in the shape in which API servers send them, put into memory and read as facts."""
+"""Parsing of complete objects in the form that API servers send."""
 
 import json
 from pathlib import Path
