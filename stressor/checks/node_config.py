@@ -1,8 +1,5 @@
-"""How a node is set up for running out of memory: evictions, reserves, swap, the kernel's part.
-
-Nothing of it stands between load and its end, and k3s and RKE2 ship half of it: what is wrong is a
-warning. docs/node-config.md has the settings with their sources.
-"""
+"""The preflight check. Problems are only warnings: none prevents stopping load, and several are k3s and RKE2
+defaults."""
 
 from dataclasses import replace
 
@@ -21,8 +18,7 @@ _LEVELS = {
 
 
 def judge(host: str, config: NodeConfig, live: Kubelet | None = None) -> tuple[Finding, ...]:
-    """One finding a setting. `live`: what the kubelet runs with by its own word, which counts more
-    than what its files say now."""
+    """Return one finding per setting. `live`, the running kubelet's configuration, takes precedence over its files."""
     if config.kubelets == 0 and live is None:
         return (Finding(NAME, host, Level.SKIP, "no kubelet runs here"),)
     known = config if live is None else replace(config, kubelet=live)
@@ -30,7 +26,10 @@ def judge(host: str, config: NodeConfig, live: Kubelet | None = None) -> tuple[F
 
 
 def _finding(host: str, finding: core.Finding) -> Finding:
+    slug = "".join(f"-{char.lower()}" if char.isupper() else char for char in finding.setting)
+    slug = slug.replace(".", "-").replace("_", "-")
     if finding.severity is Severity.UNKNOWN:
-        return unknown(NAME, host, Level.WARN, finding.reason, finding.fix)
-    text = f"{finding.setting}: {finding.reason}"
-    return Finding(NAME, host, _LEVELS[finding.severity], text, finding.fix)
+        return unknown(NAME, host, Level.WARN, finding.reason, finding.fix, code=f"{slug}-unknown")
+    level = _LEVELS[finding.severity]
+    code = f"{slug}-unsafe" if level is Level.WARN else ""
+    return Finding(NAME, host, level, f"{finding.setting}: {finding.reason}", finding.fix, code=code)

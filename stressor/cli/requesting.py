@@ -1,5 +1,3 @@
-"""API load with its adapters: each API server is asked itself, as it is for /readyz."""
-
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
@@ -20,8 +18,7 @@ from stressor.probes.api_requests import ApiPage
 
 
 def api_loads(plan: Plan, inventory: Inventory, login: Login, clock: Clock, events: EventQueue, note: Note) -> ApiLoads:
-    """What carries out the API load of a plan, if it has any. Raises KubeError for a login that
-    cannot be used."""
+    """Build the driver, which connects to each API server directly. Raise KubeError for unusable credentials."""
     known = credentials(login)
 
     def url(node: str) -> str:

@@ -1,5 +1,4 @@
-"""What API servers counted of their requests while load was on: records that a journal keeps and a
-judgement reads. Latencies are as precise as the servers' buckets."""
+"""Server-side statistics as stored in the journal. Latencies are as precise as the histogram buckets."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -12,8 +11,8 @@ from stressor.core.histogram import P99_MIN_COUNT, Window
 @wire.names("count p50_s p99_s above_s")
 @dataclass(frozen=True, slots=True)
 class Latencies:
-    """Of `count` requests. `p99_s` is the largest where there are fewer than P99_MIN_COUNT of them;
-    it took longer than `above_s` for certain."""
+    """Latencies of `count` requests. With fewer than P99_MIN_COUNT, `p99_s` is the maximum. `above_s` is its certain
+    lower bound."""
 
     count: int
     p50_s: float
@@ -22,7 +21,6 @@ class Latencies:
 
     @classmethod
     def of(cls, window: Window) -> "Latencies":
-        """The figures of a window."""
         few = window.count < P99_MIN_COUNT
         slow = histogram.largest(window) if few else histogram.quantile(window, 0.99)
         median_s = histogram.quantile(window, 0.5).value_s
@@ -32,9 +30,8 @@ class Latencies:
 @wire.names("name waits rejected")
 @dataclass(frozen=True, slots=True)
 class Level:
-    """What flow control did at one priority level. `waits`: how long its requests waited to be
-    served, those that did not have to wait among them; None: it had none. `rejected`: how many were
-    refused with 429."""
+    """Flow control at one priority level. `waits` covers all its requests, queued or not, and is None without any.
+    `rejected` counts 429s."""
 
     name: str
     waits: Latencies | None
@@ -44,9 +41,8 @@ class Level:
 @wire.names("verbs refused levels")
 @dataclass(frozen=True, slots=True)
 class Served:
-    """One server's own account of a span of time. `verbs` are its requests for ConfigMaps in one
-    namespace, whoever made them, by ApiVerb. `refused`: its answers 429 to all requests. `levels`
-    are those that had requests; None: it says nothing of flow control."""
+    """One server's metrics over an interval. `verbs` covers namespaced ConfigMap requests from any client, and
+    `throttled` all 429s. `levels` are those that had requests, or None without flow control metrics."""
 
     verbs: Mapping[str, Latencies] = field(default_factory=dict)
     refused: int | None = None

@@ -1,9 +1,5 @@
-"""What is behind the disks of a place, by the word of the storage itself.
-
-A guest sees a device and not what it stands on. Where Ceph, Cinder or Nova were asked, their answer
-joins what the hosts said: a sharing that either of them knows of is one, and only Ceph can say that
-two places are apart.
-"""
+"""Answers from Ceph, Cinder and Nova refine what the hosts report. Any source can prove SHARED; only Ceph can prove
+DISJOINT."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -14,10 +10,9 @@ from stressor.core.osds import Ceph
 from stressor.core.placement import Finding, Isolation, Mount, Place, Verdict
 
 OF_OTHERS = ("/rbd", "/nbd", "/loop", "/drbd", "/ublk", "/session", "/rport-", "/nvme-fabrics")
-"""What stands in sysfs in the path of a device that a host made itself, or reaches over a network
-(iSCSI, Fibre Channel), of storage that is none of its own disks."""
+"""Parts of the sysfs path of a device that the host created or reaches over a network (iSCSI, Fibre Channel)."""
 FABRICS = ("tcp", "rdma", "fc", "loop")
-"""Transports of NVMe that are no bus of the host (transport in /sys/class/nvme)."""
+"""NVMe transports that are not a local bus (`transport` in /sys/class/nvme)."""
 POOL_LIST_HINT = "in stressor_ceph_pools, move pools that take no writes of load or etcd to `parents` or `other`"
 
 
@@ -62,7 +57,7 @@ class Storage:
     ceph: Ceph | None = None
 
     def behind(self, place: Place) -> Backing | None:
-        """What is known of `place`."""
+        """Return the storage behind `location`, if known."""
         if place.storage_class is not None:
             return self.classes.get(place.storage_class)
         return self.hosts.get(place.host)
@@ -83,7 +78,7 @@ def merge_backings(parts: Iterable[Backing]) -> Backing:
 def compare(
     load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None], storage: Storage
 ) -> tuple[Finding, ...]:
-    """`placement.compare`, and what the storage says of each pair that it leaves unknown."""
+    """Compare the mounts, then refine each unknown pair with the answers of the storage systems."""
     findings = []
     pairs = product(load.items(), etcd.items())
     for finding, (here, there) in zip(placement.compare(load, etcd), pairs, strict=True):
@@ -134,8 +129,8 @@ def _has_pool_list(backing: Backing) -> bool:
 
 
 def _is_every_pool_shared(load: Backing, etcd: Backing, by_pools: Mapping[tuple[str, str], Verdict]) -> bool:
-    """A list in the inventory does not say which pool takes the writes, and its pools are usually
-    in use together: `[vms, images]`. It is shared if neither side has a pool to itself."""
+    """Whether neither side has a pool to itself. A list in the inventory does not say which pool takes the writes, and
+    its pools are usually in use together: `[vms, images]`."""
     if any(len(side.disks) > 1 and not _has_pool_list(side) for side in (load, etcd)):
         return False
     pairs = [pair for pair, verdict in by_pools.items() if verdict.isolation is Isolation.SHARED]
@@ -189,16 +184,16 @@ def _is_unreadable(place: Place, mount: Mount | None) -> bool:
 
 
 def _elsewhere(place: Place, mount: Mount | None) -> str:
-    """Why what is known of the place's host says nothing of this place; empty where it does."""
+    """Return why the location may not be on the host's own disks, or an empty string if it is."""
     if place.storage_class is not None:
         return ""
     if mount is None:
         return f"the mount on {place.host} could not be read"
     where = f"{mount.source} on {place.host}"
     if not mount.source.startswith("/dev/"):
-        return f"{where} is no disk of the host's own"
+        return f"{where} is not a local block device"
     if not mount.below:
-        return f"which disk is below {where}, lsblk does not say there"
+        return f"lsblk does not report the disk behind {where}"
     far = (one for one in mount.below if one in FABRICS or any(part in one for part in OF_OTHERS))
     found = next(far, "")
-    return found and f"{where} is no disk of the host's own: below it is {found}"
+    return found and f"{where} is not a local block device: it is backed by {found}"

@@ -1,39 +1,35 @@
-"""What etcd asks of its disk, and how gently a disk is tried that one may live on."""
-
 from collections.abc import Mapping
 
 from stressor.core.histogram import P99_MIN_COUNT
 from stressor.model import Verdict
 
 P99_LIMIT_S = 0.010
-"""etcd's FAQ: the 99th percentile of its log's fsyncs is to stay below."""
+"""The etcd FAQ's limit for the p99 of WAL fsyncs."""
 LEAST_PER_S = 50.0
-"""etcd's hardware guide: writes a second, one after the other, that every cluster needs."""
+"""Sequential writes per second that every cluster needs (etcd's hardware guide)."""
 BUSY_PER_S = 500.0
 """The same guide, for heavily loaded clusters."""
 LEAST_COUNT = 20
-"""Fewer fsyncs have no 95th percentile apart from their slowest."""
+"""With fewer fsyncs, the p95 is the maximum."""
 PROBE_MOST_PER_S = 20
-"""The probe's pace, and the most that it may be told. A good disk makes over 500 fsyncs in 30 s of
-it, enough for a p99; that of field report 003 does 23 a second in all, and needs a gentler one."""
+"""The probe's default and maximum rate. In 30 s it gives over 500 fsyncs, enough for a p99. A slow disk needs a lower
+rate."""
 MOST_SHARE = 0.1
-"""Of the fsyncs that a disk can do: a probe that takes more is a load itself."""
+"""A probe that uses more of a disk's fsync capacity is itself a load."""
 
 
 def commits_per_s(fsync_mean_s: float) -> float:
-    """How many writes etcd can commit one after the other: each waits for an fsync. Those that come
-    together share one."""
+    """Return etcd's sequential commit rate, at one fsync each. Concurrent writes share an fsync."""
     return 1.0 / fsync_mean_s
 
 
 def gentle_per_s(fsync_mean_s: float) -> int:
-    """The fastest pace of a probe on a disk with such fsyncs; 0: one a second is too much."""
+    """Return the highest harmless probe rate. 0 means that even one per second is too much."""
     return int(min(PROBE_MOST_PER_S, MOST_SHARE * commits_per_s(fsync_mean_s)))
 
 
 def fit(count: float, mean_s: float, p95_s: float, p99_s: float | None, max_s: float) -> Verdict:
-    """Whether etcd could live with such fsyncs. Without a 99th percentile the 95th can condemn, and
-    the slowest acquit."""
+    """Decide whether the fsyncs suit etcd. Without a p99, the p95 can prove FAIL and the maximum PASS."""
     if count < LEAST_COUNT:
         return Verdict.UNKNOWN
     if commits_per_s(mean_s) < LEAST_PER_S or p95_s >= P99_LIMIT_S:
@@ -44,7 +40,6 @@ def fit(count: float, mean_s: float, p95_s: float, p99_s: float | None, max_s: f
 
 
 def share(per_s: float, own_mean_s: Mapping[str, float]) -> tuple[str, float] | None:
-    """The etcd whose disk a probe of so many fsyncs a second takes the most of, and how much: 1 is
-    all that one writer gets. `own_mean_s`: each etcd's mean fsync without load, by its host."""
+    """Return the host of the slowest etcd, and the share of its fsync capacity that a probe at `per_s` uses."""
     slowest = max(own_mean_s, key=lambda host: own_mean_s[host], default=None)
     return None if slowest is None else (slowest, per_s * own_mean_s[slowest])

@@ -1,7 +1,7 @@
-"""What a phase showed, as values: the input of every judgement in `stressor.findings`.
+"""Inputs and helpers shared by the analyses of all workloads.
 
-Nothing is judged while load is on; all of this is taken from the journal afterwards, so an old run
-can be judged again by newer rules. Times are seconds since the run's anchor.
+Evidence is read from the journal after the load, so an old run can be evaluated again by newer rules. Times are seconds
+since the run's anchor.
 """
 
 from bisect import bisect_left, bisect_right
@@ -13,21 +13,20 @@ from stressor.model import LoadResult
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """A span of time, both ends included."""
+    """A time interval, including both ends."""
 
     from_s: float
     to_s: float
 
     @property
     def length_s(self) -> float:
-        """Seconds from its beginning to its end."""
         return self.to_s - self.from_s
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """All readings of one signal at one source, in order of time. A value of None: asked, and no
-    answer that counts. One good value is promised every `period_s`."""
+    """The readings of one signal at one source, in time order. None is a failed reading. One good value is expected
+    every `period_s`."""
 
     signal: str
     source: str
@@ -36,7 +35,7 @@ class Series:
     values: Sequence[float | None]
 
     def within(self, window: Window) -> tuple[tuple[float, float | None], ...]:
-        """(time, value) of each reading in the window."""
+        """Return (time, value) for each reading in the window."""
         first = bisect_left(self.at_s, window.from_s)
         end = bisect_right(self.at_s, window.to_s)
         return tuple(zip(self.at_s[first:end], self.values[first:end], strict=True))
@@ -44,7 +43,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """Something that was looked up while a step was on: `topic` says what, `data` is its record."""
+    """A record collected during a step. `topic` identifies the format of `data`."""
 
     at_s: float
     topic: str
@@ -53,11 +52,13 @@ class Fact:
 
 @dataclass(frozen=True, slots=True)
 class StepEvidence:
-    """One step. `held` is the time that counts: after the warm-up, and until the first node's load
-    ended; None: there was none. `seen` is the most marked processes that the guard of a node saw.
-    `stopped`: the run was stopped while this step was on. `leader` is the host whose etcd had been
-    made to lead for it, and `calm` the time from then on until its load; empty and None: nobody was
-    made to."""
+    """The evidence of one step.
+
+    `held` is the measured window, from the end of the warm-up until the first node's load ended. `seen` is the peak
+    number of marked processes that each node's guard saw. `stopped`: the run was stopped during the step. If etcd
+    leadership was transferred for the step, `leader` is the new leader's host and `idle` the window from the transfer
+    until the load.
+    """
 
     index: int
     nodes: tuple[str, ...]
@@ -74,8 +75,8 @@ class StepEvidence:
 
 @dataclass(frozen=True, slots=True)
 class PhaseEvidence:
-    """One phase. `before` and `after` are the quiet times around it; None: there was none. `series`
-    are those of the whole run, by signal and source; `apart` is the plan's `storage_apart`."""
+    """The evidence of one phase. `before` and `after` are the idle windows around it, if any. `series` covers the whole
+    run, by signal and source. `isolation_proofs` says, by etcd host, why no load shares its storage."""
 
     phase: str
     kind: str
@@ -86,5 +87,5 @@ class PhaseEvidence:
     apart: Mapping[str, str] = field(default_factory=dict)
 
     def of(self, signal: str) -> tuple[Series, ...]:
-        """The series of a signal at all of its sources."""
+        """Return the series of a signal at all sources."""
         return tuple(one for (name, _), one in self.series.items() if name == signal)

@@ -1,8 +1,5 @@
-"""Whether a throughput between two nodes says anything about the network between machines.
-
-Two nodes on one hypervisor talk over its bridge: field report 003 took 13.4 Gbit/s over a "10G"
-line for a result. What is not known to have left the machine was not measured.
-"""
+"""Two nodes on one hypervisor talk over its bridge, which can exceed the line rate. The fabric counts as measured only
+if traffic is known to have left the machine."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -15,10 +12,9 @@ from stressor.formatting import format_number
 @wire.names("host boot_id virtual hypervisor host_id maker seats")
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """What tells where a node runs. `boot_id`: one kernel, one id. `virtual`: None is unknown.
-    `hypervisor`: by the operator's word; `host_id`: by the cloud's, from when the node was made.
-    `seats`: Nova's names for it, each by where it can be compared, as `project 6f70`: its ids are
-    hashed with the project."""
+    """Evidence of where a node runs. `boot_id` identifies its kernel. `hypervisor` is from the inventory, and `host_id`
+    from the cloud's label at node creation. `nova_hypervisors` has Nova's names by the scope in which they are
+    comparable, such as `project 6f70`."""
 
     host: str
     boot_id: str | None = None
@@ -31,16 +27,14 @@ class Machine:
 
 @dataclass(frozen=True, slots=True)
 class Fabric:
-    """`measured` is false for proof of the contrary and for want of proof alike: `evidence` tells
-    which."""
+    """`measured` is false both if disproven and if unproven; `evidence` says which."""
 
     measured: bool
     evidence: tuple[str, ...]
 
 
 def judge(one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None) -> Fabric:
-    """Whether traffic between these nodes went through the fabric. `line_rate_bps`: of the slower
-    NIC of the machines below, where somebody knows it."""
+    """Decide whether traffic between the nodes crossed the fabric. `line_rate_bps` is of the slower physical NIC."""
     same = tuple(_same(one, other, underlay, line_rate_bps))
     if same:
         return Fabric(False, same)
@@ -52,35 +46,34 @@ def judge(one: Machine, other: Machine, underlay: Throughput | None, line_rate_b
 
 
 def _same(one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None) -> Iterator[str]:
-    """Any of these is enough, whatever names say: nodes are moved while they run."""
+    """Yield evidence of one machine. Any of it overrides recorded names, because nodes can be live-migrated."""
     if one.boot_id is not None and one.boot_id == other.boot_id:
-        yield "both nodes have one kernel"
+        yield "both nodes share one kernel"
     if underlay is not None and line_rate_bps and underlay.median_bps > line_rate_bps:
         fast, line = underlay.median_bps / 1e9, line_rate_bps / 1e9
-        yield (f"{format_number(fast, 3)} Gbit/s do not go through a line of {format_number(line, 3)}")
+        yield (f"{format_number(fast, 3)} Gbit/s exceeds the line rate of {format_number(line, 3)} Gbit/s")
     if one.hypervisor is not None and one.hypervisor == other.hypervisor:
-        yield f"both are on {one.hypervisor}, by the inventory"
+        yield f"both are on {one.hypervisor}, according to the inventory"
     if one.host_id is not None and one.host_id == other.host_id:
-        yield "both were made on one hypervisor, by the cloud's label"
+        yield "both were created on one hypervisor, according to the cloud's label"
     for where, mine, theirs in _seats(one, other):
         if mine == theirs:
-            yield f"both are on hypervisor {mine}, by Nova ({where})"
+            yield f"both are on hypervisor {mine}, according to Nova ({where})"
 
 
 def _apart(one: Machine, other: Machine) -> Iterator[str]:
     if one.hypervisor is not None and other.hypervisor is not None:
-        yield f"on {one.hypervisor} and {other.hypervisor}, by the inventory"
+        yield f"on {one.hypervisor} and {other.hypervisor}, according to the inventory"
     if one.host_id is not None and other.host_id is not None:
-        yield "made on two hypervisors, by the cloud's label"
+        yield "created on different hypervisors, according to the cloud's label"
     for where, mine, theirs in _seats(one, other):
-        yield f"on hypervisors {mine} and {theirs}, by Nova ({where})"
+        yield f"on hypervisors {mine} and {theirs}, according to Nova ({where})"
     kernels = one.boot_id is not None and other.boot_id is not None
     if kernels and one.virtual is False and other.virtual is False:
-        yield "two machines without a hypervisor"
+        yield "two bare-metal machines"
 
 
 def _seats(one: Machine, other: Machine) -> Iterator[tuple[str, str, str]]:
-    """What Nova says of both in words that can be compared: where, and each one's name. Once is
-    enough: the shortest tells people most, a hash least."""
+    """Yield at most one (scope, name, name) that Nova reports for both. The shortest name is the most readable."""
     common = [(where, mine, other.seats[where]) for where, mine in one.seats.items() if where in other.seats]
     yield from sorted(common, key=lambda each: len(each[1]))[:1]

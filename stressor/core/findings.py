@@ -1,4 +1,4 @@
-"""What a phase found out: figures that say how they came about, and one verdict."""
+"""Phase results: measurements with their sources, findings and a verdict."""
 
 from dataclasses import dataclass
 
@@ -9,10 +9,11 @@ from stressor.model import Verdict
 @wire.names("name value source n expected low high")
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One measured value; its unit ends its name. None: not measured.
+    """A measured value, or None if it was not measured. The name ends in the unit.
 
-    `n` observations stand behind it of `expected` ones. `low` and `high`: its 95 % interval, or
-    what the tool's precision leaves open. `source`: who said so ("etcd's histogram", "fio")."""
+    `n` of `expected` observations were made. `low` and `high` bound the 95 % interval, or the tool's precision.
+    `source` names the origin, such as "fio". Name and source identify a series in the history, so never reword them.
+    """
 
     name: str
     value: float | None
@@ -23,26 +24,28 @@ class Figure:
     high: float | None = None
 
 
-@wire.names("severity text advice")
+@wire.names("severity text advice code?")
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What an operator should know and what to do about it, most severe first in a list. `severity`
-    is FAIL for what has to be mended before production, UNKNOWN for what could not be found out,
-    PASS for what is good to know."""
+    """An observation for the operator, with advice and a stable `code`. Lists are sorted most severe first.
+
+    `severity` is FAIL if it must be fixed before production, UNKNOWN if it could not be determined, and PASS if it is
+    informational.
+    """
 
     severity: Verdict
     text: str
     advice: str = ""
+    code: str = ""
 
 
 @wire.names("phase kind verdict measured limit binds confidence figures reasons findings")
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
-    """A phase, judged. PASS: measured, and within its limit where there is one; FAIL: measured, and
-    not; UNKNOWN: nothing valid came of it, and `reasons` say why.
+    """The evaluation of a phase. PASS: measured and within its limit, if any. FAIL: measured and over the limit.
+    UNKNOWN: no valid measurement; see `reasons`.
 
-    `measured`, `limit`, `binds` (what holds the cluster back here) and `confidence` are cells of
-    the scorecard: a few words each, empty where there is nothing to say.
+    `measured`, `limit`, `bottleneck` and `confidence` are short scorecard cells, and may be empty.
     """
 
     phase: str

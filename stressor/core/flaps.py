@@ -1,8 +1,5 @@
-"""When an API server said that it was not ready, and for how long.
-
-A look a second at /readyz stands behind it. A server whose etcd hangs may take longer to answer
-than a look waits: such a silence is no flap by itself, and no sign of health either (I4).
-"""
+"""Flaps are found by polling /readyz once a second. A timeout, as when etcd hangs, proves neither a flap nor health
+(I4)."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -11,15 +8,13 @@ from itertools import groupby
 from stressor.core.evidence import Series, Window
 
 OUT_AFTER_COUNT = 3
-"""Looks a second apart that find a server not ready take it out of service: the readiness probe
-that kubeadm writes for it (failureThreshold 3, periodSeconds 1; kubernetes, util/staticpod)."""
+"""Failed polls that take a server out of service: kubeadm's readiness probe has failureThreshold 3 and periodSeconds 1
+(kubernetes, util/staticpod)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Flap:
-    """A time without a good answer. `unready_count` looks were told "not ready", `silent_count` got
-    no answer that counts. It began between the last good answer before it and `from_s`, and was
-    over when the next good one came, at `until_s`; None: none came."""
+    """A period without a successful poll, from the first failed one to the next success (`until_s`, or None)."""
 
     server: str
     from_s: float
@@ -29,22 +24,22 @@ class Flap:
 
     @property
     def told(self) -> bool:
-        """Did the server say so itself?"""
+        """Whether the server itself reported not ready."""
         return self.unready_count > 0
 
     @property
     def length_s(self) -> float | None:
-        """To the first good answer, a look's period too long at most; None while it goes on."""
+        """The duration, overestimated by at most one poll period. None if it has not ended."""
         return None if self.until_s is None else self.until_s - self.from_s
 
 
 def flaps(ready: Series) -> tuple[Flap, ...]:
-    """Every time without a good answer in the readings of `apiserver_ready` at one server."""
+    """Return the flaps in one server's `apiserver_ready` readings."""
     return tuple(_flaps(ready))
 
 
 def begun_in(found: Iterable[Flap], windows: Iterable[Window]) -> tuple[Flap, ...]:
-    """Those that began in one of the windows, in the order of their time."""
+    """Return the flaps that started in one of the windows, in time order."""
     spans = tuple(windows)
     within = (one for one in found if any(w.from_s <= one.from_s <= w.to_s for w in spans))
     return tuple(sorted(within, key=lambda one: (one.from_s, one.server)))

@@ -1,5 +1,4 @@
-"""Whether a cluster is itself again after a load, and how soon: what stays slow was damaged, or was
-never slow from the load."""
+"""Latency that stays high after the load means lasting damage, or a cause other than the load."""
 
 import math
 from collections.abc import Sequence
@@ -14,7 +13,7 @@ from stressor.formatting import format_number
 
 
 class Return(StrEnum):
-    """UNKNOWN: the answers are missing, or it was not watched for long enough."""
+    """UNKNOWN: samples are missing, or the cool-down was too short."""
 
     BACK = "back"
     NOT_BACK = "not_back"
@@ -23,8 +22,8 @@ class Return(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Hysteresis:
-    """`within_s`: it was back so long after the load's end at the latest, and stayed so. `ratio`:
-    of the last latencies to the baseline's. Both None where that is not known."""
+    """`within_s` is the time from the end of the load until latency stayed at baseline. `ratio` compares the last
+    latencies with the baseline. Both are None if unknown."""
 
     state: Return
     within_s: float | None = None
@@ -40,32 +39,31 @@ def judge(
     period_s: float,
     slo_ratio: float = SLO_RATIO,
 ) -> Hysteresis:
-    """`after`: seconds since the load's end and the latency then, in order, up to `end_s`; None: no
-    answer in time. One is promised every `period_s`.
+    """Decide whether latency returned to the baseline.
 
-    What counts are medians of LEAST_SAMPLES neighbours, by the multiple that makes a knee: calm is
-    what would not have been called slow. It is back once as many medians in a row are calm, up to
-    the last.
+    `after` holds (seconds since the load, latency or None for a timeout) up to `end_s`, one per `period_s`. Rolling
+    medians are compared with `slo_ratio` times the baseline, as for a knee. Latency has recovered if the last medians,
+    as many as the samples in one, are all within that limit.
     """
     if len(baseline_s) < LEAST_SAMPLES:
-        return Hysteresis(Return.UNKNOWN, why=f"the baseline has {len(baseline_s)} samples")
+        return Hysteresis(Return.UNKNOWN, why=f"the baseline has only {len(baseline_s)} samples")
     medians = _medians(after)
     silence = _silence(after, end_s, period_s)
     if silence or not medians:
-        return Hysteresis(Return.UNKNOWN, why=silence or f"{len(after)} samples after the load")
+        return Hysteresis(Return.UNKNOWN, why=silence or f"only {len(after)} samples after the load")
     ratio = medians[-1][1] / median(baseline_s)
     if math.isinf(ratio):
-        return Hysteresis(Return.UNKNOWN, why="most of the last answers are missing")
+        return Hysteresis(Return.UNKNOWN, why="most of the last requests timed out")
     if ratio > slo_ratio:
         return Hysteresis(Return.NOT_BACK, ratio=ratio)
     calm = _calm_end(medians, slo_ratio * median(baseline_s))
     if len(calm) < LEAST_SAMPLES:
-        return Hysteresis(Return.UNKNOWN, None, ratio, "it became calm just before the end")
+        return Hysteresis(Return.UNKNOWN, None, ratio, "it dropped only just before the cool-down ended")
     return Hysteresis(Return.BACK, calm[0], ratio)
 
 
 def _medians(after: Sequence[tuple[float, float | None]]) -> list[tuple[float, float]]:
-    """Each with the time of its last sample. A missing answer is slower than any that came."""
+    """Return (time of the last sample, rolling median). A timeout counts as infinitely slow."""
     latencies = [math.inf if latency is None else latency for _, latency in after]
     return [
         (after[end - 1][0], median(latencies[end - LEAST_SAMPLES : end]))
@@ -74,13 +72,13 @@ def _medians(after: Sequence[tuple[float, float | None]]) -> list[tuple[float, f
 
 
 def _silence(after: Sequence[tuple[float, float | None]], end_s: float, period_s: float) -> str:
-    """Where nobody asked for longer than a signal may be silent; empty: nowhere."""
+    """Describe a gap between samples that exceeds the staleness limit, or return an empty string."""
     times = [0.0, *(at_s for at_s, _ in after), end_s]
     longest_s = max(later - sooner for sooner, later in pairwise(times))
     return f"no sample for {format_number(longest_s, 3)} s" if longest_s > STALE_PERIODS * period_s else ""
 
 
 def _calm_end(medians: Sequence[tuple[float, float]], limit_s: float) -> list[float]:
-    """The times of the calm medians at the end, without one over the limit between them."""
+    """Return the times of the trailing medians that are within the limit."""
     last_slow = max((i for i, (_, latency) in enumerate(medians) if latency > limit_s), default=-1)
     return [at_s for at_s, _ in medians[last_slow + 1 :]]

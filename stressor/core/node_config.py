@@ -1,10 +1,8 @@
-"""How a node is set up for the moment at which its memory runs out, and what is wrong with that.
+"""Audit how a node is configured for running out of memory: eviction, reservations, swap and sysctls.
 
-Facts come from `probes/node_config`, or from the kubelet's own word (configz); preflight shows the
-findings, a phase that loads memory may add them to its result. `core/node_fixes` words what to do.
-
-Sources: kubelet 1.34 (cmd/kubelet/app/server.go, pkg/kubelet/eviction, pkg/kubelet/cm), and k3s,
-whose agent starts RKE2's kubelet, too (pkg/daemons/agent). docs/node-config.md has them by setting.
+Settings come from the node's files or from the kubelet's /configz. Sources: kubelet 1.34 (cmd/kubelet/app/server.go,
+pkg/kubelet/eviction, pkg/kubelet/cm) and k3s, whose agent also starts RKE2's kubelet (pkg/daemons/agent).
+docs/node-config.md lists them by setting.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,21 +23,18 @@ UPSTREAM: Mapping[str, str] = MappingProxyType(
         "imagefs.inodesFree": "5%",
     }
 )
-"""evictionHard where a kubelet has a configuration file that says nothing of it
-(eviction.DefaultEvictionHard on Linux). Setting one of them drops all others."""
+"""The kubelet's default evictionHard on Linux (eviction.DefaultEvictionHard). Setting one drops the others."""
 _RANCHER = MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"})
 SHIPPED: Mapping[Distro, Mapping[str, str]] = MappingProxyType({Distro.RKE2: _RANCHER, Distro.K3S: _RANCHER})
-"""What a distribution sets by itself instead."""
 IGNORED = frozenset({"0%", "100%"})
-"""Thresholds that the kubelet takes for none."""
+"""Values that disable a threshold."""
 MEMORY = "memory.available"
 RESERVE = "1Gi"
-"""OpenShift's default of systemReserved: something to begin with, until it was measured."""
+"""OpenShift's default systemReserved: a starting point until usage is measured."""
 
 
 class Severity(StrEnum):
-    """How much a finding matters. SERIOUS: memory that runs out ends as an outage. NOTE: it looks
-    wrong and is not, or is somebody's choice."""
+    """SERIOUS: running out of memory causes an outage. NOTE: unusual but harmless, or a deliberate choice."""
 
     GOOD = "good"
     NOTE = "note"
@@ -50,8 +45,7 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One setting, judged. `fix` is what to do on this distribution, or how to find out what is
-    unknown; empty where nothing needs to be done."""
+    """The evaluation of one setting. `fix` says how to correct or inspect it on this distribution, if needed."""
 
     severity: Severity
     setting: str
@@ -61,8 +55,7 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Kubelet:
-    """What a kubelet runs with: thresholds by signal, reserves by resource, as they are written.
-    `merges`: mergeDefaultEvictionSettings."""
+    """A kubelet's thresholds by signal and reservations by resource, as written in its configuration."""
 
     eviction_hard: Mapping[str, str]
     eviction_soft: Mapping[str, str] = field(default_factory=dict)
@@ -75,9 +68,7 @@ class Kubelet:
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """A node's facts. `kubelets` run there; None: that could not be seen. `kubelet` None: its
-    settings are unknown, and `problem` says why. `swap_kib` 0: there is none. `sysctls` by name;
-    what could not be read is missing."""
+    """The settings of a node. None means unknown; `problem` says why `kubelet` is. Unreadable sysctls are absent."""
 
     kubelets: int | None
     kubelet: Kubelet | None = None
@@ -88,7 +79,7 @@ class NodeConfig:
 
 
 def judge(config: NodeConfig) -> tuple[Finding, ...]:
-    """Every setting with its finding, the worst first."""
+    """Evaluate every setting, most severe first."""
     order = (Severity.SERIOUS, Severity.UNKNOWN, Severity.MINOR, Severity.NOTE, Severity.GOOD)
     found = (*_kubelet(config), *_swap(config), *_kernel(config))
     return tuple(sorted(found, key=lambda one: order.index(one.severity)))
@@ -98,7 +89,7 @@ def _kubelet(config: NodeConfig) -> Iterator[Finding]:
     kubelet = config.kubelet
     if kubelet is None:
         fix = "kubectl get --raw /api/v1/nodes/NODE/proxy/configz"
-        reason = config.problem or "what the kubelet runs with"
+        reason = config.problem or "the kubelet's configuration"
         yield Finding(Severity.UNKNOWN, "kubelet", reason, fix)
         return
     hard = {signal: at for signal, at in kubelet.eviction_hard.items() if at not in IGNORED}
@@ -111,7 +102,7 @@ def _kubelet(config: NodeConfig) -> Iterator[Finding]:
 
 
 def _eviction(config: NodeConfig, kubelet: Kubelet, hard: Mapping[str, str]) -> Finding:
-    """Whether the kubelet evicts before the kernel kills."""
+    """Check that the kubelet evicts pods before the OOM killer runs."""
     missing = {signal: at for signal, at in UPSTREAM.items() if signal not in hard}
     low = MEMORY in hard and _low(hard[MEMORY])
     wanted = missing | ({MEMORY: UPSTREAM[MEMORY]} if low else {})
@@ -120,23 +111,23 @@ def _eviction(config: NodeConfig, kubelet: Kubelet, hard: Mapping[str, str]) -> 
     fix = kubelet_fix(config.origin, "evictionHard", wanted, {**hard, **wanted})
     if MEMORY in missing:
         return Finding(Severity.SERIOUS, "evictionHard", _why_missing(config, kubelet, hard), fix)
-    reason = f"no {', '.join(missing)}: a disk that is full evicts nobody"
+    reason = f"no {', '.join(missing)}: no pods are evicted when a disk fills up"
     if low:
-        reason = f"{MEMORY} {hard[MEMORY]} is less than upstream's {UPSTREAM[MEMORY]}"
+        reason = f"{MEMORY} {hard[MEMORY]} is below the upstream default of {UPSTREAM[MEMORY]}"
     return Finding(Severity.MINOR, "evictionHard", reason, fix)
 
 
 def _why_missing(config: NodeConfig, kubelet: Kubelet, hard: Mapping[str, str]) -> str:
     whose = config.origin.distro
     shipped = whose is not None and hard == SHIPPED.get(whose)
-    said = f" (so {whose} ships it)" if shipped else ""
+    said = f" (the {whose} default)" if shipped else ""
     if kubelet.merges:
-        said = f"{said}; mergeDefaultEvictionSettings counts in the file of --config only"
-    return f"no {MEMORY}{said}: the kernel kills, the kubelet evicts nobody"
+        said = f"{said}; mergeDefaultEvictionSettings applies only in the --config file"
+    return f"no {MEMORY}{said}: the OOM killer runs before the kubelet evicts any pod"
 
 
 def _low(threshold: str) -> bool:
-    """Below upstream's. A share of the memory is somebody's choice."""
+    """Compare with the upstream default. A percentage counts as a deliberate choice."""
     size, least = quantity(threshold), quantity(UPSTREAM[MEMORY])
     return size is not None and least is not None and size < least
 
@@ -152,41 +143,41 @@ def _thresholds(hard: Mapping[str, str]) -> Iterator[Finding]:
 
 
 def _reserved(config: NodeConfig, kubelet: Kubelet) -> Finding:
-    """Without a reserve the limit of all pods together is the whole memory."""
+    """Check for reserved memory. Without it, pods together may use all memory."""
     parts = {"kubeReserved": kubelet.kube_reserved, "systemReserved": kubelet.system_reserved}
     kept = [f"{n} {part['memory']}" for n, part in parts.items() if quantity(part.get("memory"))]
     if kept:
-        return Finding(Severity.GOOD, "reserved", f"memory is kept back: {', '.join(kept)}")
+        return Finding(Severity.GOOD, "reserved", f"memory is reserved: {', '.join(kept)}")
     wanted = {"memory": RESERVE}
     fix = kubelet_fix(config.origin, "systemReserved", wanted, {**kubelet.system_reserved, **wanted})
-    reason = "no memory is kept back: pods may take what kubelet and system need"
+    reason = "no memory is reserved: pods can starve the kubelet and system services"
     return Finding(Severity.MINOR, "reserved", reason, fix)
 
 
 def _swap(config: NodeConfig) -> Iterator[Finding]:
-    kubelet, fix = config.kubelet, "swapoff -a, and take it out of /etc/fstab"
+    kubelet, fix = config.kubelet, "swapoff -a, and remove the entry from /etc/fstab"
     fails = None if kubelet is None else kubelet.fail_swap_on
     if config.swap_kib is None:
-        yield Finding(Severity.UNKNOWN, "swap", "whether there is swap", "cat /proc/swaps")
+        yield Finding(Severity.UNKNOWN, "swap", "whether swap is enabled", "cat /proc/swaps")
     elif config.swap_kib == 0:
         if fails is False:
-            reason = "failSwapOn is false, and there is no swap: nothing follows"
+            reason = "failSwapOn is false, which has no effect because swap is off"
             yield Finding(Severity.NOTE, "swap", reason)
         else:
-            yield Finding(Severity.GOOD, "swap", "there is no swap")
+            yield Finding(Severity.GOOD, "swap", "swap is off")
     elif fails:
-        reason = "there is swap, and failSwapOn is true: the kubelet will not start again"
+        reason = "swap is on and failSwapOn is true: the kubelet will fail at its next restart"
         yield Finding(Severity.SERIOUS, "swap", reason, fix)
     elif kubelet is not None and kubelet.swap_behavior == "LimitedSwap":
-        yield Finding(Severity.NOTE, "swap", "there is swap, and pods may use it: LimitedSwap")
+        yield Finding(Severity.NOTE, "swap", "swap is on and pods may use it (LimitedSwap)")
     else:
-        reason = "there is swap: etcd and kubelet may be swapped out, and answer late"
+        reason = "swap is on: etcd and the kubelet may be swapped out and respond slowly"
         yield Finding(Severity.MINOR, "swap", reason, fix)
 
 
 @dataclass(frozen=True, slots=True)
 class _Tunable:
-    """A kernel setting that a kubelet makes at its start, or demands (protectKernelDefaults)."""
+    """A sysctl that the kubelet sets at startup, or requires with protectKernelDefaults."""
 
     name: str
     wanted: int
@@ -198,20 +189,20 @@ _TUNABLES = (
         "vm.overcommit_memory",
         1,
         {
-            0: (Severity.MINOR, "the kernel may refuse memory while there is some"),
-            2: (Severity.SERIOUS, "the kernel refuses memory while there is some"),
+            0: (Severity.MINOR, "allocations may fail while memory is still free"),
+            2: (Severity.SERIOUS, "allocations fail while memory is still free"),
         },
     ),
     _Tunable(
         "vm.panic_on_oom",
         0,
         {
-            1: (Severity.SERIOUS, "memory that runs out ends the whole node"),
-            2: (Severity.SERIOUS, "memory that runs out ends the whole node, pods' limits too"),
+            1: (Severity.SERIOUS, "running out of memory panics the node"),
+            2: (Severity.SERIOUS, "any OOM panics the node, even one at a pod's limit"),
         },
     ),
     _Tunable("kernel.panic", 10, {0: (Severity.MINOR, "after a panic the node stays down")}),
-    _Tunable("kernel.panic_on_oops", 1, {0: (Severity.MINOR, "a broken kernel goes on")}),
+    _Tunable("kernel.panic_on_oops", 1, {0: (Severity.MINOR, "the kernel keeps running after an oops")}),
 )
 
 
@@ -221,9 +212,9 @@ def _kernel(config: NodeConfig) -> Iterator[Finding]:
         if value is None:
             yield Finding(Severity.UNKNOWN, one.name, one.name, f"sysctl {one.name}")
         elif value == one.wanted:
-            yield Finding(Severity.GOOD, one.name, f"{value}, as the kubelet wants it")
+            yield Finding(Severity.GOOD, one.name, f"{value}, as the kubelet expects")
         else:
-            severity, reason = one.worst.get(value, (Severity.NOTE, "somebody's choice"))
-            said = f"{value}: {reason}; the kubelet wants {one.wanted}"
+            severity, reason = one.worst.get(value, (Severity.NOTE, "a custom value"))
+            said = f"{value}: {reason}; the kubelet expects {one.wanted}"
             fix = "" if severity is Severity.NOTE else kernel_fix(one.name, one.wanted)
             yield Finding(severity, one.name, said, fix)

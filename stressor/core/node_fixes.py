@@ -1,9 +1,7 @@
-"""Where each distribution wants a setting of its kubelets, as one line to write.
+"""One-line fixes for each distribution, from the kubeadm, k3s, OpenShift and Talos documentation.
 
-Flags beat drop-ins, and those beat the file of --config (kubelet, cmd/kubelet/app/server.go). A
-drop-in is merged key by key; a flag, and the file, replace all thresholds or reserves at once.
-Sources: kubeadm's page on reconfiguring a cluster; k3s' page on its configuration; OpenShift's and
-Talos' on theirs.
+Flags override drop-ins, which override the --config file. A drop-in is merged key by key; a flag or the file replaces
+all thresholds or reservations at once.
 """
 
 from collections.abc import Mapping
@@ -14,13 +12,12 @@ from stressor.core.member import Distro
 _KIND = "apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration"
 _FLAGS = {"evictionHard": ("eviction-hard", "<"), "systemReserved": ("system-reserved", "=")}
 _FILES = {"evictionHard": "50-eviction.conf", "systemReserved": "50-reserved.conf"}
-"""One each, so that no fix writes over another; short enough for a line of a terminal."""
+"""One file per setting, so that no fix overwrites another."""
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """How a kubelet gets its settings. `drop_ins`: the folder of files that it merges, if it has
-    one; `flags`: those on its command line, without dashes."""
+    """Where a kubelet reads its settings: its drop-in directory, if any, and its flags without dashes."""
 
     distro: Distro | None = None
     drop_ins: str = ""
@@ -28,9 +25,9 @@ class Origin:
 
 
 def kubelet_fix(origin: Origin, setting: str, missing: Mapping[str, str], whole: Mapping[str, str]) -> str:
-    """What to write to add `missing` to a setting that shall be `whole` afterwards."""
+    """Return the change that adds `missing` to a setting, so that it becomes `complete`."""
     name, sign = _FLAGS[setting]
-    # Blanks behind the commas: the kubelet takes them, and a terminal can fold the line.
+    # The kubelet accepts spaces after the commas, and they let a terminal wrap the line.
     flag = f"{name}={', '.join(f'{key}{sign}{value}' for key, value in whole.items())}"
     merged, replaced = f"{setting}: {_map(missing)}", f"{setting}: {_map(whole)}"
     match origin.distro:
@@ -50,13 +47,13 @@ def kubelet_fix(origin: Origin, setting: str, missing: Mapping[str, str], whole:
             update = "on each node kubeadm upgrade node phase kubelet-config"
             return f"{edit}: {replaced}; {update}; restart kubelet"
         case _ if name in origin.flags:
-            return f'where the kubelet is started: "--{flag}"; restart kubelet'
+            return f'add to the kubelet command line: "--{flag}"; restart kubelet'
         case _:
-            return f"the file of the kubelet's --config: {replaced}; restart kubelet"
+            return f"in the kubelet's --config file: {replaced}; restart kubelet"
 
 
 def kernel_fix(name: str, value: int) -> str:
-    """A sysctl, now and after the next boot."""
+    """Return the change that sets a sysctl now and after a reboot."""
     return f"/etc/sysctl.d/90-kubelet.conf: {name} = {value}; sysctl --system"
 
 

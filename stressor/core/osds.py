@@ -1,9 +1,5 @@
-"""Do two Ceph pools stand on the same disks? By Ceph's own word.
-
-Two pools prove nothing: in field report 003 they had the same two OSDs. Nor does where placement
-groups are now, for Ceph moves them wherever the pool's CRUSH rule lets it. So only pools whose
-rules cannot choose a common disk, nor a common machine, are apart.
-"""
+"""Ceph pools can share OSDs, and Ceph moves placement groups wherever the CRUSH rule allows. So two pools are disjoint
+only if their rules cannot choose a common disk or machine."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -21,7 +17,7 @@ a SATA disk is `ATA`. Such an id does not identify a physical disk, and repeats 
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """A pool. `groups` is how many placement groups it has; `tiered`: another pool is its cache."""
+    """A Ceph pool. `tiered`: another pool is its cache."""
 
     number: int
     rule: int
@@ -31,7 +27,7 @@ class Pool:
 
 @dataclass(frozen=True, slots=True)
 class Take:
-    """Where a CRUSH rule begins to choose: below a bucket, perhaps among one class of disks."""
+    """The start of a CRUSH rule: a bucket, and optionally a device class."""
 
     bucket: str
     device_class: str | None = None
@@ -39,7 +35,7 @@ class Take:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A bucket of the CRUSH map, or an OSD, which has a number from 0 on and no children."""
+    """A CRUSH bucket, or an OSD (id 0 or above, no children)."""
 
     name: str
     children: tuple[int, ...] = ()
@@ -66,8 +62,8 @@ class Osd:
 
 @dataclass(frozen=True, slots=True)
 class Ceph:
-    """The state of a Ceph cluster. `placed` is by pool id. The field of a failed query is empty,
-    and `errors` has its message."""
+    """The state of a Ceph cluster. `placements` is by pool id. The field of a failed query is empty, and `errors` has
+    its message."""
 
     fsid: str
     pools: Mapping[str, Pool]
@@ -80,7 +76,7 @@ class Ceph:
 
 @dataclass(frozen=True, slots=True)
 class _Spread:
-    """The OSDs that a pool uses `now`, and all that it `may` use."""
+    """The OSDs that a pool uses now, and all that its CRUSH rule allows."""
 
     pool: str
     now: frozenset[int]
@@ -143,18 +139,18 @@ def _find_missing_answer(name: str, ceph: Ceph) -> str | None:
 
 
 def _doubts(one: _Spread, other: _Spread, ceph: Ceph) -> Iterator[str]:
-    """Why they may come to share a disk, or share what is none."""
+    """Yield the reasons why the pools may share hardware, now or later."""
     pools = f"pools {one.pool} and {other.pool}"
     if common := one.may & other.may:
-        yield f"{pools} are apart now, and CRUSH may place both on {_osds(common)}"
+        yield f"{pools} are separate now, but CRUSH may place both on {_osds(common)}"
     either = one.may | other.may
     if nameless := {osd for osd in either if not _known(ceph.osds.get(osd))}:
-        yield f"{pools}: which disk is behind {_osds(nameless)}, ceph osd metadata does not say"
+        yield f"{pools}: ceph osd metadata does not identify the disk behind {_osds(nameless)}"
     if disks := _disks(one.may, ceph) & _disks(other.may, ceph):
-        yield f"{pools} are apart now, and may both come to {_names(sorted(disks))}"
+        yield f"{pools} are separate now, but both may move to {_names(sorted(disks))}"
     if machines := _machines(one.may, ceph) & _machines(other.may, ceph):
         found = _names(sorted(machines))
-        yield f"{pools} have disks of their own in one machine, {found}: its controller is shared"
+        yield f"{pools} have separate disks in the same machine, {found}, and share its controller"
 
 
 def _known(osd: Osd | None) -> bool:
@@ -175,8 +171,8 @@ def _disks(osds: Iterable[int], ceph: Ceph) -> set[str]:
 
 
 def _machines(osds: frozenset[int], ceph: Ceph) -> set[str]:
-    """By the OSDs' own word, and by the buckets that hold them: where containers have host names of
-    their own, or a machine got a new one, two names are one machine."""
+    """Return host names from both the OSD metadata and the CRUSH buckets, because one machine can have two names after
+    a rename or with containerised OSDs."""
     buckets = {node.name for node in ceph.tree.values() if osds.intersection(node.children)}
     return buckets | {ceph.osds[osd].machine for osd in osds if osd in ceph.osds}
 
@@ -185,16 +181,16 @@ def _spread(name: str, ceph: Ceph) -> _Spread | str:
     """The OSDs of a pool, or why they are not known."""
     pool = ceph.pools[name]
     if pool.tiered:
-        return f"pool {name} has a cache tier, whose disks are not looked for"
+        return f"pool {name} has a cache tier, whose disks are not checked"
     placed = ceph.placed[pool.number]
     reach = [_reach(take, ceph) for take in ceph.rules.get(pool.rule, ())]
     if not reach or not all(reach):
-        return f"where CRUSH rule {pool.rule} of pool {name} leads is not understood"
+        return f"CRUSH rule {pool.rule} of pool {name} could not be resolved to OSDs"
     return _Spread(name, placed.osds, placed.osds.union(*reach))
 
 
 def _reach(take: Take, ceph: Ceph) -> frozenset[int]:
-    """The OSDs below the bucket that are of its class; those of which no class is known, too."""
+    """Return the OSDs under the bucket whose device class matches or is unknown."""
     seen = {number for number, node in ceph.tree.items() if node.name == take.bucket}
     left = list(seen)
     while left:

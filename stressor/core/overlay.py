@@ -1,7 +1,6 @@
-"""What an overlay network costs, and why: from throughputs and the facts of both nodes.
+"""Explain the throughput cost of an overlay network, and decide whether traffic crossed the physical network.
 
-Facts come from `probes/network`. Nothing here, or there, switches an offload: on some kernels and
-NICs it is the one that is on which costs (docs/overlay.md).
+stressor never changes offload settings: on some kernels and NICs, it is an enabled offload that is slow.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,21 +12,20 @@ from stressor import wire
 from stressor.formatting import format_number
 
 LOW_RATIO = 0.45
-"""Half-way between what was measured with all offloads (0.70 and 0.88 of the underlay) and without
-those of the NIC (0.18 and 0.21): docs/overlay.md."""
+"""Halfway between the measured share of the underlay with all offloads (0.70 and 0.88) and without the NIC's (0.18 and
+0.21)."""
 AT_LIMIT = 0.8
-"""A limit explains a throughput that comes at least so near to it."""
+"""A rate limit explains a throughput that reaches this share of it."""
 FULL_CORE = 0.8
-"""A core that does so much soft interrupt work has no room for more packets."""
+"""A core that spends this share in softirq cannot handle more packets."""
 SHAPERS = frozenset({"tbf", "htb", "hfsc", "cake", "netem"})
-"""Queueing disciplines that hold packets back to keep a rate. Others count no overlimits."""
+"""Qdiscs that delay packets to enforce a rate. Others count no overlimits."""
 _GBIT = 1e9
 
 
 @dataclass(frozen=True, slots=True)
 class Tunnel:
-    """A kind of encapsulation: what it adds to a packet over IPv4, and the features of the NIC that
-    take its segmentation off the processor. One of them is enough."""
+    """An encapsulation: its overhead over IPv4, and the NIC features, any of which offloads its segmentation."""
 
     header_bytes: int
     features: tuple[str, ...]
@@ -46,11 +44,11 @@ TUNNELS: Mapping[str, Tunnel] = MappingProxyType(
 _CALICO_VXLAN = "vxlan.calico"
 _CHECKSUMS = "tx-checksumming"
 OVERLAY_FEATURES = ("tcp-segmentation-offload", _CHECKSUMS)
-"""What the tunnel's own device hands on instead of doing it for each packet."""
+"""The offloads of the tunnel device itself."""
 
 
 class Cause(StrEnum):
-    """Why an overlay is slower than what it runs on. NONE: it is not."""
+    """Why an overlay is slower than its underlay. NONE: it is not."""
 
     NONE = "none"
     ENCAPSULATION = "encapsulation"
@@ -61,7 +59,7 @@ class Cause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Throughput:
-    """Between two nodes, in bit/s: the median of some runs, the lowest and the highest."""
+    """The median, minimum and maximum throughput of several runs, in bit/s."""
 
     median_bps: float
     least_bps: float
@@ -71,8 +69,8 @@ class Throughput:
 @wire.names("name kind mtu tx_queues features line_rate_bps")
 @dataclass(frozen=True, slots=True)
 class Device:
-    """A network device. `kind` as `ip -d link` has it, empty for a NIC. `features` by ethtool's
-    names, true where active; a missing one is unknown, and so is a None."""
+    """A network device. `kind` is as in `ip -d link`, and empty for a NIC. `features` uses ethtool's names. Missing
+    features and None values are unknown."""
 
     name: str
     kind: str = ""
@@ -85,8 +83,7 @@ class Device:
 @wire.names("device kind overlimits drops rate_bps")
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A queueing discipline and what it did between two looks. `rate_bps`: None where it does not
-    say."""
+    """A qdisc's counters. `rate_bps` is None if it reports no rate."""
 
     device: str
     kind: str
@@ -98,8 +95,8 @@ class Held:
 @wire.names("packets_per_s softirq_ratio held")
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """What a node did between two looks. Packets a second by device, both ways; with segmentation
-    offload a device counts bursts. `softirq_ratio`: each core's time in soft interrupts."""
+    """A node's activity between two snapshots. Packets are counted in both directions, and as bursts with segmentation
+    offload. `softirq_ratio` is per core."""
 
     packets_per_s: Mapping[str, float]
     softirq_ratio: Mapping[int, float]
@@ -109,7 +106,7 @@ class Traffic:
 @wire.names("offload_broken vxlan_mtu")
 @dataclass(frozen=True, slots=True)
 class Felix:
-    """What Calico is told for a node, by its FelixConfigurations. None: it decides by itself."""
+    """Calico's FelixConfiguration settings for a node. None means auto-detected."""
 
     offload_broken: bool | None = None
     vxlan_mtu: int | None = None
@@ -118,8 +115,7 @@ class Felix:
 @wire.names("host underlay overlay traffic felix")
 @dataclass(frozen=True, slots=True)
 class End:
-    """One of the two nodes: the devices by which it reaches the other one, and its pods. `felix`
-    None: there is no Calico, or its settings could not be read."""
+    """One node's devices toward the other node and its pods. `felix` is None if Calico is absent or unreadable."""
 
     host: str
     underlay: Device | None
@@ -130,14 +126,12 @@ class End:
 
 @dataclass(frozen=True, slots=True)
 class Attribution:
-    """The cause, and each line that speaks for it."""
-
     cause: Cause
     evidence: tuple[str, ...]
 
 
 def attribute(underlay: Throughput | None, overlay: Throughput | None, ends: Sequence[End]) -> Attribution:
-    """Why pods reach less than their nodes do. Traffic is that of the overlay's runs."""
+    """Explain why pods reach less throughput than their nodes. Traffic is from the overlay runs."""
     if underlay is None or overlay is None or underlay.least_bps <= 0.0:
         return Attribution(Cause.UNKNOWN, ("underlay and overlay were not both measured",))
     least = overlay.least_bps / underlay.most_bps
@@ -163,15 +157,15 @@ def _limits(end: End, overlay: Throughput) -> Iterator[str]:
         near = one.rate_bps is None or overlay.most_bps >= AT_LIMIT * one.rate_bps
         if one.kind in SHAPERS and one.overlimits > 0 and near:
             rate = "" if one.rate_bps is None else f" at {format_number(one.rate_bps / _GBIT, 3)} Gbit/s"
-            did = f"held packets {one.overlimits} times and dropped {one.drops}"
+            did = f"delayed packets {one.overlimits} times and dropped {one.drops}"
             yield f"{end.host}: {one.kind} on {one.device}{rate} {did}"
 
 
 def _by_offloads(least: float, most: float, ends: Sequence[End]) -> tuple[Cause, tuple[str, ...]]:
-    """A part of the penalty is the price of a second header; the rest needs a reason."""
+    """The tunnel header explains part of the penalty. A larger one needs another cause."""
     kinds = {end.overlay.kind if end.overlay else "" for end in ends}
     if not kinds or not kinds <= TUNNELS.keys():
-        return Cause.UNKNOWN, ("no tunnel is known to lie between these nodes",)
+        return Cause.UNKNOWN, ("no tunnel was detected between these nodes",)
     squeezed = tuple(line for end in ends for line in _squeezed(end))
     lacking = tuple(line for end in ends for line in _lacking(end))
     unread = tuple(line for end in ends for line in _unread(end))
@@ -181,14 +175,14 @@ def _by_offloads(least: float, most: float, ends: Sequence[End]) -> tuple[Cause,
     if squeezed:
         return Cause.UNKNOWN if lacking else Cause.ENCAPSULATION, (*squeezed, *lacking)
     if lacking:
-        wide = () if most < LOW_RATIO else ("the spread is too wide to tell",)
+        wide = () if most < LOW_RATIO else ("the spread is too wide to decide",)
         return Cause.UNKNOWN if wide else Cause.OFFLOAD, (*lacking, *wide)
-    on = "all offloads are on; on some kernels that is what costs (projectcalico/calico#11435)"
+    on = "all offloads are on; on some kernels that causes the slowdown (projectcalico/calico#11435)"
     return Cause.UNKNOWN, unread or (on,)
 
 
 def _lacking(end: End) -> Iterator[str]:
-    """What is done for each packet by a processor."""
+    """Yield the offloads that are off."""
     nic, tunnel = end.underlay, end.overlay
     if tunnel is None:
         return
@@ -199,17 +193,17 @@ def _lacking(end: End) -> Iterator[str]:
         if tunnel.features.get(name) is False:
             yield f"{end.host}: {tunnel.name} has {name}: off"
     if _CHECKSUMS not in tunnel.features and _switched_off(end):
-        yield f"{end.host}: {tunnel.name} has its checksums made by a processor, by Felix's word"
+        yield f"{end.host}: {tunnel.name} computes checksums in software, according to Felix"
 
 
 def _switched_off(end: End) -> bool:
-    """Felix does that to its own VXLAN device alone."""
+    """Felix disables checksum offload only on its VXLAN device."""
     own = end.overlay is not None and end.overlay.name == _CALICO_VXLAN
     return own and end.felix is not None and end.felix.offload_broken is True
 
 
 def _told_to_felix(end: End) -> Iterator[str]:
-    """Who has set the tunnel up like this. What the device itself says counts first."""
+    """Describe Felix's settings for the tunnel. The device's actual state takes precedence."""
     tunnel, felix = end.overlay, end.felix
     if tunnel is None or tunnel.name != _CALICO_VXLAN:
         return
@@ -219,7 +213,7 @@ def _told_to_felix(end: End) -> Iterator[str]:
     active = tunnel.features.get(_CHECKSUMS)
     if felix.offload_broken is not None:
         said = f"ChecksumOffloadBroken={str(felix.offload_broken).lower()}"
-        but = f", yet {tunnel.name} has it otherwise" if active is felix.offload_broken else ""
+        but = f", but {tunnel.name} does not match it" if active is felix.offload_broken else ""
         yield f"{end.host}: Felix's featureDetectOverride has {said}{but}"
     elif active is False:
         yield f"{end.host}: no FelixConfiguration sets ChecksumOffloadBroken"
@@ -234,13 +228,13 @@ def _unread(end: End) -> Iterator[str]:
 
 
 def _squeezed(end: End) -> Iterator[str]:
-    """Packets that do not fit with their second header are cut in two."""
+    """Report an MTU that causes fragmentation once the tunnel header is added."""
     nic, tunnel = end.underlay, end.overlay
     if nic is None or tunnel is None or nic.mtu is None or tunnel.mtu is None:
         return
     most = nic.mtu - TUNNELS[tunnel.kind].header_bytes
     if tunnel.mtu > most:
-        said = f"{tunnel.name} has an MTU of {tunnel.mtu}; {nic.name} has room for {most}"
+        said = f"{tunnel.name} has an MTU of {tunnel.mtu}; {nic.name} allows at most {most}"
         yield f"{end.host}: {said}"
 
 

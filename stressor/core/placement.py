@@ -1,11 +1,10 @@
-"""Storage isolation: may this phase load this storage? Unknown counts as shared.
+"""Decide whether load storage is isolated from etcd's storage. Unknown counts as shared.
 
-The outage that this product answers had two pools on the same two disks: a different guest device
-proves nothing. So the answer here is never "isolated" from the guest's own view; only the storage's
-own word or a written reason lifts *unknown*, and only a disposable lab lifts *shared*. Every etcd
-has to be answered for: one that is shared or unknown forbids the load on its own.
+Different guest devices, and even different pools, can be on the same disks, so the guest's view never proves isolation.
+Only the storage system or a written reason overrides UNKNOWN, and only a disposable cluster overrides SHARED. A single
+etcd that is shared or unknown forbids the load.
 
-A written reason does not cover a failed query, because the missing answer could be *shared* (I11).
+A written reason does not cover a failed query, because the missing answer could be SHARED (I11).
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,8 +20,7 @@ FAILED_QUERY_HINT = (
 
 
 class Isolation(StrEnum):
-    """What is known about load storage against the storage of any etcd that a run watches. DISJOINT
-    is said only by the storage's own word (`core.backing`), and never by a guest's view."""
+    """How load storage relates to an etcd's storage. Only the storage system can prove DISJOINT."""
 
     DISJOINT = "disjoint"
     SHARED = "shared"
@@ -31,11 +29,11 @@ class Isolation(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """What a path stands on, by the host's own word: the device number and the source that
-    /proc/self/mountinfo names. Two mounts of one device, or of one named source, are shared.
+    """The device number and source of a mount, from /proc/self/mountinfo. Equal ones are shared.
 
-    `below` has the paths in sysfs of the device and of all that it stands on (LVM, LUKS, md), and
-    the transport of what is NVMe. Empty: it is no device, or nobody could tell."""
+    `below` has the sysfs paths of the device and its underlying devices (LVM, LUKS, md), and the NVMe transport. It is
+    empty if there is no block device, or it could not be read.
+    """
 
     device: str
     source: str
@@ -44,12 +42,10 @@ class Mount:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A path on a host. `path` None: nobody said where, which counts as unknown.
+    """A path on a host. A `path` of None is not configured, and counts as unknown.
 
-    `storage_class`: the volume comes from there. Its name says nothing of the disks behind it, and
-    what the node's kubelet stands on says nothing either, so no mount is compared.
-
-    `discovered`: an etcd on the host writes there, and the inventory does not name the path.
+    With `storage_class`, no mount is compared: the node's mounts say nothing about the class's disks. `discovered`: an
+    etcd on the host writes there, and the inventory does not name the path.
     """
 
     host: str
@@ -60,7 +56,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of comparing two pools, disks or hosts. `query_failed` is as in `Finding`."""
+    """The result of comparing two pools, disks or hosts. `query_failed` is as in `IsolationFinding`."""
 
     isolation: Isolation
     why: str
@@ -69,8 +65,8 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One pair of load storage and etcd, and what is known of it. `query_failed`: it is unknown
-    because an answer is missing, and not because the answers leave it open."""
+    """The isolation of one pair of load storage and etcd. `query_failed`: it is unknown because an answer is missing,
+    not because the answers are inconclusive."""
 
     load_host: str
     etcd_host: str
@@ -88,8 +84,7 @@ class Judgement:
 
 
 def compare(load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None]) -> tuple[Finding, ...]:
-    """Each load host's mount against each etcd's. A mount that could not be read is unknown, and so
-    is a storage class, whatever mount was read for it."""
+    """Compare each load mount with each etcd mount. An unreadable mount or a StorageClass is unknown."""
     return tuple(
         _compare_mounts(here, mount, there, other)
         if here.storage_class is None
@@ -100,8 +95,8 @@ def compare(load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | Non
 
 
 def judge(findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: str | None) -> Judgement:
-    """What the findings mean here. `unknown_reason` is the operator's written reason why storage
-    that cannot be compared is not shared; it never lifts a proven sharing or a failed query."""
+    """Decide whether storage load may start. `unknown_reason` is the operator's written reason why storage that cannot
+    be compared is not shared. It never overrides proven sharing or a failed query."""
     refusals, notes = list(bystander_flaws(inventory)), []
     for finding in findings:
         pair = f"storage of load on {finding.load_host} and of etcd on {finding.etcd_host}"
@@ -120,8 +115,7 @@ def judge(findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: 
 
 
 def apart(findings: Iterable[Finding]) -> Mapping[str, str]:
-    """Each etcd's host, and how it is proven that no load of the run is on its disks. Nothing at
-    all unless that holds for every pair: load that one etcd may feel is no witness for others."""
+    """Return the proof of isolation by etcd host, or nothing unless every pair is disjoint."""
     found = tuple(findings)
     if any(one.isolation is not Isolation.DISJOINT for one in found):
         return {}
@@ -129,7 +123,7 @@ def apart(findings: Iterable[Finding]) -> Mapping[str, str]:
 
 
 def proven_apart(note: str) -> bool:
-    """Whether a note of `judge` tells of proof, and not of a rule that did not hold."""
+    """Whether a note from `decide_storage_load` reports proven isolation rather than an override."""
     return note.partition(": ")[2].startswith(Isolation.DISJOINT)
 
 
@@ -153,8 +147,7 @@ def touches_storage(suite: Suite, storage_kinds: frozenset[str]) -> bool:
 
 
 def bystander_flaws(inventory: Inventory) -> tuple[str, ...]:
-    """Why storage load may not start whatever the hosts say: nobody has answered the question of
-    bystanders. Empty when somebody has."""
+    """Return a refusal unless the inventory lists bystanders or says why there are none."""
     if inventory.with_role(Role.BYSTANDER) or inventory.bystanders_none_reason:
         return ()
     return (
@@ -164,7 +157,7 @@ def bystander_flaws(inventory: Inventory) -> tuple[str, ...]:
 
 
 def _classed(load_host: str, storage_class: str, etcd_host: str) -> Finding:
-    why = f"nobody has said which disks are behind StorageClass {storage_class}"
+    why = f"the disks behind StorageClass {storage_class} are unknown"
     return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
 
 
@@ -182,5 +175,5 @@ def _compare_mounts(load_place: Place, load: Mount | None, etcd_place: Place, et
     if load.source == etcd.source and not load.source.startswith("/dev/"):
         why = f"same source {load.source} on both hosts"
         return Finding(load_host, etcd_host, Isolation.SHARED, why)
-    why = "different guest devices may stand on the same disks"
+    why = "different guest devices may be backed by the same disks"
     return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)

@@ -1,10 +1,5 @@
-"""Whether a node ran out of memory while a step's load was on, by what was looked up of it.
-
-`engine.looks` writes the facts: of topic "node" what API and host say of one node at one moment,
-each with what it knows; of topic "events" what the cluster noted since the step began; of topic
-"setup" who acts when a node's memory runs out; of topic "load" how much was to be held.
-What nobody said is unknown.
-"""
+"""Fact topics: "node" is one node at one moment, from the API or the host; "events" are those since the step began;
+"setup" is a node's eviction settings; "load" is the amount to hold. Anything absent is unknown."""
 
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
@@ -13,13 +8,12 @@ from stressor.core.evidence import StepEvidence
 
 NODE, EVENTS, SETUP, LOAD = "node", "events", "setup", "load"
 OUT_OF_MEMORY = frozenset({"SystemOOM", "OOMKilling"})
-"""Events of a node whose kernel killed for want of memory: the kubelet's word, and that of
-node-problem-detector."""
+"""Node events for an OOM kill, from the kubelet and from node-problem-detector."""
 EVICTED = "Evicted"
 
 
 class When(StrEnum):
-    """Moments of a step. HELD: in the middle of its load."""
+    """When facts are collected. HELD is the middle of the load."""
 
     BEFORE = "before"
     HELD = "held"
@@ -27,8 +21,7 @@ class When(StrEnum):
 
 
 def told(step: StepEvidence, node: str, when: When) -> Mapping[str, object]:
-    """All that is known of a node at that moment. What was answered only when load was on already
-    says nothing of the time before it."""
+    """Merge all facts about a node at one point. Answers for BEFORE that arrived under load are ignored."""
     found: dict[str, object] = {}
     for fact in step.facts:
         late = when is When.BEFORE and step.held is not None and fact.at_s > step.held.from_s
@@ -39,13 +32,13 @@ def told(step: StepEvidence, node: str, when: When) -> Mapping[str, object]:
 
 
 def asked_bytes(step: StepEvidence) -> float | None:
-    """What each node's load was to hold."""
+    """Return the amount that each node's load was to hold."""
     found = (number(fact.data, "held_bytes") for fact in step.facts if fact.topic == LOAD)
     return next(found, None)
 
 
 def ran_out(step: StepEvidence) -> tuple[str, ...]:
-    """What shows that a node's memory did not do for everything on it; empty: nothing does."""
+    """Return the evidence, if any, that a node ran out of memory."""
     ends = (why for result in step.results for why in result.problems)
     evicted = (why for why in ends if EVICTED in why and "memory" in why)
     found = (*_nodes(step), *(text for _, text in _events(step)), *evicted)
@@ -53,26 +46,26 @@ def ran_out(step: StepEvidence) -> tuple[str, ...]:
 
 
 def doubts(step: StepEvidence) -> tuple[str, ...]:
-    """What is not known of the step's own nodes, or of the cluster's evictions."""
+    """Return what is unknown about the step's nodes and the cluster's evictions."""
     return tuple(_doubts(step))
 
 
 def kills(step: StepEvidence, node: str) -> int | None:
-    """How many processes the node's kernel killed for memory meanwhile, whatever the limit."""
+    """Return the number of OOM kills on the node during the step, at any limit."""
     before = number(told(step, node, When.BEFORE), "oom_kills")
     after = number(told(step, node, When.AFTER), "oom_kills")
-    # It counts from the kernel's start: with fewer than before, it is another one.
+    # The counter starts at boot, so a decrease means a reboot.
     return None if before is None or after is None or after < before else int(after - before)
 
 
 def killed(step: StepEvidence, node: str) -> tuple[str, ...]:
-    """Whom it killed, as far as its log still says so (`probes.memory`)."""
+    """Return the processes OOM-killed during the step that are still in the kernel log."""
     before = texts(told(step, node, When.BEFORE), "killed")
     return tuple(one for one in texts(told(step, node, When.AFTER), "killed") if one not in before)
 
 
 def evictions(step: StepEvidence) -> int | None:
-    """How many pods were evicted for memory, anywhere in the cluster; None: nobody could say."""
+    """Return the number of pods evicted for memory in the whole cluster, or None if unknown."""
     found = [fact.data.get("found") for fact in step.facts if fact.topic == EVENTS]
     if not any(isinstance(one, list | tuple) for one in found):
         return None
@@ -80,13 +73,11 @@ def evictions(step: StepEvidence) -> int | None:
 
 
 def number(data: Mapping[str, object], key: str) -> float | None:
-    """A number, or None."""
     value = data.get(key)
     return value if isinstance(value, int | float) and not isinstance(value, bool) else None
 
 
 def texts(data: Mapping[str, object], key: str) -> tuple[str, ...]:
-    """A list of texts; empty when there is none."""
     value = data.get(key)
     return tuple(map(str, value)) if isinstance(value, list | tuple) else ()
 
@@ -103,11 +94,11 @@ def _nodes(step: StepEvidence) -> Iterator[str]:
             yield f"{name} is no longer ready"
         for victim in killed(step, name):
             if victim.startswith("node "):
-                yield f"{name}: the kernel killed {victim.removeprefix('node ')}: out of memory"
+                yield f"{name}: out of memory: the kernel killed {victim.removeprefix('node ')}"
 
 
 def _events(step: StepEvidence) -> Iterator[tuple[str, str]]:
-    """(reason, text) of each new event that tells of memory that ran out."""
+    """Yield (reason, text) for each new out-of-memory event."""
     for fact in step.facts:
         found = fact.data.get("found") if fact.topic == EVENTS else None
         for event in found if isinstance(found, list | tuple) else ():
@@ -123,9 +114,9 @@ def _doubts(step: StepEvidence) -> Iterator[str]:
         after = told(step, node, When.AFTER)
         if kills(step, node) is None:
             why = after.get("problem") or told(step, node, When.BEFORE).get("problem")
-            yield f"whom the kernel of {node} killed is not known: {why or 'no answer in time'}"
+            yield f"OOM kills on {node} are unknown: {why or 'the query timed out'}"
         if "memory_pressure" not in after:
-            yield f"whether {node} was under MemoryPressure is not known"
+            yield f"whether {node} was under MemoryPressure is unknown"
     if evictions(step) is None:
         problems = (fact.data.get("problem") for fact in step.facts if fact.topic == EVENTS)
-        yield f"evictions are not known: {next(filter(None, problems), 'nobody was asked')}"
+        yield f"evictions are unknown: {next(filter(None, problems), 'events were not queried')}"

@@ -1,7 +1,7 @@
-"""How long pods took to come up, leg by leg, from the stamps that Kubernetes puts on them.
+"""Compute pod startup latency by stage from Kubernetes timestamps, and image pulls from kubelet events.
 
-A pod that never got to the end of a leg was slower than all that did: quantiles are over the pods
-that were asked for, and unknown where too few arrived.
+A pod that never finished a stage counts as slower than all that did. Quantiles are over the requested pods, and unknown
+if too few finished.
 """
 
 import math
@@ -11,20 +11,18 @@ from dataclasses import dataclass
 from statistics import median
 
 OFFSET_S = 2.0
-"""Two clocks that differ by less cannot be told from two that agree: stamps are cut to whole
-seconds, and pods are looked at once a second. preflight refuses from here, by a finer
-measurement."""
+"""Smaller clock offsets cannot be detected: timestamps are truncated to seconds, and pods are polled once a second.
+Preflight fails from the same offset, with a finer measurement."""
 REPORTING_S = 2.0
-"""So long a kubelet may take to report a started container: it looks at its runtime once a second,
-and then writes to the API."""
+"""The time that a kubelet may need to report a started container: it polls its runtime once a second."""
 
 
 @dataclass(frozen=True, slots=True)
 class Startup:
-    """One pod. Unix seconds; None: it did not get there, or nobody said so.
+    """One pod's startup timestamps, in Unix seconds. None: not reached or not reported.
 
-    `created` and `scheduled` are stamps of an API server, `networked` and `started` of the node.
-    `created_seen` and `started_seen` are when the run saw the two, by its own clock.
+    `created` and `scheduled` are by an API server's clock, `networked` and `started` by the node's, and `*_seen` by
+    stressor's.
     """
 
     node: str
@@ -38,8 +36,7 @@ class Startup:
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """The seconds that pods took for one part of their way, shortest first, of `expected` pods.
-    `error_s`: how far a stamp of its begin and one of its end may mislead together."""
+    """The sorted durations of one startup stage, of `expected` pods. `error_s` is the timestamp uncertainty."""
 
     name: str
     spans_s: tuple[float, ...]
@@ -47,30 +44,29 @@ class Leg:
     error_s: float
 
     def quantile(self, share: float) -> float | None:
-        """The span that `share` of all pods did not exceed. None: too few got there to tell."""
+        """Return the quantile over all expected pods, or None if too few finished."""
         rank = max(1, math.ceil(share * self.expected))
         return self.spans_s[rank - 1] if rank <= len(self.spans_s) else None
 
     @property
     def told(self) -> bool:
-        """Whether more than half of the pods got there."""
+        """Whether more than half of the pods finished the stage."""
         return 2 * len(self.spans_s) > self.expected
 
 
 def scheduler(pods: Sequence[Startup], expected: int) -> Leg:
-    """From a pod's creation to its place on a node."""
+    """Measure from pod creation to scheduling."""
     return _leg("scheduler", pods, expected, lambda p: (p.created_s, p.scheduled_s), 1.0)
 
 
 def kubelet(pods: Sequence[Startup], expected: int) -> Leg:
-    """From there to its running container: kubelet, runtime and network."""
+    """Measure from scheduling to the running container: kubelet, runtime and network."""
     error_s = 1.0 + OFFSET_S
     return _leg("kubelet", pods, expected, lambda p: (p.scheduled_s, p.started_s), error_s)
 
 
 def parts(pods: Sequence[Startup], expected: int) -> tuple[Leg, ...]:
-    """The kubelet's leg in two, sandbox with network and then the container; none where a kubelet
-    reports the first only after the second."""
+    """Split the kubelet stage into sandbox and container, unless a kubelet reports them out of order."""
     both = [p for p in pods if p.networked_s is not None and p.started_s is not None]
     if not both or any((p.networked_s or 0.0) > (p.started_s or 0.0) for p in both):
         return ()
@@ -94,8 +90,7 @@ def _leg(
 
 
 def rates_per_s(pods: Iterable[Startup]) -> Mapping[str, float]:
-    """Pods a second that each node started, from its first to its last. Nodes are left out whose
-    pods all started within one second, and those that started fewer than two."""
+    """Return the pods started per second on each node, omitting nodes whose starts all fall in one second."""
     started: dict[str, list[float]] = defaultdict(list)
     for pod in pods:
         if pod.started_s is not None:
@@ -105,10 +100,10 @@ def rates_per_s(pods: Iterable[Startup]) -> Mapping[str, float]:
 
 
 def offsets_s(pods: Sequence[Startup]) -> Mapping[str, float]:
-    """How far each node's clock is ahead of the API servers', at least, to explain the stamps.
+    """Return the smallest offset of each node's clock, ahead of the API servers', that explains the timestamps.
 
-    A stamp is seen a little later than it is set. For some pod that delay is shortest, and then it
-    is about as short for both clocks, but for a kubelet's time to report.
+    The shortest delay between setting and seeing a timestamp is about equal for both clocks, apart from the kubelet's
+    reporting time.
     """
     api_s = _shortest((p.created_s, p.created_seen_s) for p in pods)
     found = {}
@@ -126,5 +121,4 @@ def _shortest(stamps: Iterable[tuple[float | None, float | None]]) -> float | No
 
 
 def typical(rates: Mapping[str, float]) -> float | None:
-    """The middle one of several nodes' rates."""
     return median(rates.values()) if rates else None

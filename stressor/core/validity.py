@@ -1,5 +1,4 @@
-"""What makes a step void, whatever its load was: load that was not there, a leader that moved,
-signals that fell silent."""
+"""Any step is invalid if its load was missing, the etcd leader changed, or signals have gaps."""
 
 from collections.abc import Iterator
 
@@ -7,24 +6,23 @@ from stressor.core.evidence import PhaseEvidence, Series, StepEvidence, Window
 from stressor.model import Verdict
 
 LEAST_SHARE = 0.5
-"""Of the readings that a signal promises. With fewer, what is missing could turn any median."""
+"""Of the expected readings. With fewer, the missing ones could change any median."""
 
 
 def flaws(phase: PhaseEvidence, step: StepEvidence, *, seen: bool = True) -> tuple[str, ...]:
-    """Why a step does not count; empty: it does. `seen`: its load is one that guards can see."""
+    """Return the reasons why a step is invalid. `guard_visible`: guards can see this kind of load."""
     return tuple(_flaws(phase, step, seen))
 
 
 def leaders(phase: PhaseEvidence, window: Window) -> frozenset[str]:
-    """The hosts whose etcd said in that time that it leads: a bystander's, too, which has a leader
-    of its own."""
+    """Return the hosts whose etcd was leader in the window, including leaders of bystander clusters."""
     return frozenset(
         one.source for one in phase.of("etcd_is_leader") if any(value == 1.0 for _, value in one.within(window))
     )
 
 
 def moved(phase: PhaseEvidence, window: Window) -> str:
-    """How the leader moved, in words; empty: nobody saw it move."""
+    """Describe a leader change in the window, or return an empty string."""
     members = phase.of("etcd_is_leader")
     told = {one.source: {value for _, value in one.within(window)} for one in members}
     found = sorted(host for host, said in told.items() if said >= {0.0, 1.0})
@@ -38,7 +36,7 @@ def moved(phase: PhaseEvidence, window: Window) -> str:
 
 
 def silence(series: Series, window: Window) -> str:
-    """Why a signal says too little of a window; empty: it says enough."""
+    """Describe a shortage of readings in the window, or return an empty string."""
     expected = int(window.length_s / series.period_s)
     known = sum(value is not None for _, value in series.within(window))
     if known >= max(1.0, LEAST_SHARE * expected):
@@ -48,8 +46,8 @@ def silence(series: Series, window: Window) -> str:
 
 def _flaws(phase: PhaseEvidence, step: StepEvidence, seen: bool) -> Iterator[str]:
     if step.stopped:
-        # That its load ended early, or told nothing, is no news then.
-        yield "the run was stopped in it"
+        # A short or missing result is expected after a stop.
+        yield "the run was stopped during this step"
     else:
         yield from _load(step, seen)
     if step.held is None:
@@ -59,8 +57,7 @@ def _flaws(phase: PhaseEvidence, step: StepEvidence, seen: bool) -> Iterator[str
 
 
 def _load(step: StepEvidence, seen: bool) -> Iterator[str]:
-    """A node without a result, one whose tool did not do what it was asked for, and one on which no
-    guard ever saw the load."""
+    """Report each node that has no result, whose tool failed, or whose guard never saw the load."""
     found = {result.node: result for result in step.results}
     for node in step.nodes:
         result = found.get(node)

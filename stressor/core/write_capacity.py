@@ -1,9 +1,5 @@
-"""How many writes a second an etcd takes, by the measure of its makers: `etcdctl check perf`.
-
-That program writes for a minute, at a rate that its `--load` names, from clients that each wait for
-their answer. Rates, clients and limits are those of its source (etcd v3.6, etcdctl/ctlv3/command/
-check.go), and have been the same since v3.3.
-"""
+"""Rates, client counts and limits of `etcdctl check perf` (etcd v3.6, etcdctl/ctlv3/command/check.go; unchanged since
+v3.3). Each client waits for its response before it writes again."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -15,24 +11,22 @@ from stressor import wire
 from stressor.formatting import format_duration
 
 PERF_S = 60.0
-"""How long it writes, whatever the load."""
 LEAST_RATIO = 0.9
-"""Of the rate that was asked for: less, and etcd does not carry it."""
+"""The share of the target rate that etcd must sustain."""
 MOST_SLOWEST_S = 0.5
-"""For the slowest write of all. Half of etcd's default election time-out."""
+"""The limit for the slowest write: half of etcd's default election timeout."""
 MOST_STDDEV_S = 0.1
-"""For the standard deviation of all writes."""
 KEY_BYTES, VALUE_BYTES = 256, 1024
-"""Of each write, behind the prefix."""
+"""Per write, not counting the prefix."""
 ETCDCTL, GATEWAY = "etcdctl", "gateway"
-"""Who writes: that program on a member's host, or the run itself through the JSON gateway."""
+"""Values of the `client` parameter."""
 ECHO_S = 0.1
-"""Between two timings of the way to the gateway: so much of a stall may go unseen."""
+"""The interval between round-trip probes to the gateway. A stall this short may be missed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """One `--load`: so many writes a second, by so many clients at once."""
+    """One `--load` setting."""
 
     writes_per_s: int
     clients: int
@@ -41,24 +35,22 @@ class Load:
 LOADS: Mapping[str, Load] = MappingProxyType(
     {"s": Load(150, 50), "m": Load(1000, 200), "l": Load(8000, 500), "xl": Load(15000, 1000)}
 )
-"""`s` is the least that etcd's makers ask of any cluster. By their own page on hardware it fits a
-cluster of up to 50 nodes, `m` one of 250, `l` one of 1000, `xl` one of 3000."""
+"""`s` is etcd's minimum for any cluster. By etcd's hardware guide it suits up to 50 nodes, `m` 250, `l` 1000 and `xl`
+3000."""
 
 
 def load_of(params: Mapping[str, object]) -> str:
-    """The name of a step's load."""
     return str(params.get("load", "s"))
 
 
 def by_gateway(params: Mapping[str, object]) -> bool:
-    """Whether the run itself makes the writes of a step."""
+    """Whether the step uses the built-in client instead of etcdctl."""
     return params.get("client") == GATEWAY
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """What one such minute showed. `writes_per_s` is rounded down to a whole number, as precisely
-    as it is told; None: not known."""
+    """The result of one run. `writes_per_s` is rounded down, as etcdctl reports it. None means unknown."""
 
     load: str
     writes_per_s: float | None
@@ -68,41 +60,39 @@ class Measured:
 
     @classmethod
     def of(cls, load: str, metrics: Mapping[str, float]) -> "Measured":
-        """From the metrics of a load's result."""
         names = ("etcd_writes_per_s", "etcd_write_slowest_s", "etcd_write_stddev_s")
         return cls(load, *(metrics.get(name) for name in (*names, "etcd_write_error_count")))
 
     @property
     def asked_per_s(self) -> int:
-        """The rate that was asked for."""
         return LOADS[self.load].writes_per_s
 
     @property
     def ratio(self) -> float | None:
-        """What etcd took of what was asked for."""
+        """The achieved share of the target rate."""
         return None if self.writes_per_s is None else self.writes_per_s / self.asked_per_s
 
 
 def shortfalls(found: Measured) -> tuple[str, ...]:
-    """Each limit that was missed, in words; empty: etcd carries this load, where all is known."""
+    """Return a message for each limit that was missed."""
     lines = []
     if found.error_count:
         lines.append(f"{found.error_count:.0f} writes failed")
     if found.ratio is not None and found.ratio < LEAST_RATIO:
         least = LEAST_RATIO * found.asked_per_s
-        lines.append(f"{found.writes_per_s:.0f} writes/s, {least:.0f} are the least")
+        lines.append(f"{found.writes_per_s:.0f} writes/s (minimum {least:.0f})")
     if found.slowest_s is not None and found.slowest_s > MOST_SLOWEST_S:
-        lines.append(f"the slowest took {found.slowest_s:.2f} s, {MOST_SLOWEST_S:g} s is the most")
+        lines.append(f"slowest write {found.slowest_s:.2f} s (limit {MOST_SLOWEST_S:g} s)")
     if found.stddev_s is not None and found.stddev_s > MOST_STDDEV_S:
         text = f"standard deviation {format_duration(found.stddev_s)}"
-        lines.append(f"{text}, {format_duration(MOST_STDDEV_S)} is the most")
+        lines.append(f"{text} (limit {format_duration(MOST_STDDEV_S)})")
     return tuple(lines)
 
 
 @dataclass(frozen=True, slots=True)
 class Timed:
-    """What the run's own clients saw within `span_s`: how long each good write took, to how many
-    etcd said no, and how long questions took on the same way that cost etcd nothing."""
+    """Timings of the built-in client over `span_s`: successful writes, the number that etcd rejected, and round-trip
+    probes on the same route."""
 
     writes_s: tuple[float, ...]
     refused: int
@@ -111,7 +101,7 @@ class Timed:
 
     @property
     def metrics(self) -> Mapping[str, float]:
-        """Those of `check perf`, reckoned as it does, and the way's own; as far as known."""
+        """The metrics of `check perf`, computed in the same way, and the latency of the SSH hop."""
         found = {
             "etcd_writes_per_s": float(math.floor(len(self.writes_s) / self.span_s)),
             "etcd_write_count": float(len(self.writes_s)),
@@ -126,8 +116,8 @@ class Timed:
 
 
 def client_limit(load: str, timed: Timed) -> str:
-    """Why what fell short cannot be laid at etcd's door; empty: nothing did, or etcd misses a limit
-    even where the way and this machine get all the blame that they may have."""
+    """Return why a missed limit may be the client's fault. Return an empty string if none was missed, or etcd misses
+    one even after subtracting the worst case for the route and this machine."""
     lines = shortfalls(Measured.of(load, timed.metrics))
     if not lines or timed.refused:
         return ""
@@ -138,9 +128,11 @@ def client_limit(load: str, timed: Timed) -> str:
 
 
 def _at_best(load: str, timed: Timed) -> Measured:
-    """etcd without the way. Clients that each wait for their answer make their number of writes in
-    the mean time of one (Little's law). A stall meets one echo and many writes, so each echo weighs
-    as much as it took. What lies between 0 and a most deviates by half of that at most."""
+    """Estimate etcd's best case without the route.
+
+    The rate is clients divided by the mean write time (Little's law). A stall hits one probe but many writes, so probes
+    are weighted by their duration. Values between 0 and a maximum deviate by at most half of it.
+    """
     most_s = max(timed.echoes_s)
     way_s = sum(one * one for one in timed.echoes_s) / sum(timed.echoes_s)
     own_s = fmean(timed.writes_s) - way_s
@@ -152,7 +144,7 @@ def _at_best(load: str, timed: Timed) -> Measured:
 @wire.names("member size_bytes in_use_bytes")
 @dataclass(frozen=True, slots=True)
 class DbSize:
-    """The db file of one member, in bytes; `in_use_bytes` of it hold something."""
+    """The size of one member's database file, and the part that is in use."""
 
     member: str
     size_bytes: int
@@ -161,8 +153,8 @@ class DbSize:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """One member's file before and after. `back_bytes`: about what a compaction and then a
-    defragmentation give back, as far as the load has made it grow."""
+    """One member's database size before and after the load, and roughly how much compaction and defragmentation would
+    reclaim."""
 
     member: str
     before_bytes: int
@@ -171,8 +163,7 @@ class Growth:
 
 
 def growths(before: Sequence[DbSize], after: Sequence[DbSize]) -> tuple[Growth, ...]:
-    """Of each member that was seen both times. Deleted keys stay in the file until both are done,
-    so what was in use before the load is what remains."""
+    """Compare members that were measured both times. What was in use before the load is what would remain."""
     then = {one.member: one for one in before}
     return tuple(
         Growth(

@@ -1,9 +1,8 @@
-"""The clients of one API server: they ask what is granted, and count what comes back.
+"""Clients that send API load to one server, as far as the controller grants it, and count the responses.
 
-A grant is good for a second, so a decider that hangs, stops or ends lets no further request be
-made, and nobody has to wait for that (I2): what is on its way then ends with its own deadline.
-A stop cuts the connections, so that a server that is slow to answer is rid of its requests, too.
-Each client has one request at a time and one object at most. Nothing is tried again.
+A grant expires after a second, so no request starts once the controller hangs or stops (I2). A stop also cuts the
+connections, which frees a slow server of pending requests. Each client has at most one request and one object at a
+time, and never retries.
 """
 
 import contextlib
@@ -22,13 +21,13 @@ from stressor.model import ApiVerb
 from stressor.workloads.api import REQUEST_S
 
 LOOK_S = 0.25
-"""Between two looks of an idle client at whether the run was stopped."""
+"""How often an idle client checks whether the run was stopped."""
 _THROTTLED, _CONFLICT, _GONE = 429, 409, 404
 _DENIED = (401, 403)
 
 
 class Line(Protocol):
-    """A client's connection to one server (kube.load.Line)."""
+    """A client's connection to one API server."""
 
     def send(self, request: Request, deadline_s: float) -> Reply: ...
 
@@ -38,8 +37,6 @@ class Line(Protocol):
 
 
 class Outcome(StrEnum):
-    """What became of a request."""
-
     SERVED = "served"
     REFUSED = "refused"
     DENIED = "denied"
@@ -47,8 +44,10 @@ class Outcome(StrEnum):
 
 
 def outcome(verb: ApiVerb, reply: Reply | None) -> Outcome:
-    """REFUSED: 429, by flow control. DENIED: this login may not. FAILED: no answer in time, or an
-    error. What is gone already is deleted, and what an unanswered request has created is there."""
+    """Classify a reply. REFUSED: 429 from flow control. DENIED: 401 or 403. FAILED: a timeout or another error.
+
+    A delete that gets 404, or a create that gets 409 after an unanswered one, counts as served.
+    """
     if reply is None:
         return Outcome.FAILED
     expected = {ApiVerb.CREATE: _CONFLICT, ApiVerb.DELETE: _GONE}.get(verb)
@@ -61,7 +60,7 @@ def outcome(verb: ApiVerb, reply: Reply | None) -> Outcome:
 
 @dataclass(slots=True)
 class Grants:
-    """What one server's clients may still ask. `end_s`: nobody asks later, whatever is granted."""
+    """The requests that one server's clients may still send. None is sent after `end_s`, whatever is granted."""
 
     now_s: Callable[[], float]
     halted: threading.Event
@@ -79,7 +78,7 @@ class Grants:
             self._changed.notify_all()
 
     def take(self) -> int | None:
-        """Wait for a request that may be made now; its number, from 0. None: there will be none."""
+        """Wait for a granted request and return its number, from 0. Return None if there will be no more."""
         with self._changed:
             while not self.halted.is_set() and self.now_s() < self.end_s:
                 while self._granted and self.now_s() >= self._granted[0][0]:
@@ -101,8 +100,7 @@ class Grants:
 
 @dataclass(slots=True)
 class Tally:
-    """What the clients of one server saw of it. Latencies are kept to two digits, so that an hour
-    of them is a few hundred numbers."""
+    """The responses that one server's clients received. Latencies are rounded to two digits to bound memory."""
 
     busy_s: float = 0.0
     outcomes: Counter[Outcome] = field(default_factory=Counter)
@@ -112,7 +110,7 @@ class Tally:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def note(self, verb: ApiVerb, reply: Reply | None, spent_s: float) -> None:
-        """Count one request; `reply` None: there was none in time."""
+        """Count one request. `reply` is None if it timed out."""
         with self._lock:
             self.busy_s += spent_s
             self.outcomes[outcome(verb, reply)] += 1
@@ -121,19 +119,19 @@ class Tally:
                 self.took_s[verb][float(f"{reply.took_s:.1e}")] += 1
 
     def let_go(self, has: bool) -> None:
-        """A client is done; whether its object may still be there."""
+        """Record that a client has finished, and whether its object may still exist."""
         with self._lock:
             self.left += has
 
     @property
     def made(self) -> int:
-        """Requests that were begun."""
+        """The number of requests sent."""
         return self.outcomes.total()
 
 
 @dataclass(slots=True)
 class Client:
-    """Makes one request after the other. `thing` is the object that it creates and deletes."""
+    """Sends requests one at a time. `resource` is the object that it creates and deletes."""
 
     thing: Mapping[str, object]
     mix: tuple[ApiVerb | None, ...]
@@ -143,7 +141,7 @@ class Client:
     now_s: Callable[[], float]
 
     def run(self) -> None:
-        """Until there is no more to ask."""
+        """Send requests until the grants end."""
         has = False
         while (number := self.grants.take()) is not None:
             write = ApiVerb.DELETE if has else ApiVerb.CREATE
@@ -164,8 +162,7 @@ class Client:
 
 
 def _has(write: ApiVerb, reply: Reply | None) -> bool:
-    """Whether the client's object may be there afterwards. An error of the server says neither that
-    it was created nor that it was deleted."""
+    """Whether the client's object may exist after the write. A server error leaves that open."""
     if write is ApiVerb.DELETE:
         return outcome(write, reply) is not Outcome.SERVED
     return reply is None or reply.status >= 500 or outcome(write, reply) is Outcome.SERVED

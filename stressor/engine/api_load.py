@@ -1,7 +1,6 @@
-"""API load: requests to the API servers of a step's nodes, as far as the decider grants them.
+"""Drive API load from threads of this process, at the rate that the controller grants.
 
-No pod and no program on a host: each server gets clients of its own, in threads of this process
-(engine.api_clients), and its own account of the time is read before and after them.
+Each API server gets separate clients, and its metrics are read before and after the load.
 """
 
 import math
@@ -28,39 +27,38 @@ from stressor.probes.api_requests import ApiPage
 from stressor.workloads import api
 
 PAGE_S = 5.0
-"""For a server's metrics, as in engine.sampler. A start may wait so long for each of them."""
+"""The timeout for one server's metrics. Starting a step may take this long per server."""
 BUSY_RATIO = 0.8
-"""Clients that waited for answers for so much of their time were not held up by this machine."""
+"""Clients that spent this share of their time waiting for responses were not limited by this machine."""
 
 
 def steps_of(plan: Plan) -> tuple[Step, ...]:
-    """The steps whose load is made of API requests."""
+    """Return the steps that make API load."""
     return tuple(filter(asks_api_servers, plan.steps))
 
 
 def flaws(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Why API load could not be carried out as it is planned, by the files alone."""
+    """Yield the reasons why the planned API load cannot run, without contacting the cluster."""
     steps = steps_of(plan)
     if steps:
-        # Each creation and deletion is synced on a disk that another cluster's etcd may use, too.
+        # Every create and delete is synced to a disk that another cluster's etcd may share.
         yield from bystander_flaws(inventory)
     for step in steps:
         start = f"step {step.index} ({step.phase}):"
         if step.warm_up_s:
-            yield f"{start} API load has no warm_up: its connections are made before it counts"
+            yield f"{start} API load does not support `warm_up`: remove it"
         for node in step.nodes:
             if inventory.host(node).apiserver_url is None:
                 yield f"{start} {node} has no API server: place it on `role: control_plane`"
-        # Before the load each server's page is read in turn; after it the last answers may be late.
+        # Metrics are read from each server in turn before the load, and the last responses may be late.
         needed_s = step.hold_s + api.REQUEST_S + PAGE_S * (len(step.nodes) + 1)
         if step.deadline_s < needed_s:
-            yield f"{start} `deadline` must be {needed_s:g} s or more, for looks at the API servers"
+            yield f"{start} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
 
 
 @dataclass(slots=True)
 class _Queues:
-    """The most requests that waited in a server's flow control, by priority level, at so many
-    looks that had an answer."""
+    """The longest flow control queue of each priority level, over `polls` successful polls."""
 
     most: dict[str, int] = field(default_factory=dict)
     looks: int = 0
@@ -68,9 +66,11 @@ class _Queues:
 
 @dataclass(slots=True)
 class ApiLoads:
-    """Makes the requests of one plan. `lines` opens connections to the API server of a node: called
-    once a step, because a login's token may have a short life. `page` reads a server's metrics.
-    Both raise KubeError. `note` keeps a fact: its step's index, a topic, a record."""
+    """Runs the API load of one plan.
+
+    `make_connector` is called once per step and node, because tokens may be short-lived. It and `fetch_metrics` raise
+    KubeError. `record_fact` takes a step index, a topic and a record.
+    """
 
     plan: Plan
     clock: Clock
@@ -82,9 +82,11 @@ class ApiLoads:
     _queues: dict[str, _Queues] = field(default_factory=dict, init=False)
 
     def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
-        """Have clients ready for the server of `node`; why not, in words. They ask nothing yet.
-        A LoadFinished comes when all that was granted is done. Nothing is asked once `halted` is
-        set, nor beyond the step's deadline; what is on its way is cut within LOOK_S of a stop."""
+        """Start the clients for the server on `node`, or return an error message.
+
+        They wait for grants, and LoadFinished follows the last one. No request starts after `halted` is set or the
+        step's deadline passes. Pending requests are cut within STOP_POLL_PERIOD_S of a stop.
+        """
         try:
             connect = self.lines(node)
         except KubeError as error:
@@ -98,13 +100,13 @@ class ApiLoads:
         return None if in_thread(work, f"api-load-{node}") else NO_THREAD
 
     def grant(self, effect: fx.GrantRequests) -> None:
-        """Let each server's clients go on. Returns at once."""
+        """Pass a grant to the step's clients, without blocking."""
         for (step, _), grants in self._on.items():
             if step == effect.step:
                 grants.give(effect)
 
     def see(self, node: str, waiting: Mapping[str, int]) -> None:
-        """What somebody has read of the queues of a server meanwhile; empty: it did not say."""
+        """Record the queue lengths that the sampler read from a server. Empty means unknown."""
         queues = self._queues.get(node)
         if queues is not None and waiting:
             queues.looks += 1
@@ -141,8 +143,8 @@ class ApiLoads:
 
 
 def _all(clients: list[Client], halted: threading.Event) -> None:
-    """Let all run to their end; a stop cuts what they wait for. Where this machine has no thread
-    for one, the others go on, and what they do not manage is told."""
+    """Run the clients to completion, cutting their connections on a stop. If threads run out, the started clients
+    continue and the shortfall is reported."""
     threads = []
     for client in clients:
         thread = threading.Thread(target=client.run, name="api-client", daemon=True)
@@ -172,8 +174,7 @@ def _fact(node: str, served: Served | str, tally: Tally, queues: _Queues) -> Map
 
 
 def result(step: Step, node: str, tally: Tally) -> LoadResult:
-    """What the clients of one server came to. PASS: they made all requests that the phase asks for,
-    whatever the answers were. Fewer are no measurement of the server."""
+    """Build one server's result. PASS means that all planned requests were sent, whatever the responses."""
     problems = tuple(_problems(step, tally))
     metrics = {
         "requests_made_count": float(tally.made),
@@ -189,17 +190,17 @@ def result(step: Step, node: str, tally: Tally) -> LoadResult:
 def _problems(step: Step, tally: Tally) -> Iterator[str]:
     asked, clients = total(step), api.clients(step.params)
     if denied := tally.outcomes[Outcome.DENIED]:
-        yield f"{denied} of {tally.made} requests were not allowed to this login"
+        yield f"{denied} of {tally.made} requests were denied (401 or 403): check the credentials' permissions"
     if tally.made < asked:
         busy = tally.busy_s / (clients * step.hold_s)
         why = "this machine was too slow"
         if busy >= BUSY_RATIO:
-            why = f"its {clients} clients were waiting for answers: more `clients` may show more"
+            why = f"its {clients} clients were waiting for answers: increase `clients`"
         yield f"the client was the limit: {tally.made} of {asked} requests made; {why}"
 
 
 def _latencies(tally: Tally) -> Iterator[tuple[str, float]]:
-    """As the clients saw them, the way there and back included."""
+    """Yield client-side latencies, which include the network round trip."""
     for verb, times in tally.took_s.items():
         yield f"client_{verb}_count", float(times.total())
         yield f"client_{verb}_p50_s", _within(times, 0.5)
@@ -207,7 +208,7 @@ def _latencies(tally: Tally) -> Iterator[tuple[str, float]]:
 
 
 def _within(times: Counter[float], share: float) -> float:
-    """The shortest time within which that share of the answers came: of few, the longest."""
+    """Return the nearest-rank quantile."""
     late = times.total() - math.ceil(share * times.total())
     for took_s in sorted(times, reverse=True):
         late -= times[took_s]

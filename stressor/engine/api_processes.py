@@ -1,8 +1,6 @@
-"""Which process the API server of a host is: the same one before and after a load was not
-restarted.
+"""Identify each host's kube-apiserver process, to detect a restart during load.
 
-By its name in /proc, for nothing is ended by it. k3s has its server inside of itself and is left
-out.
+Matching by name is safe, because nothing is killed. k3s embeds its API server and is not covered.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -13,7 +11,7 @@ from stressor.model import Host
 from stressor.remote.base import Completed, Remote
 
 LOOK_S = 8.0
-"""With the login."""
+"""Includes the SSH login."""
 _SCRIPT = """\
 for comm in $(grep -lsx kube-apiserver /proc/[0-9]*/comm); do
     pid=${comm%/comm}
@@ -23,8 +21,7 @@ done
 
 
 def api_processes(hosts: Sequence[Host], connect: Callable[[Host], Remote]) -> Mapping[str, str]:
-    """The pid and start time (proc(5), field 22) of each host's API server; without the hosts that
-    have none, or did not say."""
+    """Return the pid and start time (proc(5), field 22) of each host's API server, where it could be read."""
     if not hosts:
         return {}
     with ThreadPoolExecutor(max_workers=len(hosts)) as pool:

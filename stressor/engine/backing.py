@@ -1,8 +1,5 @@
-"""Query Ceph, Nova and Cinder for the storage behind hosts and StorageClasses.
-
-Only what the inventory names is queried. A failed query is recorded in the result beside the
-answers that did arrive, and `core.backing` draws the conclusions.
-"""
+"""Ceph, Nova and Cinder are queried only for what the inventory names. A failed query is recorded in the result beside
+the answers that did arrive."""
 
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +17,7 @@ from stressor.probes.openstack import RbdPool, Server, Volume
 from stressor.remote.deadline import Deadline
 
 LIMIT_S = 60.0
-"""For all queries together. `openstack` takes a core for two seconds each time."""
+"""For all queries together. Each `openstack` call uses a core for two seconds."""
 Volumes = Mapping[str, tuple[CsiVolume | None, ...]]
 """The volumes that a claim may get, by StorageClass. None is a volume that is not on Ceph RBD."""
 _Backends = Mapping[str, RbdPool | None] | str
@@ -155,7 +152,7 @@ def _resolve_local_disks(server: Server, declared: Backing) -> Backing:
         return _fill_disks(_record_failure(reason), declared)
     if not server.seats:
         return _fill_disks(_record_failure("Nova did not report the server's hypervisor"), declared)
-    unnamed = _record_gap("Nova does not say where its own disks are (stressor_ceph_pools)")
+    unnamed = _record_gap("Nova does not report the pools of its local disks: set stressor_ceph_pools")
     scope, hypervisor = min(server.seats.items())
     store = f"Nova's disks on hypervisor {hypervisor} ({scope})"
     return _set_store(declared if declared.disks else unnamed, store)
@@ -171,8 +168,8 @@ def _record_failure(error: str) -> Backing:
 
 
 def _fill_disks(backing: Backing, declared: Backing) -> Backing:
-    """Put the inventory's pools in the place of a disk that was not located. They can then prove
-    SHARED, while the gap still rules out DISJOINT."""
+    """Replace a disk that was not located with the inventory's pools. They can prove SHARED, while the gap still rules
+    out DISJOINT."""
     if backing.pools or not declared.disks:
         return backing
     return replace(backing, disks=declared.disks, secondary_pools=declared.secondary_pools)

@@ -1,4 +1,4 @@
-"""Ceph asked about its disks, by the operator's own `ceph` and `rbd`. Nothing is changed there."""
+"""Read-only Ceph queries through the operator's `ceph` and `rbd`."""
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -13,24 +13,24 @@ from stressor.probes import ceph as probe
 from stressor.remote.deadline import Deadline
 
 CONNECT_S = 10
-"""Else `ceph` waits 300 s for monitors that are silent (its client_mount_timeout)."""
+"""By default `ceph` waits 300 s for unresponsive monitors (client_mount_timeout)."""
 IMAGES_MOST = 16
-"""In a row of clones. Cinder ends one at the fifth (rbd_max_clone_depth)."""
+"""Cinder limits a chain of clones to five (rbd_max_clone_depth)."""
 AT_ONCE = 3
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class CephClient:
-    """`conf` is the path of a ceph.conf, `user` a client's name without `client.`; None: the
-    program's own. All questions together end at `deadline`."""
+    """Runs `ceph` and `rbd` until `deadline`. `conf` is the path of a ceph.conf. `user` is a client name without
+    `client.`, or None for the default."""
 
     conf: str
     user: str | None
     deadline: Deadline
 
     def read_cluster(self) -> Ceph:
-        """Query what `core.osds` needs. A failed query does not discard the other answers."""
+        """Query pools, rules and OSDs. A failed query does not discard the other answers."""
         with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="ceph") as pool:
             fsid = pool.submit(self._ask, probe.fsid, "fsid")
             pools = pool.submit(self._ask, probe.pools, "osd", "pool", "ls", "detail")
@@ -96,7 +96,7 @@ class CephClient:
 
     def _read_pool_defaults(self, pool: str) -> probe.ImageDefaults:
         if pool.startswith("-"):
-            raise Silent(f"`rbd` would take pool {pool} for an option")
+            raise Silent(f"`rbd` would parse the pool name {pool} as an option")
         argv = ("rbd", *self._login(), "config", "pool", "list", "--format=json", pool)
         return ask(argv, probe.parse_pool_defaults, self.deadline)
 

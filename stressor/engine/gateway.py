@@ -1,5 +1,6 @@
-"""A member's JSON gateway, for hosts without etcdctl: how it is reached, and what is asked of it
-beside load. The certificate is read from the host once, and stays in this process's memory.
+"""Drive etcd write load through a member's JSON gateway, for hosts without etcdctl.
+
+The client certificate is read from the host once, and is kept only in memory.
 """
 
 import json
@@ -23,24 +24,24 @@ from stressor.remote.scrape import Page
 from stressor.remote.tls import TlsStream
 
 ASK_S = 6.0
-"""For one question, with the login before it."""
+"""For one query, including the SSH login."""
 DELETE_S = 20.0
-"""For removing the keys: etcd gives up by itself after 7 s, with its default election time-out."""
+"""With the default election timeout, etcd itself gives up after 7 s."""
 _NO_KEYS = "/stressor/-/"
 
 
 @dataclass(frozen=True, slots=True)
 class Gateway:
-    """Where the member on `host` takes JSON, seen from there, with what shows us to it."""
+    """The JSON gateway of the member on `host`: its address as seen from there, and the TLS settings."""
 
     host: Host
     at: Endpoint
 
 
 def locate(remote: Remote, own: MemberFacts) -> Gateway | Lack:
-    """The gateway of the member that `own` tells of, once it has answered through a forward."""
+    """Return the member's gateway once it has answered through an SSH port forward."""
     if own.client_files is None or own.gateway is None:
-        why = own.problem or "not known which certificate its etcd accepts"
+        why = own.problem or "no client certificate for etcd was found"
         return Lack(own.host, why, "stressor diagnose")
     tls = client_tls(remote, own.client_files)
     if isinstance(tls, str):
@@ -48,16 +49,16 @@ def locate(remote: Remote, own: MemberFacts) -> Gateway | Lack:
     found = Gateway(remote.host, Endpoint(own.gateway.address, own.gateway.port, tls))
     line = opened(remote, found, ASK_S)
     if isinstance(line, str):
-        return Lack(own.host, line, "sshd has to forward to it (AllowTcpForwarding)")
+        return Lack(own.host, line, "enable AllowTcpForwarding in sshd")
     line.close()
     if count(remote, found, _NO_KEYS) is None:
-        return Lack(own.host, f"no keys can be read at {own.gateway}", "stressor diagnose")
+        return Lack(own.host, f"cannot read keys at {own.gateway}", "stressor diagnose")
     return found
 
 
 def opened(remote: Remote, to: Gateway, deadline_s: float) -> Stream | str:
-    """A connection that is ready for requests; why there is none, in words."""
-    start = f"no way to its etcd's port {to.at.port}"
+    """Return an open connection, or an error message."""
+    start = f"cannot connect to etcd port {to.at.port}"
     stream = to.at.opened_by(remote, deadline_s)
     if isinstance(stream, Unreachable):
         return f"{start}: {stream.reason}: {stream.detail}"
@@ -71,13 +72,13 @@ def opened(remote: Remote, to: Gateway, deadline_s: float) -> Stream | str:
         inner.shake_hands()
     except (RemoteError, TimeoutError) as error:
         stream.close()
-        return f"{start}: {str(error) or 'no handshake in time'}"
+        return f"{start}: {str(error) or 'TLS handshake timed out'}"
     return inner
 
 
 def sizes(members: Iterable[Gateway], connect: Callable[[Host], Remote]) -> tuple[DbSize, ...]:
-    """The db of each member that answers. Each is asked on its own host: RKE2 and k3s have their
-    gateways on loopback."""
+    """Return the database size of each member that answers. Each is queried through its host, because RKE2 and k3s bind
+    the gateway to loopback."""
     with ThreadPoolExecutor() as pool:
         return tuple(one for one in pool.map(partial(_size, connect), members) if one is not None)
 
@@ -88,7 +89,7 @@ def _size(connect: Callable[[Host], Remote], of: Gateway) -> DbSize | None:
 
 
 def emptied(remote: Remote, by: Gateway, prefix: str, stopped: Callable[[], bool] = lambda: False) -> int | None:
-    """As `etcdctl.emptied`. What the deletion answers is believed by nobody: a read follows."""
+    """Delete all keys under `prefix` unless the run is stopped. Return how many remain by a new read, or None."""
     left = count(remote, by, prefix)
     if not left or stopped():
         return left
@@ -97,12 +98,12 @@ def emptied(remote: Remote, by: Gateway, prefix: str, stopped: Callable[[], bool
 
 
 def count(remote: Remote, by: Gateway, prefix: str) -> int | None:
-    """How many keys are below `prefix`, by a read that the quorum answers; None: nobody knows."""
+    """Count the keys under `prefix` with a quorum read. Return None if unknown."""
     question = {**etcd_kv.below(prefix), "count_only": True}
     return etcd_kv.key_count(_asked(remote, by, RANGE, question, ASK_S))
 
 
 def _asked(remote: Remote, to: Gateway, path: str, body: Mapping[str, object], most_s: float) -> bytes:
-    """The answer; empty without one, and for a no."""
+    """Return the response body, which is empty on any failure."""
     page = ask(remote, to.at, path, json.dumps(body).encode(), deadline_s=most_s)
     return page.body if isinstance(page, Page) and page.status == 200 else b""

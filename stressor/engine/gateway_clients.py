@@ -1,9 +1,6 @@
-"""The clients that write to one member's gateway: what is granted, evenly spread, and timed.
-
-A grant is good for a second, so a decider that hangs, stops or ends lets no further write be sent
-(I2). Each client has one write at a time, and nothing is sent twice. The first write that gets no
-answer of etcd ends them all: a way that is frozen holds back one write of each client at most.
-"""
+"""The writers. A grant expires after a second, so no write is sent once the controller hangs or stops (I2). Each client
+has one write in flight and never retries. The first unanswered write ends them all, so a frozen route delays at most
+one write per client."""
 
 import os
 import threading
@@ -21,20 +18,20 @@ from stressor.remote.base import LOOPBACK, Stream
 from stressor.remote.http import get, post
 
 WRITE_S = 10.0
-"""For one write. etcd says no by itself after 7 s, with its default election time-out."""
+"""With the default election timeout, etcd itself rejects a write after 7 s."""
 LOOK_S = 0.05
-"""Between two looks at whether the run was stopped, or a write is overdue."""
+"""How often to check for a stop or an overdue write."""
 CATCH_UP_S = 0.05
-"""The writes of so much time may go at once, where a thread was woken late."""
+"""After a late wake-up, the writes of this much time may be sent at once."""
 NOWHERE = "/stressor-echo"
-"""No page: etcd's server says so without its log, its db or a lock of theirs."""
+"""A path that etcd answers with 404 without touching its log, its database or their locks."""
 _ANSWER_BYTES = 65536
 _NAME_BYTES = 10
 
 
 @dataclass(slots=True)
 class Writers:
-    """The clients of one step. `broken`: why they ended before their time; empty: they did not."""
+    """The clients of one step. `error` says why they ended early, if they did."""
 
     prefix: str
     rate_per_s: int
@@ -50,8 +47,8 @@ class Writers:
     _echoes_s: list[float] = field(default_factory=list, init=False)
 
     def run(self, echo: Stream, lines: Sequence[Stream]) -> Timed:
-        """Until all that is granted is answered, the run is stopped, or something broke. Waits for
-        no client then: closing the connection below the lines is what frees one that is stuck."""
+        """Write until the grants end, the run stops or an error occurs. Stuck clients are not joined: closing the SSH
+        connection frees them."""
         ended = [self._beside(partial(self._write, line), line) for line in lines]
         self._beside(partial(self._echo, echo), echo)
         while not all(one.is_set() for one in ended) and not self._over.is_set():
@@ -87,8 +84,8 @@ class Writers:
             self._over.set()
 
     def _take(self) -> int | None:
-        """Grants come four times a second, and `check perf` writes evenly: in bursts a slow disk
-        would get away with fewer flushes. The pause comes first, so that no grant ages in it."""
+        """Spread writes evenly, as `check perf` does: bursts would let a slow disk batch its fsyncs. Pause first, so
+        that no grant ages during the pause."""
         with self._turn:
             if self._over.wait(max(0.0, self._next_s - self.now_s())):
                 return None
@@ -115,12 +112,11 @@ class Writers:
             elif said.status != 200 and etcd_kv.refused(said.body):
                 self._refused.append(number)
             else:
-                raise RemoteError(f"an answer {said.status} that is not one of etcd")
+                raise RemoteError(f"an HTTP {said.status} response that is not from etcd")
             del self._sent_s[number]
 
     def _echo(self, line: Stream) -> None:
-        """Time the way alone, while writes take it. Waking late counts: a machine that is busy
-        holds up the writes' answers as well."""
+        """Time the route alone while writes use it. Late wake-ups count, because they delay writes too."""
         known, due_s = 0, self.now_s() + ECHO_S
         while not self._over.wait(ECHO_S):
             if self._sent_s or len(self._done) > known:

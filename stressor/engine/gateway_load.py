@@ -1,10 +1,5 @@
-"""Writes to etcd by the run's own clients, over a member's JSON gateway, as far as the decider
-grants them: `check perf` for hosts that have no etcdctl. Nothing runs on the host.
-
-The clients share one SSH connection that carries nothing else, so neither a guard nor a scrape
-waits behind them, and closing it cuts them all. No guard can see this load: that it was there is
-proven by counting its keys.
-"""
+"""The driver. The clients share a dedicated SSH connection, so no guard or scrape waits behind them, and closing it
+cuts them all. Guards cannot see this load, so it is verified by counting its keys."""
 
 import contextlib
 import threading
@@ -31,13 +26,12 @@ from stressor.model import Host, LoadResult, Plan, Step, Verdict
 from stressor.remote.base import Remote, Stream
 
 READY_S = 20.0
-"""For the connections of all clients, made before anything counts: two round trips each."""
+"""For opening all connections before the measurement: two round trips each."""
 
 
 @dataclass(slots=True)
 class GatewayLoads:
-    """Makes such writes of one plan. `gateways`: those of the members, by host. `note` keeps a
-    fact: its step's index, a topic, a record."""
+    """Runs the gateway writes of one plan. `record_fact` takes a step index, a topic and a record."""
 
     plan: Plan
     clock: Clock
@@ -48,10 +42,9 @@ class GatewayLoads:
     _on: dict[int, Grants] = field(default_factory=dict, init=False)
 
     def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
-        """Have clients ready for the member on `node`; why not, in words. Otherwise as
-        `ApiLoads.start`."""
+        """Start the clients for the member on `node`, or return an error message. They wait for grants."""
         if node not in self.gateways:
-            return f"not known how to reach the etcd of {node}"
+            return f"no etcd endpoint is known for {node}"
         end_s = self.clock.now_s() + step.deadline_s - (self.clock.unix_s() - ordered_unix_s)
         self._measure(step, "before")
         to, load = self.gateways[node], LOADS[load_of(step.params)]
@@ -69,7 +62,7 @@ class GatewayLoads:
         return why or NO_THREAD
 
     def grant(self, effect: fx.GrantRequests) -> None:
-        """Let the clients go on. Returns at once."""
+        """Pass a grant to the step's clients, without blocking."""
         if effect.step in self._on:
             self._on[effect.step].give(effect)
 
@@ -79,9 +72,9 @@ class GatewayLoads:
         end_s = self.clock.now_s() + READY_S
         while len(lines) < count:
             if halted.is_set():
-                return "the run was stopped meanwhile"
+                return "the run was stopped while connecting"
             if self.clock.now_s() >= end_s:
-                return f"{to.host.name}: {len(lines)} of {count} connections in {READY_S:g} s"
+                return f"{to.host.name}: opened only {len(lines)} of {count} connections in {READY_S:g} s"
             line = gateway.opened(remote, to, gateway.ASK_S)
             if isinstance(line, str):
                 return f"{to.host.name}: {line}"
@@ -92,20 +85,19 @@ class GatewayLoads:
         with closing(remote):
             timed = writers.run(lines[0], lines[1:])
         halted = writers.grants.halted
-        # The run may have been stopped for etcd's sake, or nobody watches it: no more is written.
+        # The run may have been stopped to protect etcd, or is no longer monitored: write nothing more.
         if halted.is_set() or self.clock.now_s() >= writers.grants.end_s:
             return
-        # A write without an answer may arrive yet: an empty prefix would prove nothing now, and
-        # `stressor cleanup` looks.
+        # An unanswered write may still arrive, so an empty prefix proves nothing. `stressor cleanup` checks later.
         found = None
-        # Without a thread for it, the same.
+        # The same applies if no thread can be started.
         with contextlib.suppress(RuntimeError):
             found = None if writers.broken else self._clear(step, node, halted)
         ended = result(step, node, timed, writers.broken, found)
         self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, ended))
 
     def _clear(self, step: Step, node: str, halted: threading.Event) -> int | None:
-        """Remove the keys of the run; how many the step had."""
+        """Delete the run's keys, and return how many this step wrote."""
         by, below = self.gateways[node], prefix(self.plan.run)
         with closing(self.connect(by.host)) as remote:
             found = gateway.count(remote, by, self._folder(step))
@@ -119,7 +111,7 @@ class GatewayLoads:
         return f"{prefix(self.plan.run)}{step.index}/"
 
     def _measure(self, step: Step, when: str) -> None:
-        """How large etcd's files are, and which processes serve the API, if threads can be had."""
+        """Record the database sizes and the API server processes, if threads can be started."""
         with contextlib.suppress(RuntimeError):
             found = [wire.to_dict(one) for one in gateway.sizes(self.gateways.values(), self.connect)]
             about = {"cluster": self.plan.cluster, "run": self.plan.run}
@@ -129,7 +121,7 @@ class GatewayLoads:
 
 
 def result(step: Step, node: str, timed: Timed, broken: str, keys: int | None) -> LoadResult:
-    """PASS: the figures are etcd's, good or bad. `keys`: how many it had afterwards."""
+    """PASS means that the measurement reflects etcd, good or bad. `keys` is how many it held afterwards."""
     timed = replace(timed, span_s=max(timed.span_s, step.hold_s))
     problems = tuple(_problems(load_of(step.params), timed, broken, keys))
     return LoadResult(node, Verdict.UNKNOWN if problems else Verdict.PASS, timed.metrics, problems)
@@ -138,11 +130,11 @@ def result(step: Step, node: str, timed: Timed, broken: str, keys: int | None) -
 def _problems(load: str, timed: Timed, broken: str, keys: int | None) -> Iterator[str]:
     done = len(timed.writes_s)
     if broken:
-        yield f"ended after {done} writes, by etcd or by the way to it: {broken}"
+        yield f"etcd or the route to it failed after {done} writes: {broken}"
         return
     if why := client_limit(load, timed):
         yield why
     if keys is None:
-        yield "its keys could not be counted"
+        yield "the written keys could not be counted"
     elif keys < done:
-        yield f"{done} writes were answered, and etcd has {keys} keys of them"
+        yield f"{done} writes were acknowledged, but etcd has only {keys} of the keys"

@@ -1,10 +1,8 @@
-"""Load on a host outside of pods: writes to etcd, by etcdctl beside a member.
+"""Drive etcd write load with etcdctl on a member's host, outside any pod.
 
-It has the same bounds as a load in a pod, and the same events come of it. It runs in a transient
-scope that carries the run's name, by which the guards know it for load and kill it whole; it ends
-by `timeout`, by the scope's RuntimeMaxSec, by the guard's deadline and by the host timer, each
-alone (I2). The SSH session that has started it brings its output; should that one break, the load
-is still the guards' to see and to end.
+It runs in a transient systemd scope named after the run, which guards recognise and kill as a whole. `timeout`,
+RuntimeMaxSec, the guard's deadline and the host timer each end it independently (I2). The SSH session returns its
+output; if that breaks, the guards still see and stop the load.
 """
 
 import contextlib
@@ -38,15 +36,15 @@ from stressor.workloads import control_plane, workload
 from stressor.workloads.job import checked_run
 
 SLACK_S = 5.0
-"""Beyond the load's own end: for the login, and for its last words."""
+"""Added to the load's deadline, for the SSH login and the final output."""
 _PERHAPS_BEGUN = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT, UnreachableReason.PROTOCOL})
-"""The host may have the command, and no process for it yet: a proof would find nothing, and the
-next step begin. Such load has ended when it can start no more, and the guards see none."""
+"""The host may have received the command without a process yet, so a proof could pass too early. Such load has ended
+only once it can no longer start and the guards see none."""
 AROUND_S = 90.0
-"""For what is asked of slow hosts before the writes (18 s) and done after them (70 s), at worst. A
-deadline in the midst of it would stop the run, as if the cluster had suffered."""
+"""The worst case for the queries before the writes (18 s) and the cleanup after them (70 s). A deadline during these
+would stop the run as if the cluster were unhealthy."""
 EARLY_S = 1.0
-"""So much less than its whole time, and it was ended early."""
+"""A run that is shorter than requested by more than this ended early."""
 
 ENTRY = """\
 refuse() {
@@ -55,58 +53,57 @@ refuse() {
 }
 folder=$1 start_by=$2 end_by=$3
 shift 3
-[ -s "$folder/guard.pid" ] || refuse "no guard of this run is here"
-[ -e "$folder/tombstone" ] && refuse "the run was stopped here"
+[ -s "$folder/guard.pid" ] || refuse "no guard is running for this run on this host"
+[ -e "$folder/tombstone" ] && refuse "the run was stopped on this host"
 now=$(date +%s) || refuse "the clock cannot be read"
 [ "$now" -le "$start_by" ] || refuse "$((now - start_by)) s too late"
 left=$((end_by - now))
-[ "$left" -gt 0 ] || refuse "its end is past"
+[ "$left" -gt 0 ] || refuse "the deadline has passed"
 exec timeout -s KILL "$left" "$@" </dev/null
 """
-# It begins inside the scope. A kill lays its tombstone first and looks for load then: so either it
-# finds this shell, or this shell finds the tombstone.
+# This runs inside the scope. A kill writes its tombstone before it looks for load, so either the kill finds this shell
+# or this shell finds the tombstone.
 
 
 def prefix(run: str) -> str:
-    """Where in etcd a run writes, and nowhere else. Raises ValueError for what is no run's name:
-    all that is below this is deleted."""
+    """Return the only prefix under which a run writes. Raise ValueError for an invalid run id, because everything under
+    the prefix is deleted."""
     return f"/stressor/{checked_run(run)}/"
 
 
 def on_hosts(plan: Plan) -> tuple[Step, ...]:
-    """The steps whose load is a program on a host."""
+    """Return the steps whose load is a program on a host."""
     needs = ((step, workload(step.kind).needs(step.params)) for step in plan.steps)
     return tuple(step for step, need in needs if need.on_host and not need.from_here)
 
 
 def writing(plan: Plan) -> tuple[Step, ...]:
-    """The steps that write to etcd, by whichever client."""
+    """Return the steps that write to etcd, with either client."""
     return tuple(step for step in plan.steps if step.kind == control_plane.KIND)
 
 
 def flaws(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Why writes to etcd could not be carried out as they are planned, by the files alone."""
+    """Yield the reasons why the planned etcd writes cannot run, without contacting the cluster."""
     members = {host.name for host in etcd_hosts(inventory.hosts)}
     if writing(plan):
-        # Each write is synced on a disk that the etcd of another cluster may use, too.
+        # Every write is synced to a disk that another cluster's etcd may share.
         yield from bystander_flaws(inventory)
     for step in writing(plan):
         start = f"step {step.index} ({step.phase}):"
         if len(step.nodes) != 1:
-            yield f"{start} etcd is written to from one member: placement needs `count: 1`"
+            yield f"{start} etcd write load runs on one member: set `count: 1` in the placement"
         for node in step.nodes:
             if node not in members:
-                yield f"{start} {node} has no member of etcd"
+                yield f"{start} {node} is not an etcd member"
         if step.warm_up_s or step.hold_s != PERF_S:
-            yield f"{start} `check perf` writes for {PERF_S:g} s: `hold: {PERF_S:g}s`, no warm_up"
+            yield f"{start} `check perf` writes for {PERF_S:g} s: set `hold: {PERF_S:g}s` and no warm_up"
         if step.deadline_s < PERF_S + AROUND_S:
-            yield f"{start} `deadline` must be {PERF_S + AROUND_S:g} s or more, for looks at etcd"
+            yield f"{start} `deadline` must be {PERF_S + AROUND_S:g} s or more, for etcd queries and cleanup"
 
 
 @dataclass(frozen=True, slots=True)
 class HostLoads:
-    """Starts the steps of one plan that are no pods. `etcdctls`: how each of their nodes is worked
-    on. `note` keeps what was looked up for a step in the journal: its index, a topic, a record."""
+    """Runs the etcdctl steps of one plan. `record_fact` takes a step index, a topic and a record."""
 
     plan: Plan
     clock: Clock
@@ -118,11 +115,13 @@ class HostLoads:
     state_dir: str = STATE_DIR
 
     def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
-        """Begin, in a thread that ends with a LoadFinished; why not, in words, where nothing was
-        begun. Once `halted` is set nothing more is sent to the host. The load's last start and its
-        end count from `ordered_unix_s`, when the decider wanted it."""
+        """Start the load in a thread that ends with LoadFinished, or return an error message.
+
+        Nothing is sent to the host after `halted` is set. The latest start and the end count from `ordered_unix_s`,
+        when the controller ordered the load.
+        """
         if node not in self.etcdctls:
-            return f"not known how to reach the etcd of {node}"
+            return f"no etcd endpoint is known for {node}"
         work = partial(self._run, step, node, halted, ordered_unix_s)
         return None if in_thread(work, f"load-{node}") else NO_THREAD
 
@@ -139,9 +138,9 @@ class HostLoads:
                 start_by, _ = load_bounds_unix_s(ordered_unix_s, step.deadline_s)
                 halted.wait(max(0.0, start_by + 1.0 - self.clock.unix_s()))
             result = _result(step, node, outcome)
-            # What was killed may have been killed for etcd's sake: then nobody writes to it now.
+            # The load may have been killed to protect etcd, so delete keys only after a clean end.
             if result.verdict is Verdict.PASS and not halted.is_set():
-                # Without a thread for it nobody has seen the keys go: `stressor cleanup` looks.
+                # If no thread can be started, `stressor cleanup` checks the keys later.
                 with contextlib.suppress(RuntimeError):
                     self._clear(remote, ctl, step, halted)
             self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, result))
@@ -166,7 +165,7 @@ class HostLoads:
         return (*scope, *marked, *entry, *times, *ctl.words, *asked, f"--prefix={prefix(run)}")
 
     def _clear(self, remote: Remote, ctl: Etcdctl, step: Step, halted: threading.Event) -> None:
-        """Nothing of the run stays in etcd but the room that its keys have taken."""
+        """Delete the run's keys. The space that they used remains allocated."""
         below = prefix(self.plan.run)
         left = emptied(remote, ctl, below, halted.is_set)
         self.note(step.index, "etcd_keys", {"prefix": below, "left": left})
@@ -174,7 +173,7 @@ class HostLoads:
             self._measure(remote, ctl, step, "after")
 
     def _measure(self, remote: Remote, ctl: Etcdctl, step: Step, when: str) -> None:
-        """How large etcd's files are, and which processes serve the API."""
+        """Record the database sizes and the API server processes."""
         found = [wire.to_dict(one) for one in sizes(remote, ctl, self.members)]
         about = {"cluster": self.plan.cluster, "run": self.plan.run}
         self.note(step.index, f"etcd_db_{when}", {**about, "members": found})
@@ -187,15 +186,14 @@ def _result(step: Step, node: str, outcome: Outcome) -> LoadResult:
         case Completed():
             return _parsed(step, node, outcome)
         case TimedOut():
-            why = f"no end of it was heard of within {outcome.after_s:.0f} s"
+            why = f"no exit status was received within {outcome.after_s:.0f} s"
         case Unreachable():
             why = f"its output was lost: {outcome.reason}: {outcome.detail}"
     return LoadResult(node, Verdict.UNKNOWN, {}, (why,))
 
 
 def _parsed(step: Step, node: str, ended: Completed) -> LoadResult:
-    """A signal is told as a shell tells it. Output that is whole after too short a time is that of
-    an interrupt."""
+    """Signals are reported as 128 + N, as in a shell. Complete output after too short a time means an interrupt."""
     code = 128 - ended.returncode if ended.returncode < 0 else ended.returncode
     text = b"\n".join((ended.stdout, ended.stderr)).decode("utf-8", "replace")
     requested_s = step.warm_up_s + step.hold_s

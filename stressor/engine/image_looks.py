@@ -1,7 +1,4 @@
-"""Whether the nodes of a burst of pods had the image, for the journal: a pull is no kubelet's time.
-
-Nothing waits for the answers, and nothing is decided on them.
-"""
+"""Record in the journal whether nodes had to pull the image for a burst of pods. The run never waits for this."""
 
 import threading
 from collections.abc import Callable, Mapping
@@ -28,7 +25,7 @@ _STAGES = (Stage.STARTING, Stage.LOADING, Stage.PROVING)
 
 @dataclass(slots=True)
 class ImageLooks:
-    """Looks for one run. `hostname` gives a node's kubernetes.io/hostname label."""
+    """Collects image facts for one run. `hostname` returns a node's kubernetes.io/hostname label."""
 
     plan: Plan
     hostname: Callable[[str], str]
@@ -40,7 +37,7 @@ class ImageLooks:
     _turn: threading.Lock = field(default_factory=threading.Lock, init=False)
 
     def watched(self, watch: Watch) -> Watch:
-        """`watch`, and a look as a burst is ordered, when each node runs a pod, and at its end."""
+        """Wrap `watch` to also query when a burst is ordered, when each node runs a pod, and at the end."""
 
         def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             watch(state, event, effects)
@@ -54,7 +51,7 @@ class ImageLooks:
         return both
 
     def before(self, step: Step) -> None:
-        """Which nodes list the image. Until that is answered the journal says unknown."""
+        """Record which nodes list the image. They are unknown until the API answers."""
         with self._turn:
             self._note(step, dict.fromkeys(step.nodes, Image.UNKNOWN))
             with suppress(KubeError):
@@ -66,8 +63,8 @@ class ImageLooks:
                 self._note(step, dict.fromkeys(there, Image.THERE))
 
     def after(self, step: Step) -> None:
-        """What kubelets say. Every pod has an event Pulled, which is a long list in a burst: it is
-        asked for only where a node does not list the image."""
+        """Record the kubelets' pull events. Every pod has a Pulled event, so that long list is fetched only if some
+        node did not list the image."""
         with self._turn, suppress(KubeError):
             if step.index in self._settled:
                 return
@@ -81,7 +78,7 @@ class ImageLooks:
                 self._settled.add(step.index)
 
     def _said(self, step: Step, reason: str) -> Mapping[str, list[str]]:
-        """By node, the messages about the step's pods."""
+        """Return the event messages of the step's pods, by node."""
         events = self.kube.events_in(self.plan.namespace, reason, deadline_s=API_DEADLINE_S)
         jobs = {n: job_name(self.plan.run, step.index, self.hostname(n)) for n in step.nodes}
         found = {n: [e.message for e in events if e.name.startswith(job)] for n, job in jobs.items()}
@@ -93,6 +90,6 @@ class ImageLooks:
 
 
 def _worst(messages: list[str]) -> Image:
-    """The pods that come after a pull find the image there."""
+    """One pull counts for the node, because later pods find the image present."""
     found = set(map(image_by, messages))
     return next(one for one in (Image.PULLED, Image.UNKNOWN, Image.THERE) if one in found)

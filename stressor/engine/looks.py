@@ -1,9 +1,7 @@
-"""Looking at the nodes of a step that fills their memory: before its load, amidst, and after it.
-Of a soak, also at the API servers: is each the same process as before?
+"""Collect memory facts from the nodes before, during and after a step. For a soak, also identify the API servers.
 
-What is found becomes facts of the journal, for the judgement after the run; no decision waits for
-them or depends on them. Each question has a thread and a deadline of its own, and one without an
-answer is written down as that. A step that is stopped is not looked at any more.
+The facts go to the journal for later analysis; the run never waits for them. Each query has a thread and a deadline,
+and a failure is recorded as such. A stopped step is not queried further.
 """
 
 from collections.abc import Callable, Mapping
@@ -30,20 +28,20 @@ from stressor.remote.base import Completed, Remote
 from stressor.workloads import SOAKS, memory, workload
 
 KINDS = frozenset({memory.KIND}) | SOAKS
-"""Others do not fill a node's memory, and what they measure should not be disturbed."""
+"""Other kinds do not fill memory, and their measurements should not be disturbed."""
 HOST_DEADLINE_S = 5.0
 API_DEADLINE_S = 5.0
 MOST_EVENTS = 50
-"""Of one step in the journal: a cluster that evicts more has been understood by then."""
+"""Per step in the journal. More add no information."""
 
 Fact = Callable[[int, str, Mapping[str, object]], None]
-"""Writes down what was found out during a step: its index, the topic, the record."""
+"""Records a fact: step index, topic and data."""
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 
 @dataclass(slots=True)
 class Looks:
-    """Looks for one run. `hosts` by name; `hostname` gives the label of a host's node."""
+    """Collects memory facts for one run. `hostname` returns the hostname label of a host's node."""
 
     hosts: Mapping[str, Host]
     hostname: Callable[[str], str]
@@ -54,7 +52,7 @@ class Looks:
     _events: dict[int, Mapping[str, int]] = field(default_factory=dict, init=False)
 
     def watched(self, watch: Watch) -> Watch:
-        """`watch`, and a look when it is time for one. The decider only starts threads."""
+        """Wrap `watch` to start the queries that are due. They run in threads, so the controller never blocks."""
 
         def look(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             when = due(state, event.at_s)
@@ -73,7 +71,7 @@ class Looks:
             in_thread(partial(self.ask_servers, step, when), "look-servers")
 
     def ask_api(self, step: Step, when: When) -> None:
-        """What the API says of every node, and of what happened to them."""
+        """Record every node's conditions, and new events."""
         if when is When.BEFORE:
             held_bytes = workload(step.kind).needs(step.params).held_bytes
             self.fact(step.index, LOAD, {"held_bytes": held_bytes})
@@ -89,7 +87,7 @@ class Looks:
             self.fact(step.index, EVENTS, {"when": when, "found": None, "problem": str(error)})
 
     def _ask_events(self, step: Step, when: When) -> None:
-        """Events stay for an hour: those count that came since the step began."""
+        """Events last an hour, so only those since the start of the step count."""
         found = self.kube.events(deadline_s=API_DEADLINE_S)
         if when is When.BEFORE:
             self._events[step.index] = {one.uid: one.count for one in found}
@@ -99,13 +97,13 @@ class Looks:
             self.fact(step.index, EVENTS, {"when": when, "found": new[:MOST_EVENTS]})
 
     def ask_servers(self, step: Step, when: When) -> None:
-        """Which process each API server is (`findings.readiness`)."""
+        """Record the identity of each API server process."""
         hosts = [host for host in self.hosts.values() if host.apiserver_url is not None]
         servers = api_processes(hosts, self.connect)
         self.fact(step.index, f"apiserver_starts_{when}", servers)
 
     def ask_host(self, step: Step, when: When, host: Host) -> None:
-        """What the host's kernel says; and before the load, how its kubelet is set up."""
+        """Record the kernel's memory state and, before the load, the kubelet's configuration."""
         first = when is When.BEFORE
         argv = joined((probe.argv(), *((config_probe.argv(),) if first else ())))
         remote = self.connect(host)
@@ -121,7 +119,7 @@ class Looks:
 
 
 def due(state: RunState, at_s: float) -> When | None:
-    """Which look it is time for, if any."""
+    """Return the collection point that is due, if any."""
     if state.step.kind not in KINDS:
         return None
     if state.stage is Stage.STARTING:
@@ -137,13 +135,13 @@ def due(state: RunState, at_s: float) -> When | None:
 def _kernel(text: str) -> Mapping[str, object]:
     facts = parse_facts(probe.NAME, text)
     if facts is None:
-        return {"problem": "the host gave no answer"}
+        return {"problem": "the host did not respond"}
     found = encode(probe.of(facts))
     return found if isinstance(found, dict) else {}
 
 
 def _setup(text: str) -> tuple[Mapping[str, object], ...]:
-    """Who acts when the node's memory runs out, and what is seriously wrong with that."""
+    """Return the findings on memory eviction, and any serious ones."""
     facts = parse_facts(config_probe.NAME, text)
     found = () if facts is None else node_config.judge(config_probe.of(facts))
     return tuple(

@@ -1,7 +1,7 @@
-"""What both nodes of a network step say of their networks while its load is on, for the journal.
+"""Collect both nodes' network facts during a network step, for the journal.
 
-Two looks, so that what was counted between them is the load's own. Nothing waits for them, and
-nothing is decided on them: a host that does not answer is missing in the fact.
+Two snapshots under load give the load's counter deltas. The run never waits for them, and a host that does not respond
+is omitted.
 """
 
 import threading
@@ -27,20 +27,19 @@ from stressor.workloads.job import job_name
 
 TOPIC = "network"
 LOOK_LIMIT_S = 5.0
-"""For one look at one host, logging in included."""
+"""For one snapshot of one host, including the SSH login."""
 API_LIMIT_S = 2.0
 _NOT_TO_BE_HAD = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
 SPAN_SHARE = 0.5
-"""Of the load's time, between the two looks. The first one comes when the guards have seen the load
-and the host has been logged in to, so that the second still finds it there."""
+"""The share of the load's duration between the snapshots. The first follows the guards' report and an SSH login, so
+this keeps the second within the load."""
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A node and what leads to the other one: its address, and that of its pod. Empty: unknown.
-    `name` is its own in the API."""
+    """A host, with the addresses of the other node and of its pod (empty: unknown). `name` is its node name."""
 
     host: Host
     node: str = ""
@@ -51,9 +50,8 @@ class Asked:
 
 @dataclass(slots=True)
 class NetworkLooks:
-    """Looks once a network step. `hostname` gives a node's kubernetes.io/hostname label, `fact`
-    writes (step, topic, data) to the journal; `halted` is set when the run is stopped. `seats` is
-    what Nova said of each host before the run."""
+    """Collects network facts once per network step. `hostname` returns a node's kubernetes.io/hostname label.
+    `hypervisors` holds Nova's answers from before the run."""
 
     plan: Plan
     hosts: Mapping[str, Host]
@@ -67,7 +65,7 @@ class NetworkLooks:
     _felix: tuple[calico.FelixFacts, ...] | None = field(default=None, init=False)
 
     def watched(self, watch: Watch) -> Watch:
-        """`watch`, and after it a look where load has just appeared on all nodes of a step."""
+        """Wrap `watch` to start collecting once the load is running on all nodes of a step."""
 
         def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             watch(state, event, effects)
@@ -77,7 +75,7 @@ class NetworkLooks:
         return both
 
     def see(self, step: Step) -> None:
-        """The load of `step` is on. Returns at once."""
+        """Start collecting for `step`, without blocking."""
         if step.kind != network.KIND or step.index in self._looked:
             return
         self._looked.add(step.index)
@@ -102,7 +100,7 @@ class NetworkLooks:
         self.fact(step.index, TOPIC, {"nodes": [one for one in told if one is not None]})
 
     def ask_felix(self) -> None:
-        """Until the API has answered once. Refused, or without Calico, nothing is known."""
+        """Fetch Felix's settings until the API has answered once. They stay unknown without Calico or permission."""
         if self._felix is not None:
             return
         try:
@@ -112,7 +110,7 @@ class NetworkLooks:
                 self._felix = ()
 
     def _asked(self, step: Step) -> list[Asked]:
-        """Each node with the ways to the other. What the API does not say stays unknown."""
+        """Look up each node's peer addresses. Whatever the API does not return stays unknown."""
         hosts = [self.hosts[name] for name in step.nodes]
         try:
             nodes = {n.hostname: n for n in self.kube.nodes(deadline_s=API_LIMIT_S)}
@@ -136,7 +134,7 @@ def _own(node: NodeFacts | None) -> tuple[Mapping[str, str], str]:
 
 
 def _felix_of(node: str, found: tuple[calico.FelixFacts, ...]) -> Felix | None:
-    """Of a node without a name nobody knows whether it has settings of its own."""
+    """Without the node's name, per-node overrides cannot be resolved."""
     own = calico.of_node(node, found) if node else None
     return None if own is None else Felix(own.offload_broken, own.vxlan_mtu)
 
@@ -153,7 +151,7 @@ def _ask(remote: Remote, asked: Asked) -> Look | None:
 def _told(
     first: Look | None, second: Look | None, seats: Mapping[str, str], felix: Felix | None
 ) -> Mapping[str, object] | None:
-    """One look tells how a node is set up; what happened needs two."""
+    """One snapshot gives the configuration. Traffic needs two."""
     last = second or first
     if last is None:
         return None

@@ -1,7 +1,4 @@
-"""A node's configuration, asked of its host and of its kubelet, and judged.
-
-The probe and the judgement do not know each other, and what a kubelet runs with comes over the API.
-"""
+"""Collect node settings over SSH and from the kubelets' /configz, for the node-config check."""
 
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -23,24 +20,26 @@ AT_ONCE = 8
 _PROXY = AccessQuestion("get", "nodes", subresource="proxy")
 
 Note = Callable[[Topic, str, Mapping[str, str] | None], None]
-"""Is told the settings that a host has of a topic; None: they are not known."""
+"""Receives a host's settings for a topic, or None if they are unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeCheck:
-    """A check of a host. `live` gives what the kubelet of the host so called runs with; None: not
-    known, and its files count. With `note` the host is also asked for what a run records of it."""
+    """The node-config host check. If `get_live_config` returns None for a host, its files are used.
+
+    With `record`, the host is also queried for the settings that a run records.
+    """
 
     live: Callable[[str], Kubelet | None] = lambda _: None
     note: Note | None = None
     NAME = check.NAME
 
     def argv(self, host: Host) -> tuple[str, ...]:
-        """As `checks.base.Check`."""
+        """Return the command to run on the host."""
         return probe.argv() if self.note is None else probe.argv(setups.SCRIPT, *setups.FILES)
 
     def judge(self, reading: Reading) -> tuple[Finding, ...]:
-        """As `checks.base.Check`."""
+        """Record and audit the settings in the command's output."""
         if self.note is not None:
             for topic, values in setups.of_host(reading.facts).items():
                 self.note(topic, reading.host, values)
@@ -48,10 +47,11 @@ class NodeCheck:
 
 
 def live_kubelets(kube: Kube, hosts: Inventory, deadline_s: float, note: Note | None = None) -> Mapping[str, Kubelet]:
-    """What the kubelet of each host runs with, by the host's name. Whoever the API says nothing of
-    is missing. That right (get nodes/proxy) also runs commands in pods: it is used where it is
-    granted, and asked for nowhere. `deadline_s` is for all of them together. `note` is told
-    all that each kubelet says."""
+    """Return each running kubelet's configuration by host name, omitting hosts that cannot be queried.
+
+    `get nodes/proxy` also allows running commands in pods, so it is used if granted but never required. `deadline_s`
+    covers all queries. `record` receives each kubelet's full configuration.
+    """
     end = Deadline.after(deadline_s)
     try:
         if hosts.cluster_uid not in (None, kube.cluster_uid(deadline_s=end.remaining_s())):

@@ -1,4 +1,4 @@
-"""Nova and Cinder asked about servers, by the operator's own `openstack`."""
+"""Nova and Cinder queries through the operator's `openstack`."""
 
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -13,24 +13,24 @@ from stressor.remote.deadline import Deadline
 from stressor.workloads import network
 
 AT_ONCE = 4
-"""Each is a Python that starts, and takes a core for a second or two."""
+"""Each call starts a Python process, which uses a core for a second or two."""
 SEATS_LIMIT_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class Cloud:
-    """An entry of the operator's clouds.yaml. All questions together end at `deadline`."""
+    """Queries one entry of clouds.yaml until `deadline`. Every query may raise StorageQueryError."""
 
     name: str
     deadline: Deadline
 
     def server(self, number: str) -> Server:
-        """Raises Silent, as all questions do."""
+        """Query Nova for a server."""
         words = (f"--os-compute-api-version={probe.API}", "server", "show", "-f", "json", number)
         return ask(self._argv(*words), partial(probe.server, cloud=self.name), self.deadline)
 
     def volume(self, number: str) -> Volume:
-        """The volume of Cinder with this id."""
+        """Query Cinder for a volume."""
         words = ("volume", "show", "-f", "json", number)
         return ask(self._argv(*words), probe.volume, self.deadline)
 
@@ -44,7 +44,7 @@ class Cloud:
 
 
 def servers(hosts: Iterable[Host], deadline: Deadline) -> Mapping[str, Server | str]:
-    """What Nova says of each host that the inventory names a server for; text: why nothing."""
+    """Return the server, or an error message, for each host that has a server id in the inventory."""
     named = [host for host in hosts if host.openstack_server]
     with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="nova") as pool:
         found = pool.map(partial(_server, deadline=deadline), named)
@@ -52,13 +52,12 @@ def servers(hosts: Iterable[Host], deadline: Deadline) -> Mapping[str, Server | 
 
 
 def seats(plan: Plan, hosts: Iterable[Host], say: Callable[[str], None]) -> Mapping[str, Mapping[str, str]]:
-    """The hypervisors of the plan's network load, as `core.fabric` compares them. `say` gets a line
-    for each host of which Nova was asked in vain."""
+    """Return the hypervisors of the nodes under network load. `warn` gets a line for each failed query."""
     loaded = {node for step in plan.steps if step.kind == network.KIND for node in step.nodes}
     asked = servers((host for host in hosts if host.name in loaded), Deadline.after(SEATS_LIMIT_S))
     for name, told in asked.items():
         if isinstance(told, str):
-            say(f"NOTE  which hypervisor {name} is on stays unknown: {told}")
+            say(f"NOTE  the hypervisor of {name} is unknown: {told}")
     return {name: told.seats for name, told in asked.items() if isinstance(told, Server)}
 
 

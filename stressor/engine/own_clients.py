@@ -1,9 +1,5 @@
-"""The operator's own `ceph`, `rbd` and `openstack`, asked as children on this machine.
-
-They read their own configuration and secrets; nothing of those passes through here. What they
-write as errors is not kept for the same reason: it may quote a line of a configuration. Their argv
-is fixed but for names, no shell reads it, and what has not ended at the deadline is killed.
-"""
+"""The clients run as local child processes, without a shell, and are killed at the deadline. They read their own
+configuration and secrets. Their stderr is discarded, because it may quote a configuration line."""
 
 import shlex
 from collections.abc import Callable, Sequence
@@ -13,26 +9,26 @@ from stressor.remote.child import run_child
 from stressor.remote.deadline import Deadline
 from stressor.supervisor import supervise
 
-T = TypeVar("T")
+T = TypeVar("Parsed")
 
 
 class Silent(Exception):
-    """The program gave no answer that could be used; the message says why."""
+    """A storage client returned no usable answer."""
 
 
 def ask(argv: Sequence[str], parse: Callable[[str], T | None], deadline: Deadline) -> T:
-    """What `parse` makes of the program's output. Raises Silent where it is not installed, ended
-    with anything but 0, did not end in time, or printed something else."""
+    """Run a client and parse its output. Raise StorageQueryError if it is missing, fails, times out or prints something
+    unexpected."""
     program = argv[0]
     try:
         ended = run_child(supervise(argv), b"", deadline)
     except OSError as error:
-        raise Silent(f"`{program}` cannot be started here: {error.strerror}") from error
+        raise Silent(f"`{program}` could not be started: {error.strerror}") from error
     if ended.returncode is None:
-        raise Silent(f"`{program}` gave no answer in time")
+        raise Silent(f"`{program}` timed out")
     if ended.returncode != 0:
-        raise Silent(f"`{program}` ended with {ended.returncode}; try it: {shlex.join(argv)}")
+        raise Silent(f"`{program}` exited with status {ended.returncode}; to see why, run: {shlex.join(argv)}")
     found = parse(ended.stdout.decode("utf-8", "replace"))
     if found is None:
-        raise Silent(f"not whole, or not understood: {shlex.join(argv)}")
+        raise Silent(f"truncated or unexpected output from: {shlex.join(argv)}")
     return found

@@ -1,8 +1,6 @@
-"""What the API says of load pods while they come up, for the journal: their stamps, and how many of
-them their nodes had room for.
+"""Record load pods' startup timestamps and their nodes' pod capacity in the journal.
 
-Only what is new is written, at once, so that a run which is cut off has kept it. Nothing here
-decides anything.
+New information is written at once, so an interrupted run keeps it.
 """
 
 import ipaddress
@@ -19,21 +17,18 @@ from stressor.workloads.needs import Needs
 
 DEADLINE_S = 5.0
 PODS, CEILING = "pods", "ceiling"
-"""Topics of facts. docs/journal.md says what is in them."""
 REGULAR_S = 2.5
-"""Between two looks at the pods, answers included. After a longer silence nobody knows when what is
-new came."""
+"""The longest gap between two pod polls for which the time of first sight is still meaningful."""
 _TAKEN = 3
-"""Addresses of a range that no pod gets: the network's, the gateway's and the broadcast's."""
+"""The network, gateway and broadcast addresses."""
 
 Fact = Callable[[int, str, Mapping[str, object]], None]
-"""Notes a fact: the step's index, its topic, its data."""
+"""Records a fact: step index, topic and data."""
 
 
 @dataclass(slots=True)
 class Startups:
-    """`hostname` gives a node's kubernetes.io/hostname label, by which the API's nodes are
-    found."""
+    """Records pod startups for one run. `hostname` returns a node's kubernetes.io/hostname label."""
 
     plan: Plan
     kube: Kube
@@ -46,8 +41,7 @@ class Startups:
     _regular: bool = field(default=False, init=False)
 
     def look(self) -> None:
-        """How much room the nodes have before any load, where a step puts several pods on each.
-        Raises KubeError."""
+        """Read the nodes' free capacity before any load, if a step runs several pods per node. Raise KubeError."""
         if all(_needs(step).pods == 1 for step in self.plan.steps):
             return
         asked = {one.node: one for one in self.kube.node_requests(deadline_s=DEADLINE_S)}
@@ -55,12 +49,12 @@ class Startups:
         self._free = {one.hostname: free(one, asked.get(one.name)) for one in nodes}
 
     def turn(self, now_unix_s: float) -> None:
-        """All pods were looked at just now; `see` is told of them next."""
+        """Note that all pods were just polled. `record_pods` is called next."""
         before_s, self._seen_unix_s = self._seen_unix_s, now_unix_s
         self._regular = before_s is not None and now_unix_s - before_s <= REGULAR_S
 
     def see(self, step: Step, node: str, pods: Iterable[PodFacts]) -> None:
-        """Note what `pods`, those of a step on one node, say for the first time."""
+        """Record what is new about the pods of a step on one node."""
         needs = _needs(step)
         fresh = {pod.name: new for pod in pods if (new := self._merged(pod))}
         if fresh:
@@ -69,8 +63,8 @@ class Startups:
             self.fact(step.index, PODS, data)
 
     def _merged(self, pod: PodFacts) -> dict[str, float] | None:
-        """All that is known of the pod; None: nothing of it is new. The first word stands: some
-        stamps are taken back when a pod ends."""
+        """Return all timestamps of the pod, or None if none is new. The first value wins, because some are cleared when
+        a pod ends."""
         old = self._known.get(pod.uid, {})
         said = {name: at for name, at in wire.to_dict(pod.times).items() if at is not None}
         for name in ("created", "started"):
@@ -82,7 +76,7 @@ class Startups:
         return merged if merged != old else None
 
     def _begin(self, step: Step, node: str, needs: Needs) -> None:
-        """The node's ceiling, once a step, before the first word of its pods."""
+        """Record the node's capacity once per step, before its first pod."""
         left = self._free.get(self.hostname(node))
         if needs.pods == 1 or left is None or (step.index, node) in self._begun:
             return
@@ -93,7 +87,7 @@ class Startups:
 
 
 def free(node: NodeFacts, asked: NodeRequests | None) -> Free:
-    """What a node has left. One without any unfinished pod is not among those that ask."""
+    """Return a node's unrequested capacity. `requests` is None if it has no unfinished pods."""
     asked = asked or NodeRequests(node.name, 0.0, 0.0, 0)
     addresses = _addresses(node.pod_cidr)
     return Free(

@@ -1,4 +1,4 @@
-"""Read the mounts behind load directories and etcd's data from the hosts, over SSH."""
+"""Collect the storage behind load and etcd: mounts over SSH, and pools and volumes from Ceph and OpenStack."""
 
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +17,7 @@ _Records = list[tuple[str, Mount | None]]
 def read_load_mounts(
     places: Iterable[Place], hosts: Iterable[Host], connect: Callable[[Host], Remote]
 ) -> dict[Place, Mount | None]:
-    """Return the mount of each place, or None if it could not be read."""
+    """Return the mount of each location, or None if it could not be read."""
     answers = _query_hosts("load", places, hosts, connect)
     return {place: records[0][1] if records else None for place, records in answers.items()}
 
@@ -25,8 +25,8 @@ def read_load_mounts(
 def read_etcd_mounts(
     places: Iterable[Place], hosts: Iterable[Host], connect: Callable[[Host], Remote]
 ) -> dict[Place, Mount | None]:
-    """Return the mount of each data directory, and a further place for every other file system on
-    which an etcd of these hosts keeps its WAL or database. None: it could not be read."""
+    """Return the mount of each data directory, and of every other file system that holds an etcd's WAL or database on
+    these hosts. None: it could not be read."""
     answers = _query_hosts("etcd", places, hosts, connect)
     return dict(item for answer in answers.items() for item in _list_etcd_places(*answer))
 

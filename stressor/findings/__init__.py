@@ -1,8 +1,4 @@
-"""What the phases of a run found out: one module a kind of load, each a pure judgement of evidence.
-
-Judged is what the journal holds, after the run; a kind without a module of its own is judged by
-whether its load was there.
-"""
+"""Analyses are pure functions of the journal. A kind without one is only checked for having run its load."""
 
 from collections.abc import Callable, Mapping
 
@@ -37,9 +33,9 @@ JUDGES: Mapping[str, Callable[[PhaseEvidence], PhaseResult]] = {
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """What a phase came to, and whether the API was itself again after it."""
+    """Evaluate a phase, including whether API latency returned to baseline afterwards."""
     own = JUDGES.get(phase.kind, plain.judge)
-    # These are judged by the API's latency, so their verdict hangs on its return as well.
+    # These verdicts are based on API latency, so they already include its recovery.
     if (
         own is soak.judge
         or (own is memory.judge and memory.is_latency_compared(phase))

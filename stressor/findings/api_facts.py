@@ -1,5 +1,3 @@
-"""What API servers and their clients said of a step, from its facts back to the records of core."""
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -13,9 +11,11 @@ TOPIC = "api_served"
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """Of one server. `served` None: not known, and `why` says so. `answers` are what its clients
-    got, by HTTP status. `inqueue`: the most requests that waited at each priority level, at `looks`
-    looks; None: nobody saw."""
+    """One server's statistics for a step. If `served` is None, `error` says why.
+
+    `responses` counts what its clients received, by HTTP status. `inqueue` is the longest queue of each priority level
+    over `polls` polls, or None if it was never read.
+    """
 
     server: str
     served: Served | None
@@ -26,7 +26,7 @@ class Account:
 
 
 def accounts(step: StepEvidence) -> Iterator[Account]:
-    """One for each server of the step. What cannot be read, or was never written, is not known."""
+    """Yield the statistics of each server. Missing or malformed facts are unknown."""
     found = {fact.data.get("server"): fact.data for fact in step.facts if fact.topic == TOPIC}
     for server in step.nodes:
         try:

@@ -1,5 +1,4 @@
-"""The figures of one step of API load: of the slowest server where each has its own, of all
-together where they can be added."""
+"""Measurements of one step: latencies are those of the slowest server, and counts are summed over all."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,13 +10,13 @@ from stressor.findings.part import span
 from stressor.model import ApiVerb, LoadResult
 
 LOOK_PERIOD_S = 10.0
-"""How often a server's queues are looked at, at best (engine.sampler.METRICS_EVERY)."""
+"""The shortest interval at which the sampler reads a server's queues."""
 WAITED_S = 0.005
-"""The first bucket's edge of flow control's own histogram: no wait is told apart from less."""
+"""The first bucket of the flow control histogram: shorter waits are not resolved."""
 
 
 def figures(step: StepEvidence, accounts: Sequence[Account]) -> Iterator[Figure]:
-    """All of them, each with who said so."""
+    """Yield all measurements of a step."""
     made, asked = (
         int(sum(one.metrics.get(f"requests_{what}_count", 0.0) for one in step.results)) for what in ("made", "asked")
     )
@@ -31,22 +30,25 @@ def figures(step: StepEvidence, accounts: Sequence[Account]) -> Iterator[Figure]
 
 
 def queued(accounts: Sequence[Account]) -> Iterator[str]:
-    """Where requests had to wait or were refused, in words."""
+    """Yield a message for each priority level that queued or rejected requests."""
     for account in accounts:
         for level in _levels(account):
             waited = level.waits is not None and level.waits.above_s >= WAITED_S
             if level.rejected:
-                yield f"{account.server} refused {level.rejected} of priority level {level.name}"
+                yield f"{account.server} rejected {level.rejected} requests at priority level {level.name}"
             elif waited and level.waits is not None:
                 yield (
-                    f"on {account.server} those of priority level {level.name} waited up to {span(level.waits.p99_s)}"
+                    f"on {account.server} requests at priority level {level.name} waited up to "
+                    f"{span(level.waits.p99_s)}"
                 )
 
 
 def exempt(accounts: Sequence[Account]) -> Iterator[str]:
-    """Servers whose flow control let requests of this run pass, for certain. It times each request
-    that it may hold back, and none of the level `exempt` (Kubernetes' apf_filter.go): it has timed
-    fewer than these clients alone had answers to."""
+    """Yield the servers that certainly exempted this run from flow control.
+
+    Flow control times every request except at the `exempt` level (apf_filter.go), so a server that timed fewer requests
+    than it answered for these clients exempted them.
+    """
     for account in accounts:
         answered = sum(n for status, n in (account.answers or {}).items() if status.isdigit())
         timed = sum(0 if one.waits is None else one.waits.count for one in _levels(account))
@@ -55,7 +57,7 @@ def exempt(accounts: Sequence[Account]) -> Iterator[str]:
 
 
 def _served(step: StepEvidence, accounts: Sequence[Account], verb: ApiVerb) -> Iterator[Figure]:
-    """By the server's own account; of a watch it has none that says anything."""
+    """Yield server-side latencies. Watch durations are meaningless, so they are skipped."""
     if verb is ApiVerb.WATCH:
         return
     known = [
@@ -83,7 +85,7 @@ def _count(result: LoadResult, verb: ApiVerb) -> int | None:
 
 
 def _seen(step: StepEvidence, verb: ApiVerb) -> Iterator[Figure]:
-    """As the clients of the slowest server saw it."""
+    """Yield the client-side latencies of the slowest server."""
     known = [one for one in step.results if f"client_{verb}_p99_s" in one.metrics]
     if not known:
         return
@@ -94,7 +96,7 @@ def _seen(step: StepEvidence, verb: ApiVerb) -> Iterator[Figure]:
 
 
 def _refused(step: StepEvidence, accounts: Sequence[Account]) -> Figure:
-    """Answers 429 to anybody. A server that does not say makes their sum unknown."""
+    """Count 429 responses to all clients. The sum is unknown if any server does not report them."""
     told = [one.served.refused for one in accounts if one.served is not None]
     known = [count for count in told if count is not None]
     total = float(sum(known)) if known and len(known) == len(accounts) else None
@@ -126,7 +128,7 @@ def _level(step: StepEvidence, accounts: Sequence[Account], name: str) -> Iterat
 
 
 def _inqueue(step: StepEvidence, accounts: Sequence[Account], name: str, where: str) -> Figure:
-    """The most that waited at once at a server, at the moments when somebody looked."""
+    """Measure the longest queue that any poll saw."""
     seen = [one.inqueue.get(name, 0) for one in accounts if one.inqueue is not None]
     held_s = 0.0 if step.held is None else step.held.length_s
     looks, expected = sum(one.looks for one in accounts), int(held_s / LOOK_PERIOD_S)

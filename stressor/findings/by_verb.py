@@ -1,8 +1,7 @@
-"""How long the API servers took by their own account, by verb and scope: the differences of their
-buckets, added up over a span of time, over all resources and all servers.
+"""Server-side latency by verb and scope, summed over all resources and servers.
 
-`engine.accounts` writes a fact for each window between two pages of a server. Pages do not keep to
-steps: where no window lies within the time, those count that mostly do.
+The journal has one fact per interval between two scrapes. Scrapes are not aligned with steps, so if no interval lies
+fully within a window, those that mostly do are used.
 """
 
 import math
@@ -18,26 +17,25 @@ from stressor.core.findings import Figure
 TOPIC = "api_verbs"
 SOURCE = "the API servers' own histograms"
 LEAST_COUNT = 6
-"""The median of fewer lies outside of all observations in more than 5 of 100 cases: 2 · 0.5^n."""
+"""With fewer, the true median lies outside all observations in over 5 % of cases (2 · 0.5^n)."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Counted:
-    """What one server finished between two of its pages."""
+    """The requests that one server completed between two scrapes."""
 
     time: Window
     verbs: Mapping[str, histogram.Window]
 
     def share(self, spans: Sequence[Window]) -> float:
-        """How much of its time lies in them."""
+        """Return the share of this interval that lies within `spans`."""
         own = self.time
         inside = (min(own.to_s, one.to_s) - max(own.from_s, one.from_s) for one in spans)
         return sum(max(0.0, time_s) for time_s in inside) / own.length_s
 
 
 def record(server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]) -> Mapping[str, object]:
-    """The fact of one window. All verbs are of one metric, so their edges are written once; the
-    last count of each is that of +Inf."""
+    """Build the fact for one interval. All verbs share their bucket bounds; each last count is for +Inf."""
     edges_s = [edge_s for edge_s, _ in next(iter(verbs.values())).buckets[:-1]]
     told = {
         name: {"counts": [count for _, count in one.buckets], "sum_s": round(one.sum_s, 6)}
@@ -47,8 +45,7 @@ def record(server: str, from_s: float, to_s: float, verbs: Mapping[str, histogra
 
 
 def figures(phase: PhaseEvidence, spans: Sequence[Window], *, under: str = "", of: str = "") -> Iterator[Figure]:
-    """p50 and p99 of each verb and scope that had LEAST_COUNT requests, between the edges of their
-    buckets. `under` begins each name, `of` ends each source."""
+    """Yield p50 and p99, with their bucket bounds, for each verb and scope that has enough requests."""
     mostly = [one for one in _counted(phase) if one.share(spans) > 0.5]
     within = [one for one in mostly if one.share(spans) >= 1.0]
     verbs = defaultdict[str, list[histogram.Window]](list)
@@ -62,14 +59,14 @@ def figures(phase: PhaseEvidence, spans: Sequence[Window], *, under: str = "", o
 
 
 def _both(name: str, found: histogram.Summary, source: str) -> Iterator[Figure]:
-    """Of too few requests for a 99th percentile, it is the largest."""
+    """With too few requests for a p99, use the maximum."""
     for part, one in (("p50_s", found.p50), ("p99_s", found.p99 or found.largest)):
         most_s = None if math.isinf(one.most_s) else one.most_s
         yield Figure(f"{name}_{part}", one.value_s, source, found.count, None, one.above_s, most_s)
 
 
 def _counted(phase: PhaseEvidence) -> Iterator[_Counted]:
-    """Without what cannot be read."""
+    """Yield the intervals in the journal, skipping malformed ones."""
     for fact in (fact for step in phase.steps for fact in step.facts if fact.topic == TOPIC):
         try:
             found = _read(fact.data)

@@ -1,5 +1,5 @@
-"""What the control plane takes: the writes of its etcd, by the measure of etcd's makers; the room
-that they cost; and whether the API servers stayed ready."""
+"""Evaluate an etcd write phase: throughput by the criteria of `etcdctl check perf`, database growth and API
+readiness."""
 
 from collections.abc import Iterator, Sequence
 
@@ -23,16 +23,16 @@ from stressor.formatting import format_duration
 from stressor.model import Verdict
 
 SLOW_FLUSH_S = 0.010
-"""For a healthy disk etcd's makers want the 99th percentile below this (etcd, FAQ); a mean above it
-is a disk that holds back all writes."""
+"""The etcd FAQ wants the fsync p99 below this. A mean above it means that the disk limits all writes."""
 _NOT_DISK = "not the disk"
 _OWN = "own client over the JSON gateway, SSH hop included, load "
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """PASS: etcd carries the smallest load that was tried, each time, and no API server was out of
-    service. A larger load that it does not carry is good to know. Where a load had to be stopped
-    because of etcd's disk, no figure is needed for a FAIL."""
+    """PASS if etcd sustained the smallest load in every step, and no API server was out of service.
+
+    Missing a larger load is informational. A step stopped for slow fsyncs is a FAIL even without a measurement.
+    """
     void = {step.index: flaws(phase, step, seen=not by_gateway(step.params)) for step in phase.steps}
     tries = [(step, _measured(step)) for step in phase.steps if not void[step.index]]
     ready = readiness(phase)
@@ -58,7 +58,7 @@ def _measured(step: StepEvidence) -> Measured:
 
 
 def _smallest(found: Sequence[Measured]) -> list[Measured]:
-    """All tries of the smallest load."""
+    """Return all measurements of the smallest load."""
     least = min((one.asked_per_s for one in found), default=0)
     return [one for one in found if one.asked_per_s == least]
 
@@ -69,12 +69,12 @@ def _carried(found: Sequence[Measured]) -> Verdict:
 
 def _out(ready: Readiness) -> Iterator[str]:
     if ready.verdict is Verdict.FAIL:
-        span = "to the end" if ready.out_s is None else f"for {ready.out_s:.0f} s"
+        span = "until the end" if ready.out_s is None else f"for {ready.out_s:.0f} s"
         yield f"API not ready {span}"
 
 
 def _told(found: Sequence[Measured]) -> str:
-    """The lowest rate of each load."""
+    """Format the lowest rate of each load."""
     lowest: dict[int, float] = {}
     for one in found:
         rate = one.writes_per_s
@@ -91,22 +91,22 @@ def _limit(found: Sequence[Measured]) -> str:
 
 
 def _binds(phase: PhaseEvidence, short: Sequence[StepEvidence]) -> str:
-    """The leader's disk, where its flushes were slow while writes fell short."""
+    """Name the leader's disk if its fsyncs were slow in the steps that fell short."""
     flushes = [(host, mean_s) for step in short for host, mean_s in _flushes(phase, step)]
     if not flushes:
         return ""
     host, mean_s = max(flushes, key=lambda one: one[1])
     if mean_s < SLOW_FLUSH_S:
-        return f"{_NOT_DISK}: a flush takes {format_duration(mean_s)} on {host}"
-    return f"etcd's disk: a flush takes {format_duration(mean_s)} on {host}"
+        return f"{_NOT_DISK}: fsync takes {format_duration(mean_s)} on {host}"
+    return f"etcd's disk: fsync takes {format_duration(mean_s)} on {host}"
 
 
 def _flushes(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, float]]:
-    """The mean fsync of the write-ahead log of whoever led."""
+    """Yield the mean WAL fsync time of each leader."""
     if step.held is None:
         return
     leading = leaders(phase, step.held)
-    # A bystander leads an etcd of its own.
+    # A bystander may lead a different etcd cluster.
     leading = leading & etcd_room.members(step) or leading
     for one in phase.of("etcd_wal_fsync_mean_s"):
         known = [value for _, value in one.within(step.held) if value is not None]
@@ -115,7 +115,7 @@ def _flushes(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, fl
 
 
 def _stalled(phase: PhaseEvidence) -> Iterator[Finding]:
-    """A step that was stopped while flushes took longer than the gate of every run allows."""
+    """Report steps that were stopped while fsyncs exceeded the safety gate."""
     for step in phase.steps:
         if not step.stopped or step.held is None:
             continue
@@ -124,9 +124,10 @@ def _stalled(phase: PhaseEvidence) -> Iterator[Finding]:
         if hosts:
             yield Finding(
                 Verdict.FAIL,
-                f"{_measured(step).asked_per_s} writes/s had to be stopped: flushes of etcd took "
-                f"longer than half its election time-out on {', '.join(sorted(hosts))}",
-                "give etcd a disk of its own, an SSD: its next burst of writes may cost the quorum",
+                f"{_measured(step).asked_per_s} writes/s had to be stopped: etcd fsyncs took "
+                f"longer than half the election timeout on {', '.join(sorted(hosts))}",
+                "give etcd a dedicated SSD: the next burst of writes may cause a loss of quorum",
+                code="etcd-fsync-stalled",
             )
 
 
@@ -151,29 +152,29 @@ def _findings(
         lines = shortfalls(found)
         if lines:
             severity = Verdict.FAIL if found.asked_per_s == least else Verdict.PASS
-            text = f"etcd does not carry {found.asked_per_s} writes/s: {'; '.join(lines)}"
-            yield Finding(severity, text, _advice(found, _binds(phase, [step])))
+            text = f"etcd did not sustain {found.asked_per_s} writes/s: {'; '.join(lines)}"
+            yield Finding(severity, text, _advice(found, _binds(phase, [step])), code="etcd-write-rate-not-sustained")
     yield from ready
     yield from _own_client([step for step, _ in tries if by_gateway(step.params)])
     yield from etcd_room.findings(phase)
 
 
 def _own_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
-    """That the figures are not those of etcdctl, and by how much they may differ."""
+    """Report that the built-in client was used, and the latency that its SSH hop adds."""
     if not steps:
         return
-    text = "written by stressor's own client over etcd's JSON gateway, not by etcdctl: "
+    text = "written by stressor's built-in client over etcd's JSON gateway, not by etcdctl: "
     text += "each latency includes the SSH hop"
     timed = [one.metrics for step in steps for one in step.results if "hop_mean_s" in one.metrics]
     if timed:
         mean_s, most_s = (max(one[n] for one in timed) for n in ("hop_mean_s", "hop_slowest_s"))
         text += f", which took {format_duration(mean_s)} on average and {format_duration(most_s)} at most"
-    yield Finding(Verdict.PASS, text)
+    yield Finding(Verdict.PASS, text, code="etcd-gateway-client-used")
 
 
 def _advice(found: Measured, binds: str) -> str:
     if found.asked_per_s == LOADS["s"].writes_per_s:
-        other = "look at its hosts' CPU, the network between them, and single slow flushes"
-        remedy = other if binds.startswith(_NOT_DISK) else "give it a disk of its own, an SSD"
-        return f"this is the least that etcd's makers ask for: {remedy}"
-    return "keep the cluster below the size that this load stands for"
+        other = "check the members' CPU, the network between them, and occasional slow fsyncs"
+        remedy = other if binds.startswith(_NOT_DISK) else "give etcd a dedicated SSD"
+        return f"this is the minimum that the etcd project recommends: {remedy}"
+    return "keep the cluster below the size that this load represents"

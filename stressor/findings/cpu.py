@@ -1,7 +1,7 @@
-"""CPU load: how much of it the API bears (a ramp), and whether it matters where it lies (turns).
+"""Evaluate a CPU phase: the load at which the API slows down (a ramp), or the effect of load placement.
 
-The latency that counts is that of a client, which asks every API server once a second. What the
-servers say of themselves, etcd's fsyncs and the nodes' CPU pressure stand beside it as figures.
+The verdict uses client-side /readyz latency, polled once a second. Server-side latency, etcd fsyncs and CPU pressure
+are reported beside it.
 """
 
 import re
@@ -35,43 +35,41 @@ BESIDE: Mapping[str, tuple[str, str]] = {
     "etcd_wal_fsync_p99_s": ("etcd_wal_fsync_p99_s", "the etcd of {}"),
     PRESSURE: (PRESSURE, "the kernel of {}"),
 }
-"""What is shown of each load: by signal, the figure's name and who says so."""
+"""By signal, the name and source of the measurement that is reported at each load."""
 DEFAULTS: Mapping[str, object] = {"workers": 1, "load": "100%"}
-"""What `workloads.cpu` takes where a phase says nothing."""
+"""The same as the workload's defaults."""
 LEAST_CPU = 0.7
-"""Of the CPU time that was asked for. Asked for 40 % load, stress-ng itself falls short by as much
-when it waits for half of its time (ColinIanKing/stress-ng#288); below, it was another load."""
+"""Of the requested CPU time. At 40 % load stress-ng itself can fall this short (ColinIanKing/stress-ng#288); below it,
+the load is not comparable."""
 SEED = 1
-"""Of the hinge's interval: the same journal gives the same report."""
+"""Fixed, so that a journal always gives the same hinge interval."""
 
 KNEE, HINGE = "knee_cores", "hinge_cores"
 _LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {BESIDE[CLIENT][0]}")
-_NO_KNEE = re.compile(r"no knee up to (\S+) busy cores a node")
+_NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
 
 Answer = Knee | NoKnee | Inconclusive
 
 
 @dataclass(frozen=True, slots=True)
 class Cores:
-    """How many cores a step's load kept busy on each of its nodes: `asked` for, and `had` (None:
-    unknown)."""
+    """The busy cores per node that a step requested, and achieved (None: unknown)."""
 
     asked: float
     had: float | None
 
     @property
     def short(self) -> bool:
-        """Whether it had much less than was asked for."""
+        """Whether the load got much less CPU than it requested."""
         return self.had is not None and self.had < LEAST_CPU * self.asked
 
     def __str__(self) -> str:
         had = "?" if self.had is None else format_number(self.had, 2)
-        return f"the load had {had} of the {format_number(self.asked, 2)} cores asked for on each node"
+        return f"the load got {had} of the {format_number(self.asked, 2)} requested cores per node"
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """What a placement in turns came to, whose nodes change, or who leads etcd, or a ramp, whose
-    load does. One load alone is asked whether it was there."""
+    """Evaluate a ramp, a leader rotation or a node rotation. A single load is only checked for having run."""
     if is_ramp(phase):
         return _ramp(phase)
     if any(step.leader for step in phase.steps):
@@ -82,14 +80,14 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
 
 
 def is_ramp(phase: PhaseEvidence) -> bool:
-    """Whether its load changes from step to step, and nothing else does."""
+    """Whether the load, and nothing else, changes between steps."""
     steps = phase.steps
     same = len({step.nodes for step in steps}) == 1 and not any(step.leader for step in steps)
     return same and len({cores(step).asked for step in steps}) > 1
 
 
 def cores(step: StepEvidence) -> Cores:
-    """By the CPU time that stress-ng's workers had, the mean of the step's nodes."""
+    """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
     params = {**DEFAULTS, **step.params}
     workers, load = params["workers"], share(params["load"])
     asked = workers * load if isinstance(workers, int) and load else 0.0
@@ -99,14 +97,13 @@ def cores(step: StepEvidence) -> Cores:
 
 
 def _other(step: StepEvidence) -> Iterator[str]:
-    """Why a turn does not compare with the others: its load was not the same in total."""
+    """A step that got too little CPU is not comparable with the others."""
     if cores(step).short:
         yield str(cores(step))
 
 
 def _ramp(phase: PhaseEvidence) -> PhaseResult:
-    """Each API server has its own answer: load beside one of them may slow that one alone. The
-    ramp's is the lowest knee."""
+    """Find a knee for each API server, because load may slow only the one beside it. The lowest counts."""
     servers = phase.of(CLIENT)
     answers = {one.source: find(tuple(_loads(phase, one)), seed=SEED, named=_named) for one in servers}
     had = _had(phase)
@@ -120,7 +117,7 @@ def _ramp(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=Verdict.PASS if valid and not stayed else Verdict.UNKNOWN,
         measured=_measured(answer),
-        limit=f"{SLO_RATIO:g} times the quiet latency",
+        limit=f"{SLO_RATIO:g} times the baseline latency",
         binds="CPU" if isinstance(answer, Knee) else "",
         confidence=_confidence(phase),
         figures=(*_knee_figures(answer, server), *afterwards.figures(after), *_beside(phase, had)),
@@ -130,22 +127,22 @@ def _ramp(phase: PhaseEvidence) -> PhaseResult:
 
 
 def _named(load: float) -> str:
-    return f"{format_number(load, 2)} busy cores a node"
+    return f"{format_number(load, 2)} busy cores per node"
 
 
 def _void(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
-    """Why a step does not count in a ramp: its leader must be that of the others, too."""
+    """Return why a step is invalid. In a ramp, all steps must also have the same etcd leader."""
     why = flaws(phase, step)
     if why or step.held is None:
         return why
     windows = (phase.before, *(one.held for one in phase.steps))
     first = next((found for one in windows if one and (found := leaders(phase, one))), None)
     new = leaders(phase, step.held) - first if first else None
-    return (f"etcd is led by {', '.join(sorted(new))} by now",) if new else ()
+    return (f"the etcd leader is now {', '.join(sorted(new))}",) if new else ()
 
 
 def _loads(phase: PhaseEvidence, server: Series) -> Iterator[LoadStep]:
-    """The quiet before the ramp is its lowest load, where it was long enough."""
+    """Yield the steps, with the baseline as load 0 if it has enough samples."""
     if phase.before is not None and not moved(phase, phase.before):
         quiet = _values(server, phase.before)
         if len(quiet) >= LEAST_SAMPLES:
@@ -162,7 +159,7 @@ def _values(series: Series, window: Window | None) -> tuple[float | None, ...]:
 
 
 def _first(answers: Mapping[str, Answer]) -> tuple[str, Answer]:
-    """The answer for the whole ramp, and the server that gave it where one did."""
+    """Return the outcome of the whole ramp, and the server that had the knee, if any."""
     knees = [(one.load, -one.ratio, name) for name, one in answers.items() if isinstance(one, Knee)]
     if knees:
         name = min(knees)[2]
@@ -174,11 +171,11 @@ def _first(answers: Mapping[str, Answer]) -> tuple[str, Answer]:
     known = [one.calm_to for one in unclear.values() if one.calm_to is not None]
     whole = bool(known) and len(known) == len(unclear)
     lowest = min((*known, *(one.up_to for one in calm))) if whole else None
-    return "", Inconclusive(tuple(_reasons(unclear)) or ("nobody asked the API",), lowest)
+    return "", Inconclusive(tuple(_reasons(unclear)) or ("API latency was not measured",), lowest)
 
 
 def _reasons(unclear: Mapping[str, Inconclusive]) -> dict[str, None]:
-    """Each reason once; with its server's name, unless it is that of all."""
+    """Deduplicate reasons, and prefix the server's name unless all servers share the reason."""
     return dict.fromkeys(
         reason if all(reason in one.reasons for one in unclear.values()) else f"{name}: {reason}"
         for name, answer in unclear.items()
@@ -187,13 +184,13 @@ def _reasons(unclear: Mapping[str, Inconclusive]) -> dict[str, None]:
 
 
 def _had(phase: PhaseEvidence) -> Mapping[float | None, float]:
-    """By the cores that were asked for, those that the load had, where they were much fewer."""
+    """Map requested cores to achieved cores, where those were much fewer."""
     found = [cores(step) for step in phase.steps]
     return {one.asked: one.had for one in found if one.short and one.had is not None}
 
 
 def _in_cores_had(answer: Answer, had: Mapping[float | None, float]) -> Answer:
-    """What was borne is what was there, whatever was asked for."""
+    """Restate the outcome in achieved rather than requested cores."""
     match answer:
         case Knee(load=load, calm_to=calm_to):
             calm_to = had.get(calm_to, calm_to)
@@ -207,13 +204,13 @@ def _in_cores_had(answer: Answer, had: Mapping[float | None, float]) -> Answer:
 def _measured(answer: Answer) -> str:
     match answer:
         case Knee():
-            return f"API {answer.ratio:.1f} times slower from {format_number(answer.load, 2)} busy cores a node on"
+            return f"API {answer.ratio:.1f} times slower at {format_number(answer.load, 2)} busy cores per node"
         case NoKnee():
-            return f"no knee up to {format_number(answer.up_to, 2)} busy cores a node"
+            return f"no knee up to {format_number(answer.up_to, 2)} busy cores per node"
         case Inconclusive(calm_to=None):
             return "knee: inconclusive"
         case Inconclusive():
-            return f"knee: inconclusive above {format_number(answer.calm_to, 2)} busy cores a node"
+            return f"knee: inconclusive above {format_number(answer.calm_to, 2)} busy cores per node"
 
 
 def _confidence(phase: PhaseEvidence) -> str:
@@ -221,22 +218,22 @@ def _confidence(phase: PhaseEvidence) -> str:
     return f"{good} of {len(phase.steps)} steps, {len(phase.of(CLIENT))} API servers"
 
 
-# --- figures and findings
+# Measurements and findings
 
 
 def latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
-    """Of a ramp's figures, what a client waited at each number of busy cores, the fewest first."""
+    """Return (busy cores, client latency) from a ramp's measurements, in ascending order."""
     named = ((_LATENCY_AT.fullmatch(figure.name), figure.value) for figure in result.figures)
     return tuple(sorted((float(at[1]), value) for at, value in named if at and value is not None))
 
 
 def judged_as_ramp(result: PhaseResult) -> bool:
-    """Whether a CPU phase was judged as one, whatever came of it."""
+    """Whether a CPU phase was evaluated as a ramp, whatever the outcome."""
     return result.measured.startswith(("knee: ", "no knee ")) or any(one.name == KNEE for one in result.figures)
 
 
 def no_knee_up_to(result: PhaseResult) -> float | None:
-    """The busy cores a node at the highest step of a ramp without a knee; None for any other."""
+    """Return the highest load of a ramp that had no knee, or None for any other result."""
     found = _NO_KNEE.fullmatch(result.measured)
     return float(found[1]) if found else None
 
@@ -252,7 +249,7 @@ def _knee_figures(answer: Answer, server: str) -> Iterator[Figure]:
 
 
 def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator[Figure]:
-    """Each signal at each load, at the host where it was worst; then the requests by verb."""
+    """Yield each signal at each load for the worst host, then latencies by verb."""
     spans: dict[float, list[Window]] = {} if phase.before is None else {0.0: [phase.before]}
     for step in phase.steps:
         if step.held is not None:
@@ -267,7 +264,7 @@ def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator
 
 
 def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> Figure:
-    """The highest of the hosts' medians."""
+    """Measure the highest per-host median."""
     name, by = BESIDE[found[0].signal]
     known = {one.source: [v for window in windows for v in _values(one, window) if v is not None] for one in found}
     typical = {host: median(values) for host, values in known.items() if values}
@@ -281,30 +278,32 @@ def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> F
 def _borne(phase: PhaseEvidence, server: str, answer: Answer) -> Iterator[Finding]:
     if not isinstance(answer, Knee):
         return
-    calm = f"{format_number(answer.calm_to, 2)} were borne" if answer.calm_to else "less was not tried"
-    times = f"waits {answer.ratio:.1f} times as long"
-    text = f"from {format_number(answer.load, 2)} busy cores a node on, a client of {server} {times}; {calm}"
+    calm = f"{format_number(answer.calm_to, 2)} were sustained" if answer.calm_to else "no lower load was tested"
+    text = (
+        f"at {format_number(answer.load, 2)} or more busy cores per node,"
+        f" requests to {server} take {answer.ratio:.1f} times as long; {calm}"
+    )
     nodes = ", ".join(phase.steps[0].nodes)
-    advice = f"keep what pods may use on {nodes} below that: CPU limits, a quota or a taint"
-    yield Finding(Verdict.PASS, text, advice)
+    advice = f"keep pod CPU usage on {nodes} below that, with CPU limits, a quota or a taint"
+    yield Finding(Verdict.PASS, text, advice, code="cpu-knee-found")
 
 
 def _starved(phase: PhaseEvidence) -> Iterator[Finding]:
-    """Load that had much less than it asked for, and whether it had to wait: if so, some task
-    waited for at least the missing part of the time."""
+    """Report steps that got much less CPU than requested. If other work took it, tasks waited for at least the missing
+    share of the time."""
     for step in phase.steps:
         found = cores(step)
         if not found.short or found.had is None or step.held is None:
             continue
         hosts = [one for one in phase.of(PRESSURE) if one.source in step.nodes]
         waited = [v for one in hosts for v in _values(one, step.held) if v is not None]
-        yield Finding(Verdict.UNKNOWN, f"step {step.index}: {found}; {_who(found, waited)}")
+        yield Finding(Verdict.UNKNOWN, f"step {step.index}: {found}; {_who(found, waited)}", code="cpu-load-starved")
 
 
 def _who(found: Cores, waited: Sequence[float]) -> str:
     if not waited or found.had is None:
-        return "who had the rest is not known"
+        return "the cause is unknown"
     part = f"tasks waited for a CPU {median(waited):.0%} of the time"
     if median(waited) < (1 - found.had / found.asked) / 2:
         return f"{part}, so it was not other work: stress-ng itself fell short"
-    return f"{part}: other work had the rest"
+    return f"{part}: other work used the rest"

@@ -1,6 +1,6 @@
-"""What a burst of pods shows: which part of the cluster takes how long to bring them up.
+"""Evaluate pod startup latency in a burst of pods.
 
-A slow kubelet or network is never told as a slow scheduler: each leg has a verdict of its own.
+Each stage has a separate verdict, so a slow kubelet or network is never blamed on the scheduler.
 """
 
 from collections.abc import Iterator, Mapping
@@ -27,11 +27,10 @@ from stressor.formatting import format_number
 from stressor.model import Verdict
 
 LIMIT_S = 5.0
-"""Kubernetes' own objective for the whole way of a pod to its started containers, images present,
-is 5 s for 99 of 100 (sig-scalability, pod startup latency). Here one leg alone may take as long,
-for half of the pods: a burst is harder than the churn that the objective is about."""
+"""The pod startup SLO (sig-scalability) is a p99 of 5 s overall, with images present. A burst is harder than the churn
+that it assumes, so here the limit applies to the p50 of each stage."""
 ARRIVAL_S = 60.0
-"""For so long after the creation of its Job a pod may start (design of the entry point)."""
+"""A pod may start up to this long after its Job was created (enforced by the entrypoint)."""
 _SHARES = {"p50": 0.5, "p90": 0.9, "p99": 0.99}
 _SOURCES = {
     "scheduler": "API stamps of 1 s",
@@ -40,18 +39,17 @@ _SOURCES = {
     "container": "node stamps of 1 s",
 }
 LEGS = frozenset(f"{leg}_{share}_s" for leg in _SOURCES for share in _SHARES)
-"""The figures that time a leg of a pod's start."""
+"""The names of the measurements that time a startup stage."""
 _WHO = {"scheduler": "the scheduler", "kubelet": "kubelet, runtime and network"}
 _ADVICE = {
-    "scheduler": "read the scheduler's log; time writes to the API (kind control-plane)",
-    "kubelet": "on a node: the kubelet's log, the network plugin's, and the runtime's disk",
+    "scheduler": "check the scheduler's log, and measure etcd writes with a control-plane phase",
+    "kubelet": "on a node, check the kubelet and CNI logs and the container runtime's disk",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class _Burst:
-    """The pods of one step, `expected` of them, and why they do not count. `late_s`: by node, how
-    late its stamps were seen, where they were."""
+    """The pods of one step. `late_s` has the reporting delay of each node that reports late."""
 
     step: StepEvidence
     pods: tuple[Startup, ...]
@@ -62,7 +60,7 @@ class _Burst:
 
 @dataclass(frozen=True, slots=True)
 class _Judged:
-    """A leg with its verdict, and why it has none."""
+    """A startup stage with its verdict, and the reason for an UNKNOWN."""
 
     leg: Leg
     verdict: Verdict
@@ -70,13 +68,13 @@ class _Judged:
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """The largest burst that counts, judged leg by leg, and the API servers under all. Without any,
-    what there is of the largest is shown, and the verdict is UNKNOWN."""
+    """Evaluate the largest valid burst stage by stage, and API readiness over all steps. If no burst is valid, show the
+    largest and return UNKNOWN."""
     bursts = [_burst(phase, step) for step in phase.steps]
     void = tuple(f"step {one.step.index}: {flaw}" for one in bursts for flaw in one.flaws)
     counted = [one for one in bursts if not one.flaws] or bursts
     if not counted:
-        return PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "nothing")
+        return PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "no steps ran")
     burst = max(counted, key=lambda one: one.expected)
     limit_s = _number(burst.step.params.get("startup_limit_s")) or LIMIT_S
     legs = tuple(_judged(burst, leg, limit_s) for leg in _legs(burst))
@@ -89,9 +87,9 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=Verdict.UNKNOWN if burst.flaws else verdict,
         measured=_measured(legs, typical(rates)),
-        limit=f"p50 of {limit_s:g} s a leg, API ready",
+        limit=f"p50 under {limit_s:g} s per stage, API ready",
         binds=_binds(ceilings),
-        confidence=f"{len(burst.pods)} of {burst.expected} pods, stamps of 1 s",
+        confidence=f"{len(burst.pods)} of {burst.expected} pods, 1 s resolution",
         figures=(*_figures(burst), _rate(burst, rates), *ready.figures),
         reasons=(*void, *(one.why for one in legs if one.why), *ready.reasons),
         findings=(*_slow(legs, limit_s), *ready.findings, *_reported_late(burst), *_room(ceilings)),
@@ -127,10 +125,10 @@ def _number(value: object) -> float | None:
 
 
 def _flaws(phase: PhaseEvidence, step: StepEvidence, pods: tuple[Startup, ...]) -> Iterator[str]:
-    """Coming up is what is measured, whatever became of a pod then. But pods that slept to their
-    end unseen by their node's guard have done so elsewhere."""
+    """Only startup is measured, so later pod failures do not matter. But pods that completed unseen by their node's
+    guard ran elsewhere."""
     if step.stopped:
-        yield "the run was stopped in it"
+        yield "the run was stopped during this step"
     if not pods:
         yield "the API showed none of its pods"
     for result in step.results:
@@ -146,8 +144,7 @@ def _legs(burst: _Burst) -> tuple[Leg, Leg]:
 
 
 def _warm(burst: _Burst) -> tuple[Startup, ...]:
-    """The pods whose time on their nodes counts: none where a pull may be in it, so that no figure
-    has one, and no history either."""
+    """Return no pods if an image pull may be included, to keep pull times out of measurements and history."""
     return () if _pulls(burst.step) else burst.pods
 
 
@@ -155,73 +152,77 @@ def _judged(burst: _Burst, leg: Leg, limit_s: float) -> _Judged:
     if leg.name == "kubelet" and (why := _pulls(burst.step)):
         return _Judged(leg, Verdict.UNKNOWN, why)
     if not leg.told:
-        why = f"{len(leg.spans_s)} of {leg.expected} pods got through {_WHO[leg.name]}"
+        why = f"{len(leg.spans_s)} of {leg.expected} pods got past {_WHO[leg.name]}"
         return _Judged(leg, Verdict.UNKNOWN, why)
     if leg.name == "kubelet" and (why := _clocks(burst)):
         return _Judged(leg, Verdict.UNKNOWN, why)
     half_s, lag_s = leg.quantile(0.5) or 0.0, _lag_s(burst, leg)
     if half_s - leg.error_s <= limit_s < half_s + leg.error_s + lag_s:
-        took = f"half of the pods took {_seconds(half_s)} for {_WHO[leg.name]}"
+        took = f"p50 for {_WHO[leg.name]} is {_seconds(half_s)}"
         error_s = leg.error_s + lag_s
-        why = f"{took}, give or take {error_s:.0f} s: too near to {limit_s:g} s to tell"
+        why = f"{took}, give or take {error_s:.0f} s: too close to the limit of {limit_s:g} s to decide"
         return _Judged(leg, Verdict.UNKNOWN, why)
     return _Judged(leg, Verdict.FAIL if half_s > limit_s else Verdict.PASS)
 
 
 def _pulls(step: StepEvidence) -> str:
-    """The nodes whose pods may have waited for their image, in words. One word of a pull outweighs
-    all others. A journal that has none about images is from before they were looked at."""
+    """Describe the nodes whose pods may have waited for a pull. Any report of a pull takes precedence. Journals without
+    image facts predate this check."""
     said: dict[str, set[str]] = {}
     for nodes in (fact.data.get("nodes") for fact in step.facts if fact.topic == TOPIC):
         for node, image in nodes.items() if isinstance(nodes, Mapping) else ():
             said.setdefault(node, set()).add(str(image))
     if cold := ", ".join(node for node, own in said.items() if Image.PULLED in own):
-        return f"the image was pulled on {cold}, which is no kubelet's time: stressor pull, first"
+        return f"the image was pulled on {cold}, which inflates kubelet latency: run `stressor pull` first"
     if unsure := ", ".join(node for node, own in said.items() if Image.THERE not in own):
-        return f"whether the image was pulled on {unsure} is unknown: stressor pull, first"
+        return f"whether the image was pulled on {unsure} is unknown: run `stressor pull` first"
     return ""
 
 
 def _clocks(burst: _Burst) -> str:
-    """The nodes whose stamps cannot be compared with an API server's, in words."""
+    """Describe the nodes whose clocks differ too much from the API servers'."""
     off = {node: by_s for node, by_s in offsets_s(burst.pods).items() if abs(by_s) > OFFSET_S}
     off = {node: by_s for node, by_s in off.items() if node not in burst.late_s}
     if not off:
         return ""
     said = ", ".join(f"{node} {by_s:+.0f} s" for node, by_s in sorted(off.items()))
-    return f"latencies across clocks do not count, these are off: {said}"
+    return f"kubelet latency is invalid because node clocks differ from the API servers': {said}"
 
 
 def _late_s(pods: tuple[Startup, ...]) -> dict[str, float]:
-    """The nodes whose stamps are seen late, and by how much. A starved kubelet does that, which is
-    what this phase is to find; and so does a clock that is behind. That makes a leg look shorter,
-    never longer, so the leg still counts. Not where a pod began before it had a node."""
+    """Return the delay of each node whose timestamps are seen late.
+
+    The cause is a starved kubelet or a clock that is behind. The latter only makes a stage look shorter, so it still
+    counts, unless a pod appears to have started before it was scheduled.
+    """
     behind = {pod.node for pod in pods if any(s < -OFFSET_S for s in kubelet((pod,), 1).spans_s)}
     found = offsets_s(pods).items()
     return {node: -by_s for node, by_s in found if by_s < -OFFSET_S and node not in behind}
 
 
 def _lag_s(burst: _Burst, leg: Leg) -> float:
-    """How much longer than its stamps say a leg may have been, beyond its own error."""
+    """Return the extra uncertainty that late reporting adds to a stage."""
     return max(burst.late_s.values(), default=0.0) if leg.name in ("kubelet", "sandbox") else 0.0
 
 
 def _reported_late(burst: _Burst) -> Iterator[Finding]:
     if late_s := burst.late_s:
         said = ", ".join(f"{node} by {by_s:.0f} s" for node, by_s in sorted(late_s.items()))
-        text = f"kubelets report late, or their clocks are behind and pods took longer: {said}"
-        yield Finding(Verdict.UNKNOWN, text, "stressor preflight --only clock tells which")
+        text = f"kubelets report late, or their clocks are behind and startup took longer than shown: {said}"
+        yield Finding(
+            Verdict.UNKNOWN, text, "run `stressor preflight --only clock` to find out", code="kubelet-reports-late"
+        )
 
 
 def _measured(legs: tuple[_Judged, ...], rate_per_s: float | None) -> str:
     cells = [f"{one.leg.name} p50 {_seconds(one.leg.quantile(0.5))}" for one in legs]
     if rate_per_s is not None:
-        cells.append(f"{format_number(rate_per_s, 2)} pods/s a node")
+        cells.append(f"{format_number(rate_per_s, 2)} pods/s per node")
     return ", ".join(cells)
 
 
 def _seconds(value: float | None) -> str:
-    """Stamps are cut to whole seconds: two equal ones are less than one apart."""
+    """Timestamps are truncated to seconds, so 0 means under 1 s."""
     if value is None:
         return "unknown"
     return f"{value:g} s" if value else "under 1 s"
@@ -243,7 +244,7 @@ def _figures(burst: _Burst) -> Iterator[Figure]:
 
 
 def _rate(burst: _Burst, rates: Mapping[str, float]) -> Figure:
-    """Its interval is from the slowest node to the fastest."""
+    """Measure pods per second. The interval runs from the slowest node to the fastest."""
     return Figure(
         name="node_pods_per_s",
         value=typical(rates),
@@ -265,13 +266,12 @@ def _slow(legs: tuple[_Judged, ...], limit_s: float) -> Iterator[Finding]:
             if other.verdict is Verdict.PASS
         )
         took = _seconds(one.leg.quantile(0.5))
-        text = f"{_WHO[one.leg.name]}: half of the pods waited {took} and longer"
-        yield Finding(Verdict.FAIL, f"{text}, above {limit_s:g} s{''.join(others)}",
-                      _ADVICE[one.leg.name])  # fmt: skip
+        text = f"{_WHO[one.leg.name]}: p50 {took} (limit {limit_s:g} s){''.join(others)}"
+        yield Finding(Verdict.FAIL, text, _ADVICE[one.leg.name], code=f"{one.leg.name}-startup-slow")
 
 
 def _ceilings(step: StepEvidence) -> Mapping[str, tuple[int, str]]:
-    """By node, how many of these pods it had room for before the step, and what binds then."""
+    """Return, by node, the pod capacity before the step and the limiting resource."""
     found = (fact.data for fact in step.facts if fact.topic == "ceiling")
     return {str(data.get("node")): (int(_number(data.get("pods")) or 0), str(data.get("binds"))) for data in found}
 
@@ -286,5 +286,5 @@ def _room(ceilings: Mapping[str, tuple[int, str]]) -> Iterator[Finding]:
     if ceilings:
         node, (pods, binds) = min(ceilings.items(), key=lambda item: item[1])
         total = sum(pods for pods, _ in ceilings.values())
-        text = f"there was room for {total} pods like these, on {node} for {pods}: {binds} bind"
-        yield Finding(Verdict.PASS, text)
+        text = f"capacity was {total} such pods; lowest on {node} with {pods}, limited by {binds}"
+        yield Finding(Verdict.PASS, text, code="pod-capacity")

@@ -1,5 +1,4 @@
-"""What a disk can do: whether an etcd could live on it, what pods get of it, and whether an etcd
-felt the load."""
+"""Evaluate a disk phase: whether the disk suits etcd, the I/O that pods get, and whether an etcd slowed down."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -14,12 +13,12 @@ from stressor.findings.slowed import quiet_means_s, slowed
 from stressor.model import LoadResult, Verdict
 
 LEAST_REACHED = 0.9
-"""Of the I/Os a second that were asked for: with fewer, it was the disk that set the pace."""
+"""Of the requested IOPS. Below this, the disk was the limit."""
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """Each step on each node for itself. FAIL where the probe finds a disk too slow for an etcd;
-    UNKNOWN where a step does not count, or an etcd became slower by a multiple."""
+    """Evaluate each step on each node. FAIL if the fsync probe finds a disk too slow for etcd. UNKNOWN if a step is
+    invalid or an etcd slowed down by a multiple."""
     void = {step.index: found for step in phase.steps if (found := flaws(phase, step))}
     own_mean_s = quiet_means_s(phase)
     parts = [
@@ -38,7 +37,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         phase=phase.phase,
         kind=phase.kind,
         verdict=verdict,
-        measured="; ".join(_measured(tuple(_slowest(parts)))) or "nothing that counts",
+        measured="; ".join(_measured(tuple(_slowest(parts)))) or _describe_no_measurement(phase),
         limit=fsync.LIMIT if any(part.what == "fsync" for part in parts) else "",
         binds="the disk" if verdict is Verdict.FAIL else "",
         confidence=_confidence(parts),
@@ -51,6 +50,11 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     )
 
 
+def _describe_no_measurement(phase: PhaseEvidence) -> str:
+    stopped = any(step.stopped for step in phase.steps)
+    return "aborted before a valid measurement" if stopped else "no valid measurement"
+
+
 def _part(step: StepEvidence, result: LoadResult, own_mean_s: Mapping[str, float]) -> Part:
     if step.params.get("profile") == "fsync":
         return fsync.probed(step, result, own_mean_s)
@@ -58,12 +62,12 @@ def _part(step: StepEvidence, result: LoadResult, own_mean_s: Mapping[str, float
 
 
 def _profiled(profile: str, step: StepEvidence, result: LoadResult) -> Part:
-    """What a pod got. Nothing is asked of it, so what was measured passes."""
+    """These profiles have no limit, so any measurement passes."""
     found = result.metrics
     side = "read" if "read_iops" in found else "write"
     per_s, asked = found.get(f"{side}_iops"), _asked_per_s(step)
     if per_s is None:
-        why = f"{result.node}: fio gave no figures of {profile}"
+        why = f"{result.node}: fio reported no metrics for {profile}"
         return Part(profile, Verdict.UNKNOWN, 0.0, "", (), (), why)
     short = asked is None or per_s < LEAST_REACHED * asked
     return Part(
@@ -92,34 +96,33 @@ def _figures(profile: str, side: str, step: StepEvidence, result: LoadResult) ->
 
 
 def _asked_per_s(step: StepEvidence) -> int | None:
-    """The pace that all writers of a pod were held to; None: none, they were to go as fast as they
-    could."""
+    """Return the rate limit of all fio jobs in a pod together, or None if there is none."""
     pace, jobs = step.params.get("rate_iops"), step.params.get("jobs", 1)
     return pace * jobs if isinstance(pace, int) and isinstance(jobs, int) else None
 
 
 def _short(profile: str, per_s: float, asked: int | None, node: str) -> Iterator[Finding]:
     if asked is not None and per_s < LEAST_REACHED * asked:
-        text = f"{node} did {rate(per_s)} {profile} a second where {asked} were asked for"
-        yield Finding(Verdict.PASS, f"{text}: its disk gives no more")
+        text = f"{node} reached {rate(per_s)} of the requested {asked} {profile} IOPS"
+        yield Finding(Verdict.PASS, f"{text}: the disk is the limit", code="disk-iops-below-target")
 
 
 def _measured(parts: Sequence[Part]) -> Iterator[str]:
-    """The probe; what the disk did at its own pace; and what was held to a pace, in a few words."""
+    """Summarize the probe, then disk-limited profiles, then rate-limited ones."""
     yield from (part.measured for part in parts if part.what == "fsync")
     own = [one for one in parts if one.what != "fsync" and one.pace_per_s is None]
     if own:
-        yield f"{', '.join(one.measured for one in own)} a second"
+        yield f"{', '.join(one.measured for one in own)} IOPS"
     held = [one for one in parts if one.pace_per_s is not None]
     if held:
         who = held[0].what if len(held) == 1 else f"{len(held)} profiles"
         paces = {one.pace_per_s for one in held}
-        pace = f"{held[0].pace_per_s} a second" if len(paces) == 1 else "pace"
-        yield f"{who} had the {pace} asked for"
+        pace = f"{held[0].pace_per_s} IOPS" if len(paces) == 1 else "rates"
+        yield f"{who} reached the requested {pace}"
 
 
 def _slowest(parts: Iterable[Part]) -> Iterable[Part]:
-    """Of each kind of part the slowest, in the order in which they came."""
+    """Return the slowest result of each profile, in order of appearance."""
     found: dict[str, Part] = {}
     for part in parts:
         if part.measured and (part.what not in found or part.per_s < found[part.what].per_s):
@@ -128,6 +131,6 @@ def _slowest(parts: Iterable[Part]) -> Iterable[Part]:
 
 
 def _confidence(parts: Iterable[Part]) -> str:
-    """How many fsyncs the probe's verdict rests on."""
+    """Format the number of fsyncs behind the probe's verdict."""
     counts = [part.figures[0].n for part in parts if part.what == "fsync" and part.figures]
     return f"{min(n or 0 for n in counts)} fsyncs" if counts else ""

@@ -1,8 +1,7 @@
-"""Whether something crept up while a steady load was on: the last third of its time against the
-first.
+"""Detect trends under a steady load: latency drift, rising pressure and memory leaks.
 
-Neighbours go together, as a median each: what was measured in one moment resembles itself. The
-groups of the two thirds are the pairs, so a single bad minute is one pair of many.
+The last third of the time is compared with the first. Adjacent readings are correlated, so they are reduced to group
+medians, and the groups of the two thirds are paired. One bad minute is then one pair of many.
 """
 
 import math
@@ -18,15 +17,15 @@ from stressor.core.validity import silence
 from stressor.model import Verdict
 
 MOST_PAIRS = 12
-"""As many as `core.signflip` tells apart."""
+"""The most that the sign-flip test handles."""
 LEAST_GROUP = 3
-"""Readings behind a median: one that is off does not move it."""
+"""A median of three tolerates one outlier."""
 
 
 @dataclass(frozen=True, slots=True)
 class Drift:
-    """One signal at one source. `first` and `last` are its medians in the two thirds, of `n`
-    readings at least; `ratio` compares them. `why` it is not known, where it is not."""
+    """The medians of one signal in the first and last third, of at least `n` readings each. If `ratio` is None,
+    `reason` says why."""
 
     source: str
     first: float | None = None
@@ -37,8 +36,8 @@ class Drift:
 
     @property
     def verdict(self) -> Verdict:
-        """FAIL: higher in the end by the multiple that makes a knee, beyond chance. PASS: whatever
-        chance did, it was by less than that. UNKNOWN: neither could be shown."""
+        """FAIL: significantly higher by the knee's factor. PASS: the whole interval is below that. Otherwise
+        UNKNOWN."""
         if self.ratio is None:
             return Verdict.UNKNOWN
         if self.ratio.ratio >= SLO_RATIO and self.crept:
@@ -47,31 +46,31 @@ class Drift:
 
     @property
     def crept(self) -> bool:
-        """Whether it was higher in the end, by however little, and not by chance."""
+        """Whether it is significantly higher at the end, by any amount."""
         return self.ratio is not None and self.ratio.ratio > 1 and self.ratio.p <= ALPHA
 
 
 def thirds(held: Window) -> tuple[Window, Window]:
-    """The first and the last third of a window."""
+    """Return the first and the last third of a window."""
     third_s = held.length_s / 3
     return Window(held.from_s, held.from_s + third_s), Window(held.to_s - third_s, held.to_s)
 
 
 def drift(series: Series, held: Window, *, silent: float | None = None) -> Drift:
-    """`silent` is what a reading without a value counts as: None for signals that have none when
-    there was nothing to measure, infinity for an answer that did not come in time."""
+    """Compare the thirds. A failed reading counts as `missing_value`: None if there was nothing to measure, or infinity
+    for a timeout."""
     spans = thirds(held)
     why = "; ".join(filter(None, (silence(series, span) for span in spans)))
     first, last = (_values(series, span, silent) for span in spans)
     pairs = min(len(first), len(last)) // LEAST_GROUP
     if not why and pairs < pairs_needed():
         least = LEAST_GROUP * pairs_needed()
-        why = f"{min(len(first), len(last))} readings in a third of the time, {least} are needed"
+        why = f"only {min(len(first), len(last))} readings in a third of the time (minimum {least})"
     if why:
         return Drift(series.source, why=why)
     groups = [_medians(values, min(pairs, MOST_PAIRS)) for values in (last, first)]
     if math.inf in (*groups[0], *groups[1]):
-        return Drift(series.source, why="for a while most answers were missing")
+        return Drift(series.source, why="most requests timed out for part of the time")
     ratio = compare(tuple(zip(*groups, strict=True)))
     n = min(len(first), len(last))
     return Drift(series.source, median(first), median(last), n, ratio)

@@ -1,5 +1,4 @@
-"""What a load's own keys leave in etcd: room that its db does not give back by itself, and keys
-that nobody has seen gone."""
+"""What the load leaves in etcd: database space that needs defragmentation, and keys not confirmed deleted."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -10,22 +9,21 @@ from stressor.model import Verdict
 
 DB_BEFORE, DB_AFTER = "etcd_db_before", "etcd_db_after"
 DB_GIVEN_BACK, KEYS = "etcd_db_given_back", "etcd_keys"
-"""Topics of facts: the db of each member before and after a step, and once it was defragmented; how
-many keys the step has left."""
+"""Fact topics: each member's database size before a step, after it and after defragmentation; remaining keys."""
 WORTH_BYTES = 2**20
-"""Less room is not worth the pause of a member."""
+"""Reclaiming less is not worth pausing a member."""
 _CHORES = ("compact", "defrag")
 _MIB = 2**20
 
 
 def left_keys(step: StepEvidence) -> int | None:
-    """How many keys of a step are still in etcd; None: nobody has seen that they are gone."""
+    """Return the number of the step's keys that remain in etcd, or None if unknown."""
     found = next((fact.data.get("left") for fact in step.facts if fact.topic == KEYS), None)
     return found if isinstance(found, int) else None
 
 
 def figures(phase: PhaseEvidence) -> Iterator[Figure]:
-    """The db of the member that has grown most, from before the first step to after the last."""
+    """Yield the database sizes of the member that grew most over the phase."""
     grown = _grown(phase)
     if grown is None:
         return
@@ -37,18 +35,18 @@ def figures(phase: PhaseEvidence) -> Iterator[Figure]:
 
 
 def findings(phase: PhaseEvidence) -> Iterator[Finding]:
-    """What is to be done about it."""
+    """Report leftover keys and database growth."""
     if any(_began(step) and left_keys(step) != 0 for step in phase.steps):
         run = _name(phase, "run")
-        text = f"keys of the load may be left in etcd, below /stressor/{run}/"
-        yield Finding(Verdict.UNKNOWN, text, f"stressor cleanup --run {run}")
+        text = f"keys written by the load may remain in etcd under /stressor/{run}/"
+        yield Finding(Verdict.UNKNOWN, text, f"stressor cleanup --run {run}", code="etcd-keys-left-behind")
     grown = _grown(phase)
     if grown is not None and grown.back_bytes >= WORTH_BYTES:
         yield _growth(phase, grown)
 
 
 def _began(step: StepEvidence) -> bool:
-    """No guard sees the writes of the run itself."""
+    """Guards cannot see the built-in client's writes, so other evidence is used for it."""
     if not by_gateway(step.params):
         return bool(step.seen)
     return step.held is not None or any(fact.topic == DB_BEFORE for fact in step.facts)
@@ -58,17 +56,17 @@ def _growth(phase: PhaseEvidence, grown: Growth) -> Finding:
     span = f"from {_mib(grown.before_bytes)} to {_mib(grown.after_bytes)} MiB"
     now = _now(phase, grown.member)
     if now is not None:
-        text = f"the load made etcd's db grow {span}; defragmented, it has {_mib(now)} MiB"
-        return Finding(Verdict.PASS, text)
-    back = f"about {_mib(grown.back_bytes)} MiB of each member come back"
+        text = f"etcd's database grew {span}; after defragmentation it is {_mib(now)} MiB"
+        return Finding(Verdict.PASS, text, code="etcd-db-defragmented")
+    back = f"about {_mib(grown.back_bytes)} MiB per member can be reclaimed"
     name = _name(phase, "cluster")
     verbs = (f"stressor etcd {verb} --cluster {name} --confirm {name}" for verb in _CHORES)
-    text = f"the load made etcd's db grow {span}, and it stays so: {back}"
-    return Finding(Verdict.PASS, text, ", then ".join(verbs))
+    text = f"etcd's database grew {span} and will not shrink automatically: {back}"
+    return Finding(Verdict.PASS, text, ", then ".join(verbs), code="etcd-db-grown")
 
 
 def _mib(size_bytes: int) -> str:
-    """A db of 0.4 MiB is not none."""
+    """Keep one decimal below 10 MiB, so that 0.4 is not shown as 0."""
     size = size_bytes / _MIB
     return f"{size:.1f}" if size < 10 else f"{size:.0f}"
 
@@ -85,7 +83,7 @@ def _now(phase: PhaseEvidence, member: str) -> int | None:
 
 
 def members(step: StepEvidence) -> frozenset[str]:
-    """Those of the etcd that was written to, as far as they answered before the load."""
+    """Return the members of the loaded etcd that answered before the load."""
     return frozenset(one.member for one in _sizes(step, DB_BEFORE))
 
 
@@ -104,6 +102,6 @@ def _size(row: object) -> DbSize | None:
 
 
 def _name(phase: PhaseEvidence, what: str) -> str:
-    """Of the cluster or the run, for a command; its word in capitals where no fact has it."""
+    """Return the cluster or run name for a command, or an upper-case placeholder."""
     facts = (fact for step in phase.steps for fact in step.facts if fact.topic == DB_BEFORE)
     return str(next((fact.data.get(what) for fact in facts), what.upper()))

@@ -1,4 +1,4 @@
-"""Could an etcd live on this disk? The probe's fsyncs, and how many writes a second they allow."""
+"""The fsync probe: whether the disk is fast enough for etcd."""
 
 from collections.abc import Iterator, Mapping
 
@@ -19,17 +19,17 @@ from stressor.core.findings import Figure, Finding
 from stressor.findings.part import Part, rate, span
 from stressor.model import LoadResult, Verdict
 
-LIMIT = f"fsync p99 < {span(P99_LIMIT_S)}, >= {LEAST_PER_S:g} a second"
-_ADVICE = "an SSD for etcd alone; neither CPU nor memory mends this"
+LIMIT = f"fsync p99 < {span(P99_LIMIT_S)}, >= {LEAST_PER_S:g}/s"
+_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
 
 
 def probed(step: StepEvidence, result: LoadResult, own_mean_s: Mapping[str, float]) -> Part:
-    """The probe on one node. `own_mean_s`: the mean fsync of each etcd before it, by its host."""
+    """Evaluate the probe on one node. `etcd_mean_s` has each etcd's baseline mean fsync, by host."""
     found, node = result.metrics, result.node
     mean_s, p95_s = found.get("fdatasync_mean_s"), found.get("fdatasync_p95_s")
     max_s, count = found.get("fdatasync_max_s"), found.get("fdatasync_count", 0.0)
     if not mean_s or p95_s is None or max_s is None:
-        return Part("fsync", Verdict.UNKNOWN, 0.0, "", (), (), f"{node}: no latencies of fsyncs")
+        return Part("fsync", Verdict.UNKNOWN, 0.0, "", (), (), f"{node}: no fsync latencies")
     verdict = fit(count, mean_s, p95_s, found.get("fdatasync_p99_s"), max_s)
     per_s = commits_per_s(mean_s)
     tail = "p99" if "fdatasync_p99_s" in found else "p95"
@@ -38,7 +38,7 @@ def probed(step: StepEvidence, result: LoadResult, own_mean_s: Mapping[str, floa
         what="fsync",
         verdict=verdict,
         per_s=per_s,
-        measured=f"fsync {tail} {span(tail_s)}, {rate(per_s)} a second",
+        measured=f"fsync {tail} {span(tail_s)}, {rate(per_s)}/s",
         figures=tuple(_figures(step, result)),
         findings=(
             *_prediction(node, verdict, mean_s, f"{tail} {span(tail_s)}", own_mean_s),
@@ -65,40 +65,46 @@ def _figures(step: StepEvidence, result: LoadResult) -> Iterator[Figure]:
 def _prediction(
     node: str, verdict: Verdict, mean_s: float, tail: str, own_mean_s: Mapping[str, float]
 ) -> Iterator[Finding]:
-    """What the fsyncs mean for an etcd. That the cluster's own is bound by them is said only where
-    its own counters agree: it may live on another disk."""
+    """Report what the fsyncs mean for etcd. The cluster's etcd may be on another disk, so it is called storage-bound
+    only if its metrics agree."""
     per_s = commits_per_s(mean_s)
     so = f"an fsync takes {span(mean_s)} on {node} ({tail})"
-    commits = f"etcd commits {rate(per_s)} writes a second one after the other"
+    commits = f"etcd can commit {rate(per_s)} sequential writes/s"
     if per_s < LEAST_PER_S:
         own = {host: own_s for host, own_s in own_mean_s.items() if own_s > 1 / LEAST_PER_S}
         who = "the control plane is" if own else "an etcd on this disk would be"
-        least = f"{LEAST_PER_S:g} are the least, {BUSY_PER_S:g} for a busy cluster"
+        least = f"minimum {LEAST_PER_S:g}, {BUSY_PER_S:g} for a busy cluster"
         agree = ", ".join(f"{span(own_s)} on {host}" for host, own_s in own.items())
-        agree = f"; etcd's own counters agree: {agree}" if own else ""
-        yield Finding(Verdict.FAIL, f"{who} storage-bound: {so}, so {commits}; {least}{agree}", _ADVICE)
+        agree = f"; etcd's metrics agree: {agree}" if own else ""
+        yield Finding(
+            Verdict.FAIL,
+            f"{who} storage-bound: {so}, so {commits} ({least}){agree}",
+            _ADVICE,
+            code="fsync-rate-below-minimum",
+        )
     elif verdict is Verdict.FAIL:
-        text = f"too slow for an etcd now and then: {so}; its p99 is to stay below"
-        yield Finding(Verdict.FAIL, f"{text} {span(P99_LIMIT_S)}", _ADVICE)
+        text = f"intermittently too slow for etcd: {so}; the p99 limit is {span(P99_LIMIT_S)}"
+        yield Finding(Verdict.FAIL, text, _ADVICE, code="fsync-p99-above-limit")
     elif verdict is Verdict.PASS:
-        busy = "" if per_s >= BUSY_PER_S else f"; a busy cluster wants {BUSY_PER_S:g}"
-        yield Finding(Verdict.PASS, f"{so}: {commits}{busy}")
+        busy = "" if per_s >= BUSY_PER_S else f"; a busy cluster needs {BUSY_PER_S:g}"
+        yield Finding(Verdict.PASS, f"{so}: {commits}{busy}", code="fsync-within-limits")
 
 
 def _intrusion(per_s: float | None, own_mean_s: Mapping[str, float]) -> Iterator[Finding]:
-    """Whether the probe was a load itself, by what etcd's own counters said before it."""
+    """Report if the probe itself was a significant load, judging by etcd's baseline fsyncs."""
     taken = None if per_s is None else share(per_s, own_mean_s)
     if taken is None:
-        text = "how much of etcd's disk the probe took is unknown: etcd said too little before it"
-        yield Finding(Verdict.UNKNOWN, text, "baseline: 10s")
+        text = "the probe's impact on etcd's disk is unknown: too few baseline fsync readings"
+        yield Finding(Verdict.UNKNOWN, text, "set `baseline: 10s`", code="fsync-probe-impact-unknown")
     elif taken[1] >= MOST_SHARE:
         host, part = taken
         gentle = max(1, gentle_per_s(own_mean_s[host]))
-        text = f"the probe took {part:.0%} of the fsyncs that the disk of the etcd on {host} can do"
-        yield Finding(Verdict.PASS, f"{text}, if it is the same", f"rate_iops: {gentle}")
+        text = f"the probe used {part:.0%} of the fsync capacity of etcd's disk on {host}"
+        advice = f"set `rate_iops: {gentle}`"
+        yield Finding(Verdict.PASS, f"{text}, if they share a disk", advice, code="fsync-probe-intrusive")
 
 
 def _why(node: str, count: float) -> str:
     if count < LEAST_COUNT:
-        return f"{node}: {count:.0f} fsyncs are too few, {LEAST_COUNT} are needed"
-    return f"{node}: {count:.0f} fsyncs are too few to tell whether one in a hundred is slow"
+        return f"{node}: only {count:.0f} fsyncs (minimum {LEAST_COUNT})"
+    return f"{node}: {count:.0f} fsyncs are too few to determine the p99"

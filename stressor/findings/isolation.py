@@ -1,6 +1,8 @@
-"""Do an etcd and the load's storage stand on one disk? Pulses of writes from another host, and the
-etcd's fsyncs meanwhile. They can convict and never acquit (`core.pulses`): only where the storage
-itself has proven its disks apart does this pass."""
+"""Detect whether load storage shares a disk with an etcd, from its fsyncs during write pulses on another host.
+
+Pulses can prove sharing but never isolation: a cache, an idle hour or a gentle pulse can hide a shared disk. PASS also
+needs proof from the storage system.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -13,13 +15,12 @@ from stressor.core.validity import flaws
 from stressor.model import Verdict
 
 SIGNAL = "etcd_wal_fsync_p99_s"
-"""Of a second with fewer than a hundred fsyncs, this is the slowest one's bucket."""
+"""With fewer than 100 fsyncs in a second, this is the bucket of the slowest."""
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """FAIL where a pulse reached an etcd; PASS where none did and all are proven apart; else
-    UNKNOWN: that nothing was seen proves no other disk. An etcd on a host that carries the load is
-    left out: it feels the host, too."""
+    """FAIL if a pulse slowed an etcd. PASS if none did and all are proven isolated. Otherwise UNKNOWN. An etcd on a
+    loaded host is skipped, because the host itself affects it."""
     loaded = {node for step in phase.steps for node in step.nodes}
     found = {
         series.source: judged(_rounds(phase, series), phase.apart.get(series.source, ""))
@@ -29,14 +30,14 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     doubtful = {h: one for h, one in found.items() if one.isolation is not Isolation.DISJOINT}
     reasons = tuple(f"etcd on {host}: {one.why}" for host, one in doubtful.items())
     if not found:
-        reasons = ("no etcd is watched on another host than the load's",)
+        reasons = ("no etcd is monitored on a host without load",)
     verdict, measured = _verdict(found)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=verdict,
         measured=measured,
-        limit="no etcd feels the pulses",
+        limit="no etcd is slowed by the pulses",
         binds="the disk" if verdict is Verdict.FAIL else "",
         reasons=reasons,
         findings=tuple(_findings(phase, found)),
@@ -46,9 +47,9 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
 def _verdict(found: Mapping[str, Judgement]) -> tuple[Verdict, str]:
     shared = [host for host, one in found.items() if one.isolation is Isolation.SHARED]
     if shared:
-        return Verdict.FAIL, f"shared with the etcd on {', '.join(shared)}"
+        return Verdict.FAIL, f"shared with etcd on {', '.join(shared)}"
     if found and all(one.isolation is Isolation.DISJOINT for one in found.values()):
-        return Verdict.PASS, f"apart from the etcd on {', '.join(found)}"
+        return Verdict.PASS, f"isolated from etcd on {', '.join(found)}"
     return Verdict.UNKNOWN, "unknown"
 
 
@@ -56,15 +57,16 @@ def _findings(phase: PhaseEvidence, found: Mapping[str, Judgement]) -> Iterator[
     nodes = ", ".join(dict.fromkeys(node for step in phase.steps for node in step.nodes))
     for host, one in found.items():
         if one.isolation is Isolation.SHARED:
-            text = f"shared disk: load on {nodes} and the etcd on {host}: {one.why}"
-            yield Finding(Verdict.FAIL, text, "no storage load there; a disk of its own for etcd")
+            text = f"shared disk: load on {nodes} and etcd on {host}: {one.why}"
+            advice = "do not run storage load there; give etcd a dedicated disk"
+            yield Finding(Verdict.FAIL, text, advice, code="disk-shared-with-etcd")
         elif one.isolation is Isolation.DISJOINT:
-            text = f"no pulse of load on {nodes} reached the etcd on {host}, and disjoint {one.why}"
-            yield Finding(Verdict.PASS, text)
+            text = f"no pulse on {nodes} slowed etcd on {host}, and their storage is disjoint {one.why}"
+            yield Finding(Verdict.PASS, text, code="disk-isolated-from-etcd")
 
 
 def _rounds(phase: PhaseEvidence, series: Series) -> Sequence[Round]:
-    """Each arm of a round follows the others; whoever leaves one out or doubles it has no round."""
+    """Group consecutive steps into rounds. A round with a missing or repeated arm is incomplete."""
     tails = [(_arm(step), _tail(phase, series, step)) for step in phase.steps]
     size = len(Arm)
     return [dict(tails[begin : begin + size]) for begin in range(0, len(tails), size)]
@@ -75,7 +77,7 @@ def _arm(step: StepEvidence) -> Arm:
 
 
 def _tail(phase: PhaseEvidence, series: Series, step: StepEvidence) -> Tail | None:
-    """A pulse that a gate stopped counts: its load was there until then."""
+    """A pulse that a gate stopped still counts, because its load ran until then."""
     if step.held is None or (flaws(phase, step) and not step.stopped):
         return None
     slowest = [value for _, value in series.within(step.held) if value]

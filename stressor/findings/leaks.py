@@ -1,8 +1,5 @@
-"""Whether an etcd or an API server held more and more memory while a steady load was on.
-
-Both are Go programs: their memory rises and falls with each collection of garbage. So the floor is
-judged, the least that each held in every sixth of the time. `engine.accounts` writes the facts.
-"""
+"""Leaks in etcd and the API servers. Go's memory use rises and falls with garbage collection, so the floor is
+evaluated: the minimum in each sixth of the time."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,20 +16,19 @@ TOPIC = "resident_bytes"
 ETCD, API = "etcd", "apiserver"
 _WORDS = {ETCD: "the etcd on {}", API: "the API server on {}"}
 PARTS = 6
-"""So many floors stand in rising order by chance in one case of 720."""
+"""Six floors are in rising order by chance once in 720."""
 LEAST_HOLD_S = PARTS * 300.0
-"""API servers have etcd compacted every five minutes (--etcd-compaction-interval), and until then
-everything grows: each part needs one."""
+"""Memory grows until the API server compacts etcd, every five minutes (--etcd-compaction-interval). Each interval needs
+one compaction."""
 LEAST_BYTES = 128 * 2**20
-"""Our own choice: caches that fill up take some tens of MiB, and less endangers no node."""
+"""Our own choice: warming caches take tens of MiB, and less endangers no node."""
 TOLD_RATIO = 1.1
-"""Our own choice: steady growth by so much is told, though it passes."""
+"""Our own choice: steady growth by this factor is reported, although it passes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """One program on one host in one step. `floors` in bytes, of `n` records; none where a part of
-    the time has no record."""
+    """One program's memory on one host: the floors in bytes, from `n` records. Empty if an interval has no record."""
 
     program: str
     host: str
@@ -41,24 +37,22 @@ class Growth:
 
     @property
     def what(self) -> str:
-        """Whose memory it is."""
         return _WORDS[self.program].format(self.host)
 
     @property
     def ratio(self) -> float | None:
-        """Of the last floor to the first."""
+        """The last floor divided by the first."""
         return self.floors[-1] / self.floors[0] if self.floors else None
 
     @property
     def steady(self) -> bool:
-        """Whether it rose from each part to the next, and in the end at half of its mean pace at
-        least: what fills up levels off."""
+        """Whether every floor rose, the last by at least half the mean rise. A warming cache levels off."""
         rises = [later - sooner for sooner, later in pairwise(self.floors)]
         return bool(rises) and min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
 
     @property
     def leaks(self) -> bool:
-        """Steadily, by the multiple that makes a knee, and by LEAST_BYTES."""
+        """Whether it grew steadily, by the knee's factor and by MIN_LEAK_BYTES."""
         if not self.steady:
             return False
         first, last = self.floors[0], self.floors[-1]
@@ -66,12 +60,12 @@ class Growth:
 
 
 def record(least: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
-    """The fact of what each program held at least, by program and host."""
+    """Build the fact of minimum resident bytes by program and host."""
     return {program: {host: int(size) for (of, host), size in least.items() if of == program} for program in _WORDS}
 
 
 def growths(step: StepEvidence, held: Window) -> tuple[Growth, ...]:
-    """Of each program that said anything in that time."""
+    """Return the trend of each program that has records in the window."""
     found = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
     for fact in step.facts:
         if fact.topic == TOPIC and held.from_s <= fact.at_s < held.to_s:
@@ -82,23 +76,27 @@ def growths(step: StepEvidence, held: Window) -> tuple[Growth, ...]:
 
 
 def findings(found: Sequence[Growth]) -> Iterator[Finding]:
-    """Of a step that was held for LEAST_HOLD_S."""
+    """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S."""
     for one in found:
         if one.leaks:
-            advice = "find what piles up (objects, watches, etcd's db), or take a heap profile"
-            yield Finding(Verdict.FAIL, _grew(one), advice)
+            advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
+            yield Finding(Verdict.FAIL, _grew(one), advice, code="memory-leak")
         elif one.steady and (one.ratio or 0.0) >= TOLD_RATIO:
-            yield Finding(Verdict.PASS, _grew(one), "hold for longer: does it go on?")
+            yield Finding(
+                Verdict.PASS, _grew(one), "use a longer `hold` to see if it continues", code="memory-growth-minor"
+            )
     silent = [one.what for one in found if not one.floors]
     unread = {one.program for one in found}.symmetric_difference(_WORDS)
     silent += (_WORDS[program].format("any host") for program in sorted(unread))
     if silent:
-        text = f"whether memory leaks is not known of {', '.join(silent)}: its metrics did not say"
-        yield Finding(Verdict.UNKNOWN, text, "stressor preflight says whether they can be read")
+        text = f"could not check {', '.join(silent)} for memory leaks: metrics are missing"
+        yield Finding(
+            Verdict.UNKNOWN, text, "run `stressor preflight` to check access to them", code="memory-trend-unknown"
+        )
 
 
 def figures(found: Sequence[Growth]) -> Iterator[Figure]:
-    """The last floor of each, and how many times the first one that is."""
+    """Yield each program's last floor and its ratio to the first."""
     for one in found:
         last = one.floors[-1] if one.floors else None
         yield Figure(f"{one.program}_resident_bytes", last, one.what, one.n)
@@ -120,4 +118,4 @@ def _floors(told: Sequence[tuple[int, float]]) -> tuple[float, ...]:
 
 def _grew(one: Growth) -> str:
     first, last = (f"{size / 2**20:.0f} MiB" for size in (one.floors[0], one.floors[-1]))
-    return f"the memory of {one.what} grew all the time, from {first} to {last}, under the same load"
+    return f"the memory of {one.what} grew steadily from {first} to {last} under the same load"

@@ -1,5 +1,4 @@
-"""What a memory phase found out: whether the cluster carries so much held memory without anybody
-being killed or evicted for it, and whether its API answers as before."""
+"""Evaluate a memory phase: OOM kills, evictions, and API latency while the memory is held."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -20,7 +19,7 @@ from stressor.model import Verdict
 
 SIGNAL = "apiserver_readyz_s"
 LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
-LIMIT = f"no victims, API below {SLO_RATIO:g}x"
+LIMIT = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
 _SEED = 7
 _SETUP = ("severity", "reason", "fix")
 _LEVELS = {"serious": Verdict.FAIL, "unknown": Verdict.UNKNOWN}
@@ -29,8 +28,8 @@ _GIB, _MIB = 2**30, 2**20
 
 @dataclass(frozen=True, slots=True)
 class _Speed:
-    """How one API server answered: `ratio` None: not known. `slow`: by how much it certainly was
-    slower than before; empty: it was not. `doubts`: why it is not known."""
+    """One API server's latency against its baseline. `slowdown` describes a proven slowdown, if any. `unknown_reasons`
+    says what could not be determined."""
 
     source: str
     slow: str = ""
@@ -39,8 +38,8 @@ class _Speed:
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """FAIL where memory ran out, or the API became slow. UNKNOWN where the load was not all there,
-    or nobody knows who was killed or evicted."""
+    """FAIL if memory ran out or the API slowed down. UNKNOWN if the load was incomplete, or kills and evictions could
+    not be determined."""
     short = [f"step {step.index}: {why}" for step in phase.steps for why in shortage.ran_out(step)]
     void = {step.index: flaws(phase, step) or tuple(_unsure(step)) for step in phase.steps}
     good = [step for step in phase.steps if not void[step.index]]
@@ -49,7 +48,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     reasons = [*step_reasons(void)]
     reasons += [f"{one.source}: {doubt}" for one in speeds for doubt in one.doubts]
     if compare and not speeds:
-        reasons.append("nobody measured how fast the API answers")
+        reasons.append("API latency was not measured")
     slow = [one.slow for one in speeds if one.slow]
     verdicts = (
         *((Verdict.FAIL,) if short or slow else ()),
@@ -75,31 +74,31 @@ def is_latency_compared(phase: PhaseEvidence) -> bool:
 
 
 def _unsure(step: StepEvidence) -> Iterator[str]:
-    """Why it is not known that all of it was held, or what that did."""
+    """Yield why it is unknown whether all memory was held, or what that caused."""
     asked = shortage.asked_bytes(step)
     if asked is None:
-        yield "how much was to be held is not known"
+        yield "the requested amount of memory is unknown"
     for result in step.results:
         written = result.metrics.get("written_bytes", 0.0)
-        # A bogo operation is a whole MiB.
+        # One bogo operation is a whole MiB.
         if asked is not None and result.verdict is Verdict.PASS and written < asked - _MIB:
-            yield f"{result.node}: {_size(written)} of {_size(asked)} were written"
+            yield f"{result.node}: only {_size(written)} of {_size(asked)} were written"
     yield from doubts(step)
 
 
 def doubts(step: StepEvidence) -> Iterator[str]:
-    """Why it is not known whether anybody was killed or evicted for memory."""
+    """Yield why it is unknown whether anything was OOM-killed or evicted."""
     yield from shortage.doubts(step)
     for node in step.nodes:
         unnamed = (shortage.kills(step, node) or 0) - len(shortage.killed(step, node))
         if unnamed > 0:
-            yield f"{node}: the kernel killed {unnamed} processes for memory, nobody knows which"
+            yield f"{node}: the kernel OOM-killed {unnamed} unidentified processes"
 
 
 def _speed(phase: PhaseEvidence, series: Series, steps: Sequence[StepEvidence]) -> _Speed:
-    """Each step in two halves: what is slow in one only was something else."""
+    """Test each step in two halves: a slowdown in only one has another cause."""
     if phase.before is None:
-        return _Speed(series.source, doubts=("no quiet time before the load",))
+        return _Speed(series.source, doubts=("no baseline before the load",))
     loads = [_load(0.0, series, phase.before)]
     for step in steps:
         halves = () if step.held is None else _halves(step.held)
@@ -111,7 +110,7 @@ def _speed(phase: PhaseEvidence, series: Series, steps: Sequence[StepEvidence]) 
     slow = ""
     if isinstance(found, Knee):
         held = f"while {_size(found.load)} are held"
-        slow = f"a client of {series.source} waits {format_number(found.ratio, 2)} times as long {held}"
+        slow = f"requests to {series.source} take {format_number(found.ratio, 2)} times as long {held}"
     return _Speed(series.source, slow, doubts, found.ratio)
 
 
@@ -130,24 +129,24 @@ def _halves(window: Window) -> tuple[Window, Window]:
 
 
 def _not_back(phase: PhaseEvidence, series: Series, last: StepEvidence) -> Iterator[str]:
-    """Why it is not certain that it answers as before once the memory is free again."""
+    """Yield why recovery to the baseline latency is not confirmed."""
     if phase.after is None or last.held is None:
-        yield "no quiet time after the load"
+        yield "no cool-down after the load"
         return
     found = afterwards.after(phase, series, last.held.to_s)
     if found.state is Return.NOT_BACK:
-        # As in a CPU phase: nobody can tell what the load has damaged from what came meanwhile.
+        # As in a CPU phase, lasting damage cannot be distinguished from other work.
         end_s = phase.after.to_s - last.held.to_s
-        still = f"answers take {format_number(found.ratio, 2)} times as long {end_s:.0f} s after the load"
-        yield f"{still}: it was damaged, or something else slows it"
+        still = f"requests take {format_number(found.ratio, 2)} times as long {end_s:.0f} s after the load"
+        yield f"{still}: it has not recovered, or other work is slowing it"
     elif found.state is Return.UNKNOWN:
-        doubt = f"whether it is itself again afterwards is not known: {found.why}"
-        yield f"{doubt}; a longer cool_down may tell"
+        doubt = f"could not confirm that latency returned to baseline: {found.why}"
+        yield f"{doubt}; try a longer cool_down"
 
 
 def _measured(good: Sequence[StepEvidence], steps: int) -> str:
     if not good:
-        return f"0 of {steps} steps carried"
+        return f"0 of {steps} steps completed"
     most = max(good, key=lambda step: shortage.asked_bytes(step) or 0.0)
     held_s = 0.0 if most.held is None else most.held.length_s
     nodes = f"{len(most.nodes)} node{'s' if len(most.nodes) != 1 else ''}"
@@ -182,7 +181,7 @@ def _of_step(step: StepEvidence) -> Iterator[Figure]:
     yield Figure(f"{at}: oom_kills_count", killed, "/proc/vmstat", len(known), nodes)
     yield Figure(f"{at}: evictions_count", shortage.evictions(step), "events of the API")
     for when in When:
-        # Of the node that had the least.
+        # Report the node that had the least.
         found = [number(told(step, node, when), "available_bytes") for node in step.nodes]
         free = [one for one in found if one is not None]
         name = f"{at}: available_{when}_bytes"
@@ -203,21 +202,22 @@ def _latency(at: str, series: Series, window: Window | None) -> Figure:
 
 def _findings(phase: PhaseEvidence, short: Iterable[str], slow: Iterable[str]) -> Iterator[Finding]:
     for text in short:
-        yield Finding(Verdict.FAIL, text, "plan for less on this node, or give it more memory")
+        advice = "schedule less on this node, or give it more memory"
+        yield Finding(Verdict.FAIL, text, advice, code="node-out-of-memory")
     for text in slow:
-        advice = "keep so much memory away from nodes of the control plane"
-        yield Finding(Verdict.FAIL, text, advice)
+        advice = "keep workloads that use this much memory off control-plane nodes"
+        yield Finding(Verdict.FAIL, text, advice, code="memory-load-slows-api")
     yield from _setups(phase)
     for step in phase.steps:
         for node in step.nodes:
             for victim in shortage.killed(step, node):
                 if victim.startswith("own "):
-                    text = f"{node}: {victim.removeprefix('own ')} was killed at its own limit"
-                    yield Finding(Verdict.PASS, text, "a larger limit, if it is yours")
+                    text = f"{node}: {victim.removeprefix('own ')} was OOM-killed at its memory limit"
+                    yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code="cgroup-oom-kill")
 
 
 def _setups(phase: PhaseEvidence) -> Iterator[Finding]:
-    """Who acts when memory runs out for good; nodes that are set up alike share a finding."""
+    """Report each node's eviction settings. Nodes with equal settings share a finding."""
     nodes: dict[tuple[str, ...], list[str]] = {}
     facts = (fact.data for step in phase.steps for fact in step.facts if fact.topic == SETUP)
     for data in facts:
@@ -226,8 +226,8 @@ def _setups(phase: PhaseEvidence) -> Iterator[Finding]:
             alike.append(str(data.get("node")))
     for (severity, reason, fix), names in nodes.items():
         level = _LEVELS.get(severity, Verdict.PASS)
-        doubt = "unknown who acts when memory runs out: " if level is Verdict.UNKNOWN else ""
-        yield Finding(level, f"{', '.join(names)}: {doubt}{reason}", fix)
+        doubt = "could not determine the out-of-memory behaviour: " if level is Verdict.UNKNOWN else ""
+        yield Finding(level, f"{', '.join(names)}: {doubt}{reason}", fix, code="node-eviction-config")
 
 
 def _size(size_bytes: float) -> str:

@@ -1,8 +1,7 @@
-"""What the way between pods costs against the way between their nodes, and why.
+"""Compare pod-to-pod with node-to-node throughput, as measured by the receiver, and explain the difference.
 
-Steps that differ in nothing but their `path` are a leg. Two turns next to each other, one of each
-path, are a pair: an order like host, pod, pod, host lets a steady drift cancel out. Throughput is
-what arrived, by the receiver's word.
+Steps that differ only in `path` form a variant. Adjacent steps with different paths form a pair; the order host, pod,
+pod, host cancels a steady drift.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -23,40 +22,39 @@ from stressor.formatting import format_number
 from stressor.model import Verdict
 
 LEAST_PAIRS = 2
-"""One order of host, pod, pod, host."""
+"""One sequence of host, pod, pod, host."""
 NO_MORE = 1.2
-"""More streams that carry less than so many times as much carry no more. A line of our own: field
-report 003 saw no difference between 1 and 8."""
+"""More streams that gain less than this factor count as no gain. The threshold is our own choice."""
 _GBIT = 1e9
 _ADVICE = {
     Cause.NONE: "",
-    Cause.OFFLOAD: "measure with the offload on, on a node that may be lost: some NICs lose"
-    " packets with it (docs/overlay.md); or let pods be routed without a tunnel",
-    Cause.ENCAPSULATION: "routes in the place of a tunnel, where the network below takes them; an"
-    " MTU that leaves room for the second header",
-    Cause.RATE_LIMIT: "if nobody wants this limit: look for kubernetes.io/egress-bandwidth on pods,"
-    " and at `tc qdisc show` on the node",
-    Cause.UNKNOWN: "docs/overlay.md says what is read of a node; look at what is missing here",
+    Cause.OFFLOAD: "measure with the offload on, on an expendable node, because some NICs drop"
+    " packets with it (docs/overlay.md); or route pod traffic without a tunnel",
+    Cause.ENCAPSULATION: "use native routing instead of a tunnel if the network allows it, and an"
+    " MTU that allows for the tunnel header",
+    Cause.RATE_LIMIT: "if the limit is unintended, check pods for kubernetes.io/egress-bandwidth"
+    " and run `tc qdisc show` on the node",
+    Cause.UNKNOWN: "compare this evidence with the node facts listed in docs/overlay.md",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """One step. `arrived_bps` None: it does not count."""
+    """One step. `received_bps` is None if it is invalid."""
 
     step: StepEvidence
     path: str
     arrived_bps: float | None
 
     def metric(self, side: int, name: str) -> float | None:
-        """What the tool said on the step's first node (0, which received) or second (1)."""
+        """Return a metric of the receiver (side 0) or the sender (side 1)."""
         node = self.step.nodes[side]
         return next((r.metrics.get(name) for r in self.step.results if r.node == node), None)
 
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """All turns with the same load, in their order. `name` is part of the figures' names."""
+    """All steps with the same load, in order. `name` is part of the measurement names."""
 
     name: str
     tcp: bool
@@ -64,32 +62,31 @@ class Leg:
     turns: tuple[Turn, ...]
 
     def of(self, path: str) -> tuple[Turn, ...]:
-        """The turns over one path that count."""
+        """Return the valid steps over one path."""
         return tuple(t for t in self.turns if t.path == path and t.arrived_bps is not None)
 
     def ends(self, path: str) -> tuple[End, ...]:
-        """Both nodes under the last turn over that path in which they told anything. A pod may
-        carry traffic before the API knows its address, in every turn: the device that leads to pods
-        is then the one that the node named at another time."""
+        """Return both nodes' latest facts for a path. A pod may send before the API knows its address, so the overlay
+        device may come from another step."""
         found = {end.host: end for turn in self.of(path) for end, _ in told(turn.step)}
         named = (end for turn in (*self.turns, *self.of(path)) for end, _ in told(turn.step))
         devices = {end.host: end.overlay for end in named if end.overlay}
         return tuple(replace(end, overlay=devices.get(host)) for host, end in found.items())
 
     def throughput(self, path: str) -> Throughput | None:
-        """None: that path has no turn that counts."""
+        """Return None if the path has no valid step."""
         found = [turn.arrived_bps for turn in self.of(path) if turn.arrived_bps is not None]
         return Throughput(median(found), min(found), max(found)) if found else None
 
     @property
     def share(self) -> Ratio | None:
-        """What pods reach of what their nodes do."""
+        """Pod throughput as a share of node throughput."""
         return compare(tuple(_pairs(self.turns)))
 
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """A leg, judged. `why` speaks for the verdict where there is none to trust."""
+    """The evaluation of a variant. `reason` explains an UNKNOWN."""
 
     leg: Leg
     share: Ratio | None
@@ -99,8 +96,8 @@ class Cost:
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """FAIL where pods reach less than LOW_RATIO of what their nodes do over TCP, and nobody has set
-    a limit for them. UNKNOWN where a leg has less than LEAST_PAIRS pairs left."""
+    """FAIL if pods reach too small a share of node TCP throughput and no rate limit explains it. UNKNOWN if a variant
+    has too few valid pairs."""
     void = {step.index: flaws(phase, step) for step in phase.steps}
     legs = tuple(_legs(phase.steps, void))
     costs = tuple(_cost(leg) for leg in legs)
@@ -111,7 +108,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=merge(cost.verdict for cost in costs),
         measured=_measured(legs, worst),
-        limit=f"at least {LOW_RATIO:.0%} of it" if worst else "",
+        limit=f"at least {LOW_RATIO:.0%} of node throughput" if worst else "",
         binds=_binds(worst),
         confidence=_confidence(worst, way),
         figures=tuple(_figures(costs)),
@@ -120,11 +117,11 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
     )
 
 
-# --- turns and legs
+# Steps and variants
 
 
 def _legs(steps: Iterable[StepEvidence], void: dict[int, tuple[str, ...]]) -> Iterator[Leg]:
-    """Defaults are those of the workload: a phase file need not name them."""
+    """Group steps by load, using the workload's defaults for missing parameters."""
     groups: dict[str, list[StepEvidence]] = {}
     for step in steps:
         groups.setdefault(_name(step), []).append(step)
@@ -141,7 +138,7 @@ def _load(step: StepEvidence) -> tuple[bool, int]:
 
 
 def _name(step: StepEvidence) -> str:
-    """As `tcp_8`, and whatever else the step's parameters say."""
+    """Return a name such as `tcp_8`, followed by any other parameters."""
     tcp, streams = _load(step)
     known = {"path", "protocol", "streams"}
     rest = (f"{name}_{value}" for name, value in step.params.items() if name not in known)
@@ -155,7 +152,7 @@ def _turn(step: StepEvidence, void: tuple[str, ...]) -> Turn:
 
 
 def _pairs(turns: Sequence[Turn]) -> Iterator[tuple[float, float]]:
-    """(pods, nodes) of each two turns next to each other that both count."""
+    """Yield (pod, host) throughput for each adjacent pair of valid steps."""
     for one, other in zip(turns[::2], turns[1::2], strict=False):
         found = {one.path: one.arrived_bps, other.path: other.arrived_bps}
         pod, host = found.get("pod"), found.get("host")
@@ -163,30 +160,30 @@ def _pairs(turns: Sequence[Turn]) -> Iterator[tuple[float, float]]:
             yield pod, host
 
 
-# --- judging
+# Evaluation
 
 
 def _cost(leg: Leg) -> Cost:
     share = leg.share
     cause = attribute(leg.throughput("host"), leg.throughput("pod"), leg.ends("pod"))
     if len({turn.path for turn in leg.turns}) == 1:
-        # Nobody asked for a comparison.
+        # Only one path was planned, so there is nothing to compare.
         whole = all(turn.arrived_bps is not None for turn in leg.turns)
         return Cost(leg, None, cause, Verdict.PASS if whole else Verdict.UNKNOWN)
     if share is None or share.pairs < LEAST_PAIRS:
         left = 0 if share is None else share.pairs
-        why = f"{left} pairs of a pod's and a node's turn are left, {LEAST_PAIRS} are needed"
+        why = f"only {left} valid pairs of pod and host steps (minimum {LEAST_PAIRS})"
         return Cost(leg, share, cause, Verdict.UNKNOWN, why)
     if not leg.tcp or share.low >= LOW_RATIO or cause.cause is Cause.RATE_LIMIT:
         return Cost(leg, share, cause, Verdict.PASS)
     if share.high < LOW_RATIO:
         return Cost(leg, share, cause, Verdict.FAIL)
-    why = f"pods reach {share.low:.2f} to {share.high:.2f} of their nodes: too wide to tell"
+    why = f"pods reach {share.low:.2f} to {share.high:.2f} of node throughput: too wide a range to decide"
     return Cost(leg, share, cause, Verdict.UNKNOWN, why)
 
 
 def _fabric(steps: Sequence[StepEvidence], legs: Sequence[Leg]) -> Fabric:
-    """Whether traffic left the machine. By the fastest leg: no line carries more than it can."""
+    """Decide whether traffic left the machine, using the fastest variant against the line rate."""
     names = tuple(dict.fromkeys(name for step in steps for name in step.nodes))
     if len(names) != 2:
         return Fabric(False, (f"{len(names)} nodes took part",))
@@ -206,16 +203,16 @@ def _share(cost: Cost) -> float:
     return 1.0 if cost.share is None else cost.share.ratio
 
 
-# --- words
+# Text
 
 
 def _measured(legs: Sequence[Leg], worst: Cost | None) -> str:
-    """The worst leg where pods and nodes were compared, else the fastest one."""
+    """Summarize the worst comparison, or else the fastest variant."""
     if worst is not None and (below := worst.leg.throughput("host")) is not None:
         nodes = f"{format_number(below.median_bps / _GBIT, 3)} Gbit/s"
-        return f"pods reach {_share(worst):.0%} of their nodes' {nodes}"
+        return f"pods reach {_share(worst):.0%} of node throughput ({nodes})"
     fastest = _fastest(legs)
-    return "nothing" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
+    return "no valid measurement" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
 
 
 def _binds(worst: Cost | None) -> str:
@@ -226,9 +223,9 @@ def _binds(worst: Cost | None) -> str:
 
 
 def _confidence(worst: Cost | None, way: Fabric) -> str:
-    """What limits the trust in what the scorecard says of the worst leg."""
+    """List what limits confidence in the worst variant's result."""
     pairs = f"{worst.share.pairs} pairs" if worst and worst.share else ""
-    tool = "the tool may limit" if worst and _tool_limits(worst.leg) else ""
+    tool = "iperf3 may be the limit" if worst and _tool_limits(worst.leg) else ""
     return ", ".join(filter(None, (pairs, tool, "" if way.measured else "fabric not measured")))
 
 
@@ -236,21 +233,21 @@ def _findings(costs: Sequence[Cost], worst: Cost | None, way: Fabric) -> Iterato
     if worst is not None:
         cause = worst.cause.cause
         said = "; ".join((f"cause: {cause.replace('_', ' ')}", *worst.cause.evidence))
-        text = f"pods against their nodes, {worst.leg.name}: {said}"
-        yield Finding(worst.verdict, text, _ADVICE[cause])
+        text = f"pod vs node throughput, {worst.leg.name}: {said}"
+        yield Finding(worst.verdict, text, _ADVICE[cause], code=f"overlay-cause-{cause.replace('_', '-')}")
     if way.measured:
-        yield Finding(Verdict.PASS, f"the fabric was measured: {'; '.join(way.evidence)}")
+        yield Finding(Verdict.PASS, f"the fabric was measured: {'; '.join(way.evidence)}", code="fabric-measured")
     else:
         text = f"fabric not measured: {'; '.join(way.evidence)}"
         advice = (
-            "say where nodes stand with stressor_hypervisor, or have Nova say it with"
-            " stressor_openstack_server; and take two that stand apart"
+            "set stressor_hypervisor or stressor_openstack_server for the nodes,"
+            " and choose two on different hypervisors"
         )
-        yield Finding(Verdict.UNKNOWN, text, advice)
+        yield Finding(Verdict.UNKNOWN, text, advice, code="fabric-not-measured")
     limited = [cost.leg.name for cost in costs if _tool_limits(cost.leg)]
     if limited:
-        text = f"{', '.join(limited)}: one thread sent all streams, so the tool may be the limit"
-        yield Finding(Verdict.UNKNOWN, text, "a load image with iperf3 3.16 or later")
+        text = f"{', '.join(limited)}: one thread sent all streams, so iperf3 may be the limit"
+        yield Finding(Verdict.UNKNOWN, text, "use a load image with iperf3 3.16 or later", code="iperf3-single-thread")
     yield from _streams([cost.leg for cost in costs if cost.leg.tcp])
 
 
@@ -260,7 +257,7 @@ def _tool_limits(leg: Leg) -> bool:
 
 
 def _streams(legs: Sequence[Leg]) -> Iterator[Finding]:
-    """Whether a connection or each packet is what costs."""
+    """Report if more streams do not raise pod throughput."""
     if len(legs) < 2:
         return
     few, many = min(legs, key=lambda x: x.streams), max(legs, key=lambda x: x.streams)
@@ -272,12 +269,12 @@ def _streams(legs: Sequence[Leg]) -> Iterator[Finding]:
             f"{many.streams} streams between pods carry no more than {few.streams}:"
             f" {format_number(other.median_bps / _GBIT, 3)} and"
             f" {format_number(one.median_bps / _GBIT, 3)} Gbit/s;"
-            " each packet costs, not the connection"
+            " the cost is per packet, not per connection"
         )
-        yield Finding(Verdict.PASS, text)
+        yield Finding(Verdict.PASS, text, code="streams-do-not-scale")
 
 
-# --- figures
+# Measurements
 
 
 def _figures(costs: Iterable[Cost]) -> Iterator[Figure]:
@@ -293,7 +290,7 @@ def _of_path(leg: Leg, path: str) -> Iterator[Figure]:
     found = leg.of(path)
     if not wanted:
         return
-    # Of TCP the sender knows the size of a segment, of datagrams the receiver those that came.
+    # For TCP the sender knows the segment size. For UDP the receiver counts the datagrams.
     sides = {"received_bps": 0, "packets_per_s": int(leg.tcp)}
     sides |= {"retransmits_count": 1} if leg.tcp else {"lost_ratio": 0}
     for name, side in sides.items():
@@ -309,7 +306,7 @@ def _of_path(leg: Leg, path: str) -> Iterator[Figure]:
 
 
 def _share_figure(leg: Leg, share: Ratio) -> Figure:
-    """The interval is told where it is one: few pairs have none of 95 %."""
+    """Include the interval only if there are enough pairs for 95 % confidence."""
     sure = share.confidence >= CONFIDENCE
     return Figure(
         f"pod_of_host_{leg.name}_ratio",

@@ -1,5 +1,3 @@
-"""What both nodes said of their networks, from the facts of a step back to the records of core."""
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -12,7 +10,7 @@ TOPIC = "network"
 
 
 def told(step: StepEvidence) -> Iterator[tuple[End, Machine]]:
-    """Each node that answered. What cannot be read is as if it had not been said."""
+    """Yield the facts of each node that answered, skipping malformed records."""
     for fact in step.facts:
         nodes = fact.data.get("nodes") if fact.topic == TOPIC else None
         for node in nodes if isinstance(nodes, list) else ():
@@ -38,7 +36,7 @@ def _device(data: Mapping[str, Any] | None) -> Device | None:
 
 
 def _traffic(data: Mapping[str, Any]) -> Traffic:
-    """Keys of a journal are text, those of cores are numbers."""
+    """JSON keys are strings, but core ids are integers."""
     softirq = {int(core): ratio for core, ratio in data["softirq_ratio"].items()}
     held = tuple(wire.from_dict(Held, item) for item in data["held"])
     return Traffic(data["packets_per_s"], softirq, held)

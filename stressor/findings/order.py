@@ -1,5 +1,3 @@
-"""What every judgement does with its findings and its void steps."""
-
 from collections.abc import Iterable, Mapping
 
 from stressor.core.findings import Finding
@@ -9,10 +7,10 @@ _WORST_FIRST = (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS)
 
 
 def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
-    """By severity; those alike in their order."""
+    """Sort by severity, most severe first, keeping the order of equal findings."""
     return tuple(sorted(findings, key=lambda one: _WORST_FIRST.index(one.severity)))
 
 
 def step_reasons(void: Mapping[int, Iterable[str]]) -> tuple[str, ...]:
-    """Why steps do not count, by their index, as reasons of the phase."""
+    """Prefix each reason with its step index."""
     return tuple(f"step {index}: {flaw}" for index, found in void.items() for flaw in found)

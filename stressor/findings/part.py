@@ -1,5 +1,3 @@
-"""What one step on one node came to, for phases whose steps are judged one by one."""
-
 from dataclasses import dataclass
 
 from stressor.core.findings import Figure, Finding
@@ -9,9 +7,12 @@ from stressor.model import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """`what` was done, `per_s` how often: of equal parts, the one with the fewest stands for all in
-    the scorecard. `why`, where the verdict is UNKNOWN. `pace_per_s`: what it was held to, and had,
-    so the disk can do more; None: the disk set the pace."""
+    """The evaluation of one step on one node. Among those with the same `label`, the scorecard shows the lowest
+    `per_s`.
+
+    `reason` explains UNKNOWN. `pace_per_s` is a rate limit that was reached, so the disk can do more; it is None if the
+    disk was the limit.
+    """
 
     what: str
     verdict: Verdict
@@ -24,10 +25,10 @@ class Part:
 
 
 def span(time_s: float) -> str:
-    """A latency in words: `43 ms`, `1.26 s`."""
+    """Format a latency: `43 ms`, `1.26 s`."""
     return format_duration(time_s)
 
 
 def rate(per_s: float) -> str:
-    """How many a second, without digits that nobody measured: `23`, `1900`, `0.8`."""
+    """Format a rate to two significant digits: `23`, `1900`, `0.8`."""
     return format_number(per_s, 2) if per_s < 10 else f"{float(f'{per_s:.2g}'):.0f}"

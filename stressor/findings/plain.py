@@ -1,5 +1,3 @@
-"""A phase that is asked nothing but whether the cluster carried its load."""
-
 from stressor.core.evidence import PhaseEvidence
 from stressor.core.findings import PhaseResult
 from stressor.core.validity import flaws
@@ -8,13 +6,13 @@ from stressor.model import Verdict
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """PASS when every step's load was there, as large and as long as asked for."""
+    """PASS if every step ran its load at the requested size and duration. There is no other limit."""
     void = {step.index: found for step in phase.steps if (found := flaws(phase, step))}
     steps = len(phase.steps)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=Verdict.UNKNOWN if void or not steps else Verdict.PASS,
-        measured=f"{steps - len(void)} of {steps} steps carried",
+        measured=f"{steps - len(void)} of {steps} steps completed",
         reasons=step_reasons(void),
     )

@@ -1,8 +1,4 @@
-"""Whether the tasks of a host waited more and more while a steady load was on: the last third of
-its time against the first, in pairs as `findings.drift` has them.
-
-Pressure is often none at all, and has no ratio then: differences are compared.
-"""
+"""Pressure is often zero, so differences are compared instead of ratios."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -23,14 +19,13 @@ RESOURCES: Mapping[str, str] = {
     "psi_memory_some_ratio": "memory",
 }
 LEAST_RISE = 0.1
-"""Of the time; our own choice: half of the memory pressure at which a safety gate warns."""
+"""Our own choice: half of the memory pressure at which a safety gate warns."""
 _TIE = 1e-12
 
 
 @dataclass(frozen=True, slots=True)
 class Rise:
-    """One pressure on one host that was higher in the last third by LEAST_RISE, and by the multiple
-    that makes a knee. `sure`: beyond chance."""
+    """A pressure on one host that rose by MIN_PRESSURE_RISE and by the knee's factor."""
 
     signal: str
     host: str
@@ -40,7 +35,6 @@ class Rise:
 
     @property
     def what(self) -> str:
-        """What it is of."""
         return f"waiting for {RESOURCES[self.signal]} on {self.host}"
 
     def __str__(self) -> str:
@@ -51,28 +45,30 @@ class Rise:
 
 
 def rises(phase: PhaseEvidence, held: Window) -> tuple[Rise, ...]:
-    """Of all hosts that said enough."""
+    """Return the rises of all hosts that have enough readings."""
     found = (_rise(one, held) for one in _all(phase) if _told(one, held))
     return tuple(one for one in found if one is not None)
 
 
 def findings(found: Sequence[Rise], *, long_enough: bool) -> Iterator[Finding]:
-    """Any other work on a host is pressure, too: only in a long soak is a rise more than a note."""
+    """Other work causes pressure too, so a rise is a failure only in a long soak."""
     for one in found:
         if long_enough and one.sure:
-            advice = "find who takes more and more there: kubectl top pods -A, systemd-cgtop"
-            yield Finding(Verdict.FAIL, f"{one}, under the same load", advice)
+            advice = "find the growing consumer on that host: kubectl top pods -A, systemd-cgtop"
+            yield Finding(Verdict.FAIL, f"{one}, under the same load", advice, code="pressure-rising")
         else:
-            yield Finding(Verdict.PASS, str(one), "hold for longer: does it go on?")
+            yield Finding(
+                Verdict.PASS, str(one), "use a longer `hold` to see if it continues", code="pressure-rise-unconfirmed"
+            )
 
 
 def unknown(phase: PhaseEvidence, nodes: Sequence[str], held: Window) -> Iterator[Finding]:
-    """Those of the load's nodes of which a pressure could not be compared."""
+    """Report the loaded nodes whose pressure could not be compared."""
     told = {(one.signal, one.source) for one in _all(phase) if _told(one, held)}
     silent = [node for node in nodes if any((signal, node) not in told for signal in RESOURCES)]
     if silent:
-        text = f"whether pressure rose is not known of {', '.join(silent)}: too few readings"
-        yield Finding(Verdict.UNKNOWN, text, "stressor psi status")
+        text = f"the pressure trend is unknown on {', '.join(silent)}: too few readings"
+        yield Finding(Verdict.UNKNOWN, text, "run `stressor psi status`", code="pressure-trend-unknown")
 
 
 def _all(phase: PhaseEvidence) -> Iterator[Series]:

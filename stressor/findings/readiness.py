@@ -1,5 +1,4 @@
-"""Whether the API servers stayed ready while a phase's load was on, and how quick they were: for
-every phase whose load reaches the API or its etcd."""
+"""Evaluate API server readiness and latency during a phase that loads the API or etcd."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,8 +13,7 @@ from stressor.findings.part import span
 from stressor.model import Verdict
 
 STARTS_BEFORE, STARTS_AFTER = "apiserver_starts_before", "apiserver_starts_after"
-"""Topics of facts: what names the process of each API server, by its host. The same before and
-after a load: it has not been restarted."""
+"""Fact topics that identify each host's API server process. A difference means a restart."""
 _READYZ = "/readyz, asked once a second"
 _OWN = "the API servers' own histograms"
 _LATENCIES = (
@@ -30,8 +28,8 @@ _THROTTLED = "apiserver_throttled_count"
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """FAIL: a server was out of service, for `out_s` (None: to the end). UNKNOWN: too few looks had
-    an answer, or a server was not ready before."""
+    """FAIL: a server was out of service for `outage_s` (None: until the end). UNKNOWN: too few polls were answered, or
+    a server was not ready before the load."""
 
     verdict: Verdict
     figures: tuple[Figure, ...]
@@ -41,15 +39,14 @@ class Readiness:
 
 
 def readiness(phase: PhaseEvidence) -> Readiness:
-    """Of the whole phase, void steps included: that a step does not count as a measurement makes no
-    server ready."""
+    """Evaluate the whole phase. Invalid steps are included, because an outage during one still counts."""
     loaded = tuple(Window(one.ordered_s, one.held.to_s) for one in phase.steps if one.held)
     watched = phase.of("apiserver_ready")
     found = begun_in((flap for one in watched for flap in flaps(one)), loaded)
     reasons = tuple(why for one in watched for span in loaded if (why := silence(one, span)))
     reasons = (*reasons, *_down(watched, loaded))
     if not watched or not loaded:
-        reasons = ("nobody asked the API servers under load whether they are ready",)
+        reasons = ("API server readiness was not polled under load",)
     out = [one for one in found if one.unready_count >= OUT_AFTER_COUNT]
     verdict = Verdict.FAIL if out else Verdict.UNKNOWN if reasons else Verdict.PASS
     counted = _counted(found, known=bool(watched and loaded))
@@ -61,16 +58,15 @@ def readiness(phase: PhaseEvidence) -> Readiness:
 
 
 def _down(watched: Sequence[Series], loaded: Sequence[Window]) -> Iterator[str]:
-    """What the load does to a server that is not ready anyway cannot be seen."""
+    """Report servers that were not ready before the load, whose effect on them is therefore unknown."""
     for one in watched:
         spans = [(flap.from_s, flap.until_s or math.inf) for flap in flaps(one) if flap.told]
         if any(from_s < load.from_s < until_s for from_s, until_s in spans for load in loaded):
-            yield f"{one.source} was not ready already when the load came"
+            yield f"{one.source} was already not ready when the load started"
 
 
 def restarted(phase: PhaseEvidence) -> frozenset[str] | None:
-    """The hosts whose API server is another process than before the load; None where that is known
-    of nobody."""
+    """Return the hosts whose API server restarted during the load, or None if unknown for all hosts."""
     known = [
         (host, process == after[host])
         for step in phase.steps
@@ -93,7 +89,7 @@ def _counted(found: Sequence[Flap], *, known: bool) -> Iterator[Figure]:
 
 
 def _longest_s(found: Sequence[Flap]) -> float | None:
-    """None: one has not ended, which may be the longest."""
+    """Return None if a flap has not ended."""
     lengths_s = [one.length_s for one in found if one.length_s is not None]
     return max(lengths_s, default=0.0) if len(lengths_s) == len(found) else None
 
@@ -104,20 +100,21 @@ def _findings(phase: PhaseEvidence, found: Sequence[Flap]) -> Iterator[Finding]:
         out = any(one.unready_count >= OUT_AFTER_COUNT for one in told)
         yield Finding(
             Verdict.FAIL if out else Verdict.PASS,
-            f"API servers said that they were not ready: {'; '.join(map(_line, told))}"
-            f"{_restarts(phase)}{_anyway(phase)}",
-            "clients lose their server for that long: quicker disks for etcd, or smaller bursts",
+            f"API servers reported not ready: {'; '.join(map(_line, told))}{_restarts(phase)}{_anyway(phase)}",
+            "clients lose the server for that long: give etcd faster disks, or reduce write bursts",
+            code="apiserver-not-ready",
         )
     silent = [one for one in found if not one.told and one.silent_count >= OUT_AFTER_COUNT]
     if silent:
         lines = "; ".join(map(_line, silent))
-        text = f"API servers gave no answer in time, ready or not: {lines}"
-        yield Finding(Verdict.UNKNOWN, text, "an etcd that hangs looks like this, and a lost path")
+        text = f"API servers timed out on /readyz: {lines}"
+        advice = "check for a stalled etcd, and check the network path to the API server"
+        yield Finding(Verdict.UNKNOWN, text, advice, code="apiserver-readyz-timeout")
 
 
 def _line(flap: Flap) -> str:
-    span = "to the end" if flap.length_s is None else f"for {flap.length_s:.0f} s"
-    return f"{flap.server} {span}, from {flap.from_s:.0f} s on"
+    span = "until the end" if flap.length_s is None else f"for {flap.length_s:.0f} s"
+    return f"{flap.server} {span}, starting at {flap.from_s:.0f} s"
 
 
 def _restarts(phase: PhaseEvidence) -> str:
@@ -128,15 +125,15 @@ def _restarts(phase: PhaseEvidence) -> str:
 
 
 def _anyway(phase: PhaseEvidence) -> str:
-    """A server that flaps without load, too, says little of the load."""
+    """Name the servers that also flapped without load, where the load may not be the cause."""
     quiet = tuple(span for span in (phase.before,) if span is not None)
     every = (flap for one in phase.of("apiserver_ready") for flap in flaps(one) if flap.told)
     names = sorted({flap.server for flap in begun_in(every, quiet)})
-    return f"; before the load, too: {', '.join(names)}" if names else ""
+    return f"; also not ready before the load: {', '.join(names)}" if names else ""
 
 
 def _latencies(phase: PhaseEvidence, loaded: Sequence[Window]) -> Iterator[Figure]:
-    """Of the slowest server: its median window under load, and the same before it."""
+    """Yield the slowest server's median under load and at baseline."""
     for name in _LATENCIES:
         series = phase.of(name)
         quiet = () if phase.before is None else (phase.before,)
@@ -147,7 +144,7 @@ def _latencies(phase: PhaseEvidence, loaded: Sequence[Window]) -> Iterator[Figur
 
 
 def _throttled(phase: PhaseEvidence, loaded: Sequence[Window]) -> tuple[Figure, ...]:
-    """Requests of anybody that were refused with 429 while load was on, at all servers together."""
+    """Count the 429 responses of all servers to all clients during the load."""
     series = phase.of(_THROTTLED)
     readings = [value for one in series for span in loaded for _, value in one.within(span)]
     known = [value for value in readings if value is not None]
@@ -158,26 +155,26 @@ def _throttled(phase: PhaseEvidence, loaded: Sequence[Window]) -> tuple[Figure, 
 def _refused(throttled: Sequence[Figure]) -> Iterator[Finding]:
     for figure in throttled:
         if figure.value:
-            text = f"API servers refused {figure.value:.0f} requests (429): too many at once"
-            advice = "whose, says kubectl get --raw /debug/api_priority_and_fairness/dump_requests"
-            yield Finding(Verdict.PASS, text, advice)
+            text = f"API servers rejected {figure.value:.0f} requests (429 Too Many Requests)"
+            advice = "to find the clients, run kubectl get --raw /debug/api_priority_and_fairness/dump_requests"
+            yield Finding(Verdict.PASS, text, advice, code="apiserver-throttled")
 
 
 def _waits(latencies: Sequence[Figure]) -> Iterator[Finding]:
-    """What clients had to wait for, where it is known with load and without."""
+    """Report median latencies that are known both with and without load."""
     known = {one.name: one.value for one in latencies if one.value is not None}
     told = [
-        f"half of its {what}s within {span(known[name])} ({span(known[quiet])} in the quiet)"
+        f"{what} p50 {span(known[name])} (baseline {span(known[quiet])})"
         for what in ("read", "write")
         for name, quiet in [(f"apiserver_{what}_p50_s", f"quiet_apiserver_{what}_p50_s")]
         if name in known and quiet in known
     ]
     if len(told) > 1:
-        yield Finding(Verdict.PASS, f"the slowest API server answered {', and '.join(told)}")
+        yield Finding(Verdict.PASS, f"slowest API server: {', '.join(told)}", code="apiserver-latency")
 
 
 def _slowest(series: Sequence[Series], spans: Sequence[Window]) -> tuple[float | None, int]:
-    """The largest of the servers' medians, and how many readings are behind it."""
+    """Return the largest per-server median and its number of readings."""
     readings = [[value for span in spans for _, value in one.within(span) if value is not None] for one in series]
     medians = [(median(values), len(values)) for values in readings if values]
     return max(medians, default=(None, 0), key=lambda one: one[0] or 0.0)

@@ -1,9 +1,5 @@
-"""Was an etcd slow while a phase's load was on? Its own fsyncs then, against the quiet around it.
-
-Whose doing that was stays open here. The load came once, not in an order drawn by lot, and without
-a sham beside it: CPU work alone has made fsyncs 3.6 times slower (`core.pulses`), and whatever else
-was on at that time would be blamed on the disk. `findings.isolation` asks for the cause.
-"""
+"""etcd's fsyncs under load, compared with the idle time around it. This does not establish the cause: there is no
+randomisation and no sham, and CPU work alone has slowed fsyncs 3.6 times. The `isolation` workload does."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,14 +14,14 @@ from stressor.model import Verdict
 
 SIGNAL = "etcd_wal_fsync_mean_s"
 LEAST_SLOWDOWN = 2.0
-"""The same as for pulses (`core.pulses`)."""
+"""The same as for isolation pulses."""
 LEAST_READINGS = 3
-"""Of one a second, in the quiet as under load: a single long fsync is no slowdown."""
+"""Both idle and under load, at one per second: a single long fsync is not a slowdown."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Pair:
-    """What one etcd said around the load, and during one step."""
+    """One etcd's fsync readings while idle and during one step."""
 
     host: str
     step: StepEvidence
@@ -34,29 +30,26 @@ class _Pair:
 
     @property
     def slowdown(self) -> float:
-        """How many times as long a typical fsync took."""
         return median(self.loaded_s) / median(self.quiet_s)
 
     @property
     def chance(self) -> float:
-        """Of all ways to deal the readings out, the share in which as many of the slowest fall into
-        the step. Seconds next to each other resemble each other: it is a sieve, and no proof."""
+        """The probability that as many of the slowest readings fall in the step by chance. Adjacent readings are
+        correlated, so this is a filter, not a proof."""
         loaded, longest_s = len(self.loaded_s), max(self.quiet_s)
         beyond = sum(one > longest_s for one in self.loaded_s)
         return comb(loaded, beyond) / comb(loaded + len(self.quiet_s), beyond)
 
 
 def quiet_means_s(phase: PhaseEvidence) -> Mapping[str, float]:
-    """The mean fsync of each etcd before the load, by its host; without those that said too little.
-    The median over seconds."""
+    """Return each etcd's median of per-second mean fsyncs before the load, where there are enough readings."""
     found = {one.source: _known(one, phase.before) for one in phase.of(SIGNAL)}
     return {host: median(values) for host, values in found.items() if len(values) >= LEAST_READINGS}
 
 
 def slowed(phase: PhaseEvidence) -> Iterator[Finding]:
-    """Each etcd whose fsyncs took a multiple of their time in a step, with its worst one, where
-    chance would show so much in one phase of twenty at most, however many etcds and steps it has
-    (Bonferroni). Steps that were stopped count as well: this is what stops one."""
+    """Report the worst step of each etcd whose fsyncs slowed significantly (5 %, Bonferroni-corrected). Stopped steps
+    count too, because a slowdown is what stops them."""
     pairs = list(_pairs(phase))
     worst: dict[str, _Pair] = {}
     for one in sorted(pairs, key=lambda pair: pair.slowdown):
@@ -66,7 +59,7 @@ def slowed(phase: PhaseEvidence) -> Iterator[Finding]:
 
 
 def _pairs(phase: PhaseEvidence) -> Iterator[_Pair]:
-    """Without those that said too little, and steps whose load nobody saw."""
+    """Skip etcds with too few readings, and steps whose load no guard saw."""
     for one in phase.of(SIGNAL):
         quiet_s = _known(one, phase.before) + _known(one, phase.after)
         for step in phase.steps:
@@ -81,10 +74,11 @@ def _known(series: Series, window: Window | None) -> list[float]:
 
 
 def _finding(found: _Pair) -> Finding:
-    spans = f"{span(median(found.quiet_s))} in the quiet, {span(median(found.loaded_s))} then"
+    spans = f"{span(median(found.quiet_s))} idle, {span(median(found.loaded_s))} under load"
     return Finding(
         Verdict.UNKNOWN,
-        f"the fsyncs of the etcd on {found.host} took {found.slowdown:.1f} times as long during "
-        f"step {found.step.index} ({spans}): it shares the load's disk, or other work was on",
-        "the `isolation` suite tells them apart; until then, no storage load beside this etcd",
+        f"fsyncs of etcd on {found.host} took {found.slowdown:.1f} times as long during "
+        f"step {found.step.index} ({spans}): it shares the load's disk, or other work was running",
+        "run the `isolation` suite to find out; until then, keep storage load away from this etcd",
+        code="etcd-fsync-slowed",
     )

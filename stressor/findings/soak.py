@@ -1,7 +1,7 @@
-"""Did the cluster stay as it was while a steady load was on, for as long as that took?
+"""Evaluate whether the cluster stayed stable under a long, steady load.
 
-A soak is judged by what changed in it, never by how high its latencies were: which load the cluster
-bears was asked before. So a leader of etcd that moves is a finding here, and voids nothing.
+A soak is evaluated by change over time, never by absolute latency. So an etcd leader change is a finding here, and does
+not invalidate the step.
 """
 
 import math
@@ -26,17 +26,17 @@ from stressor.model import Verdict
 
 CLIENT, FSYNC = "apiserver_readyz_s", "etcd_wal_fsync_mean_s"
 WATCHED: Mapping[str, str] = {CLIENT: "answers of the API on {}", FSYNC: "fsyncs of the etcd on {}"}
-"""The latencies that must not creep up, and what they are of."""
+"""The latencies that must not drift, with the source of their measurements."""
 LIMIT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one leader"
 LONG_LIMIT = f"{LIMIT}, no leak, no rising pressure"
 EVENTS_KEPT_S = 3600.0
-"""How long an API server keeps events, unless it was told otherwise (--event-ttl)."""
+"""The default --event-ttl of the API server."""
 _WORDS = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
 
 
 @dataclass(frozen=True, slots=True)
 class _Crept:
-    """What one latency did in one step."""
+    """The drift of one latency signal in one step."""
 
     signal: str
     drift: Drift
@@ -48,7 +48,7 @@ class _Crept:
 
 @dataclass(frozen=True, slots=True)
 class _Filled:
-    """What memory and pressure did in one step. `judged`: long enough, and all was read."""
+    """Memory and pressure trends of one step. `is_conclusive`: it was long enough and all data was read."""
 
     judged: bool
     binds: tuple[str, ...]
@@ -57,9 +57,11 @@ class _Filled:
 
 
 def judge(phase: PhaseEvidence) -> PhaseResult:
-    """PASS: stable, all of it known. FAIL: something drifted, leaked, flapped, restarted, moved or
-    ran out of memory; in a step that was stopped, too. UNKNOWN: anything else. Where leaks and
-    pressure could not be judged, a finding says so, and the verdict is of the rest."""
+    """PASS if everything is known and stable. FAIL on drift, a leak, a flap, a restart, a leader change or memory
+    exhaustion, even in a stopped step. Otherwise UNKNOWN.
+
+    If leaks and pressure could not be evaluated, a finding says so and the verdict covers the rest.
+    """
     crept = tuple(_crept(phase))
     ready = readiness(phase)
     after = {one.source: afterwards.after(phase, one) for one in phase.of(CLIENT)}
@@ -89,7 +91,7 @@ def judge(phase: PhaseEvidence) -> PhaseResult:
 
 
 def _crept(phase: PhaseEvidence) -> Iterator[_Crept]:
-    """Of every step whose load was seen, one that was stopped among them."""
+    """Yield the drifts of every step that held load, including a stopped one."""
     for step in phase.steps:
         if step.held is None:
             continue
@@ -102,10 +104,11 @@ def _crept(phase: PhaseEvidence) -> Iterator[_Crept]:
 def _filled(phase: PhaseEvidence, step: StepEvidence, held: Window) -> _Filled:
     grown, risen = leaks.growths(step, held), pressure.rises(phase, held)
     figures = tuple(leaks.figures(grown))
-    # What counts of a `hold` ends when its first node does, which began some seconds sooner.
+    # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
     if held.length_s < 0.95 * leaks.LEAST_HOLD_S:
-        text = f"{_long(held.length_s)} are too short to tell a leak, or pressure that keeps rising"
-        short = Finding(Verdict.PASS, text, f"a `hold` of {leaks.LEAST_HOLD_S / 60:g}m or more")
+        text = f"{_long(held.length_s)} is too short to detect a leak or rising pressure"
+        advice = f"set `hold` to at least {leaks.LEAST_HOLD_S / 60:g}m"
+        short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
         return _Filled(False, (), figures, (*pressure.findings(risen, long_enough=False), short))
     leaking = (f"memory of {one.what}" for one in grown if one.leaks)
     findings = (
@@ -118,18 +121,18 @@ def _filled(phase: PhaseEvidence, step: StepEvidence, held: Window) -> _Filled:
 
 
 def _void(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
-    """Why a step's load does not count, whoever led etcd."""
+    """Return why a step is invalid, ignoring leader changes."""
     led = "" if step.held is None else moved(phase, step.held)
     return tuple(why for why in flaws(phase, step) if why != led)
 
 
 def _reasons(phase: PhaseEvidence, crept: Sequence[_Crept]) -> Iterator[str]:
-    # Of a step that was stopped nobody looked whom it had cost its memory.
+    # Memory facts are not collected for a stopped step.
     void = {step.index: _void(phase, step) or tuple(memory.doubts(step)) for step in phase.steps}
     yield from step_reasons(void)
     for signal, what in WATCHED.items():
         if not phase.of(signal):
-            yield f"nobody measured the {what.partition(' on ')[0]}"
+            yield f"no readings for {what.partition(' on ')[0]}"
     unknown: dict[tuple[str, str], list[str]] = {}
     for one in crept:
         if one.drift.verdict is Verdict.UNKNOWN:
@@ -137,42 +140,45 @@ def _reasons(phase: PhaseEvidence, crept: Sequence[_Crept]) -> Iterator[str]:
     for (signal, why), sources in unknown.items():
         yield f"{WATCHED[signal].format(', '.join(sources))}: {why}"
     if restarted(phase) is None and _gaps(phase):
-        yield "API servers were away for a moment, and whether one was restarted is not known"
+        yield "API servers were briefly unavailable, and it is unknown whether one restarted"
 
 
 def _why(found: Drift) -> str:
     if found.ratio is None:
         return found.why
     low, high = found.ratio.low, found.ratio.high
-    return f"{format_number(low, 2)} to {format_number(high, 2)} times as long in the end; a longer `hold` tells more"
+    return (
+        f"{format_number(low, 2)} to {format_number(high, 2)} times"
+        " as long at the end, which is inconclusive; use a longer `hold`"
+    )
 
 
 def _gaps(phase: PhaseEvidence) -> bool:
-    """A server that said every second that it is ready was not restarted meanwhile."""
+    """Whether any /readyz poll failed under load. If none did, no server restarted."""
     loaded = [step.held for step in phase.steps if step.held is not None]
     gaps = (gap for one in phase.of("apiserver_ready") for gap in flaps(one))
     return bool(begun_in(gaps, loaded))
 
 
-# --- findings
+# Findings
 
 
 def _unstable(phase: PhaseEvidence, crept: Sequence[_Crept]) -> Iterator[Finding]:
     for one in crept:
         if one.drift.verdict is Verdict.FAIL:
-            advice = "less load, or find what fills up: a disk's burst credit, a cache, a db"
-            yield Finding(Verdict.FAIL, f"{_times(one)}, under the same load", advice)
+            advice = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
+            yield Finding(Verdict.FAIL, f"{_times(one)}, under the same load", advice, code="latency-drift")
     for step in phase.steps:
         if step.held is not None and (led := moved(phase, step.held)):
-            text = f"step {step.index}: {led} while the load was on"
-            advice = "unless somebody moved it: members lost sight of it, so look at disk and CPU"
-            yield Finding(Verdict.FAIL, text, advice)
+            text = f"step {step.index}: {led} under load"
+            advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
+            yield Finding(Verdict.FAIL, text, advice, code="etcd-leader-changed")
         for why in shortage.ran_out(step):
-            advice = "hold less, or give the node more memory"
-            yield Finding(Verdict.FAIL, f"step {step.index}: {why}", advice)
+            advice = "hold less memory, or give the node more memory"
+            yield Finding(Verdict.FAIL, f"step {step.index}: {why}", advice, code="node-out-of-memory")
     if again := restarted(phase):
         text = f"API servers were restarted: {', '.join(sorted(again))}"
-        yield Finding(Verdict.FAIL, text, "their log before it says why: kubectl logs --previous")
+        yield Finding(Verdict.FAIL, text, "to find the cause, run kubectl logs --previous", code="apiserver-restarted")
 
 
 def _times(one: _Crept) -> str:
@@ -188,16 +194,20 @@ def _times(one: _Crept) -> str:
 
 
 def _notes(phase: PhaseEvidence, crept: Sequence[_Crept]) -> Iterator[Finding]:
-    """What a longer soak may make of this one, and what nobody could know."""
+    """Report drifts within the limit, and gaps in the eviction history."""
     for one in crept:
         if one.drift.crept and one.drift.verdict is Verdict.PASS:
-            yield Finding(Verdict.PASS, _times(one), "hold for longer: does it go on?")
+            yield Finding(
+                Verdict.PASS, _times(one), "use a longer `hold` to see if it continues", code="latency-drift-minor"
+            )
     if any(one.held and one.held.length_s > EVENTS_KEPT_S for one in phase.steps):
-        text = "evictions are known of the last hour only: the API forgets older events"
-        yield Finding(Verdict.UNKNOWN, text, "kubectl get pods -A: evicted pods stay in the list")
+        text = "evictions are known only for the last hour, because older events expire"
+        yield Finding(
+            Verdict.UNKNOWN, text, "look for evicted pods with kubectl get pods -A", code="eviction-events-expired"
+        )
 
 
-# --- figures
+# Measurements
 
 
 def _measured(phase: PhaseEvidence, verdict: Verdict) -> str:
@@ -235,7 +245,7 @@ def _figures(phase: PhaseEvidence, crept: Sequence[_Crept], ready: Readiness) ->
 
 
 def _pressure(at: str, found: Sequence[Series], window: Window) -> Figure:
-    """Of the host where tasks waited most."""
+    """Measure the host with the highest median pressure."""
     known = {one.source: [value for _, value in one.within(window) if value is not None] for one in found}
     typical = {host: median(values) for host, values in known.items() if values}
     host = max(typical, key=lambda one: typical[one], default="")

@@ -1,8 +1,7 @@
-"""The same load in turns beside etcd's leader, beside a follower, and spread over all of them: does
-it matter where load lies?
+"""Compare API latency with the same CPU load on the etcd leader, on a follower, and spread over all members.
 
-Who leads is not known when a run is planned, so the turns are sorted afterwards, by the word of the
-loaded node's own etcd.
+When the load rotates between nodes, the leader is unknown at planning time, so steps are classified afterwards by each
+loaded node's etcd.
 """
 
 import math
@@ -20,13 +19,16 @@ from stressor.core.validity import leaders
 from stressor.model import Verdict
 
 LEAST_READINGS = 3
-"""Of a server in a turn: the median of three survives one answer that was slow by chance."""
+"""Per server and step: the median of three tolerates one outlier."""
 
-ADVICE = "keep CPU-hungry pods off the etcd leader's node; as any member may come to lead, best off all of their nodes"
+ADVICE = (
+    "keep CPU-heavy pods off the etcd leader's node, and preferably off all etcd nodes, "
+    "since any member can become leader"
+)
 
 
 class Arm(StrEnum):
-    """Where a turn's load lay. ELSEWHERE: on a node without an etcd."""
+    """Where a step's load ran. ELSEWHERE: on a node without etcd."""
 
     LEADER = "leader"
     FOLLOWER = "follower"
@@ -36,8 +38,8 @@ class Arm(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class _Shown:
-    """What one turn showed. `arm` None: beside the leader or a follower, and nobody knows which.
-    `why` it does not count; empty: it does."""
+    """One step's latency. `arm` is None if it is unknown whether the node was leader. `reason` says why the step is
+    invalid, if it is."""
 
     arm: Arm | None
     latency_s: float | None
@@ -45,16 +47,12 @@ class _Shown:
 
 
 Flaws = Callable[[StepEvidence], Sequence[str]]
-"""Why a step does not count; empty: it does."""
+"""Returns the reasons why a step is invalid."""
 
 
 def judge(phase: PhaseEvidence, signal: str, flaws: Flaws) -> PhaseResult:
-    """How many times longer answers take (`signal`, in seconds, at each server that reports it)
-    when load lies beside the leader, against the same load spread, and against it beside a
-    follower.
-
-    PASS: there were enough blocks to show a difference, whether there is one or not.
-    """
+    """Compare latency (`signal`, in seconds) under load on the leader with spread load, and with load on a follower.
+    PASS if there were enough blocks to detect a difference, whether or not there is one."""
     shown = [_show(phase, step, signal, flaws) for step in phase.steps]
     blocks = _blocks(phase, shown)
     spread = contrast(blocks, Arm.LEADER, Arm.SPREAD)
@@ -66,7 +64,7 @@ def judge(phase: PhaseEvidence, signal: str, flaws: Flaws) -> PhaseResult:
         kind=phase.kind,
         verdict=Verdict.PASS if decided(spread) else Verdict.UNKNOWN,
         measured=_measured(spread),
-        binds="the CPU of etcd's leader" if worse(spread) else "",
+        binds="CPU on the etcd leader" if worse(spread) else "",
         confidence="" if ratio is None else f"p = {ratio.p:.2g} of {ratio.pairs} blocks",
         figures=tuple(map(figure, (spread, follower))),
         reasons=void if decided(spread) else (*void, told(spread)),
@@ -81,12 +79,12 @@ def _show(phase: PhaseEvidence, step: StepEvidence, signal: str, flaws: Flaws) -
         return _Shown(arm, None, why)
     arm = arm or _alone(phase, step.nodes[0], held)
     if why or arm is None or not leaders(phase, held):
-        return _Shown(arm, None, why or "who led etcd is not known")
+        return _Shown(arm, None, why or "the etcd leader is unknown")
     return _Shown(arm, *latency(phase.of(signal), held))
 
 
 def _alone(phase: PhaseEvidence, node: str, held: Window) -> Arm | None:
-    """Where the load of one node lay, by the word of that node's etcd."""
+    """Classify load on a single node by what its etcd reported."""
     own = phase.series.get(("etcd_is_leader", node))
     if own is None:
         return Arm.ELSEWHERE
@@ -97,16 +95,16 @@ def _alone(phase: PhaseEvidence, node: str, held: Window) -> Arm | None:
 
 
 def latency(servers: Sequence[Series], held: Window) -> tuple[float | None, str]:
-    """The geometric mean of the servers' medians, so that each counts the same however slow it is;
-    or None, and why. An answer that did not come is slower than any that did."""
+    """Return the geometric mean of the servers' medians, which weights them equally, or None and a reason. A timeout
+    counts as infinitely slow."""
     medians = []
     for server in servers:
         answers = [math.inf if value is None else value for _, value in server.within(held)]
         typical_s = median(answers) if len(answers) >= LEAST_READINGS else math.inf
         if not 0.0 < typical_s < math.inf:
-            return None, f"{server.signal} of {server.source} has too few answers"
+            return None, f"{server.signal} of {server.source} has too few readings"
         medians.append(typical_s)
-    return (_mean(medians), "") if medians else (None, "nobody asked the API")
+    return (_mean(medians), "") if medians else (None, "API latency was not measured")
 
 
 def _mean(latencies_s: Sequence[float]) -> float:
@@ -114,15 +112,14 @@ def _mean(latencies_s: Sequence[float]) -> float:
 
 
 def _blocks(phase: PhaseEvidence, shown: Sequence[_Shown]) -> list[list[Turn]]:
-    """As `core.schedule` plans them: each node alone and all together once, then backwards."""
+    """Group steps as the schedule plans them: each node alone and all together, then in reverse."""
     size = len({node for step in phase.steps for node in step.nodes}) + 1
     halves = [tuple(_half(shown[at : at + size])) for at in range(0, len(shown), size)]
     return [[turn for half in halves[at : at + 2] for turn in half] for at in range(0, len(halves), 2)]
 
 
 def _half(half: Sequence[_Shown]) -> Iterator[Turn]:
-    """One turn of each arm: followers count together. A turn of an unknown arm voids both that it
-    may have been of."""
+    """Yield one turn per arm, merging followers. An unclassified step invalidates both leader and follower."""
     found: dict[Arm, list[float | None]] = defaultdict(list)
     for one in half:
         for arm in (Arm.LEADER, Arm.FOLLOWER) if one.arm is None else (one.arm,):
@@ -133,25 +130,25 @@ def _half(half: Sequence[_Shown]) -> Iterator[Turn]:
 
 
 def decided(found: Contrast) -> bool:
-    """Whether there were enough blocks to show a difference."""
+    """Whether there were enough blocks to detect a difference."""
     return found.ratio is not None and found.ratio.pairs >= pairs_needed()
 
 
 def worse(found: Contrast) -> bool:
-    """Whether the first arm was shown to be slower."""
+    """Whether the first arm is significantly slower."""
     return found.shown and found.ratio is not None and found.ratio.ratio > 1.0
 
 
 def _measured(spread: Contrast) -> str:
     ratio = spread.ratio
     if ratio is None:
-        return "whether it matters where load lies: unknown"
+        return "effect of load placement: unknown"
     times = f"{ratio.ratio:.2f} ({ratio.low:.2f} to {ratio.high:.2f}) times"
-    return f"beside etcd's leader {times} the latency of spread load"
+    return f"load on the etcd leader gives {times} the latency of spread load"
 
 
 def figure(found: Contrast, prefix: str = "") -> Figure:
-    """The ratio with its interval, and how many blocks stand behind it."""
+    """Measure the ratio, with its interval and number of blocks."""
     ratio = found.ratio
     pairs = 0 if ratio is None else ratio.pairs
     return Figure(
@@ -166,9 +163,9 @@ def figure(found: Contrast, prefix: str = "") -> Figure:
 
 
 def _findings(spread: Contrast, follower: Contrast) -> Iterator[Finding]:
-    """Advice only for what was shown. The second comparison explains the first, and stands alone
-    for nothing: of several comparisons one is beyond chance more easily."""
+    """Give advice only for a significant result. The second comparison only explains the first, because multiple
+    comparisons produce false positives."""
     if not decided(spread):
         return
-    yield Finding(Verdict.PASS, told(spread), ADVICE if worse(spread) else "")
-    yield Finding(Verdict.PASS if decided(follower) else Verdict.UNKNOWN, told(follower))
+    yield Finding(Verdict.PASS, told(spread), ADVICE if worse(spread) else "", code="cpu-leader-vs-spread")
+    yield Finding(Verdict.PASS if decided(follower) else Verdict.UNKNOWN, told(follower), code="cpu-leader-vs-follower")

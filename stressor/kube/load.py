@@ -1,8 +1,5 @@
-"""Requests of API load: each to one API server, over a connection that its client keeps.
-
-Every request is sent once, whatever becomes of it, and ends with its deadline; a connection that
-has failed is replaced by the next request. Server and login are verified and used as for /readyz.
-"""
+"""Each request is sent once over a persistent connection and ends at its deadline. The next request replaces a failed
+connection. TLS and credentials are handled as for /readyz."""
 
 import contextlib
 import http.client
@@ -24,22 +21,22 @@ from stressor.kube.transport import Request
 from stressor.model import ApiVerb
 
 WATCH_S = 1
-"""How long a watch is asked to last: the server ends it. The shortest there is."""
+"""The shortest timeoutSeconds that a watch can request."""
 IDLE_S = 30.0
-"""An API server closes a connection that was idle for 90 s; a request must not meet that."""
+"""Reconnect well before the API server's idle timeout of 90 s."""
 _PIECE_BYTES = 64 * 1024
 
 
 class Reply(NamedTuple):
-    """HTTP status, and seconds from sending to the end of the answer; of a watch to its begin."""
+    """The HTTP status, and the seconds until the end of the response (for a watch, until its headers)."""
 
     status: int
     took_s: float
 
 
 def request_of(verb: ApiVerb, thing: Mapping[str, object]) -> Request:
-    """How `verb` is asked of a server. `thing` is the object to create or to delete; its collection
-    is what is listed and watched, from the server's own memory as informers do."""
+    """Build the request for `verb`. `resource` is created or deleted; its collection is listed or watched. Watches are
+    served from the watch cache, as for informers."""
     match verb:
         case ApiVerb.LIST:
             return Request("GET", collection_of(thing), {"limit": "500"})
@@ -56,8 +53,8 @@ def request_of(verb: ApiVerb, thing: Mapping[str, object]) -> Request:
 
 @dataclass(slots=True)
 class Line:
-    """One connection to the server at `url` (https://address:port), for one thread. `headers` say
-    who asks, where the client certificate of the credentials does not."""
+    """A connection to `url` (https://address:port), for one thread. `headers` authenticate the client if no certificate
+    does."""
 
     url: str
     credentials: Credentials
@@ -68,8 +65,8 @@ class Line:
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
     def send(self, request: Request, deadline_s: float) -> Reply:
-        """Ask once. Any HTTP status is an answer; raises KubeError when none came whole within
-        `deadline_s`, connecting included: the request may have taken effect."""
+        """Send once, and return any HTTP status. Raise KubeError if no complete response arrives within `deadline_s`,
+        including the connect; the request may still have taken effect."""
         end_s = time.monotonic() + deadline_s
         try:
             return self._send(request, end_s)
@@ -79,20 +76,20 @@ class Line:
             raise KubeError(f"{request} at {self.url}: {what} ({deadline_s:g} s)") from error
 
     def close(self) -> None:
-        """End the connection, if there is one."""
+        """Close the connection, if it is open."""
         with self._lock, contextlib.suppress(OSError):
             stream, self._stream = self._stream, None
             if stream is not None:
                 stream.close()
 
     def sever(self) -> None:
-        """From any thread: end what is on its way, which raises KubeError where it is waited for,
-        and send nothing any more. The server gives up a request whose connection is gone."""
-        # Under the lock: the number of a socket that was just closed may be another's by now.
+        """Cut the connection from any thread, and send nothing more. A pending `send` raises KubeError, and the server
+        cancels its request."""
+        # Hold the lock: the descriptor of a socket that was just closed may have been reused.
         with self._lock, contextlib.suppress(OSError):
             self._severed = True
             if self._stream is not None:
-                # Past TLS, whose own state belongs to the thread that reads.
+                # Bypass TLS, whose state belongs to the reading thread.
                 socket.socket.shutdown(self._stream, socket.SHUT_RDWR)
 
     def _send(self, request: Request, end_s: float) -> Reply:
@@ -103,7 +100,7 @@ class Line:
         while response.read(_PIECE_BYTES):
             pass
         if response.length:
-            raise ValueError("the answer ended early")
+            raise ValueError("the response was truncated")
         if response.will_close:
             self.close()
         self._used_s = time.monotonic()
@@ -129,7 +126,7 @@ class Line:
         query = f"?{urlencode(request.query)}" if request.query else ""
         connection.putrequest(request.method, request.path + query)
         connection.putheader("User-Agent", USER_AGENT)
-        # One name may come several times: Impersonate-Group does.
+        # A header may repeat, as Impersonate-Group does.
         for name, value in (("Accept", "application/json"), *self.headers):
             connection.putheader(name, value)
         body = None if request.body is None else json.dumps(request.body).encode()

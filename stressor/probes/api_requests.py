@@ -1,8 +1,7 @@
-"""What an API server did for a step of API load, from two pages of its metrics: latencies of the
-requests for ConfigMaps by verb, answers 429, and flow control by priority level.
+"""Parse two scrapes of an API server's metrics into ConfigMap latencies, 429s and flow control statistics.
 
-Counters of a kind appear with its first request: one that is on the later page alone has counted
-from zero. A page that has none of flow control says nothing of it (I4).
+A series appears with its first request, so one that is only in the later scrape started from zero. Missing flow control
+metrics mean unknown (I4).
 """
 
 import re
@@ -28,15 +27,15 @@ _VERBS: Mapping[tuple[bytes, bytes], ApiVerb] = {
     (b"POST", b"resource"): ApiVerb.CREATE,
     (b"DELETE", b"resource"): ApiVerb.DELETE,
 }
-"""By verb and scope. A watch takes as long as its client likes: its duration says nothing."""
+"""By verb and scope. Watches are omitted, because the client chooses their duration."""
 
 Series = tuple[bytes, str]
-"""A metric without its part, and the verb or the level that it is of."""
+"""A metric's base name, and its verb or priority level."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApiPage:
-    """One page, reduced to what is needed."""
+    """One scrape, reduced to what API load needs."""
 
     latencies: Mapping[Series, Histogram]
     rejected: Mapping[str, int]
@@ -45,11 +44,10 @@ class ApiPage:
 
 
 def parse(lines: Iterable[bytes]) -> ApiPage | str:
-    """Add up the metrics while their lines go by, or say why that cannot be done: a sum that lacks
-    a line is wrong, not partial."""
+    """Sum the metrics while streaming, or return an error message. One bad line invalidates the sums."""
     tally = _Tally()
     for line in lines:
-        # Most of a page are durations of other resources.
+        # Most lines are durations of other resources.
         other = line.startswith(_DURATION) and b'resource="configmaps"' not in line
         if line.startswith(_WANTED) and not other:
             try:
@@ -59,11 +57,11 @@ def parse(lines: Iterable[bytes]) -> ApiPage | str:
     try:
         return tally.page()
     except (OverflowError, ValueError):
-        return "not a metric: a count is no number"
+        return "not a metric: a count is not a finite number"
 
 
 def difference(before: ApiPage | str, after: ApiPage | str) -> Served | str:
-    """What came between two pages of one server, or why that is not known."""
+    """Return the difference between two scrapes of one server, or an error message."""
     for page in (before, after):
         if isinstance(page, str):
             return page
@@ -84,7 +82,7 @@ def difference(before: ApiPage | str, after: ApiPage | str) -> Served | str:
 
 
 def passing(lines: Iterable[bytes], kept: list[bytes]) -> Iterator[bytes]:
-    """The lines as they are, for another reader of the same page; those for `waiting` are kept."""
+    """Pass all lines through to another reader, and append the queue length lines to `queue_lines`."""
     for line in lines:
         if line.startswith(_INQUEUE):
             kept.append(line)
@@ -92,7 +90,7 @@ def passing(lines: Iterable[bytes], kept: list[bytes]) -> Iterator[bytes]:
 
 
 def waiting(lines: Iterable[bytes]) -> Mapping[str, int]:
-    """How many requests wait at each priority level at this moment; empty: not known."""
+    """Return the queued requests by priority level. Empty means unknown."""
     found: defaultdict[str, int] = defaultdict(int)
     for line in lines:
         labels, _, number = line.rpartition(b" ")
@@ -105,7 +103,7 @@ def waiting(lines: Iterable[bytes]) -> Mapping[str, int]:
 
 @dataclass(slots=True)
 class _Tally:
-    """Sums over all series of a verb or a level: by series, part of the histogram and its edge."""
+    """Sums by series, histogram suffix and bucket bound."""
 
     sums: defaultdict[tuple[Series, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
     rejected: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
@@ -113,7 +111,7 @@ class _Tally:
     process_start_s: float | None = None
 
     def add(self, line: bytes) -> None:
-        """Count one line in. Raises ValueError when it cannot be read."""
+        """Add one line. Raise ValueError if it is malformed."""
         name, _, rest = line.partition(b"{")
         if not rest:
             name, _, number = line.partition(b" ")
@@ -123,7 +121,7 @@ class _Tally:
         text, _, number = rest.rpartition(b"} ")
         value, labels = float(number), dict(_LABEL.findall(text))
         if name == _TOTAL:
-            # An eviction that a disruption budget forbids is answered with 429, too.
+            # An eviction blocked by a PodDisruptionBudget also gets 429.
             ours = labels.get(b"code") == b"429" and labels.get(b"subresource") != b"eviction"
             self.refused = (self.refused or 0) + (int(value) if ours else 0)
         elif name == _REJECTED:
@@ -142,7 +140,6 @@ class _Tally:
             self.sums[(metric, series), part, labels.get(b"le", b"")] += value
 
     def page(self) -> ApiPage | str:
-        """What the whole page came to."""
         try:
             series = dict.fromkeys(one for one, _, _ in self.sums)
             latencies = {one: self._histogram(one) for one in series}
@@ -171,8 +168,7 @@ def _level(labels: Mapping[bytes, bytes]) -> str:
 
 
 def _latencies(before: ApiPage, after: ApiPage, series: Series) -> Latencies | None:
-    """None: there was no such request in between. Raises ValueError where its counters do not fit
-    together."""
+    """Return None if there were no such requests. Raise ValueError for inconsistent counters."""
     now = after.latencies[series]
     zero = Histogram(now.metric, tuple((edge, 0) for edge, _ in now.buckets), 0.0, 0, now.process_start_s)
     then = before.latencies.get(series, zero)
@@ -185,7 +181,7 @@ def _latencies(before: ApiPage, after: ApiPage, series: Series) -> Latencies | N
 
 
 def _levels(before: ApiPage, after: ApiPage, found: Mapping[Series, Latencies | None]) -> tuple[Level, ...] | None:
-    """None: the server has no flow control, or does not tell."""
+    """Return None if the server reports no flow control metrics."""
     names = sorted(name for metric, name in found if metric == _WAIT)
     if not names:
         return None

@@ -1,8 +1,7 @@
-"""What a Ceph says of its pools and disks, as `ceph -f json` and `rbd --format json` print it.
+"""Parse the JSON output of `ceph`, `rbd` and `openstack`, and the parameters of Ceph CSI volumes.
 
-Every parser returns None for output that is truncated or malformed, because a partial list of disks
-would look like disjoint storage. Trouble in one pool affects only that pool. The source of each
-format is listed in tests/probes/fixtures/ceph.
+Every parser returns None for truncated or malformed output, because a partial list of disks would look like disjoint
+storage. An error in one pool affects only that pool. The test fixtures list the source of each format.
 """
 
 import json
@@ -15,13 +14,13 @@ from typing import Any, TypeVar
 from stressor.core.osds import Node, Osd, Placed, Pool, Take
 
 NO_OSD = 2147483647
-"""Stands in a set of OSDs where one is missing (CRUSH_ITEM_NONE)."""
+"""Marks a missing OSD in a set (CRUSH_ITEM_NONE)."""
 _TIERS = ("tier_of", "read_tier", "write_tier")
 _DATA_POOL, _JOURNAL_POOL = "rbd_default_data_pool", "rbd_journal_pool"
 _STRING_OR_NON_FINITE = re.compile(r"""("[^"\\]*(?:\\.[^"\\]*)*"?)|-?\b(?:inf|nan)\b""")
 """Ceph 18 prints a bare `inf` or `nan` in a pool's read_balance, which is not valid JSON."""
 _VIRTIO = "vd"
-"""How Linux calls disks of virtio. Their ids are what the hypervisor was told to say."""
+"""The device name prefix of virtio disks, whose ids the hypervisor assigns."""
 T = TypeVar("T")
 
 
@@ -46,7 +45,7 @@ class ImageDefaults:
 
 
 def read(text: str, parse: Callable[[Any], T]) -> T | None:
-    """What `parse` makes of the JSON document; None where it is none, or of another shape."""
+    """Apply `parse` to a JSON document. Return None if it is invalid or has another shape."""
     try:
         return parse(_load_json(text))
     except (AttributeError, LookupError, OverflowError, RecursionError, TypeError, ValueError):
@@ -54,22 +53,22 @@ def read(text: str, parse: Callable[[Any], T]) -> T | None:
 
 
 def fsid(text: str) -> str | None:
-    """Which Ceph it is: `ceph fsid`."""
+    """Parse `ceph fsid`."""
     return read(text, lambda found: str(found["fsid"]))
 
 
 def pools(text: str) -> Mapping[str, Pool] | None:
-    """`ceph osd pool ls detail`, by name."""
+    """Parse `ceph osd pool ls detail`, by pool name."""
     return read(text, lambda found: {str(one["pool_name"]): _pool(one) for one in found})
 
 
 def rules(text: str) -> Mapping[int, tuple[Take, ...]] | None:
-    """`ceph osd crush rule dump`: where each rule begins to choose."""
+    """Parse `ceph osd crush rule dump` for the `take` steps of each rule."""
     return read(text, lambda found: {int(one["rule_id"]): _takes(one["steps"]) for one in found})
 
 
 def tree(text: str) -> Mapping[int, Node] | None:
-    """`ceph osd tree`, OSDs outside of it included."""
+    """Parse `ceph osd tree`, including stray OSDs."""
 
     def parse(found: Any) -> Mapping[int, Node]:
         return {int(one["id"]): _node(one) for one in (*found["nodes"], *found.get("stray", ()))}
@@ -78,13 +77,13 @@ def tree(text: str) -> Mapping[int, Node] | None:
 
 
 def placed(text: str) -> Mapping[int, Placed] | None:
-    """`ceph pg dump pgs_brief`, or `ceph pg ls-by-pool POOL`, by pool id. No pool is complete until
-    the manager has heard from every OSD since it started."""
+    """Parse `ceph pg dump pgs_brief` or `ceph pg ls-by-pool POOL`, by pool id. No pool is complete until every OSD has
+    reported to the manager."""
     return read(text, lambda dump: _group_by_pool(dump["pg_stats"], ready=bool(dump["pg_ready"])))
 
 
 def osds(text: str) -> Mapping[int, Osd] | None:
-    """`ceph osd metadata`."""
+    """Parse `ceph osd metadata`."""
     return read(text, lambda found: {int(one["id"]): _osd(one) for one in found})
 
 
@@ -115,7 +114,7 @@ def parse_pool_defaults(text: str) -> ImageDefaults | None:
 
 
 def image(text: str, pool: str) -> Image | None:
-    """`rbd info` of an image in `pool`."""
+    """Parse `rbd info` for an image in `pool`."""
 
     def parse(info: Any) -> Image:
         parent = info.get("parent")
@@ -151,7 +150,7 @@ def _pool(found: Mapping[str, Any]) -> Pool:
 
 
 def _takes(steps: Iterable[Mapping[str, Any]]) -> tuple[Take, ...]:
-    """A class of disks has a shadow of the whole tree, called `default~ssd`."""
+    """A device class has a shadow tree, named like `default~ssd`."""
     names = (str(step["item_name"]).partition("~") for step in steps if step["op"] == "take")
     return tuple(Take(bucket, device_class or None) for bucket, _, device_class in names)
 
@@ -173,7 +172,7 @@ def _group_by_pool(groups: Iterable[Mapping[str, Any]], *, ready: bool) -> Mappi
 
 
 def _osd(found: Mapping[str, Any]) -> Osd:
-    """Its disks are known only where each device has an id: `sda=MODEL_SERIAL,nvme0n1=…`."""
+    """The disks are known only if every device has an id: `sda=MODEL_SERIAL,nvme0n1=…`."""
     devices = [one for one in str(found.get("devices", "")).split(",") if one]
     ids = [_disk(one) for one in str(found.get("device_ids", "")).split(",") if one]
     whole = len(ids) == len(devices) and all(ids)
@@ -181,6 +180,6 @@ def _osd(found: Mapping[str, Any]) -> Osd:
 
 
 def _disk(found: str) -> str:
-    """The id in DEVICE=ID."""
+    """Return the id in DEVICE=ID."""
     device, _, number = found.partition("=")
     return f"virtio-{number}" if number and device.startswith(_VIRTIO) else number

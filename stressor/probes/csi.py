@@ -1,15 +1,12 @@
-"""Where a volume of Ceph's CSI driver is: by its StorageClass, or by the volume that exists.
-
-The parameters of a class and the `volumeAttributes` of its volumes have the same names: ceph-csi's
-examples/rbd/storageclass.yaml, and its docs on static volumes.
-"""
+"""Ceph CSI. StorageClass parameters and `volumeAttributes` use the same names (ceph-csi's
+examples/rbd/storageclass.yaml, and its docs on static volumes)."""
 
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 RBD_DRIVER = "rbd.csi.ceph.com"
-"""Rook puts the namespace of its operator in front."""
+"""Rook prefixes it with its operator's namespace."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +55,7 @@ def rbd_volume(driver: str, attributes: Mapping[str, str]) -> CsiVolume | None:
 
 
 def _parse_choices(attributes: Mapping[str, str]) -> tuple[PoolChoice, ...]:
-    """A class may leave it to the node which of its `topologyConstrainedPools` is taken."""
+    """With `topologyConstrainedPools`, the pool depends on the node."""
     pairs = [(attributes.get("pool") or "", attributes.get("dataPool") or "")]
     for entry in json.loads(attributes.get("topologyConstrainedPools") or "[]"):
         pairs.append((entry["poolName"], entry.get("dataPool") or ""))

@@ -1,5 +1,5 @@
-"""Keys by etcd's JSON gateway: what is sent, and what the answers say. It leaves out what is zero
-and writes 64 bits as text, so only an answer with a revision in its header is one of etcd."""
+"""The JSON gateway omits zeros and writes 64-bit numbers as strings. Only a response with a revision in its header is
+from etcd."""
 
 import base64
 import json
@@ -12,38 +12,38 @@ DELETE = "/v3/kv/deleterange"
 
 
 def put(prefix: str, name: bytes) -> bytes:
-    """One write as `check perf` makes it: `name` filled up with zeros, and a value of zeros."""
+    """Build one write as `check perf` does: `name` padded with zeros, and a value of zeros."""
     key = prefix.encode() + name.ljust(KEY_BYTES, b"\0")
     return json.dumps({"key": _coded(key), "value": _coded(bytes(VALUE_BYTES))}).encode()
 
 
 def below(prefix: str) -> Mapping[str, str]:
-    """The range of all keys in a folder. Raises ValueError for what is none, and for the root."""
+    """Return the key range under a prefix. Raise ValueError unless it ends in `/` and is not the root."""
     if not prefix.endswith("/") or not prefix.strip("/"):
-        raise ValueError(f"not a folder of keys: {prefix!r}")
+        raise ValueError(f"invalid key prefix: {prefix!r}")
     # "0" is the byte after "/".
     return {"key": _coded(prefix.encode()), "range_end": _coded(f"{prefix[:-1]}0".encode())}
 
 
 def written(body: bytes) -> bool:
-    """Whether the answer is etcd's yes."""
+    """Whether etcd acknowledged the write."""
     return bool(_answer(body))
 
 
 def refused(body: bytes) -> bool:
-    """Whether the answer is etcd's no, with the code of gRPC."""
+    """Whether the response is a gRPC error from etcd."""
     return bool(_whole(_object(body).get("code")))
 
 
 def key_count(body: bytes) -> int | None:
-    """How many keys a read has found; None when the answer is none."""
+    """Return the count in a range response, or None if it is invalid."""
     data = _answer(body)
     count = _whole(data.get("count", 0)) if data else None
     return None if count == 0 and data.get("kvs") else count
 
 
 def size(member: str, body: bytes) -> DbSize | None:
-    """The db in a member's status; None when the answer is none."""
+    """Return the database size in a status response, or None if it is invalid."""
     data = _answer(body)
     size_bytes = _whole(data.get("dbSize"))
     return DbSize(member, size_bytes, _whole(data.get("dbSizeInUse"))) if size_bytes else None

@@ -1,4 +1,4 @@
-"""What etcdctl answers with `--write-out=json`, as values."""
+"""Parse the JSON responses of etcdctl and of etcd's gateway, and build gateway requests."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -11,7 +11,7 @@ from stressor.core.write_capacity import DbSize
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A member by the address that it gives its clients, with its db."""
+    """A member's client address and database size."""
 
     address: str
     size: DbSize
@@ -19,8 +19,7 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """A member's id, and that of its leader; 0: it knows none. `unfit`: why it should not lead, by
-    its own word; empty: it says nothing against it."""
+    """A member's id and its leader's id (0: none). `leadership_blocker` says why it should not lead, if anything."""
 
     member: int
     leader: int
@@ -28,8 +27,7 @@ class Seat:
 
 
 def seat(text: str) -> Seat | None:
-    """Of the one member that `endpoint status` has asked; None when the answer is none, or one of
-    several."""
+    """Parse `endpoint status` for exactly one member. Return None for any other output."""
     rows = _read(text)
     if not isinstance(rows, list) or len(rows) != 1 or not isinstance(rows[0], dict):
         return None
@@ -42,17 +40,16 @@ def seat(text: str) -> Seat | None:
 
 
 def _unfit(status: Mapping[str, object]) -> str:
-    """etcd leaves out both where there is nothing to tell. Its errors are alarms, too."""
+    """etcd omits both fields when they are empty. Its errors include alarms."""
     if status.get("isLearner", False) is not False:
-        return "it is a learner, and has no vote"
+        return "it is a non-voting learner"
     errors = status.get("errors") or []
     told = errors if isinstance(errors, list) else (errors,)
     return "; ".join(str(one).strip() for one in told)
 
 
 def sizes(text: str) -> tuple[Endpoint, ...] | None:
-    """The members that `endpoint status --cluster` had an answer of, one each; None when the answer
-    is none. `size.member` is the member's id."""
+    """Parse `endpoint status --cluster`, one entry per member id. Return None for invalid output."""
     rows = _read(text)
     if not isinstance(rows, list):
         return None
@@ -61,8 +58,7 @@ def sizes(text: str) -> tuple[Endpoint, ...] | None:
 
 
 def key_count(text: str) -> int | None:
-    """How many keys a `get --prefix` has found, whatever its `--limit`; None when the answer is
-    none. It leaves out what is zero."""
+    """Return the count of `get --prefix`, which ignores `--limit` and is omitted if zero. None: invalid output."""
     data = _read(text)
     if not isinstance(data, dict) or not isinstance(data.get("header"), dict):
         return None
@@ -94,7 +90,7 @@ def _whole(value: object) -> int:
 
 
 def _read(text: str) -> object:
-    """The last line that is JSON: warnings may stand before it."""
+    """Return the last line that is JSON, because warnings may precede it."""
     for line in reversed(text.splitlines()):
         try:
             return json.loads(line)

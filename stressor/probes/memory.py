@@ -1,4 +1,4 @@
-"""What a host's kernel says of its memory: how much is to be had, and whom it has killed for it."""
+"""Parse a host's memory state, and decide from a step's facts whether a node ran out of memory."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -24,9 +24,8 @@ _OWN_LIMIT = re.compile(r",oom_memcg=[^,]*(pod[0-9a-f]{8}|\.service|\.scope)")
 @wire.names("total_bytes available_bytes oom_kills killed")
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """`oom_kills` counts every process that the kernel killed for memory since it started; None:
-    not known. `killed` are the latest of them: "own java[7]" met the limit of its pod or service,
-    "node etcd[9]" died because the node, or all of its pods together, had no more."""
+    """`oom_kills` counts OOM kills since boot (None: unknown). `killed` lists the latest: "own java[7]" hit its pod's
+    or service's limit, and "node etcd[9]" the limit of the node or of all pods together."""
 
     total_bytes: int | None = None
     available_bytes: int | None = None
@@ -35,12 +34,12 @@ class Memory:
 
 
 def argv() -> tuple[str, ...]:
-    """What to run on the host, as root."""
+    """Return the command to run as root on the host."""
     return script_argv(NAME, _SCRIPT)
 
 
 def of(facts: Facts) -> Memory:
-    """What the script has found."""
+    """Parse the script's output."""
     sizes = dict(line.split()[:2] for line in facts.all("meminfo") if len(line.split()) == 3)
     return Memory(
         total_bytes=_bytes(sizes.get("MemTotal:")),
@@ -56,7 +55,7 @@ def _bytes(kib: str | None) -> int | None:
 
 
 def _killed(lines: Iterable[str]) -> Iterator[str]:
-    """A kubelet gives all pods together a limit, too: who dies of that one dies for the node."""
+    """A kill at the kubelet's limit for all pods together counts as the node running out."""
     for line in lines:
         if found := _KILL.search(line):
             whose = "own" if _OWN_LIMIT.search(line) else "node"

@@ -1,7 +1,4 @@
-"""How a node reaches another one and the pods there: network.sh's answer, and two of them together.
-
-Read before and after a measurement on both nodes; `core.overlay` and `core.fabric` judge it.
-"""
+"""Parse the output of network.sh into snapshots, and compute the traffic between two of them."""
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -15,18 +12,17 @@ from stressor.probes.host_scripts import shipped
 
 NAME = "network"
 HOST_ID_LABEL = "topology.openstack.org/host-id"
-"""Set by the cloud provider when a node is made, and not again when it is moved. Nova hashes it
-with the project: it compares within one."""
+"""Set by the cloud provider at node creation, and not updated on migration. Comparable only within one project."""
 _SOFTIRQ, _GUEST = 6, 8
-"""Columns of /proc/stat after the core's name; guest time is in user time already (proc(5))."""
+"""Columns of /proc/stat after the core's name. Guest time is already included in user time (proc(5))."""
 
 Rows = Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """One answer, at `boot_s` of the host's boot clock. Counters are since boot: packets of a
-    device both ways, and of each core its ticks in soft interrupts and in all."""
+    """A node's network state at uptime `boot_s`. Counters are since boot: packets per device in both directions, and
+    (softirq, total) ticks per core."""
 
     host: str
     boot_s: float
@@ -39,15 +35,14 @@ class Look:
 
 
 def argv(node: str, pod: str = "") -> tuple[str, ...]:
-    """What to run on one node. `node` is the address of the other one, `pod` of a pod there."""
+    """Return the command to run on a node. `node` and `pod` are the addresses of the other node and a pod on it."""
     return script_argv(NAME, shipped("network"), node, pod)
 
 
 def parse(
     host: str, text: str, *, hypervisor: str | None = None, labels: Mapping[str, str] | None = None
 ) -> Look | None:
-    """None when the answer did not arrive whole, or says what cannot be. `hypervisor` is the
-    inventory's word, `labels` are those of the node."""
+    """Return None for truncated or invalid output. `hypervisor` is from the inventory, and `labels` are the node's."""
     facts = parse_facts(NAME, text)
     if facts is None or facts.one("asked") is None:
         return None
@@ -75,13 +70,13 @@ def _look(host: str, facts: Facts, hypervisor: str | None, host_id: str | None) 
 
 
 def end_of(look: Look, before: Look | None = None) -> End:
-    """What `core.overlay` wants to know; with traffic where there is a look from before."""
+    """Return a node's devices, with its traffic if there is an earlier snapshot."""
     traffic = None if before is None else difference(before, look)
     return End(look.host, look.underlay, look.overlay, traffic)
 
 
 def difference(before: Look, after: Look) -> Traffic | None:
-    """What happened between two looks; None where the host was started anew, or no time went by."""
+    """Return the traffic between two snapshots, or None if the host rebooted or no time passed."""
     window_s = after.boot_s - before.boot_s
     if window_s <= 0.0 or before.machine.boot_id != after.machine.boot_id:
         return None
@@ -101,7 +96,7 @@ def _shares(before: Look, after: Look) -> Iterator[tuple[int, float]]:
 
 
 def _grown(before: Look, after: Look) -> Iterator[Held]:
-    """One that came meanwhile has counted from zero; one that was made anew counts again."""
+    """A qdisc that was added or recreated in between counts from zero."""
     for key, now in after.queueing.items():
         old = before.queueing.get(key)
         base = (0, 0) if old is None or old.overlimits > now.overlimits else _counts(old)
@@ -114,7 +109,7 @@ def _counts(one: Held) -> tuple[int, int]:
 
 
 def _rows(text: str | None) -> Rows:
-    """A list of objects; empty for what is none: an old `ip` knows no JSON."""
+    """Return the objects in a JSON list, or none if it is not JSON, as with an old `ip`."""
     try:
         found = json.loads(text or "")
     except ValueError:
@@ -126,7 +121,7 @@ def _device(name: str, link: Mapping[str, Any], facts: Facts, virtual: bool | No
     kind = str((link.get("linkinfo") or {}).get("info_kind", ""))
     queues = [one for one in facts.all(f"queue:{name}") if one.startswith("tx-")]
     speed = facts.one(f"speed:{name}") or ""
-    # Devices made of software, and emulated ones, name a speed that no line has (veth: 10 Gbit/s).
+    # Virtual and emulated devices report a fictitious speed (veth: 10 Gbit/s).
     real = kind == "" and virtual is False and speed.isdigit()
     return Device(
         name,
@@ -146,8 +141,8 @@ def _features(rows: Rows) -> Iterator[tuple[str, bool]]:
 
 
 def _overlay(devices: Mapping[str, Device], routed: str | None) -> Device | None:
-    """The device that packets to pods are routed to. Where that is no tunnel (Cilium hands them
-    over by a program), the only tunnel of the host, if there is just one."""
+    """Return the device that pod traffic is routed to. If that is not a tunnel (Cilium redirects with eBPF), return the
+    host's tunnel if it has exactly one."""
     found = devices.get(routed or "")
     tunnels = [one for one in devices.values() if one.kind in TUNNELS]
     if found is None or found.kind in TUNNELS or len(tunnels) != 1:
@@ -168,7 +163,7 @@ def _cores(lines: Iterable[str]) -> Iterator[tuple[int, tuple[int, int]]]:
 
 
 def _held(rows: Rows) -> Iterator[tuple[str, Held]]:
-    """By device, place and kind: one device may have many, a queue each."""
+    """Key by device, parent and kind, because a device may have one qdisc per queue."""
     for row in rows:
         rate = (row.get("options") or {}).get("rate")
         name, kind = str(row["dev"]), str(row["kind"])

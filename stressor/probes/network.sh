@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# The devices by which this node reaches another one ($1: its address) and the pods there ($2: the
-# address of one), what they can do, and what everybody's queues, packets and cores have done so far.
+# Print the devices that lead to another node ($1: its address) and to its pods ($2: a pod's address),
+# their features, and the counters of all qdiscs, links and cores.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 echo "boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null </dev/null)"
@@ -9,13 +9,13 @@ grep -s '^cpu[0-9]' /proc/stat </dev/null | sed 's/^/core=/'
 for name in sys_vendor product_name; do
     sed "s|^|$name=|" "/sys/class/dmi/id/$name" 2>/dev/null </dev/null
 done
-# Only x86 tells whether there is a hypervisor.
+# Only x86 reports a hypervisor flag.
 case $(grep -m 1 '^flags' /proc/cpuinfo 2>/dev/null </dev/null) in
     *' hypervisor'*) echo virtual=yes ;;
     flags*) echo virtual=no ;;
 esac
 
-# device ADDRESS: by which one packets to it leave.
+# device ADDRESS: print the outgoing device for that address.
 device() {
     [ -n "$1" ] || return 0
     $limit ip -o route get "$1" 2>/dev/null </dev/null | sed -n 's/.* dev \([^ ]*\).*/\1/p'

@@ -1,8 +1,8 @@
-"""How a node's kubelet is set up: by what node_config.sh reads on its host, or by its own word.
+"""Parse a kubelet's configuration from the output of node_config.sh, or from /configz.
 
-What the files say is what the next start would bring; /configz tells what runs. Files are put
-together as kubelet 1.34 does it (cmd/kubelet/app/server.go): the file of --config, then drop-ins in
-the order of their names, merged key by key, then flags, which replace.
+The files show what the next start would use; /configz shows what is running. Files are combined as in kubelet 1.34
+(cmd/kubelet/app/server.go): the --config file, then drop-ins in name order, merged key by key, then flags, which
+replace.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,7 +26,7 @@ K3S_FLAGS: Mapping[str, str] = {
     "eviction-hard": "imagefs.available<5%,nodefs.available<5%",
     "fail-swap-on": "false",
 }
-"""What k3s hands to its kubelet where it has no folder of drop-ins (before 1.32)."""
+"""The flags that k3s passes to its kubelet when it has no drop-in directory (before 1.32)."""
 _KUBEADM = ("/etc/kubernetes/bootstrap-kubelet.conf", "/var/lib/kubelet/config.yaml")
 _MAPS = {
     "eviction-hard": ("evictionHard", "<"),
@@ -39,13 +39,12 @@ Settings = dict[str, Any]
 
 
 def argv(first: str = "", *words: str) -> tuple[str, ...]:
-    """What to run on the node, as root. `first` is a constant script for the same frame, with its
-    `words`."""
+    """Return the command to run as root on the node. `prelude` is a constant script to run first, with `args`."""
     return script_argv(NAME, first + shipped("node_config"), *words)
 
 
 def live(document: Mapping[str, Any]) -> Kubelet | None:
-    """What a kubelet says of itself at /configz; None for an answer of another form."""
+    """Parse a /configz response. Return None if it is malformed."""
     try:
         return _kubelet(document["kubeletconfig"])
     except (KeyError, TypeError, ValueError, AttributeError):
@@ -53,12 +52,12 @@ def live(document: Mapping[str, Any]) -> Kubelet | None:
 
 
 def of(facts: Facts) -> NodeConfig:
-    """What the script has found. Settings that could not be read whole are unknown."""
+    """Parse the script's output. Settings that could not be read completely are unknown."""
     runs = tuple(_processes(facts))
     seen = len(runs) or (0 if facts.one("looked") else None)
     config = NodeConfig(seen, swap_kib=_swap(facts.all("swap")), sysctls=_sysctls(facts.all("sysctl")))
     if len(runs) != 1:
-        return replace(config, problem=f"which kubelet is meant: {len(runs)} are seen")
+        return replace(config, problem=f"the kubelet's configuration (found {len(runs)} kubelets, expected 1)")
     try:
         flags = _flags(runs[0], facts)
         config = replace(config, origin=_origin(runs[0], flags, facts))
@@ -70,7 +69,7 @@ def of(facts: Facts) -> NodeConfig:
 
 @dataclass(frozen=True, slots=True)
 class _Process:
-    """A kubelet, or the k3s that has one in it. `name` is the kernel's for it."""
+    """A kubelet, or a k3s process that embeds one. `name` is its comm."""
 
     name: str
     exe: str
@@ -86,13 +85,13 @@ def _processes(facts: Facts) -> Iterator[_Process]:
         pid, name, exe = (*line.split(" ", 2), "", "")[:3]
         words = facts.all(f"word:{pid}")
         found = _Process(name, exe, words)
-        # k3s is many programs; it writes over its words, so that the first one may hold them all.
+        # k3s is a multi-call binary and overwrites its argv, so argv[0] may hold all arguments.
         if not found.embedded or {"server", "agent"} & set(" ".join(words[:2]).split()[1:2]):
             yield found
 
 
 def _texts(lines: Sequence[str]) -> dict[str, str]:
-    """The files by their path."""
+    """Return file contents by path."""
     found: dict[str, list[str]] = {}
     for line in lines:
         path, _, text = line.partition(":")
@@ -101,21 +100,23 @@ def _texts(lines: Sequence[str]) -> dict[str, str]:
 
 
 def _flags(run: _Process, facts: Facts) -> dict[str, str]:
-    """Without dashes. Those of k3s' kubelet are in k3s' own configuration. Raises ValueError where
-    there are others that are not read."""
+    """Return the kubelet's flags without dashes; for k3s, from its configuration. Raise ValueError if some are
+    unread."""
     if not run.embedded:
         return dict(of_words(run.words).values)
     if facts.all("unread"):
-        raise ValueError(f"kubelet-arg in {facts.all('unread')[0]} is not read")
+        raise ValueError(f"kubelet-arg in {facts.all('unread')[0]} could not be read")
     own = dict(of_words(tuple(_args(facts.all("args")))).values)
-    # k3s copies that file into its folder.
+    # k3s copies that file into its drop-in directory.
     own.pop("config", None)
     return {"config-dir": K3S_DROP_INS, **own} if facts.all("folder") else {**K3S_FLAGS, **own}
 
 
 def _args(lines: Sequence[str]) -> Iterator[str]:
-    """kubelet-arg of all files: a later one replaces, unless its name ends in a plus. An empty line
-    comes before each file, and a bar before each line of it."""
+    """Yield the kubelet-arg values of all files. A later file replaces them, unless its key ends in `+`.
+
+    An empty line precedes each file, and `|` precedes each of its lines.
+    """
     files, found = [list[str]()], list[str]()
     for line in lines:
         if line.startswith("|"):
@@ -145,7 +146,7 @@ def _distro(run: _Process, facts: Facts) -> Distro | None:
 
 
 def _settings(flags: Mapping[str, str], texts: Mapping[str, str], folders: Sequence[str]) -> Settings:
-    """Raises ValueError for a file that could not be read, or says nothing that could be meant."""
+    """Merge the file, drop-ins and flags. Raise ValueError for an unreadable or invalid file."""
     path, folder = flags.get("config"), flags.get("config-dir")
     settings: Settings = {}
     if path:
@@ -169,14 +170,14 @@ def _document(path: str, text: str | None) -> Settings:
     except ConfigError as error:
         raise ValueError(str(error)) from error
     except (yaml.YAMLError, RecursionError) as error:
-        raise ValueError(f"{path} is no YAML") from error
+        raise ValueError(f"{path} is not valid YAML") from error
     if not isinstance(found, dict):
         raise ValueError(f"{path} could not be read")
     return found
 
 
 def _patched(base: Settings, patch: Mapping[str, Any]) -> Settings:
-    """As a JSON merge patch (RFC 7396)."""
+    """Apply a JSON merge patch (RFC 7396)."""
     found = {**base}
     for key, value in patch.items():
         if isinstance(value, Mapping):
@@ -199,7 +200,7 @@ def _of_flags(flags: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
 
 
 def _kubelet(settings: Mapping[str, Any]) -> Kubelet:
-    """Raises ValueError where a map is none."""
+    """Raise ValueError if a setting that must be a map is not one."""
     return Kubelet(
         _strings(settings, "evictionHard"),
         _strings(settings, "evictionSoft"),
@@ -214,12 +215,12 @@ def _kubelet(settings: Mapping[str, Any]) -> Kubelet:
 def _strings(settings: Mapping[str, Any], name: str) -> dict[str, str]:
     found = settings.get(name) or {}
     if not isinstance(found, Mapping):
-        raise ValueError(f"{name} is no map")
+        raise ValueError(f"{name} is not a map")
     return {str(key): str(value) for key, value in found.items()}
 
 
 def _swap(lines: Sequence[str]) -> int | None:
-    """KiB, of /proc/swaps; None where it could not be read."""
+    """Return the total size in /proc/swaps, or None if it could not be read."""
     if not lines:
         return None
     sizes = [line.split()[-3] for line in lines[1:] if len(line.split()) >= 5]

@@ -1,30 +1,29 @@
 # shellcheck shell=sh
-# How this node's kubelet was started, what its files say, and the kernel's part. Of k3s' own
-# configuration only what it hands to its kubelet: the rest holds its token.
+# Print the kubelet's command line and configuration files, and the relevant kernel settings.
+# From k3s' configuration, print only kubelet-arg: the rest contains its token.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
-# Who does not see the first process (hidepid) cannot say that no kubelet runs.
+# With hidepid, pid 1 is invisible, and finding no kubelet proves nothing.
 [ -r /proc/1/comm ] && echo looked=yes
 grep -Es '^(ID|OPENSHIFT_VERSION)=' /etc/os-release </dev/null | sed 's/^/os=/'
 for name in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops; do
-    # Not by `read`: where a shell reads byte by byte, the kernel gives it the first one only.
+    # Do not use `read`: a shell that reads byte by byte gets only the first byte from the kernel.
     sed "s|^|sysctl=$name |" "/proc/sys/$name" 2>/dev/null </dev/null
 done
 # A kernel without swap has no such file.
 if [ -e /proc/swaps ]; then sed 's/^/swap=/' /proc/swaps 2>/dev/null </dev/null; else echo swap=none; fi
 
-# Each line behind the name of its file: in YAML the indents mean something. Nothing of what was cut
-# off by the time.
+# Prefix each line with its file name, which preserves YAML indentation. Print nothing after a timeout.
 file() {
-    said=$($limit grep -Hsm 2000 '' "$1" </dev/null) && printf '%s\n' "$said" | sed 's/^/text=/'
+    content=$($limit grep -Hsm 2000 '' "$1" </dev/null) && printf '%s\n' "$content" | sed 's/^/text=/'
 }
 
 folder() {
-    said=$($limit find "$1" -name '*.conf' -exec grep -Hsm 2000 '' '{}' + 2>/dev/null </dev/null) &&
-        echo "folder=$1" && printf '%s\n' "$said" | sed 's/^/text=/'
+    content=$($limit find "$1" -name '*.conf' -exec grep -Hsm 2000 '' '{}' + 2>/dev/null </dev/null) &&
+        echo "folder=$1" && printf '%s\n' "$content" | sed 's/^/text=/'
 }
 
-# k3s' kubelet is a part of k3s and has no command line. $1: where it keeps its configuration.
+# k3s embeds its kubelet, which has no command line. $1: k3s' configuration directory.
 embedded() {
     for path in "$1/config.yaml" "$1"/config.yaml.d/*.yaml; do
         [ -r "$path" ] || continue
@@ -38,7 +37,7 @@ embedded() {
 grep -Elsx 'kubelet|hyperkube|k3s(-server|-agent)?' /proc/[0-9]*/comm </dev/null |
     while read -r path; do
         process=${path%/comm}
-        # One in a pid namespace of its own is a node inside of a container.
+        # A kubelet in a nested pid namespace belongs to a node in a container.
         grep -Eqs '^NSpid:[[:space:]]+[0-9]+$' "$process/status" </dev/null || continue
         name=$(cat "$path" 2>/dev/null </dev/null)
         exe=$(readlink "$process/exe" 2>/dev/null </dev/null)

@@ -1,9 +1,5 @@
-"""What Nova and Cinder say, as `openstack … -f json` prints it.
-
-Nova's `hostId` is hashed with the project, so it compares within one project only; who may see
-`hypervisor_hostname` can compare all servers of a cloud. Where each shape comes from:
-tests/probes/fixtures/openstack.
-"""
+"""OpenStack. Nova's `hostId` is hashed with the project, so it is comparable only within one project.
+`hypervisor_hostname` is comparable across a cloud, but needs more permissions."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -12,18 +8,17 @@ from typing import Any
 from stressor.probes.ceph import read
 
 FROM_VOLUME = "N/A (booted from volume)"
-"""What the client says in the place of an image."""
+"""What the client prints as the image of such a server."""
 API = "2.47"
-"""Of Nova's API: the first version that tells a flavor's own disks with the server."""
+"""The first Nova API version that includes the flavor's disks with the server."""
 MIN_CLIENT_VERSION = "6.6"
 """Of python-openstackclient. Up to 6.3 its list of backend pools has no `Capabilities` column."""
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A server. `seats` names its hypervisor, by where the name can be compared; empty: unknown.
-    `volumes` are Cinder's. `own_disks`: Nova gave it others beside, on its hypervisor or wherever
-    that keeps them; None: unknown."""
+    """A Nova server. `hypervisors` has its hypervisor's name in each scope where names are comparable. `volumes` are
+    Cinder ids. `has_local_disks`: Nova also provides disks; None if unknown."""
 
     seats: Mapping[str, str] = field(default_factory=dict)
     volumes: tuple[str, ...] = ()
@@ -32,8 +27,7 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """A volume of Cinder. `backend` is HOST@BACKEND#POOL, which only an administrator sees: empty
-    is unknown. `image`: its name, where it is an RBD image."""
+    """A Cinder volume. `backend` is HOST@BACKEND#POOL, visible only to administrators. `image` is its RBD name."""
 
     backend: str
     image: str
@@ -41,14 +35,14 @@ class Volume:
 
 @dataclass(frozen=True, slots=True)
 class RbdPool:
-    """The Ceph and its pool behind a pool of Cinder."""
+    """The Ceph cluster and pool behind a Cinder backend."""
 
     fsid: str
     pool: str
 
 
 def server(text: str, cloud: str) -> Server | None:
-    """`openstack server show ID`, asked with the settings of `cloud`."""
+    """Parse `openstack server show ID` from `cloud`."""
 
     def parse(found: Any) -> Server:
         volumes = tuple(str(one["id"]) for one in found["volumes_attached"])
@@ -58,7 +52,7 @@ def server(text: str, cloud: str) -> Server | None:
 
 
 def volume(text: str) -> Volume | None:
-    """`openstack volume show ID`. One that was migrated has kept the other one's name."""
+    """Parse `openstack volume show ID`. A migrated volume keeps the name of its copy."""
 
     def parse(found: Any) -> Volume:
         number = found.get("os-vol-mig-status-attr:name_id") or found["id"]

@@ -1,6 +1,4 @@
-"""Kinds of load. A workload is one module that owns its parameters, command line, pod needs,
-default gates and the reading of its tool's output; `job` is the only builder of Jobs.
-"""
+"""The registry of workload kinds, and of the analysis that evaluates each kind's evidence after a run."""
 
 from collections.abc import Callable, Iterable, Mapping
 
@@ -34,7 +32,7 @@ WORKLOADS: tuple[Workload, ...] = (
 
 
 def workload(kind: str) -> Workload:
-    """The workload that a phase's `kind` names. Raises KeyError when there is none."""
+    """Return the workload for a phase's `kind`. Raise KeyError if there is none."""
     for one in WORKLOADS:
         if kind == one.KIND:
             return one
@@ -42,26 +40,24 @@ def workload(kind: str) -> Workload:
 
 
 def pods_of(steps: Iterable[Step]) -> int:
-    """How many pods these steps make, on all of their nodes together."""
+    """Return the number of pods that these steps create on all nodes."""
     return sum(len(one.nodes) * workload(one.kind).needs(one.params).pods for one in steps if not on_host(one))
 
 
 Share = Callable[[Mapping[str, ParamValue], int], Mapping[str, ParamValue]]
-"""The parameters that each of so many nodes gets in place of the phase's own, so that all together
-carry what one alone would. Raises ValueError when they do not divide."""
+"""Returns the parameters that divide one node's load among several. Raises ValueError if it does not divide."""
 
 SHARED: Mapping[str, Share] = {cpu.KIND: cpu.shared}
-"""The kinds of load that can be placed in turns."""
+"""The kinds that support placement in turns."""
 
 COMING_S: Mapping[str, float] = {density.KIND: density.COMING_S}
-"""What a deadline has to leave beside warm-up and hold, for kinds whose pods come up one by one."""
+"""The extra deadline, beyond warm-up and hold, for kinds whose pods start one by one."""
 
 
 SOAKS = frozenset({soak.KIND, soak_disk.KIND})
-"""Load that goes on for hours: it starts only when somebody has named the neighbours that it may
-hurt."""
+"""Long-running kinds, which start only if the inventory declares its bystanders."""
 
 
 def on_host(step: Step) -> bool:
-    """Is the step's load no pod: a program on its host, or requests to the API server there?"""
+    """Whether the step's load runs without a pod: a program on a host, or API requests."""
     return workload(step.kind).needs(step.params).on_host

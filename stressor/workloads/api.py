@@ -1,6 +1,6 @@
-"""API load: lists, watches, creations and deletions of small ConfigMaps in the run's namespace.
+"""The `api` workload: list, watch, create and delete small ConfigMaps in the run's namespace.
 
-No tool makes them and no pod: the run does, as far as its decider lets it (engine.api_load).
+stressor sends the requests itself, without a pod or an external tool.
 """
 
 from collections.abc import Mapping
@@ -20,14 +20,12 @@ DEFAULTS: Mapping[str, ParamValue] = {
     "clients": 10,
 }
 touches_storage = False
-"""Like writes to etcd: through it, and no faster than it takes them."""
+"""Writes go through etcd, and no faster than it accepts them."""
 REQUEST_S = 5.0
-"""For one request, from the dial to the end of its answer. A kubelet gives its heartbeats 10 s: a
-server that needs half of that has no room left."""
+"""For one request, including the connect. Half of the 10 s that a kubelet allows its heartbeats."""
 OBJECT_BYTES = 1024
-"""What each ConfigMap holds."""
 _CHECKS: Mapping[str, Check] = {
-    # Above this the threads of one Python process are what is measured.
+    # Above this, the threads of one Python process become the bottleneck.
     "requests_per_s": between(whole, "1", "100"),
     "lists": between(ratio, "0%", "100%"),
     "watches": between(ratio, "0%", "100%"),
@@ -36,52 +34,51 @@ _CHECKS: Mapping[str, Check] = {
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     found = tuple(text for _, text in complaints(params, _CHECKS))
     if not found and sum(_shares(params)) > 1.0:
-        return ("`watches` and lists are more than 100% together",)
+        return ("`watches` and lists add up to more than 100%",)
     return found
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: the safety gates watch etcd and the API servers, which are its target."""
+    """Return no gates: the safety gates already watch etcd and the API servers."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """No pod at all, and no program on a node."""
+    """Require no pod and no program on a node."""
     return Needs(on_host=True, from_here=True)
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """No tool is run."""
+    """Return no command: no tool is run."""
     return ()
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """There is no output to read."""
+    """Return UNKNOWN: there is no output to parse."""
     return LoadResult(node, Verdict.UNKNOWN, {}, ("API load has no output",))
 
 
 def clients(params: Mapping[str, ParamValue]) -> int:
-    """How many requests to one server may be on their way at once."""
+    """Return the maximum number of concurrent requests per server."""
     return whole({**DEFAULTS, **params}["clients"])
 
 
 def mix(params: Mapping[str, ParamValue]) -> tuple[ApiVerb | None, ...]:
-    """What each of a hundred requests asks for; None: to create or to delete."""
+    """Return the verbs of 100 consecutive requests. None means create or delete."""
     return cycle(*_shares(params))
 
 
 def shares(params: Mapping[str, ParamValue]) -> str:
-    """The mix in words."""
+    """Describe the request mix in percentages."""
     lists, watches = _shares(params)
     return f"{lists:.0%} list, {watches:.0%} watch, {1 - lists - watches:.0%} create or delete"
 
 
 def config_map(run: str, namespace: str, step: Step, node: str, client: int) -> dict[str, object]:
-    """The one object that a client creates and deletes over and over: whatever goes wrong, there
-    are never more of them than clients in all steps."""
+    """Build the one object that a client repeatedly creates and deletes, which bounds leftovers to one per client."""
     labels = {RUN_LABEL: checked_run(run), STEP_LABEL: str(step.index)}
     return {
         "apiVersion": "v1",

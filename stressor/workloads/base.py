@@ -1,4 +1,4 @@
-"""What every workload module offers: the words that the run side uses for a kind of load."""
+"""The interface of a workload kind, with parameter validation and the safety gates of every step."""
 
 from collections.abc import Mapping
 from typing import Protocol
@@ -8,20 +8,19 @@ from stressor.workloads.needs import Needs
 
 
 class Workload(Protocol):
-    """A kind of load. Modules implement it: `cpu`, `disk`, `network`.
+    """A kind of load, implemented by a module.
 
-    All but `mistakes` expect parameters in which `mistakes` found none; they raise ValueError
-    otherwise.
+    The other functions raise ValueError for parameters that `validate_params` rejects.
     """
 
     @property
     def KIND(self) -> str:  # noqa: N802 - a module's constant
-        """The word that a phase's `kind` uses."""
+        """The value of `kind` in a phase file."""
         ...
 
     @property
     def DEFAULTS(self) -> Mapping[str, ParamValue]:  # noqa: N802 - a module's constant
-        """The parameters that a phase need not name."""
+        """The default parameters."""
         ...
 
     @property
@@ -30,21 +29,21 @@ class Workload(Protocol):
         ...
 
     def mistakes(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-        """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+        """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
         ...
 
     def default_gates(self) -> tuple[Gate, ...]:
-        """Gates beside the safety gates that suit this load."""
+        """Return the gates that this kind adds to the safety gates."""
         ...
 
     def needs(self, params: Mapping[str, ParamValue]) -> Needs:
-        """What its pod may use."""
+        """Return the resources that the load needs."""
         ...
 
     def argv(self, params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-        """The tool's command line for `hold_s` seconds of load."""
+        """Return the tool's command line for `hold_s` seconds of load."""
         ...
 
     def parse(self, stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-        """What the tool's output and exit code prove about the load on `node`."""
+        """Parse the tool's output and exit code on `node`."""
         ...

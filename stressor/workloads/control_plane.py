@@ -1,10 +1,7 @@
-"""Writes to etcd: `etcdctl check perf`, on the host of a member, and what its output means.
+"""The `control_plane` workload: etcd writes by `etcdctl check perf` on a member's host.
 
-It runs on the host itself, in a transient scope of the run (engine.host_load): etcd's certificates
-stay where they are. Whether etcd is too slow is what the load is to find out: if so, it ends with 1
-and with all of its figures, and has done what it was asked for.
-
-With `client: gateway` no tool is run: the run makes the same writes itself (engine.gateway_load).
+It runs on the host, so etcd's certificates never leave it. If etcd is too slow, etcdctl exits with 1 and prints all its
+metrics, which is still a valid measurement. With `client: gateway`, stressor makes the same writes itself.
 """
 
 import math
@@ -18,10 +15,9 @@ from stressor.workloads.params import Check, complaints, one_of, yes_or_no
 
 KIND = "control_plane"
 DEFAULTS: Mapping[str, ParamValue] = {"load": "s", "defrag": False, "client": ETCDCTL}
-"""`defrag`: at the end of the run etcd is compacted and defragmented (cli.giving_back)."""
+"""`defrag`: compact and defragment etcd at the end of the run."""
 touches_storage = False
-"""What it writes goes through etcd, as the API's own writes do, and no faster than etcd takes it.
-The etcds of bystanders have the same gates as the cluster's own."""
+"""Writes go through etcd, and no faster than it accepts them. Bystander etcds have the same gates."""
 
 _NUMBER = r"(\d+(?:\.\d+)?|NaN)"
 _FIGURES = {
@@ -30,17 +26,17 @@ _FIGURES = {
     "etcd_write_stddev_s": re.compile(rf"Stddev (?:is|too high:) {_NUMBER}s"),
 }
 _ERROR = re.compile(r"^FAIL: ERROR\((.*)\) -> (\d{1,18})\d*$", re.MULTILINE)
-# Older ones draw their progress into the same lines.
+# Older versions print their progress bar on the same line.
 _WORD = re.compile(r"(PASS|FAIL)$", re.MULTILINE)
 _REASON = re.compile(r"^(?:Error|stressor): *(.+)$", re.MULTILINE)
 _ENDED = {0: "PASS", 1: "FAIL"}
 _EXIT_WORDS = {
-    0: "its output says something else",
+    0: "the output does not say PASS",
     1: "etcdctl failed",
     2: "etcdctl could not connect",
-    3: "there are keys below its prefix",
+    3: "keys already exist under its prefix",
     78: "not started",
-    124: "ended by its own time limit",
+    124: "reached its time limit",
     137: "killed (SIGKILL)",
     143: "terminated (SIGTERM)",
 }
@@ -50,39 +46,35 @@ _CHECKS: Mapping[str, Check] = {
     "client": one_of(ETCDCTL, GATEWAY),
 }
 _OWN_LOADS = ("s", "m")
-"""Each client is a thread of the process that has to stop the run in time."""
+"""Each gateway client is a thread of the process that must be able to stop the run in time."""
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     found = tuple(text for _, text in complaints(params, _CHECKS))
     if not found and by_gateway(params) and load_of(params) not in _OWN_LOADS:
-        return (f"`load` must be s or m with client gateway, more needs etcdctl: {params['load']!r}",)
+        return (f"`load` must be s or m with client gateway (larger loads need etcdctl): {params['load']!r}",)
     return found
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: the safety gates watch etcd, which is what it loads."""
+    """Return no gates: the safety gates already watch etcd."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """No pod at all."""
+    """Require no pod."""
     return Needs(on_host=True, from_here=by_gateway(params))
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """What is asked of etcdctl. Where it lies, how it reaches its etcd and the prefix of the run
-    come in on the host. It writes for 60 s, whatever `hold_s` says."""
+    """Return etcdctl's arguments; the driver adds the path, endpoint and prefix. It always writes for 60 s."""
     return () if by_gateway(params) else ("etcdctl", "check", "perf", f"--load={load_of(params)}")
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result in etcdctl's output and its exit code.
-
-    PASS: it wrote for its whole time and told all of its figures, good or bad. They are printed at
-    the end only; what ended early has none, but for an interrupt, which the time tells.
-    """
+    """PASS if etcdctl printed all its metrics, good or bad. It prints them only at the end or on an interrupt, which
+    the driver detects from the elapsed time."""
     problems = tuple(_problems(stdout, exit_code))
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
     return LoadResult(node, verdict, dict(_metrics(stdout)), problems)
@@ -93,9 +85,9 @@ def _metrics(text: str) -> Iterator[tuple[str, float]]:
         match = pattern.search(text)
         value = math.nan if match is None else float(match[1])
         if name == "etcd_writes_per_s":
-            # It prints the whole number above the rate: 135 stands for 134.0 to 134.99.
+            # etcdctl prints the next integer above the rate: 135 means 134.0 to 134.99.
             value -= 1
-        # Where no write at all succeeded, there is nothing to take a deviation of.
+        # The deviation is NaN if no write succeeded.
         if math.isfinite(value):
             yield name, value
     if _WORD.search(text):
@@ -108,7 +100,7 @@ def _problems(text: str, exit_code: int | None) -> Iterator[str]:
         yield "the exit code is not known"
     elif word is None or _ENDED.get(exit_code) != word[1]:
         reason = _REASON.search(text)
-        told = _EXIT_WORDS.get(exit_code, "not one of etcdctl")
+        told = _EXIT_WORDS.get(exit_code, "not a known exit code of etcdctl")
         yield f"exit code {exit_code}: {told}" + (f": {reason[1]}" if reason else "")
     if not all(pattern.search(text) for pattern in _FIGURES.values()):
-        yield "the output is missing or cut: not all figures of `check perf`"
+        yield "the output is missing or truncated: some `check perf` metrics are absent"

@@ -1,4 +1,4 @@
-"""Load on CPUs, by stress-ng."""
+"""The `cpu` workload: CPU load by stress-ng."""
 
 from collections.abc import Mapping
 
@@ -20,51 +20,46 @@ CHECKS: Mapping[str, Check] = {
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, CHECKS))
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: CPU pressure alone says little (a throttled pod shows 58 % on a healthy
-    node), and the safety gates watch what CPU load endangers."""
+    """Return no gates: CPU pressure alone says little (a throttled pod shows 58 % on a healthy node)."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """One core for each worker, so that the limit never throttles what was asked for."""
+    """Allow one core per worker, so that the limit never throttles the load."""
     workers = whole({**DEFAULTS, **params}["workers"])
     return Needs(cpu_limit_cores=float(workers))
 
 
 def shared(params: Mapping[str, ParamValue], nodes: int) -> Mapping[str, ParamValue]:
-    """What each of so many nodes gets, so that all together have the workers that one alone would
-    have. Raises ValueError when they do not divide."""
+    """Divide the workers equally among `nodes`. Raise ValueError if they do not divide."""
     workers = whole({**DEFAULTS, **params}["workers"])
     if workers % nodes:
         least = nodes * -(-workers // nodes)
-        text = f"`workers`: {workers} cannot be shared equally by {nodes} nodes: write {least}"
+        text = f"`workers`: {workers} cannot be divided equally among {nodes} nodes: use {least}"
         raise ValueError(text)
     return {"workers": workers // nodes}
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """stress-ng's command line for `hold_s` seconds."""
+    """Return stress-ng's command line for `hold_s` seconds."""
     return ("stress-ng", *options(params), *stress_ng.bounds(hold_s))
 
 
 def options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Those of stress-ng that make this load."""
+    """Return the stress-ng options for this load."""
     merged = {**DEFAULTS, **params}
     percent = max(1, round(ratio(merged["load"]) * 100))
     return ("--cpu", str(whole(merged["workers"])), "--cpu-load", str(percent))
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result in the container's log (stdout and stderr may be mixed) and its exit code.
-
-    PASS needs exit 0, work done, and the wall time asked for. FAIL is stress-ng's own word that a
-    stressor failed. Everything else is UNKNOWN.
-    """
+    """PASS needs exit code 0, work done and the requested wall time. FAIL means that stress-ng reported a failed
+    stressor. Anything else is UNKNOWN."""
     metrics = stress_ng.metrics(stdout, KIND)
     problems = (
         *stress_ng.exit_problems(exit_code),

@@ -1,7 +1,6 @@
-"""Many small pods at once on each node, which do nothing: what is loaded is what brings pods up,
-from the scheduler to the kubelet, the runtime and the network.
+"""The `density` workload: a burst of idle pods per node, which loads the scheduler, kubelet, runtime and CNI.
 
-How long that took stands in the pods' own stamps, not in their output (docs/phases/density.md).
+Startup latency comes from the pods' timestamps, not their output.
 """
 
 from collections.abc import Mapping
@@ -20,13 +19,13 @@ DEFAULTS: Mapping[str, ParamValue] = {
 }
 touches_storage = False
 COMING_S = 75.0
-"""The last pod may start 60 s after its Job was created, and it has to be seen to end. A deadline
-that cut it off would stop the run, as if the cluster had suffered."""
+"""The last pod may start 60 s after its Job was created, and must be seen to end. A shorter deadline would stop the run
+as if the cluster were unhealthy."""
 
 _LEAST_CPU_CORES, _LEAST_MEMORY_BYTES = 0.1, 64 * MIB
-"""Limits of a pod that does nothing: the runtime starts it within them."""
+"""The smallest limits within which the runtime can start an idle pod."""
 _REFUSED = 78
-"""The entry point's exit code when it starts nothing."""
+"""The entrypoint's exit code when it refuses to start load."""
 
 
 def _cores(value: ParamValue) -> float:
@@ -52,17 +51,17 @@ _CHECKS: Mapping[str, Check] = {
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, _CHECKS))
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: a burst of pods is a burst of writes, which the safety gates watch."""
+    """Return no gates: the safety gates already watch the resulting etcd writes."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """What it requests is what it is about; what it uses is next to nothing."""
+    """Return the configured requests. Actual usage is negligible."""
     merged = {**DEFAULTS, **params}
     cpu_cores, memory_bytes = _cores(merged["cpu_request"]), size_bytes(merged["memory_request"])
     return Needs(
@@ -82,11 +81,10 @@ def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """What became of one pod. PASS: it slept to its end. FAIL: its node brought it up when load
-    could no longer start. Everything else is UNKNOWN."""
+    """PASS: the pod slept to its end. FAIL: it came up after the start deadline. Anything else is UNKNOWN."""
     if exit_code == 0:
         return LoadResult(node, Verdict.PASS)
     if exit_code == _REFUSED and "too late" in stdout:
         return LoadResult(node, Verdict.FAIL, {}, ("came up too late to start",))
-    problem = "the exit code is not known" if exit_code is None else f"ended with {exit_code}"
+    problem = "the exit code is not known" if exit_code is None else f"exited with status {exit_code}"
     return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))

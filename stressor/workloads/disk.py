@@ -1,13 +1,10 @@
-"""Load on a disk by fio: an fsync as etcd makes it, and what pods can read and write.
+"""The `disk` workload: an etcd-like fsync probe and I/O profiles by fio, with etcd's disk requirements.
 
-fio runs its workers as threads: as processes they leave the process group and write on after their
-parent was killed (docs/signals.md). The files are bounded in size and the run in time. fio unlinks
-them when it ends, after SIGTERM too; SIGKILL leaves them, and so does any end while files to read
-are still being written: in the run's emptyDir or in the storage class's volume, which go with the
-pod, or in the host path under names that begin with `stressor-<run>.`.
+fio's workers are threads, because processes leave the process group and keep writing after their parent is killed.
+Every write is synced or bypasses the page cache, so nothing is written back after a kill.
 
-Nothing is written behind the kernel's back: each write is synced or goes past the page cache, for
-what waits there is written out after the load was killed.
+fio deletes its files when it ends, also on SIGTERM. SIGKILL, or any end during layout, leaves them behind: in an
+emptyDir or a volume that goes with the pod, or in the host path as `stressor-<run>.*`.
 """
 
 import posixpath
@@ -24,8 +21,8 @@ from stressor.workloads.params import Check, between, complaints, one_of, size_b
 
 
 class Profile(StrEnum):
-    """What is done to the disk. `sync` syncs after each write; `fsync` is the probe: one writer,
-    paced, with the writes of etcd's log. All others go past the page cache."""
+    """`sync` syncs after each write. `fsync` is the probe: one paced writer with etcd's WAL block size. The others use
+    direct I/O."""
 
     FSYNC = "fsync"
     SYNC = "sync"
@@ -45,16 +42,15 @@ DEFAULTS: Mapping[str, ParamValue] = {
 touches_storage = True
 
 PROBE_BLOCK_BYTES = 2300
-"""The mean write of etcd's log, as etcd's own advice on testing disks has it (docs/signals.md)."""
+"""The mean size of a WAL write, from etcd's advice on benchmarking disks."""
 _SYNCED = frozenset({Profile.FSYNC, Profile.SYNC})
 _READS = frozenset({Profile.READ, Profile.RANDREAD})
 _PAGE_BYTES = 4096
 _LAYOUT_BYTES_PER_S = 4 * MIB
-"""What is read has to be written first; fio by itself does that as fast as it can."""
+"""Files must be written before they are read, which fio would do at full speed."""
 _LEAST_CLAIM_BYTES = 1024 * MIB
-"""The smallest volume that is asked for: mkfs.xfs refuses less than 300 MiB (xfsprogs 6.0), and the
-block storage of clouds comes in whole GiB."""
-# A DNS subdomain, as the API demands of the names of StorageClasses.
+"""mkfs.xfs needs 300 MiB (xfsprogs 6.0), and cloud volumes come in whole GiB."""
+# StorageClass names are DNS subdomains.
 _CLASS = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 
 
@@ -68,7 +64,7 @@ def _host_path(value: ParamValue) -> str | None:
     if not isinstance(value, str) or not value.startswith("/"):
         return f"must be an absolute path: {value!r}"
     if posixpath.normpath(value) != value or value == "/" or value.startswith("//"):
-        return f"must be a plain path below /, without '..' or a slash at its end: {value!r}"
+        return f"must be a plain path below /, without '..' or a trailing slash: {value!r}"
     return None
 
 
@@ -84,14 +80,14 @@ CHECKS: Mapping[str, Check] = {
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     found = dict(complaints(params, CHECKS))
     merged = {**DEFAULTS, **params}
     sizes_read = "size" not in found and "block" not in found
     if sizes_read and size_bytes(merged["block"]) > size_bytes(merged["size"]):
         found["block"] = "`block` is larger than `size`"
     if "host_path" in params and "storage_class" in params:
-        found.setdefault("storage_class", "`storage_class` and `host_path` exclude each other")
+        found.setdefault("storage_class", "`storage_class` and `host_path` are mutually exclusive")
     if "profile" not in found:
         for name, text in _unfit(Profile(str(merged["profile"])), params, merged).items():
             found.setdefault(name, text)
@@ -99,11 +95,10 @@ def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
 
 
 def _unfit(profile: Profile, params: Mapping[str, ParamValue], merged: Mapping[str, ParamValue]) -> Mapping[str, str]:
-    """What does not go with the profile, by parameter. Values that cannot be read are told by
-    others."""
+    """Return conflicts with the profile, by parameter. Unparsable values are reported elsewhere."""
     if profile is Profile.FSYNC:
         found = {
-            name: f"`{name}` does not go with the profile fsync: one writer of etcd's blocks"
+            name: f"`{name}` cannot be set with profile fsync, which uses one writer and etcd's block size"
             for name in ("block", "jobs")
             if name in params
         }
@@ -127,18 +122,17 @@ def _ragged(value: ParamValue, unit_bytes: int) -> bool:
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """A warning above 16 ms, the bucket edge above the 10 ms that etcd's FAQ asks of a disk."""
+    """Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
     warn = GateAction.WARN
     return (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=warn),)
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """Scratch space for every job's file: in the run's emptyDir, in the named host path, or in a
-    volume of the named storage class."""
+    """Require space for every job's file, in an emptyDir, the host path or a volume of the StorageClass."""
     merged = {**DEFAULTS, **params}
     host_path, jobs = merged.get("host_path"), whole(merged["jobs"])
     file_bytes = size_bytes(merged["size"]) * jobs
-    # fio's rate is each job's own.
+    # fio's rate limit is per job.
     rate = _rate(merged)
     ios_per_s = None if rate is None else rate * jobs
     if "storage_class" in merged:
@@ -154,16 +148,15 @@ def needs(params: Mapping[str, ParamValue]) -> Needs:
 
 
 def _claim_bytes(file_bytes: int) -> int:
-    """The files, and an eighth more: ext4 keeps 5 % for root, and its journal and inode tables take
-    up to 3 % of a volume of this size."""
+    """Add an eighth: ext4 reserves 5 % for root, and its journal and inode tables take up to 3 %."""
     return max(_LEAST_CLAIM_BYTES, file_bytes + file_bytes // 8)
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """fio's command line for `hold_s` seconds.
+    """Return fio's command line for `hold_s` seconds.
 
-    Kubernetes puts the run's id in the place of `$(STRESSOR_RUN)`: files in a host path are named
-    after their run, because a folder of its own could not be made there without root.
+    Kubernetes expands `$(STRESSOR_RUN)`. Files in a host path are named after the run, because a subdirectory cannot be
+    created there without root.
     """
     merged = {**DEFAULTS, **params}
     profile = Profile(str(merged["profile"]))
@@ -185,21 +178,19 @@ def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
         "--time_based",
         f"--runtime={max(1, round(hold_s))}",
         "--unlink=1",
-        # Without it, and without fallocate, fio writes the files at once before the first job.
+        # Otherwise, without fallocate, fio writes all files at full speed before the first job.
         *(("--stonewall", "--create_serialize=0") if layout else ()),
         "--output-format=json",
     )
 
 
 def _pauses(rate: int) -> tuple[str, ...]:
-    """A pause after each write. By its rate alone fio makes up for a disk that stalled, one sync
-    after the other, just when an etcd on it has to catch up, too."""
+    """Pause after each write. With only a rate limit, fio catches up after a stall, just when etcd has to as well."""
     return (f"--thinktime={1_000_000 // rate}",)
 
 
 def _layout(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """A job before the load that writes the files of its readers, at a pace and one write after the
-    other, so that a disk shared with an etcd is not flooded."""
+    """Add a paced job that writes the files to be read, so that a disk shared with etcd is not flooded."""
     jobs = whole(merged["jobs"])
     return (
         *_files(merged),
@@ -216,7 +207,7 @@ def _layout(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
 
 
 def _files(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """The job's name, after which fio calls its files, and where they are."""
+    """fio names its files after the job."""
     elsewhere = "host_path" in merged or "storage_class" in merged
     return (
         "--name=stressor-$(STRESSOR_RUN)",
@@ -234,12 +225,12 @@ def _block_bytes(merged: Mapping[str, ParamValue]) -> int:
 
 
 def _rate(merged: Mapping[str, ParamValue]) -> int | None:
-    """The most I/Os a second of each job; None: as fast as the disk takes them."""
+    """Return the IOPS limit per job, or None if there is none."""
     if "rate_iops" in merged:
         return whole(merged["rate_iops"])
     return PROBE_MOST_PER_S if merged["profile"] == Profile.FSYNC else None
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result in the container's log and its exit code: `fio.parse`."""
+    """Parse fio's output."""
     return fio.parse(stdout, exit_code, requested_s, node)

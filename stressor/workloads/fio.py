@@ -1,4 +1,4 @@
-"""What fio's output means. Recorded outputs and the exit codes that lie: docs/signals.md."""
+"""Parse fio's JSON output and exit code. The exit code alone does not prove that the load ran."""
 
 import re
 from collections.abc import Mapping
@@ -42,9 +42,8 @@ Job = Mapping[str, object]
 
 @dataclass(frozen=True, slots=True)
 class _Asked:
-    """What a job was asked for, by its own options. `side` is the part of its figures that counts;
-    `event` is what is timed: a `read`, a `write`, or the `fdatasync` after each write, since the
-    write itself ends in memory then."""
+    """Where a job's metrics are. `event` is what is timed: `read`, `write`, or `fdatasync` if each write is synced,
+    because the write itself then only reaches memory."""
 
     side: str
     event: str
@@ -52,16 +51,16 @@ class _Asked:
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result in the container's log and its exit code.
+    """Parse the container's log and exit code.
 
-    FAIL is fio's own word that its I/O failed (a full disk: error 28). Missing, cut or early ended
-    output is UNKNOWN, with whatever figures there are.
+    FAIL if fio reports an I/O error, such as 28 for a full disk. Missing, truncated or short output is UNKNOWN, with
+    whatever metrics it has.
     """
     jobs, problems = _jobs(stdout), exit_problems("fio", exit_code, _EXIT_WORDS)
     if not jobs:
-        problems += ("the output is missing or cut: no figures of fio", *_quote_error(stdout))
+        problems += ("the output is missing or truncated: no fio metrics", *_quote_error(stdout))
         return LoadResult(node, Verdict.UNKNOWN, {}, problems)
-    # Where a file is laid out first, that is a job of its own, and the last one is the load.
+    # A layout job may come first. The last job is the load.
     asked = _asked(jobs[-1])
     metrics = _metrics(jobs[-1], asked)
     errors = [job.get("error") for job in jobs if job.get("error") != 0]
@@ -83,8 +82,7 @@ def _quote_error(text: str) -> tuple[str, ...]:
 
 
 def _jobs(text: str) -> tuple[Job, ...]:
-    """The jobs of the last complete JSON document: fio writes one more on SIGUSR1, and puts notes
-    before and between."""
+    """Return the jobs of the last complete JSON document. fio prints an extra one on SIGUSR1."""
     last: tuple[Job, ...] = ()
     for document in documents(text):
         jobs = document.get("jobs")
@@ -94,7 +92,7 @@ def _jobs(text: str) -> tuple[Job, ...]:
 
 
 def _asked(job: Job) -> _Asked:
-    """Without its options nobody knows whether syncs were wanted, so they are."""
+    """A job without options is assumed to sync."""
     options = job.get("job options")
     found = options if isinstance(options, dict) else {}
     if str(found.get("rw")).endswith("read"):
@@ -105,8 +103,7 @@ def _asked(job: Job) -> _Asked:
 
 
 def _metrics(job: Job, asked: _Asked) -> dict[str, float]:
-    """Seconds, bytes and counts of a job. `total_ios` of syncs is 0 where `lat_ns.N` counts (fio
-    3.33), so N it is."""
+    """Syncs are counted by `lat_ns.N`, because their `total_ios` is 0 in fio 3.33."""
     side, event = asked.side, asked.event
     count = figure(job, *asked.latency, "N")
     scaled = {
@@ -123,7 +120,7 @@ def _metrics(job: Job, asked: _Asked) -> dict[str, float]:
 
 
 def _latencies(count: float) -> Mapping[str, tuple[str, ...]]:
-    """The latencies that so many observations carry, and where they stand."""
+    """Return the JSON path of each latency statistic that `count` observations support."""
     wanted = _PERCENTILES | ({"p99_s": "99.000000"} if count >= P99_MIN_COUNT else {})
     found = {name: ("percentile", percentile) for name, percentile in wanted.items()}
     return {"mean_s": ("mean",), **found, "max_s": ("max",)}
@@ -143,5 +140,5 @@ def _metric_problems(metrics: Mapping[str, float], event: str, requested_s: floa
 def _notes(metrics: Mapping[str, float], event: str) -> tuple[str, ...]:
     count = metrics.get(f"{event}_count", 0.0)
     if 0 < count < P99_MIN_COUNT:
-        return (f"no p99 of {count:.0f} {event}s: {P99_MIN_COUNT} are needed",)
+        return (f"no p99: only {count:.0f} {event}s (minimum {P99_MIN_COUNT})",)
     return ()

@@ -1,27 +1,21 @@
-"""The gates that every step has, whatever its phase says.
-
-Limits and holds come from the etcd FAQ, the etcd mixin and measurements; docs/signals.md names the
-source of each.
-"""
+"""Gate limits come from the etcd FAQ, the etcd mixin and measurements; the signal reference names each source."""
 
 from stressor.model import Comparison, Gate, GateAction
 
 FSYNC_P99_LIMIT_S = 0.128
-"""About 100 ms, at an edge of etcd's buckets: with few fsyncs a window's p99 is its largest
-bucket's upper edge, and 0.1 lies inside the bucket from 64 to 128 ms, where a slow but healthy disk
-lives. Above the edge means that an fsync certainly took longer than it."""
+"""About 100 ms, rounded up to a bucket bound of etcd's histogram. With few fsyncs the p99 is a bucket's upper bound,
+and 0.1 lies inside the 64 to 128 ms bucket, where slow but healthy disks fall."""
 
 
 def slow_fsync_s(election_timeout_s: float) -> float:
-    """Above this an fsync counts as slow: half the election time-out, beyond which a leader that
-    waits for its disk is close to losing its followers."""
+    """Return half the election timeout. A leader that waits longer for its disk is close to losing its followers."""
     return election_timeout_s / 2
 
 
 def safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
-    """The gates that stop a run before etcd loses its quorum, and two that warn.
+    """Return the gates that stop a run before etcd loses quorum, and two that only warn.
 
-    `election_timeout_s` is etcd's own (1 s by default, 5 s on k3s and RKE2).
+    etcd's election timeout is 1 s by default, and 5 s on k3s and RKE2.
     """
     above, below = Comparison.ABOVE, Comparison.BELOW
     return (

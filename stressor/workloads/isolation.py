@@ -1,9 +1,7 @@
-"""Short pulses of writes, to see whether an etcd on another host feels them.
+"""The `isolation` workload: short write pulses that show whether an etcd on another host shares the disk.
 
-A step is one arm of `core.pulses`: the pulse, the sham, which does the same to fio's null engine
-and so to no disk, or the rest, which hardly does anything. All three are fio in a pod, so that only
-the writes differ. A pulse has writers that sync at the same moments: there etcd's fsync has to wait
-for them where the disk is the same, and between them the disk is idle.
+A step is a pulse, a sham (the same with fio's null engine) or a rest. All three run fio in a pod, so only the writes
+differ. A pulse's writers sync at the same moments, so an etcd on the same disk has to wait for them.
 """
 
 from collections.abc import Mapping
@@ -19,8 +17,7 @@ DEFAULTS: Mapping[str, ParamValue] = {"arm": "rest", "rate_iops": 2}
 touches_storage = True
 
 _WRITERS = 8
-"""An etcd that has to wait for all of them is slow by a multiple that nobody overlooks; and on the
-disk of field report 003, with 43 ms a sync, it waits for 0.35 s, which costs no leader."""
+"""Waiting for all of them is a clear slowdown, but at 43 ms per sync only 0.35 s, which causes no election."""
 _PLACES = ("host_path", "storage_class")
 
 
@@ -32,23 +29,23 @@ _CHECKS: Mapping[str, Check] = {
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     places = {name: value for name, value in params.items() if name in _PLACES}
     return (*(text for _, text in complaints(params, _CHECKS)), *disk.mistakes(places))
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """Those of disk load."""
+    """Return the gates of disk load."""
     return disk.default_gates()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """What the same load on a disk needs, in each arm: pods that differ start differently."""
+    """Require the same as the equivalent disk load, so that the pods of all arms start alike."""
     return disk.needs(_as_disk(params))
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """fio's command line for `hold_s` seconds of an arm."""
+    """Return fio's command line for `hold_s` seconds of an arm."""
     line = disk.argv(_as_disk(params), hold_s)
     if _arm_of(params) is Arm.PULSE:
         return line
@@ -56,7 +53,7 @@ def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result in the container's log and its exit code: `fio.parse`."""
+    """Parse fio's output."""
     return fio.parse(stdout, exit_code, requested_s, node)
 
 

@@ -1,8 +1,7 @@
-"""Load on memory: stress-ng holds so many bytes on a node, touched and resident.
+"""The `memory` workload: stress-ng keeps a fixed amount of memory resident on a node.
 
-The pages are written once, and again every HANG_S, so that they stay in memory without keeping a
-core busy: what the cluster does meanwhile is due to the memory. When the kernel kills a worker,
-stress-ng starts another one and still ends with 0; only `--verbose` tells (docs/signals.md).
+Pages are rewritten every few seconds, so they stay resident without keeping a core busy. If a worker is OOM-killed,
+stress-ng restarts it and still exits with 0; only `--verbose` shows that.
 """
 
 import re
@@ -19,10 +18,9 @@ DEFAULTS: Mapping[str, ParamValue] = {"bytes": "256MiB"}
 touches_storage = False
 
 HANG_S = 5
-"""Between two times at which all pages are written: a kernel that looks for pages to take away
-finds them in use."""
+"""The interval between rewrites, which keeps the pages from being reclaimed."""
 WRITTEN_BYTES = MIB
-"""A bogo operation of the method write64: 4096 times 32 words (stress-vm.c)."""
+"""One bogo operation of the write64 method: 4096 times 32 words (stress-vm.c)."""
 _STRESSOR = "vm"
 _KILLED = "killed by OOM killer"
 _SIZE = between(size_bytes, "1MiB", "16TiB")
@@ -30,10 +28,7 @@ _SIZE = between(size_bytes, "1MiB", "16TiB")
 
 def _held(value: ParamValue) -> str | None:
     if isinstance(value, str) and value.strip().endswith("%"):
-        return (
-            f"must be absolute, like 4GiB: {value!r} is another amount on each node, and of what "
-            "is free there at that moment"
-        )
+        return f"must be absolute, like 4GiB: {value!r} would depend on each node's free memory at that moment"
     return _SIZE(value)
 
 
@@ -44,39 +39,32 @@ _VERDICT_CHECKS: Mapping[str, Check] = {"compare_latency": yes_or_no}
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, {**CHECKS, **_VERDICT_CHECKS}))
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: many kernels do not count stalls unless they are told to at boot, and a gate
-    that stops would keep the load from their nodes. The safety gates warn of them, and guards kill
-    at them where they are counted."""
+    """Return no gates: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates warn
+    of memory stalls, and guards kill on them where PSI is on."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """The bytes, and room for stress-ng itself (a few MiB) and for page tables (a 512th of them).
-
-    It asks for little all the same: whoever takes more than it has asked for is the first that a
-    kubelet evicts, and the first that the kernel kills.
-    """
+    """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
+    evicted and OOM-killed first."""
     held_bytes = size_bytes({**DEFAULTS, **params}["bytes"])
     limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
     return Needs(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """stress-ng's command line for `hold_s` seconds; `--verbose` tells of killed workers."""
+    """Return stress-ng's command line for `hold_s` seconds. `--verbose` reports killed workers."""
     return ("stress-ng", *options(params), *stress_ng.bounds(hold_s), "--verbose")
 
 
 def options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Those of stress-ng that make this load.
-
-    `--vm-madvise normal`: otherwise it is drawn by lot whether the kernel may merge equal pages, or
-    put them away.
-    """
+    """Return the stress-ng options for this load. Without `--vm-madvise normal`, stress-ng picks random advice, which
+    may let the kernel merge or reclaim the pages."""
     held_bytes = size_bytes({**DEFAULTS, **params}["bytes"])
     return (
         *("--vm", "1"),
@@ -89,15 +77,12 @@ def options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result in the container's log (stdout and stderr may be mixed) and its exit code.
-
-    PASS needs exit 0, work done, the wall time asked for, and a worker that was never killed. FAIL
-    is stress-ng's own word that a stressor failed. Everything else is UNKNOWN.
-    """
+    """PASS needs exit code 0, work done, the requested wall time and no OOM kill. FAIL means that stress-ng reported a
+    failed stressor. Anything else is UNKNOWN."""
     metrics = stress_ng.metrics(stdout, _STRESSOR)
     kills = len(re.findall(_KILLED, stdout))
     problems = (
-        *((f"the kernel killed its worker for memory ({kills}x)",) if kills else ()),
+        *((f"the stress-ng worker was OOM-killed ({kills}x)",) if kills else ()),
         *stress_ng.exit_problems(exit_code),
         *stress_ng.metric_problems(metrics, _STRESSOR, requested_s),
     )

@@ -1,8 +1,7 @@
-"""Load on the network between two nodes: iperf3, and what its output means.
+"""The `network` workload: iperf3 from the step's second node to its first.
 
-The step's first node serves, the second one sends to it. iperf3 ends with 0 where it was refused
-(3.12), and where it was terminated (from 3.19 on); it says so in its JSON alone. Before 3.16 one
-thread sends all streams: then the tool may be the limit, and the result says so (docs/signals.md).
+iperf3 exits with 0 when its connection is refused (3.12) or it is terminated (3.19 and later), and reports that only in
+its JSON. Before 3.16 one thread sends all streams, so iperf3 itself may be the limit.
 """
 
 import re
@@ -25,22 +24,22 @@ DEFAULTS: Mapping[str, ParamValue] = {
 touches_storage = False
 
 OMIT_S = 1
-"""The beginning that does not count: TCP finds its rate in it. Datagrams have none to find."""
+"""TCP slow start is excluded from the measurement. UDP has none."""
 IDLE_S = 30
-"""So long a server waits for its client, which a late kubelet took to start. No guard sees a client
-that is refused at once, so the step has to end by itself before core.run.APPEARING_LIMIT_S."""
+"""How long the server waits for a late client. No guard sees a client that is refused at once, so the step must end by
+itself before the controller gives up waiting for load to appear."""
 CONNECT_S = 10
-"""Packets that a firewall drops would keep the client for two minutes."""
+"""By default, a firewall that drops packets stalls the client for two minutes."""
 THREADED = (3, 16)
-"""From this version on each stream has a thread of its own."""
+"""The first version with one thread per stream."""
 _ONLY_UDP = ("datagram", "rate_pps")
 _TIMING_SLACK_S = 1.0
 _WRAPPED_COUNT = 2**31
 """iperf3 subtracts 32-bit kernel counters: a negative difference may be printed unsigned."""
 _SEGMENT = ("start", "tcp_mss_default")
 _EXIT_WORDS = {1: "iperf3 reported an error"}
-# iperf3 keeps the buffer of each stream in a file, and the container's root is read-only. Figures
-# of each second would make an hour's log longer than what is read of it.
+# iperf3 keeps each stream's buffer in a file, and the container's root is read-only. Per-second reports would make an
+# hour's log exceed the read limit.
 _TOOL = ("env", f"TMPDIR={MARK_MOUNT}", "iperf3", "--json", "--interval", "0")
 
 
@@ -55,24 +54,23 @@ _CHECKS: Mapping[str, Check] = {
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     found = dict(complaints(params, _CHECKS))
     if {**DEFAULTS, **params}["protocol"] == "tcp":
         for name in _ONLY_UDP:
             if params.get(name, DEFAULTS.get(name)) != DEFAULTS.get(name):
-                found.setdefault(name, f"`{name}` goes with protocol: udp")
+                found.setdefault(name, f"`{name}` requires protocol: udp")
     return tuple(found.values())
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: what a full network endangers is etcd's quorum, and the safety gates watch
-    that."""
+    """Return no gates: the safety gates already watch etcd's quorum."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """A core for each stream and one for the rest, so that the limit never throttles them. `path:
-    host` costs the run's namespace the privileged security level."""
+    """Allow one core per stream plus one, so that the limit never throttles. `path: host` requires the privileged Pod
+    Security level."""
     merged = {**DEFAULTS, **params}
     port = ("--port", str(whole(merged["port"])))
     return Needs(
@@ -83,8 +81,7 @@ def needs(params: Mapping[str, ParamValue]) -> Needs:
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """The sender's command line for `hold_s` seconds. Datagrams go out as fast as a core can send
-    them, unless there is a rate."""
+    """Return the sender's command line for `hold_s` seconds. UDP is unlimited unless `rate_pps` is set."""
     merged = {**DEFAULTS, **params}
     span_s = max(1, round(hold_s))
     how: tuple[str, ...] = ("--omit", str(OMIT_S))
@@ -106,10 +103,10 @@ def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """The result of either side in the container's log, and its exit code.
+    """Parse either side's log and exit code.
 
-    PASS needs exit 0, no error told, and figures of the time asked for. An error of iperf3 says
-    that nothing was measured, not who is at fault: UNKNOWN, as with whatever is missing or cut.
+    PASS needs exit code 0, no reported error and metrics for the requested time. An iperf3 error does not say what is
+    at fault, so it is UNKNOWN, as is missing output.
     """
     said = [{}, *documents(stdout)][-1]
     metrics = _metrics(said)
@@ -142,8 +139,8 @@ def _is_impossible(name: str, value: float) -> bool:
 
 
 def _metrics(said: Mapping[str, object]) -> dict[str, float]:
-    """Each side's own part, without the beginning that does not count: a server knows nothing of
-    what was sent, and some clients count no lost datagram (iperf#1984)."""
+    """Return only this side's metrics: a server does not know what was sent, and some clients count no lost datagrams
+    (iperf#1984)."""
     serves = at(said, "start", "accepted_connection") is not None
     own = at(said, "end", "sum_received" if serves else "sum_sent")
     omitted_s, counted_s = figure(said, "start", "test_start", "omit"), figure(own, "seconds")
@@ -157,7 +154,7 @@ def _metrics(said: Mapping[str, object]) -> dict[str, float]:
 
 
 def _received(own: object) -> dict[str, float | None]:
-    """What arrived, and of datagrams the part that did not."""
+    """Return the received rate and, for UDP, the loss."""
     found = {"received_bps": figure(own, "bits_per_second")}
     packets, lost = figure(own, "packets"), figure(own, "lost_packets")
     counted_s = figure(own, "seconds")
@@ -167,7 +164,7 @@ def _received(own: object) -> dict[str, float | None]:
 
 
 def _sent(said: Mapping[str, object], own: object) -> dict[str, float | None]:
-    """What was sent, of TCP with the packets that it comes to in segments of full size."""
+    """Return the sent rate. TCP packets are estimated from full-size segments."""
     rate_bps, segment_bytes = figure(own, "bits_per_second"), figure(said, *_SEGMENT)
     streams = figure(said, "start", "test_start", "num_streams")
     threaded = _version(said) >= THREADED
@@ -180,7 +177,7 @@ def _sent(said: Mapping[str, object], own: object) -> dict[str, float | None]:
 
 
 def _version(said: Mapping[str, object]) -> tuple[int, ...]:
-    """As in "iperf 3.12"; one that cannot be read is old."""
+    """Parse "iperf 3.12". An unreadable version counts as old."""
     found = re.search(r"(\d+)\.(\d+)", str(at(said, "start", "version")))
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
@@ -188,7 +185,7 @@ def _version(said: Mapping[str, object]) -> tuple[int, ...]:
 def _lacking(metrics: Mapping[str, float], requested_s: float) -> Iterator[str]:
     ran_s = metrics.get("ran_s")
     if ran_s is None or not (metrics.get("received_bps") or metrics.get("sent_bps")):
-        yield "the output is missing or cut, or nothing was carried: no figures of iperf3"
+        yield "the output is missing or truncated, or no data was transferred: no iperf3 metrics"
     elif ran_s < requested_s - _TIMING_SLACK_S:
         yield f"ended early: ran {ran_s:.1f} s of {requested_s:.1f} s"
 
@@ -198,5 +195,5 @@ def _notes(metrics: Mapping[str, float]) -> Iterator[str]:
     if streams is not None and threads is not None and threads < streams:
         yield (
             f"one thread sent all {streams:.0f} streams, so iperf3 itself may be the limit:"
-            f" from {'.'.join(map(str, THREADED))} on each has its own"
+            f" use iperf3 {'.'.join(map(str, THREADED))} or later"
         )

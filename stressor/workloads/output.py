@@ -1,22 +1,20 @@
-"""What load tools leave behind: JSON somewhere in a container's log, and an exit code."""
-
 import json
 from collections.abc import Iterator, Mapping
 
 LARGEST = 1e30
-"""Far beyond any counter of 64 bits, and far from where sums become infinite: the journal takes
-no infinity, and the decider ends over what it cannot write down."""
+"""Far above any 64-bit counter, and far below overflow: the journal cannot store infinity, and a failed write stops the
+controller."""
 OVERRUN_SLACK_S = 2.0
 """Durations are rounded to whole seconds, and a tool finishes its last operation."""
 _ANY_TOOL = {
-    124: "ended by its own time limit",
+    124: "reached its time limit",
     137: "killed (SIGKILL)",
     143: "terminated (SIGTERM)",
 }
 
 
 def documents(text: str) -> Iterator[Mapping[str, object]]:
-    """The whole JSON objects in a log, in their order: text may stand before and between them."""
+    """Yield the complete JSON objects in a log, skipping the text around them."""
     decoder = json.JSONDecoder()
     start = text.find("{")
     while start >= 0:
@@ -29,15 +27,14 @@ def documents(text: str) -> Iterator[Mapping[str, object]]:
 
 
 def at(said: object, *path: str) -> object:
-    """What stands at `path` in a JSON object; None where nothing does."""
+    """Return the value at `path` in a JSON object, or None."""
     for key in path:
         said = said.get(key) if isinstance(said, Mapping) else None
     return said
 
 
 def figure(said: object, *path: str, scale: float = 1.0) -> float | None:
-    """The number at `path`, times `scale`; None where there is none. Neither `true` nor NaN is
-    one."""
+    """Return the number at `path` times `scale`, or None. Booleans and NaN are not numbers."""
     value = at(said, *path)
     if isinstance(value, bool) or not isinstance(value, int | float):
         return None
@@ -45,12 +42,12 @@ def figure(said: object, *path: str, scale: float = 1.0) -> float | None:
 
 
 def exit_problems(tool: str, exit_code: int | None, words: Mapping[int, str]) -> tuple[str, ...]:
-    """What the exit code of `tool` says, in its own `words`; empty for 0, which says nothing."""
+    """Describe a non-zero or unknown exit code, using the tool's `messages`."""
     if exit_code is None:
         return ("the exit code is not known",)
     if exit_code == 0:
         return ()
-    told = {**_ANY_TOOL, **words}.get(exit_code, f"not one of {tool}")
+    told = {**_ANY_TOOL, **words}.get(exit_code, f"not a known exit code of {tool}")
     return (f"exit code {exit_code}: {told}",)
 
 

@@ -1,8 +1,5 @@
-"""Parameters of workloads: literals as phase files write them, and mistakes said in words.
-
-Every mistake names its parameter in backticks, so that the phase file's reader can point at the
-line. Values arrive as written (`40%`, `64MiB`): a workload alone knows what its words mean.
-"""
+"""Parameters arrive as written (`40%`, `64MiB`). Every error names its parameter in backticks, so that the phase file
+loader can point at the line."""
 
 import difflib
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -11,11 +8,11 @@ from stressor import literals
 from stressor.model import ParamValue
 
 Check = Callable[[ParamValue], str | None]
-"""What is wrong with a value, as the rest of a sentence that begins with its name; None: fine."""
+"""Returns an error message that follows the parameter's name, or None if the value is valid."""
 
 
 def size_bytes(value: ParamValue) -> int:
-    """Bytes of a literal like `64MiB`. Raises ValueError when it is none."""
+    """Parse a size such as `64MiB`. Raise ValueError if it is invalid."""
     size = literals.size_bytes(value)
     if size is None:
         raise ValueError(f"is not a size: {value!r}; write it like 4KiB, 64MiB or 2GiB")
@@ -23,22 +20,22 @@ def size_bytes(value: ParamValue) -> int:
 
 
 def ratio(value: ParamValue) -> float:
-    """The part of one in a literal like `40%` (0.4). Raises ValueError when it is none."""
+    """Parse a percentage: `40%` gives 0.4. Raise ValueError if it is invalid."""
     share = literals.share(value)
     if share is None:
-        raise ValueError(f"is not a share: {value!r}; write it like 40%")
+        raise ValueError(f"is not a percentage: {value!r}; write it like 40%")
     return share
 
 
 def whole(value: ParamValue) -> int:
-    """A whole number. Raises ValueError for anything else; true is no number."""
+    """Return an integer. Raise ValueError for anything else, including a boolean."""
     if isinstance(value, bool) or not isinstance(value, int):
         raise ValueError(f"is not a whole number: {value!r}")
     return value
 
 
 def between(read: Callable[[ParamValue], float], low: str, high: str) -> Check:
-    """A check that a value reads and lies in [low, high], which are literals themselves."""
+    """Return a validator for values from `low` to `high` inclusive, which are literals too."""
     lowest, highest = read(_literal(low)), read(_literal(high))
 
     def check(value: ParamValue) -> str | None:
@@ -52,7 +49,7 @@ def between(read: Callable[[ParamValue], float], low: str, high: str) -> Check:
 
 
 def one_of(*words: str) -> Check:
-    """A check that a value is one of these words."""
+    """Return a validator that accepts only `choices`."""
 
     def check(value: ParamValue) -> str | None:
         return None if value in words else f"must be one of {', '.join(words)}: {value!r}"
@@ -61,12 +58,11 @@ def one_of(*words: str) -> Check:
 
 
 def yes_or_no(value: ParamValue) -> str | None:
-    """A check that a value is true or false."""
     return None if isinstance(value, bool) else f"must be true or false: {value!r}"
 
 
 def complaints(params: Mapping[str, ParamValue], checks: Mapping[str, Check]) -> Iterator[tuple[str, str]]:
-    """(name, sentence) for each unknown parameter and each value that its check refuses."""
+    """Yield (name, message) for each unknown or invalid parameter."""
     for name, value in params.items():
         check = checks.get(name)
         if check is None:

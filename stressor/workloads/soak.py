@@ -1,7 +1,6 @@
-"""CPU load and held memory at once, for minutes to hours: one stress-ng a node does both.
+"""The `soak` workload: CPU load and held memory together, for minutes to hours, by one stress-ng per node.
 
-Nothing here touches a disk. A soak that does is a kind of its own (`soak_disk`), because whether a
-load writes to storage has to be known of its kind: design rule 1 hangs on it.
+It never writes to disk. That is a separate kind, `soak_disk`, because storage isolation is enforced by kind.
 """
 
 from collections.abc import Mapping
@@ -20,17 +19,17 @@ CHECKS: Mapping[str, Check] = {**cpu.CHECKS, **memory.CHECKS}
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, CHECKS))
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """None of its own: the safety gates watch what either load endangers."""
+    """Return no gates: the safety gates cover both loads."""
     return ()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """Those of both: a core for each worker, and one for who writes the memory."""
+    """Combine both requirements: one core per CPU worker, and one for the memory worker."""
     held = memory.needs(params)
     return Needs(
         cpu_limit_cores=cpu.needs(params).cpu_limit_cores + held.cpu_limit_cores,
@@ -40,20 +39,19 @@ def needs(params: Mapping[str, ParamValue]) -> Needs:
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """stress-ng's command line for `hold_s` seconds: it runs all stressors that it is given side by
-    side."""
+    """Return stress-ng's command line for `hold_s` seconds. The stressors run in parallel."""
     both = (*cpu.options(params), *memory.options(params))
     return ("stress-ng", *both, *stress_ng.bounds(hold_s), "--verbose")
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """Both loads must have been there. The CPU time is that of the CPU load alone."""
+    """Require both loads to have run. The CPU time is that of the CPU load alone."""
     held = memory.parse(stdout, exit_code, requested_s, node)
     return together(held, cpu.parse(stdout, exit_code, requested_s, node))
 
 
 def together(first: LoadResult, second: LoadResult) -> LoadResult:
-    """Two loads of one node as one. Where both have a figure, the second's counts."""
+    """Merge two results from one node. Where both have a metric, the second wins."""
     return LoadResult(
         node=first.node,
         verdict=merge((first.verdict, second.verdict)),

@@ -1,8 +1,7 @@
-"""A soak that writes to a disk as well: beside its stress-ng, a fio writes and syncs at a pace.
+"""The `soak_disk` workload: a soak with paced, synced writes by fio.
 
-stress-ng has writers of its own, but none that keeps to a pace: a disk that is shared after all
-would be flooded by them for hours. So there are two tools in one container, and a shell that starts
-both and waits for both.
+stress-ng's writers cannot be paced, and would flood a shared disk for hours. So a shell runs both tools in one
+container and waits for both.
 """
 
 import re
@@ -21,8 +20,8 @@ touches_storage = True
 
 _CHECKS: Mapping[str, Check] = {**soak.CHECKS, **{name: disk.CHECKS[name] for name in _DISK}}
 
-# $1 are stress-ng's words, none of which has a space in it, and the others fio's. Its figures wait
-# in a file, so that the lines of the one do not fall into the document of the other.
+# $1 is stress-ng's command line, whose arguments have no spaces; the rest is fio's. fio writes to a file, so that
+# stress-ng's lines cannot corrupt its JSON.
 _SCRIPT = (
     'set -f; steady=$1; shift; "$@" --output=/stressor/fio.json & disk=$!; '
     '$steady; steady=$?; wait "$disk"; disk=$?; cat /stressor/fio.json; '
@@ -33,18 +32,18 @@ _ENDED = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILINE)
 
 
 def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """What is wrong with a step's merged parameters; each names its parameter in backticks."""
+    """Return the errors in a step's merged parameters."""
     found = (text for _, text in complaints(params, _CHECKS))
     return tuple(dict.fromkeys((*found, *disk.mistakes(_of_disk(params)))))
 
 
 def default_gates() -> tuple[Gate, ...]:
-    """Those of disk load."""
+    """Return the gates of disk load."""
     return disk.default_gates()
 
 
 def needs(params: Mapping[str, ParamValue]) -> Needs:
-    """Those of a soak, and the place of the files."""
+    """Combine the requirements of a soak and of disk load."""
     steady = soak.needs(params)
     return replace(
         disk.needs(_of_disk(params)),
@@ -55,15 +54,15 @@ def needs(params: Mapping[str, ParamValue]) -> Needs:
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
-    """Both command lines, each bounded to `hold_s` seconds by its own tool."""
+    """Return a command that runs both tools, each limited to `hold_s` seconds."""
     steady = {name: value for name, value in params.items() if name in soak.CHECKS}
     words = " ".join(soak.argv(steady, hold_s))
     return ("sh", "-c", _SCRIPT, KIND, words, *disk.argv(_of_disk(params), hold_s))
 
 
 def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """Each tool's own output and exit code, which the shell tells at the end. Without that line, or
-    where the container's own code is another one, both were ended with the shell, by that code."""
+    """Parse both tools' output and the exit codes that the shell prints last. If that line is missing or contradicts
+    the container's exit code, the latter applies to both."""
     ended = _ENDED.search(stdout)
     steady, written = (int(ended[1]), int(ended[2])) if ended else (exit_code, exit_code)
     if (steady or written) != exit_code:
@@ -73,7 +72,7 @@ def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> 
         soak.parse(stdout, steady, requested_s, node),
     )
     if ended is None and found.verdict is Verdict.PASS:
-        return replace(found, verdict=Verdict.UNKNOWN, problems=("the end of its output is cut",))
+        return replace(found, verdict=Verdict.UNKNOWN, problems=("the output is truncated",))
     return found
 
 

@@ -31,7 +31,7 @@ REPLICATED_POOLS = {
     "templates": "fast",
 }
 READ_ONLY_CAPS = {"mon": "allow r", "mgr": "allow r", "osd": "profile rbd-read-only"}
-"""The rights that docs/inventory.md names."""
+"""The permissions that the inventory reference documents."""
 CAPS = {
     "mon.": {"mon": "allow *"},
     "mgr.x": {"mon": "allow profile mgr", "osd": "allow *"},

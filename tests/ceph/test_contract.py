@@ -159,13 +159,13 @@ def test_i11_a_pool_without_osds_affects_only_itself(site):
 def test_i11_a_missing_image_is_not_disjoint(site):
     finding, starts = site.judge(*site.attach_volumes(load="bench/gone"), ETCD)
     assert (finding.isolation, starts) == (UNKNOWN, False)
-    assert "`rbd` ended with 2" in finding.why
+    assert "`rbd` exited with status 2" in finding.why
 
 
 def test_virtual_sata_disks_are_not_disjoint(site):
     site.set_disk_ids("ATA_QEMU_HARDDISK_QM0000")
     finding, _ = site.judge(declare("load", "bench"), ETCD)
-    assert (finding.isolation, "which disk is behind" in finding.why) == (UNKNOWN, True)
+    assert (finding.isolation, "does not identify the disk" in finding.why) == (UNKNOWN, True)
 
 
 @pytest.mark.evidence
@@ -187,7 +187,7 @@ class TestLiveWithoutWrapper:
         site.inventory = replace(site.inventory, ceph_user="cinder")
         finding, starts = site.judge(declare("load", "vms"), ETCD)
         assert (finding.isolation, starts) == (UNKNOWN, False)
-        assert "`ceph` ended with 13" in finding.why
+        assert "`ceph` exited with status 13" in finding.why
 
     def test_a_default_data_pool_of_the_pool_is_written(self, site, live_ceph):
         setting = ("templates", "rbd_default_data_pool")

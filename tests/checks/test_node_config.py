@@ -1,4 +1,4 @@
-"""What preflight makes of a node's configuration: warnings at most, and the kubelet's own word."""
+"""The node-config preflight check: at most warnings, and the live configuration takes precedence."""
 
 from stressor.checks.base import Level
 from stressor.checks.node_config import judge
@@ -13,14 +13,14 @@ BAD = NodeConfig(1, Kubelet({"nodefs.available": "5%"}), Origin(Distro.RKE2), 0,
 def test_a_serious_remark_is_a_warning_with_its_fix_and_comes_first() -> None:
     found = judge("n1", BAD)
     assert {one.level for one in found} == {Level.PASS, Level.WARN}
-    assert found[0].text.startswith("evictionHard: no memory.available: the kernel kills")
+    assert found[0].code == "eviction-hard-unsafe"
     assert "memory.available<100Mi" in found[0].remedy
     assert {(one.check, one.host) for one in found} == {("node-config", "n1")}
 
 
 def test_i4_an_unknown_setting_is_said_to_be_unknown() -> None:
     (found,) = (one for one in judge("n1", BAD) if one.unknown)
-    assert (found.level, found.text) == (Level.WARN, "unknown: kernel.panic_on_oops")
+    assert (found.level, found.code) == (Level.WARN, "kernel-panic-on-oops-unknown")
 
 
 def test_what_runs_counts_more_than_what_the_files_say_now() -> None:
@@ -30,7 +30,7 @@ def test_what_runs_counts_more_than_what_the_files_say_now() -> None:
 
 
 def test_a_host_without_a_kubelet_is_left_out() -> None:
-    none = NodeConfig(0, problem="which kubelet is meant: 0 are seen")
+    none = NodeConfig(0, problem="found 0 kubelets")
     assert [one.level for one in judge("db1", none)] == [Level.SKIP]
-    unseen = NodeConfig(None, problem="which kubelet is meant: 0 are seen")
+    unseen = NodeConfig(None, problem="found 0 kubelets")
     assert judge("db1", unseen)[0].unknown

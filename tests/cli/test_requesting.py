@@ -1,4 +1,4 @@
-"""API load with its real adapters, on a server on loopback that knows its own metrics."""
+"""API load with its real adapters, against an HTTPS server on loopback."""
 
 import queue
 import re
@@ -24,7 +24,7 @@ STEP = one_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "client
 
 @dataclass(slots=True)
 class ApiServer:
-    """Answers everything with 200, and /metrics with the recorded pages, one after the other."""
+    """Answers /metrics with the recorded scrapes in turn, and everything else with 200."""
 
     pages: list[str] = field(default_factory=lambda: ["metrics-before.txt", "metrics-after.txt"])
     asked: Counter[str] = field(default_factory=Counter)

@@ -1,5 +1,4 @@
-"""A small Ceph: `vms` and `rancher` on the same two disks, as in field report 003, `bench` on the
-flash of two other machines."""
+"""A small Ceph: `vms` and `rancher` share two disks, and `bench` is on the SSDs of two other machines."""
 
 from dataclasses import replace
 
@@ -33,5 +32,5 @@ CEPH = Ceph(
 
 
 def with_osd(number: int, osd: Osd) -> Ceph:
-    """The same, but for one OSD."""
+    """Return the cluster with one OSD replaced."""
     return replace(CEPH, osds={**CEPH.osds, number: osd})

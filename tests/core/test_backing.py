@@ -1,4 +1,4 @@
-"""What hosts say of their mounts, and what the storage says of what is behind them."""
+"""Isolation verdicts from host mounts combined with the answers of storage systems."""
 
 import pytest
 
@@ -67,7 +67,7 @@ def test_a_disk_that_the_host_attached_itself_is_none_of_its_own_below_lvm_eithe
     said = found(storage, etcd=lvm)
     assert (said.isolation, said.why) == (
         UNKNOWN,
-        f"/dev/mapper/vg-etcd on cp1 is no disk of the host's own: below it is {below}",
+        f"/dev/mapper/vg-etcd on cp1 is not a local block device: it is backed by {below}",
     )
 
 
@@ -76,7 +76,7 @@ def test_i4_a_device_of_which_nobody_knows_what_is_below_proves_nothing() -> Non
     said = found(storage, mount=Mount("253:0", "/dev/mapper/vg-scratch"))
     assert (said.isolation, said.why) == (
         UNKNOWN,
-        "which disk is below /dev/mapper/vg-scratch on w1, lsblk does not say there",
+        "lsblk does not report the disk behind /dev/mapper/vg-scratch on w1",
     )
 
 
@@ -136,7 +136,6 @@ def test_i4_what_is_missing_is_named() -> None:
 
 
 def test_one_etcd_that_nobody_answers_for_forbids_the_load() -> None:
-    """Proof for one etcd is none for its neighbour's."""
     mgmt = Host("mgmt", (), frozenset({Role.BYSTANDER}))
     inventory = Inventory("c", (mgmt,))
     known = {"w1": pools("bench"), "cp1": pools("rancher")}

@@ -13,11 +13,11 @@ TWO = Machine("n2", "boot-2", virtual=True)
 
 
 def test_field_report_003_a_line_is_not_faster_than_itself() -> None:
-    """13.4 Gbit/s "over" a line of 10: all nodes were on one compute host."""
+    """13.4 Gbit/s on a 10 Gbit/s line means that both nodes are on one compute host."""
     found = judge(ONE, TWO, FAST, 10e9)
     assert (found.measured, found.evidence) == (
         False,
-        ("13.4 Gbit/s do not go through a line of 10",),
+        ("13.4 Gbit/s exceeds the line rate of 10 Gbit/s",),
     )
     assert "unknown" in judge(ONE, TWO, FAST, 25e9).evidence[0]
 
@@ -33,11 +33,11 @@ def test_field_report_003_a_line_is_not_faster_than_itself() -> None:
         ({"host_id": "x"}, {"host_id": "x"}, False),
         ({"host_id": "x"}, {"host_id": "y"}, True),
         ({"host_id": "x", "hypervisor": "a"}, {"host_id": "x", "hypervisor": "b"}, False),
-        ({"seats": {"project a": "x"}}, {"seats": {"project a": "x"}}, False),
-        ({"seats": {"project a": "x"}}, {"seats": {"project a": "y"}}, True),
-        ({"seats": {"project a": "x"}}, {"seats": {"project b": "y"}}, False),
-        ({"seats": {"project a": "x"}}, {}, False),
-        ({"seats": {"cloud c": "x"}, "hypervisor": "a"}, {"seats": {"cloud c": "x"}}, False),
+        ({"nova_hypervisors": {"project a": "x"}}, {"nova_hypervisors": {"project a": "x"}}, False),
+        ({"nova_hypervisors": {"project a": "x"}}, {"nova_hypervisors": {"project a": "y"}}, True),
+        ({"nova_hypervisors": {"project a": "x"}}, {"nova_hypervisors": {"project b": "y"}}, False),
+        ({"nova_hypervisors": {"project a": "x"}}, {}, False),
+        ({"nova_hypervisors": {"cloud c": "x"}, "hypervisor": "a"}, {"nova_hypervisors": {"cloud c": "x"}}, False),
         ({"virtual": False}, {"virtual": False}, True),
         ({"virtual": False}, {"virtual": True}, False),
         ({"virtual": True}, {"virtual": False}, False),
@@ -67,26 +67,26 @@ def test_the_makers_of_the_machines_are_named_where_nothing_else_is_known() -> N
 
 
 def test_novas_names_compare_within_a_project_or_by_an_administrator() -> None:
-    """Its ids are hashed with the project: another id in another project says nothing."""
+    """Nova's ids are hashed with the project, so ids from different projects are not comparable."""
 
     def on(project: str, number: str, hypervisor: str = "") -> Machine:
         seats = {f"project {project}": number, **({"cloud c": hypervisor} if hypervisor else {})}
         return replace(ONE, boot_id=None, seats=seats)
 
     assert judge(on("a", "20916"), on("a", "20916"), None, None).evidence == (
-        "both are on hypervisor 20916, by Nova (project a)",
+        "both are on hypervisor 20916, according to Nova (project a)",
     )
     assert "unknown" in judge(on("a", "20916"), on("b", "77c1e"), None, None).evidence[0]
     for project in ("a", "b"):
         apart = judge(on("a", "20916", "kvm1"), on(project, "77c1e", "kvm2"), None, None)
         assert (apart.measured, apart.evidence) == (
             True,
-            ("on hypervisors kvm1 and kvm2, by Nova (cloud c)",),
+            ("on hypervisors kvm1 and kvm2, according to Nova (cloud c)",),
         )
 
 
 def test_a_line_that_was_too_fast_beats_nova() -> None:
-    """A server may have been moved since Nova was asked."""
+    """A server may have been migrated since Nova was queried."""
     one, two = replace(ONE, seats={"cloud c": "kvm1"}), replace(TWO, seats={"cloud c": "kvm2"})
     assert judge(one, two, None, 10e9).measured
     assert not judge(one, two, FAST, 10e9).measured

@@ -1,4 +1,4 @@
-"""When an API server was not ready, from a look a second."""
+"""Readiness flaps from /readyz polls."""
 
 from stressor.core.evidence import Series, Window
 from stressor.core.flaps import Flap, begun_in, flaps

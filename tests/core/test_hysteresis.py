@@ -1,4 +1,4 @@
-"""After a load: back to what it was, not back, or not known."""
+"""Whether latency returns to its baseline after load."""
 
 import pytest
 
@@ -8,7 +8,7 @@ BASELINE_S = (0.1,) * 10
 
 
 def after(*latencies_s: float | None) -> Hysteresis:
-    """One answer a second from the load's end on."""
+    """Evaluate one sample per second from the end of the load."""
     samples = [(float(at), latency) for at, latency in enumerate(latencies_s, 1)]
     return judge(BASELINE_S, samples, end_s=len(samples) + 0.5, period_s=1.0)
 
@@ -21,7 +21,7 @@ def test_back_at_once() -> None:
 
 def test_back_after_a_while() -> None:
     found = after(*[0.5] * 12, *[0.1] * 10)
-    # At 15 s three of the last five are calm.
+    # At 15 s, three of the last five are at baseline.
     assert (found.state, found.within_s) == (Return.BACK, 15.0)
 
 
@@ -39,13 +39,13 @@ def test_what_stays_slow_is_not_back() -> None:
 
 
 @pytest.mark.parametrize(
-    ("latencies_s", "why"),
+    ("latencies_s", "reason"),
     [
         ([0.1] * 4, "4 samples after the load"),
         ([], "0 samples after the load"),
-        ([0.1] * 8, "calm just before the end"),
-        ([*[0.5] * 10, *[0.1] * 6], "calm just before the end"),
-        ([*[0.1] * 10, *[None] * 5], "most of the last answers are missing"),
+        ([0.1] * 8, "just before the cool-down ended"),
+        ([*[0.5] * 10, *[0.1] * 6], "just before the cool-down ended"),
+        ([*[0.1] * 10, *[None] * 5], "most of the last requests timed out"),
     ],
 )
 def test_what_was_not_seen_is_unknown(latencies_s: list[float | None], why: str) -> None:
@@ -56,7 +56,7 @@ def test_what_was_not_seen_is_unknown(latencies_s: list[float | None], why: str)
 
 @pytest.mark.parametrize(("gap_at", "end_s"), [(0, 20.0), (10, 20.0), (None, 24.0)])
 def test_silence_is_not_calm(gap_at: int | None, end_s: float) -> None:
-    """Nobody asked for 4 s: at the beginning, in the middle, or at the end."""
+    """A gap of 4 s at the beginning, in the middle or at the end."""
     silent = range(0) if gap_at is None else range(gap_at, gap_at + 4)
     samples = [(float(at), 0.1) for at in range(1, 21) if at not in silent]
     found = judge(BASELINE_S, samples, end_s=end_s, period_s=1.0)
@@ -65,4 +65,4 @@ def test_silence_is_not_calm(gap_at: int | None, end_s: float) -> None:
 
 def test_without_a_baseline_there_is_nothing_to_come_back_to() -> None:
     found = judge((0.1,) * 4, [(1.0, 0.1)] * 20, end_s=1.0, period_s=1.0)
-    assert (found.state, found.why) == (Return.UNKNOWN, "the baseline has 4 samples")
+    assert (found.state, found.why) == (Return.UNKNOWN, "the baseline has only 4 samples")

@@ -1,4 +1,4 @@
-"""What is said of a node's configuration, setting by setting; and what to write where."""
+"""The audit of each node setting, and the fix for each distribution."""
 
 from dataclasses import replace
 
@@ -36,12 +36,12 @@ def test_a_sound_node_has_nothing_against_it() -> None:
 
 
 def test_field_report_003_no_eviction_for_memory_is_found_and_named() -> None:
-    """Its nodes: only imagefs and nodefs at 5 %, no swap with failSwapOn false, overcommit 1."""
+    """RKE2's defaults: only imagefs and nodefs at 5 %, and failSwapOn false without swap."""
     kubelet = Kubelet(RANCHER, fail_swap_on=False)
     drop_ins = "/var/lib/rancher/rke2/agent/etc/kubelet.conf.d"
     first, *rest = judge(replace(NODE, kubelet=kubelet, origin=Origin(Distro.RKE2, drop_ins)))
     assert (first.severity, first.setting) == (SERIOUS, "evictionHard")
-    assert first.reason.startswith("no memory.available (so rke2 ships it)")
+    assert first.reason.startswith("no memory.available (the rke2 default)")
     assert first.fix == (
         f"{drop_ins}/50-eviction.conf: {{apiVersion: kubelet.config.k8s.io/v1beta1,"
         " kind: KubeletConfiguration, evictionHard: {memory.available: 100Mi,"
@@ -84,31 +84,31 @@ def test_merging_that_has_no_effect_is_said() -> None:
 
 
 def test_only_its_own_defaults_are_laid_to_a_distribution() -> None:
-    assert "ships" not in evicting({"nodefs.available": "5%"}, Origin(Distro.RKE2)).reason
-    assert "ships" not in evicting(RANCHER, Origin(Distro.KUBEADM)).reason
+    assert "default" not in evicting({"nodefs.available": "5%"}, Origin(Distro.RKE2)).reason
+    assert "default" not in evicting(RANCHER, Origin(Distro.KUBEADM)).reason
 
 
 FLAGGED = frozenset({"eviction-hard"})
 
 
 @pytest.mark.parametrize(
-    ("origin", "place"),
+    ("origin", "fix_prefix"),
     [
         (
             Origin(Distro.KUBEADM),
             "kubectl edit -n kube-system configmap kubelet-config: evictionHard",
         ),
-        (Origin(Distro.KUBEADM, flags=FLAGGED), 'where the kubelet is started: "--eviction-hard='),
+        (Origin(Distro.KUBEADM, flags=FLAGGED), 'add to the kubelet command line: "--eviction-hard='),
         (Origin(Distro.RKE2), '/etc/rancher/rke2/config.yaml, to kubelet-arg: "eviction-hard='),
         (Origin(Distro.K3S, "/d", FLAGGED), '/etc/rancher/k3s/config.yaml, to kubelet-arg: "evict'),
         (Origin(Distro.K3S, "/d/"), "/d/50-eviction.conf: {apiVersion"),
         (Origin(Distro.OPENSHIFT), "a KubeletConfig with spec: {kubeletConfig: {evictionHard"),
         (Origin(Distro.TALOS), "machine config: {machine: {kubelet: {extraConfig: {evictionHard"),
-        (Origin(), "the file of the kubelet's --config: evictionHard"),
+        (Origin(), "in the kubelet's --config file: evictionHard"),
     ],
 )
 def test_each_distribution_has_its_own_place(origin: Origin, place: str) -> None:
-    """A flag beats every file: where there is one, the fix is a flag."""
+    """A flag overrides every file, so where there is one, the fix is a flag."""
     found = evicting(RANCHER, origin)
     assert found.fix.startswith(place)
     assert "memory.available" in found.fix

@@ -1,4 +1,4 @@
-"""Two pools of a Ceph: on the same disks, on others, or nobody knows."""
+"""Whether two Ceph pools are shared, disjoint or unknown."""
 
 from dataclasses import replace
 
@@ -40,7 +40,7 @@ def test_pools_that_are_apart_today_may_be_moved_together() -> None:
 
 
 def test_two_osds_on_one_disk_are_one_disk() -> None:
-    """As partitions of one, or with their journals on the same flash."""
+    """For example as partitions, or with their journals on one SSD."""
     journal = Osd("ceph3", frozenset({"ST2000_4", "ST2000_0"}))
     found = judged("bench", "rancher", with_osd(4, journal))
     assert found.isolation is SHARED
@@ -49,12 +49,12 @@ def test_two_osds_on_one_disk_are_one_disk() -> None:
 
 def test_a_common_disk_that_neither_has_come_to_yet_is_no_proof_of_either() -> None:
     found = judged("bench", "rancher", with_osd(3, Osd("ceph2", frozenset({"ST2000_0"}))))
-    assert (found.isolation, "may both come to ST2000_0" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "both may move to ST2000_0" in found.why) == (UNKNOWN, True)
 
 
 def test_disks_of_their_own_in_one_machine_are_not_apart() -> None:
     found = judged("bench", "rancher", with_osd(3, Osd("ceph1", frozenset({"ST2000_3"}))))
-    assert (found.isolation, "in one machine, ceph1" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "in the same machine, ceph1" in found.why) == (UNKNOWN, True)
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_disks_of_their_own_in_one_machine_are_not_apart() -> None:
 )
 def test_i4_an_osd_whose_disk_nobody_knows_proves_nothing(osd: Osd) -> None:
     found = judged("bench", "rancher", with_osd(3, osd))
-    assert (found.isolation, "is behind osd.3" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "disk behind osd.3" in found.why) == (UNKNOWN, True)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_i4_an_osd_whose_disk_nobody_knows_proves_nothing(osd: Osd) -> None:
 )
 def test_i4_a_volume_of_a_cloud_is_no_disk_that_anybody_knows(disk: str) -> None:
     found = judged("bench", "rancher", with_osd(3, Osd("ceph2", frozenset({disk}))))
-    assert (found.isolation, "is behind osd.3" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "disk behind osd.3" in found.why) == (UNKNOWN, True)
 
 
 def test_two_osds_on_one_made_up_disk_of_one_machine_are_on_one_disk() -> None:
@@ -102,7 +102,7 @@ def test_the_same_id_of_a_made_up_disk_on_two_machines_is_no_sharing(disk: str) 
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "expected_text"),
     [
         ({"pools": {"rancher": CEPH.pools["rancher"]}}, "has no pool bench"),
         ({"pools": {**CEPH.pools, "bench": Pool(3, 2, 4, tiered=True)}}, "has a cache tier"),
@@ -132,7 +132,7 @@ def test_an_osd_without_a_class_may_be_of_any() -> None:
 
 
 def test_two_roots_of_the_crush_map_are_apart_only_if_their_machines_are() -> None:
-    """As where the flash of the same machines has a tree of its own."""
+    """For example, the SSDs of the same machines may have a separate root."""
     flash = {-11: Node("flash", (-12,)), -12: Node("ceph3-flash", (4,))}
     split = replace(
         CEPH,
@@ -143,20 +143,20 @@ def test_two_roots_of_the_crush_map_are_apart_only_if_their_machines_are() -> No
     assert judged("bench", "rancher", split).isolation is DISJOINT
     beside = {**CEPH.osds, 4: Osd("ceph1", frozenset({"ST2000_4"}))}
     found = judged("bench", "rancher", replace(split, osds=beside))
-    assert (found.isolation, "in one machine, ceph1" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "in the same machine, ceph1" in found.why) == (UNKNOWN, True)
 
 
 def test_two_classes_of_disks_in_the_same_machines_are_not_apart() -> None:
     mixed = {n: replace(osd, machine="ceph1") for n, osd in CEPH.osds.items()}
     found = judged("bench", "rancher", replace(CEPH, osds=mixed))
-    assert (found.isolation, "its controller is shared" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "share its controller" in found.why) == (UNKNOWN, True)
 
 
 def test_a_machine_that_its_osds_name_differently_is_known_by_its_bucket() -> None:
-    """A container may have a host name of its own, and a machine may have got a new one."""
+    """A container may have a different host name, and a machine may have been renamed."""
     tree = {**CEPH.tree, -3: Node("ceph1", (0, 1, 3)), -5: Node("ceph2", (2,))}
     found = judged("bench", "rancher", replace(CEPH, tree=tree))
-    assert (found.isolation, "in one machine, ceph1" in found.why) == (UNKNOWN, True)
+    assert (found.isolation, "in the same machine, ceph1" in found.why) == (UNKNOWN, True)
 
 
 @pytest.mark.parametrize(

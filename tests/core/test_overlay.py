@@ -1,5 +1,4 @@
-"""Why an overlay is slow: throughputs that were measured on the lab and in field report 003, with
-the facts that held there (docs/overlay.md has both)."""
+"""Overlay diagnosis, using throughputs and node facts that were measured on real nodes."""
 
 from dataclasses import replace
 
@@ -15,7 +14,7 @@ TUNNEL = Device("vxlan.calico", "vxlan", 1450, 1, BOTH)
 
 
 def gbit(median: float, spread: float = 0.05) -> Throughput:
-    """With runs that lie within `spread` of the median."""
+    """Build a throughput whose runs lie within `spread` of the median."""
     low, high = median * (1 - spread), median * (1 + spread)
     return Throughput(median * 1e9, low * 1e9, high * 1e9)
 
@@ -41,7 +40,7 @@ NOTHING = ends(OFF, dict.fromkeys(BOTH, False))
         (25, 4.1, NOTHING, Cause.OFFLOAD),
         (13.4, 0.8, NOTHING, Cause.OFFLOAD),
     ],
-    ids=["lab-1", "lab-4", "nic-1", "nic-4", "both-1", "both-4", "report-003"],
+    ids=["lab-1", "lab-4", "nic-1", "nic-4", "both-1", "both-4", "rke2-calico"],
 )
 def test_what_was_measured_has_its_known_cause(
     underlay: float, overlay: float, nodes: tuple[End, ...], cause: Cause
@@ -91,7 +90,7 @@ def test_a_limit_explains_what_comes_near_to_it(
 
 
 def test_offloads_that_are_all_on_explain_nothing() -> None:
-    """The opposite trouble: 0.05 to 0.3 Gbit/s with them, 9 without (calico#11435)."""
+    """The opposite problem: 0.05 to 0.3 Gbit/s with offloads, 9 without (calico#11435)."""
     found = attribute(gbit(9), gbit(0.2), SOUND)
     assert found.cause is Cause.UNKNOWN
     assert "calico#11435" in found.evidence[-1]
@@ -101,7 +100,7 @@ def test_packets_that_are_cut_in_two_are_noticed() -> None:
     wide = [replace(end, overlay=replace(TUNNEL, mtu=1500)) for end in SOUND]
     found = attribute(gbit(10), gbit(2), wide)
     assert found.cause is Cause.ENCAPSULATION
-    assert "n1: vxlan.calico has an MTU of 1500; eth0 has room for 1450" in found.evidence
+    assert "n1: vxlan.calico has an MTU of 1500; eth0 allows at most 1450" in found.evidence
     both = [replace(end, overlay=replace(TUNNEL, mtu=1500)) for end in NO_TUNNEL]
     assert attribute(gbit(10), gbit(2), both).cause is Cause.UNKNOWN
 
@@ -136,7 +135,7 @@ def test_a_spread_on_both_sides_of_the_line_tells_nothing() -> None:
     found = attribute(gbit(10, 0.3), gbit(4, 0.3), NO_TUNNEL)
     assert (found.cause, found.evidence[-1]) == (
         Cause.UNKNOWN,
-        "the spread is too wide to tell",
+        "the spread is too wide to decide",
     )
 
 
@@ -157,7 +156,7 @@ def test_felix_stands_in_for_ethtool_and_does_not_outvote_it() -> None:
     assert with_felix(ends({}, {}), Felix(True))[0] is Cause.OFFLOAD
     cause, said = with_felix(SOUND, Felix(True))
     assert cause is Cause.UNKNOWN
-    assert said[1].endswith("yet vxlan.calico has it otherwise")
+    assert said[1].endswith("but vxlan.calico does not match it")
 
 
 def test_i4_a_felix_that_was_not_read_is_unknown() -> None:

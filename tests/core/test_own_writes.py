@@ -1,4 +1,4 @@
-"""The run's own writes to etcd: granted as API load is, and never blamed on etcd for the way."""
+"""Gateway writes are granted like API load, and route latency is never blamed on etcd."""
 
 import pytest
 
@@ -20,17 +20,17 @@ def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
 
 
 @pytest.mark.parametrize(
-    ("writes_s", "echoes_s", "etcds"),
+    ("writes_s", "echoes_s", "is_etcd_result"),
     [
-        pytest.param((0.3,) * 9000, (0.29,) * 150, True, id="carried over a long way"),
+        pytest.param((0.3,) * 9000, (0.29,) * 150, True, id="sustained over a slow route"),
         pytest.param((0.47,) * 6300, NEAR, True, id="a slow disk"),
-        pytest.param((0.47,) * 6300, FAR, False, id="a slow way"),
+        pytest.param((0.47,) * 6300, FAR, False, id="a slow route"),
         pytest.param((0.01,) * 6300, NEAR, False, id="idle clients"),
         pytest.param((0.01,) * 8999 + (0.9,), NEAR, True, id="a stall of etcd"),
-        pytest.param((0.01,) * 8999 + (0.9,), (*NEAR, 0.8), False, id="a stall of the way"),
+        pytest.param((0.01,) * 8999 + (0.9,), (*NEAR, 0.8), False, id="a stall of the route"),
         pytest.param((0.01, 0.3) * 4500, NEAR, True, id="an uneven etcd"),
-        pytest.param((0.01, 0.3) * 4500, (0.002, 0.29) * 150, False, id="an uneven way"),
-        pytest.param((0.47,) * 6300, (), False, id="a way that nobody timed"),
+        pytest.param((0.01, 0.3) * 4500, (0.002, 0.29) * 150, False, id="an uneven route"),
+        pytest.param((0.47,) * 6300, (), False, id="an untimed route"),
     ],
 )
 def test_a_shortfall_counts_only_where_it_is_one_without_the_way(

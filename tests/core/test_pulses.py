@@ -1,4 +1,4 @@
-"""What pulses of writes prove about the disk under an etcd, and what they never prove."""
+"""Write pulses can prove a shared disk, but never a separate one."""
 
 import random
 
@@ -14,7 +14,7 @@ APART = "by Ceph's CRUSH rules"
 
 
 def rounds(count: int = ROUNDS, *, pulse: float = 1.0, sham: float = 1.0, beyond_count: int = 0) -> list[Round]:
-    """Rounds in which each arm's tail is so many times slower than a quiet disk's."""
+    """Build rounds in which each arm's tail is the given multiple of an idle disk's."""
     rng, slower = random.Random(count), {Arm.PULSE: pulse, Arm.SHAM: sham, Arm.REST: 1.0}
     return [
         {arm: Tail(FSYNC_S * slower[arm] * rng.lognormvariate(0, 0.2), beyond_count) for arm in Arm}
@@ -42,17 +42,17 @@ def test_a_pulse_that_reaches_etcd_convicts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("pulse", "sham", "why"),
+    ("pulse", "sham", "reason"),
     [
-        (4.0, 4.0, "CPU work alone slows"),
-        (0.2, 1.0, "did not reach etcd, which proves no other disk"),
-        (1.3, 1.0, "did not reach etcd, which proves no other disk"),
-        (1.0, 8.0, "did not reach etcd, which proves no other disk"),
-        (1.0, 1.0, "did not reach etcd, which proves no other disk"),
+        (4.0, 4.0, "CPU work alone also slows"),
+        (0.2, 1.0, "does not prove separate disks"),
+        (1.3, 1.0, "does not prove separate disks"),
+        (1.0, 8.0, "does not prove separate disks"),
+        (1.0, 1.0, "does not prove separate disks"),
     ],
 )
 def test_what_else_was_seen_on_machines_is_unknown(pulse: float, sham: float, why: str) -> None:
-    """CPU work slows fsyncs on any disk; writes made the median of a shared one faster."""
+    """Observed on real machines: CPU work slows fsyncs on any disk, and writes can make the median faster."""
     word, found = isolation(rounds(pulse=pulse, sham=sham))
     assert word == "unknown"
     assert why in found
@@ -65,14 +65,14 @@ def test_disks_apart_by_the_storages_own_word_pass() -> None:
 
 def test_pulses_that_were_not_there_confirm_nothing() -> None:
     assert isolation([], APART)[0] == "unknown"
-    assert isolation(rounds(4), APART)[1].startswith("4 whole rounds of pulses show nothing")
+    assert isolation(rounds(4), APART)[1].startswith("only 4 complete rounds")
 
 
 def test_the_worse_word_counts() -> None:
     assert isolation(rounds(pulse=8.0), APART)[0] == "shared"
     word, why = isolation(rounds(1, beyond_count=6), APART)
     assert word == "unknown"
-    assert why == "6 fsyncs of etcd were beyond the limit during a pulse"
+    assert why == "6 etcd fsyncs exceeded the limit during a pulse"
 
 
 @settings(max_examples=50)
@@ -87,4 +87,4 @@ def test_rounds_with_an_arm_that_does_not_count_are_not_counted() -> None:
     assert isolation(found)[0] == "shared"
     found[1] = {arm: window for arm, window in found[1].items() if arm is not Arm.REST}
     found[2] = {**found[2], Arm.PULSE: None}
-    assert isolation(found) == ("unknown", "4 whole rounds of pulses show nothing: 5 are needed")
+    assert isolation(found) == ("unknown", "only 4 complete rounds of pulses (minimum 5)")

@@ -1,5 +1,4 @@
-"""How often pulses convict a disk that is shared, and one that is not: played on a disk that serves
-one sync after the other."""
+"""Detection and false positive rates of pulses, on a simulated disk that serves syncs one at a time."""
 
 import random
 from bisect import bisect_left
@@ -13,11 +12,11 @@ from tests.core.windows import EDGES_S
 SPAN_S = 4.5
 TRIALS = 20
 WRITERS, BURST_EVERY_S = 8, 0.5
-"""The pulse of `workloads.isolation`."""
+"""As in the isolation workload."""
 
 
 def slowest(rng: random.Random, sync_s: float, per_s: float, *, pulse: bool) -> Tail | None:
-    """etcd syncs at random moments, and waits for whoever came before it."""
+    """etcd syncs at random times, and queues behind earlier syncs."""
     arrivals = [(at, False) for at in pulses(rng)] if pulse else []
     at_s = rng.expovariate(per_s)
     while at_s < SPAN_S:
@@ -37,7 +36,7 @@ def pulses(rng: random.Random) -> list[float]:
 
 
 def convicted(sync_s: float, per_s: float, *, shared: bool) -> int:
-    """Of TRIALS phases."""
+    """Count the SHARED verdicts in TRIALS phases."""
     rng = random.Random(1)
     phases = [
         [{arm: slowest(rng, sync_s, per_s, pulse=shared and arm is Arm.PULSE) for arm in arms} for arms in plan(seed)]

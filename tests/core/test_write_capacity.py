@@ -1,4 +1,4 @@
-"""etcd's writes against the limits of its makers, and the room that they cost."""
+"""The limits of `etcdctl check perf`, and database growth."""
 
 from dataclasses import replace
 
@@ -17,9 +17,9 @@ def test_what_reaches_every_limit_is_carried() -> None:
 @pytest.mark.parametrize(
     ("bad", "line"),
     [
-        (replace(GOOD, writes_per_s=134.0), "134 writes/s, 135 are the least"),
-        (replace(GOOD, slowest_s=0.51), "the slowest took 0.51 s, 0.5 s is the most"),
-        (replace(GOOD, stddev_s=0.12), "standard deviation 120 ms, 100 ms is the most"),
+        (replace(GOOD, writes_per_s=134.0), "134 writes/s (minimum 135)"),
+        (replace(GOOD, slowest_s=0.51), "slowest write 0.51 s (limit 0.5 s)"),
+        (replace(GOOD, stddev_s=0.12), "standard deviation 120 ms (limit 100 ms)"),
         (replace(GOOD, error_count=7.0), "7 writes failed"),
     ],
 )
@@ -28,18 +28,16 @@ def test_each_limit_is_named_by_itself(bad: Measured, line: str) -> None:
 
 
 def test_the_cluster_of_the_field_report_falls_short() -> None:
-    """It took 70 % of the least that is asked of any cluster."""
     found = Measured.of("s", {"etcd_writes_per_s": 105.0})
     assert found.ratio == pytest.approx(0.7)
-    assert shortfalls(found) == ("105 writes/s, 135 are the least",)
+    assert shortfalls(found) == ("105 writes/s (minimum 135)",)
 
 
 def test_a_larger_load_has_a_larger_least() -> None:
-    assert shortfalls(replace(GOOD, load="m")) == ("149 writes/s, 900 are the least",)
+    assert shortfalls(replace(GOOD, load="m")) == ("149 writes/s (minimum 900)",)
 
 
 def test_what_was_in_use_before_is_what_a_defragmentation_leaves() -> None:
-    """Report 003: 12 MB became 39 MB, and stayed."""
     before = (DbSize("node1", 12_000_000, 9_000_000), DbSize("node2", 12_000_000))
     after = (
         DbSize("node1", 39_000_000, 38_000_000),

@@ -1,4 +1,4 @@
-"""The clients of API load: they ask what is granted and no more, and count what comes back."""
+"""API load clients send only what is granted, and count the responses."""
 
 import queue
 import threading
@@ -26,8 +26,7 @@ EMPTY = ApiPage({}, {}, 0, 7.0)
 
 @dataclass(slots=True)
 class Server:
-    """Answers all its lines by `answer`, which gives a status, or None for no answer in time; while
-    `open` is not set it answers nobody."""
+    """A fake connection. `answer` returns a status, or None for a timeout. It blocks until `open` is set."""
 
     answer: Callable[[Request], int | None] = lambda request: 200
     open: threading.Event = field(default_factory=threading.Event)
@@ -58,7 +57,6 @@ class Server:
 
 
 def until(true: Callable[[], bool]) -> None:
-    """Threads need a moment, and on a busy machine a long one."""
     end_s = time.monotonic() + 30.0
     while not true():
         assert time.monotonic() < end_s
@@ -67,8 +65,7 @@ def until(true: Callable[[], bool]) -> None:
 
 @dataclass(slots=True)
 class Bench:
-    """API load on one server. `page` is what its metrics say each time. No time passes unless a
-    test says so."""
+    """API load on one server, under a manual clock. Every scrape returns `scrape`."""
 
     server: Server = field(default_factory=Server)
     page: ApiPage | str = EMPTY
@@ -123,7 +120,7 @@ def test_what_is_granted_is_asked_and_nothing_before() -> None:
 
 
 def test_i2_a_silent_decider_lets_no_further_request_be_made() -> None:
-    """Four clients are busy for longer than the grant is good for: the rest of it is void."""
+    """Four clients stay busy until the grant expires, so the rest of it is dropped."""
     bench = Bench()
     bench.server.open.clear()
     bench.start()
@@ -162,7 +159,7 @@ def test_nothing_is_asked_beyond_the_deadline_of_the_step_whatever_is_granted() 
 
 
 def test_each_client_has_one_object_whatever_the_answers_are() -> None:
-    """Creations without an answer may have taken effect: their objects are deleted next."""
+    """An unanswered create may have taken effect, so its object is deleted next."""
     bench = Bench(Server(lambda request: None if request.method == "POST" else 200))
     bench.start()
     bench.grant(20, last=True)
@@ -173,7 +170,7 @@ def test_each_client_has_one_object_whatever_the_answers_are() -> None:
     posts = sum(one.method == "POST" for one in writes)
     assert found.metrics["requests_failed_count"] == posts
     assert found.metrics["objects_left_count"] == 2 * posts - len(writes)
-    assert found.verdict is Verdict.PASS, "what failed was asked all the same"
+    assert found.verdict is Verdict.PASS, "failed requests still count as sent"
 
 
 @pytest.mark.parametrize(
@@ -181,7 +178,7 @@ def test_each_client_has_one_object_whatever_the_answers_are() -> None:
     [
         (429, "requests_refused_count", ""),
         (503, "requests_failed_count", ""),
-        (403, "", "20 of 20 requests were not allowed to this login"),
+        (403, "", "20 of 20 requests were denied (401 or 403): check the credentials' permissions"),
     ],
 )
 def test_answers_are_told_apart(status: int, metric: str, problem: str) -> None:

@@ -1,4 +1,4 @@
-"""API load under the real loop, in virtual time: a decider that hangs grants nothing."""
+"""API load under the real run loop, in virtual time. A hung controller grants nothing."""
 
 import threading
 import time
@@ -24,9 +24,11 @@ PLAN = replace(a_plan(STEP), baseline_s=0.0)
 
 @dataclass(slots=True)
 class Run:
-    """Everything around the loop: guards that answer, one API server, and the clients themselves.
-    Each grant is waited for, so that no virtual time passes meanwhile. `hang_after_s`: the decider
-    hangs then, and the server has answered nobody since a second before."""
+    """Fakes of the guards, journal and API server around the run loop.
+
+    Each grant is awaited, so no virtual time passes meanwhile. The controller hangs after `hang_after_s`, and the
+    server stops responding a second earlier.
+    """
 
     hang_after_s: float | None = None
     clock: ManualClock = field(default_factory=ManualClock)
@@ -54,7 +56,7 @@ class Run:
         known = (PLAN, self.clock, self.events, self, self, self.watch)
         return Loop(*known, self.hang_after_s, self.hang).run().exit_code
 
-    # --- an API server
+    # Fake API server
 
     def send(self, request: Request, deadline_s: float) -> Reply:
         self.asked.append(request)
@@ -66,14 +68,14 @@ class Run:
     def sever(self) -> None:
         self.answering.set()
 
-    # --- a journal
+    # Fake journal
 
     def append(self, kind: str, t: float, data: object) -> None: ...
 
     def oldest_unwritten_age_s(self, now_s: float) -> float:
         return 0.0
 
-    # --- a performer
+    # Fake executor
 
     def perform(self, effect: fx.Effect) -> None:
         now_s = self.clock.now_s()
@@ -111,7 +113,7 @@ class Run:
         if not silent:
             self.until(self.granted)
         if effect.last:
-            # The clients' end is an event like any other: it must not come minutes later.
+            # Wait for the clients' final event, so that it does not arrive minutes later in virtual time.
             while self.events.empty():
                 time.sleep(0.001)
 
@@ -121,7 +123,7 @@ class Run:
             time.sleep(0.001)
 
     def hang(self, span_s: float) -> None:
-        """The decider is gone for a minute, once. All clients get their answers meanwhile."""
+        """Hang the controller once, and let all pending requests complete meanwhile."""
         if self.during is not None:
             return
         self.clock.advance(span_s)

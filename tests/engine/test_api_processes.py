@@ -1,4 +1,4 @@
-"""Which process serves the API of a host."""
+"""Identifying a host's API server process."""
 
 import shutil
 import subprocess
@@ -17,7 +17,7 @@ HERE = Host("n1", (), transport=Transport.LOCAL)
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """A sleep of that name. Others may run on this machine."""
+    """A `sleep` named kube-apiserver. Real ones may run on this machine too."""
     program = tmp_path / "kube-apiserver"
     shutil.copy(shutil.which("sleep") or "", program)
     with subprocess.Popen([program, "60"]) as child:

@@ -1,4 +1,4 @@
-"""Ceph, Nova and Cinder asked by stand-ins for the operator's own programs."""
+"""Ceph, Nova and Cinder queries, against fake client programs."""
 
 import json
 from dataclasses import replace
@@ -67,7 +67,7 @@ def test_one_pool_of_cinder_is_shared_whether_it_is_cephs_or_not(
 
 
 def edited_server(folder: Path, **change: object) -> str:
-    """A script of `openstack` whose server differs from the recorded one."""
+    """Return a fake `openstack` script that serves a modified server."""
     whole = json.loads((FIXTURES / "openstack" / "server.json").read_text())
     (folder / "server.json").write_text(json.dumps(whole | change))
     return f'case "$*" in *" server show "*) cat "{folder}/server.json"; exit ;; esac\n{OPENSTACK}'
@@ -92,7 +92,7 @@ def test_the_inventorys_word_for_pools_is_taken_where_nova_has_none(
     unsaid = ask(inventory(NOVA, BENCH), {})
     assert pair(unsaid, "w1", "cp1") == (
         Isolation.UNKNOWN,
-        "etcd's disks: Nova does not say where its own disks are (stressor_ceph_pools)",
+        "etcd's disks: Nova does not report the pools of its local disks: set stressor_ceph_pools",
     )
     said = ask(inventory(replace(NOVA, ceph_pools=("vms",)), BENCH), {})
     assert pair(said, "w1", "cp1")[0] is Isolation.DISJOINT
@@ -134,7 +134,7 @@ def test_i4_an_image_with_a_journal_is_not_known_by_its_pools_alone(
 
 
 @pytest.mark.parametrize(
-    ("change", "why"),
+    ("change", "reason"),
     [
         (
             {"Capabilities": {"storage_protocol": "iSCSI"}},
@@ -189,11 +189,11 @@ def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(
-    ("script", "why"),
+    ("script", "reason"),
     [
-        ("exit 1", "`ceph` ended with 1"),
-        ("echo '{}'", "not whole, or not understood: ceph "),
-        ("", "not whole, or not understood: ceph "),
+        ("exit 1", "`ceph` exited with status 1"),
+        ("echo '{}'", "truncated or unexpected output from: ceph "),
+        ("", "truncated or unexpected output from: ceph "),
     ],
 )
 def test_i4_a_part_of_ceph_is_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, why: str) -> None:
@@ -205,7 +205,7 @@ def test_i4_a_part_of_ceph_is_nothing(tmp_path: Path, monkeypatch: pytest.Monkey
 def test_i4_one_question_that_hangs_leaves_ceph_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=f"case $* in *metadata) exec sleep 9;; esac\n{CEPH}")
     errors = ask(inventory(BENCH), {}, limit_s=0.2).ceph.errors
-    assert errors["osds"] == "`ceph` gave no answer in time"
+    assert errors["osds"] == "`ceph` timed out"
 
 
 def test_where_the_programs_are_not_installed_everything_stays_unknown(
@@ -213,8 +213,8 @@ def test_where_the_programs_are_not_installed_everything_stays_unknown(
 ) -> None:
     install(tmp_path, monkeypatch)
     storage = ask(inventory(NOVA, BENCH), {})
-    assert "`ceph` cannot be started here" in storage.ceph.errors["pools"]
-    assert "`openstack` cannot be started here" in pair(storage, "w1", "cp1")[1]
+    assert "`ceph` could not be started" in storage.ceph.errors["pools"]
+    assert "`openstack` could not be started" in pair(storage, "w1", "cp1")[1]
 
 
 def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
@@ -249,7 +249,7 @@ def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
 def test_i4_without_its_configuration_ceph_does_not_say_where_new_volumes_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Their data may be in another pool than the one that the class names."""
+    """A default data pool may differ from the pool that the class names."""
     install(tmp_path, monkeypatch, ceph=f"case $* in *config*dump) exit 13;; esac\n{CEPH}")
     found = ask(inventory(), {"fast": (CsiVolume(FSID, IN_BENCH),)}).classes["fast"]
     assert (found.query_failed, "config dump" in found.gap) == (True, True)
@@ -276,6 +276,6 @@ def test_nova_is_asked_about_the_nodes_of_network_load_alone(tmp_path: Path, mon
     said = list[str]()
     found = seats(plan, (NOVA, unnamed, replace(NOVA, name="w2")), said.append)
     assert found["cp1"]["cloud staging"] == "compute1.example.org"
-    assert said == ["NOTE  which hypervisor w1 is on stays unknown: stressor_openstack_cloud is not set"]
+    assert said == ["NOTE  the hypervisor of w1 is unknown: stressor_openstack_cloud is not set"]
     assert len(calls.read_text().splitlines()) == 1
     assert seats(a_plan(one_step(kind="cpu", nodes=("cp1",))), (NOVA,), said.append) == {}

@@ -1,4 +1,4 @@
-"""A minute of `etcdctl check perf` on a real etcd of three members: found, written to, emptied."""
+"""Write load and key cleanup against a real three-member etcd."""
 
 import queue
 import threading
@@ -79,7 +79,7 @@ def test_etcd_is_written_to_for_a_minute_and_nothing_but_room_is_gone(
 
 
 def size(note: Mapping[str, object]) -> int:
-    """Of the largest file of the three."""
+    """Return the largest of the three database sizes."""
     members = note["members"]
     assert isinstance(members, list)
     assert len(members) == 3
@@ -115,7 +115,7 @@ def test_the_own_client_writes_through_the_gateway_and_takes_only_its_keys_away(
     event = events.get(timeout=60.0)
     assert isinstance(event, ev.LoadFinished)
     assert event.result.metrics["etcd_write_count"] == 12
-    assert not [one for one in event.result.problems if "keys" in one or "ended" in one]
+    assert not [one for one in event.result.problems if "keys" in one or "failed after" in one]
     assert notes["etcd_keys"]["left"] == 0
     assert notes["etcd_db_after"]["members"]
     left = etcds.ask(first, "/v3/kv/range", {"key": "AQ==", "range_end": "AA=="})["kvs"]

@@ -1,4 +1,4 @@
-"""Finding the etcdctl of a member's host: what is missing is said with its remedy."""
+"""Finding etcdctl on a member's host, and the remedy for each missing prerequisite."""
 
 import os
 from dataclasses import replace
@@ -21,7 +21,7 @@ OWN = member("n1", client_files=FILES)
 
 @pytest.fixture
 def host(tmp_path: Path) -> FakeHost:
-    """Whose etcdctl knows its etcd, and whose systemd makes scopes."""
+    """A host with a working etcdctl and systemd-run."""
     program(tmp_path, "systemd-run", OTHER_WORDS)
     program(tmp_path, "etcdctl", f"cat <<'END'\n{status('10.0.0.1')}\nEND")
     run = locally(tmp_path)
@@ -42,15 +42,15 @@ def test_it_is_called_with_the_certificate_that_its_etcd_accepts(host: FakeHost,
 
 
 @pytest.mark.parametrize(
-    ("name", "body", "why"),
+    ("name", "body", "reason"),
     [
-        ("etcdctl", "exit 1", "no etcdctl, nor one in its etcd's container"),
+        ("etcdctl", "exit 1", "no etcdctl on the host or in the etcd container"),
         (
             "systemd-run",
             "echo 'Unknown assignment: RuntimeMaxSec=5' >&2; exit 1",
-            "no scope with a time limit: Unknown assignment: RuntimeMaxSec=5",
+            "systemd scope with a time limit: Unknown assignment: RuntimeMaxSec=5",
         ),
-        ("etcdctl", '[ "$1" = version ]', "gets no answer at https://127.0.0.1:2379"),
+        ("etcdctl", '[ "$1" = version ]', "got no response from https://127.0.0.1:2379"),
     ],
 )
 def test_what_is_missing_has_a_remedy(host: FakeHost, tmp_path: Path, name: str, body: str, why: str) -> None:
@@ -67,19 +67,19 @@ def test_who_makes_no_load_there_needs_no_scope(host: FakeHost, tmp_path: Path) 
 
 
 def test_without_one_on_the_path_that_of_its_etcds_container_is_taken(host: FakeHost, tmp_path: Path) -> None:
-    """By way of /proc/PID/root; here of a process whose root is this machine's."""
+    """The container's binary is reached through /proc/PID/root."""
     outcome = FakeRemote(host).run(("sh", "-c", "echo $$"), deadline_s=1.0)
     assert isinstance(outcome, Completed)
     asked = []
     host.commands = {("sh",): lambda argv, stdin: asked.append(argv) or outcome}  # type: ignore[func-returns-value]
     locate(FakeRemote(host), OWN)
-    assert asked[0][-2:] == ("812", "1000"), "what is known of etcd is data, and no script"
+    assert asked[0][-2:] == ("812", "1000"), "pid and start time are arguments, not script text"
     assert '"/proc/$1/root/usr/local/bin/etcdctl"' in asked[0][2]
 
 
 @pytest.mark.parametrize("is_same", [True, False])
 def test_whoever_took_the_pid_of_its_etcd_lends_no_program(host: FakeHost, tmp_path: Path, is_same: bool) -> None:
-    """It would run as root on the host: any pod may have a program of that name."""
+    """It would run as root on the host, and any pod can supply a program of that name."""
     stat = Path("/proc/self/stat").read_text().rpartition(") ")[2].split()
     process = Executable(os.getpid(), "/usr/local/bin/etcd", int(stat[19]) - (not is_same), "/")
     path = f"/proc/{process.pid}/root{tmp_path}/etcdctl"
@@ -94,7 +94,7 @@ def test_whoever_took_the_pid_of_its_etcd_lends_no_program(host: FakeHost, tmp_p
         assert not (tmp_path / "etcdctl.words").exists()
 
 
-@pytest.mark.parametrize("own", [replace(OWN, client_files=None), replace(OWN, gateway=None), MemberFacts("n1")])
+@pytest.mark.parametrize("facts", [replace(OWN, client_files=None), replace(OWN, gateway=None), MemberFacts("n1")])
 def test_i4_an_etcd_of_which_too_little_is_known_gets_no_load(host: FakeHost, own: MemberFacts) -> None:
     assert isinstance(locate(FakeRemote(host), own), Lack)
     assert host.calls == []

@@ -1,5 +1,4 @@
-"""The run's own writes to etcd: as granted, counted afterwards, and over when a way freezes or an
-answer lies."""
+"""Gateway writes follow their grants, are verified by a key count, and end on a frozen route or a bad response."""
 
 import base64
 import json
@@ -33,8 +32,8 @@ YES = {"header": {"revision": "7"}}
 
 @dataclass(slots=True)
 class Etcd:
-    """A gateway in memory, and the host before it. `lies`: what it answers to a path, in place of
-    doing it. `frozen`: a write is stuck in the sending until its connection is closed."""
+    """An in-memory gateway and its host. `lies` overrides the response to a path, which then has no effect. With
+    `frozen`, a write blocks until its connection is closed."""
 
     lies: Mapping[str, tuple[int, object]] = field(default_factory=dict)
     frozen: bool = False
@@ -188,13 +187,13 @@ def test_i4_a_frozen_way_ends_the_step_and_leaves_its_keys_owed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "answer", "why"),
+    ("path", "answer", "problem"),
     [
-        ("put", (200, YES), "3 writes were answered, and etcd has 0 keys of them"),
-        ("put", (200, {}), "an answer 200 that is not one of etcd"),
-        ("put", (502, "Bad Gateway"), "an answer 502 that is not one of etcd"),
-        ("range", (200, {}), "its keys could not be counted"),
-        ("range", (200, YES | {"count": "-3"}), "its keys could not be counted"),
+        ("put", (200, YES), "3 writes were acknowledged, but etcd has only 0 of the keys"),
+        ("put", (200, {}), "an HTTP 200 response that is not from etcd"),
+        ("put", (502, "Bad Gateway"), "an HTTP 502 response that is not from etcd"),
+        ("range", (200, {}), "the written keys could not be counted"),
+        ("range", (200, YES | {"count": "-3"}), "the written keys could not be counted"),
     ],
 )
 def test_i4_an_answer_that_lies_is_no_measurement(path: str, answer: tuple[int, object], why: str) -> None:
@@ -213,7 +212,7 @@ def test_a_deletion_is_not_taken_at_its_word_and_has_no_root() -> None:
     etcd = Etcd({"/v3/kv/deleterange": (200, YES | {"deleted": "1"})})
     assert emptied(etcd.connect(HOST), GATEWAY, "/stressor/r12/") == 1
     for prefix in ("", "/", "/stressor/r1"):
-        with pytest.raises(ValueError, match="not a folder"):
+        with pytest.raises(ValueError, match="invalid key prefix"):
             emptied(etcd.connect(HOST), GATEWAY, prefix)
 
 
@@ -221,4 +220,4 @@ def test_nothing_starts_without_a_forward_or_after_a_stop() -> None:
     assert "sshd says no" in str(Bench(Etcd(forwards=False)).start())
     bench = Bench()
     bench.halted.set()
-    assert bench.start() == "the run was stopped meanwhile"
+    assert bench.start() == "the run was stopped while connecting"

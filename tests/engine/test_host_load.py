@@ -1,5 +1,4 @@
-"""Writes to etcd from a member's host. Its shell is real; systemd-run and etcdctl are scripts that
-do what those do with their words."""
+"""etcdctl load on a member's host, with a real shell and fake systemd-run and etcdctl scripts."""
 
 import queue
 import subprocess
@@ -42,8 +41,7 @@ HOST = Host("n1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE}))
 
 @dataclass(slots=True)
 class Bench:
-    """A member's host with what it needs below `folder`; its guard is armed for run r1. A minute
-    seems to pass in each command."""
+    """A member's host under `folder`, with a guard armed for run r1. Each command appears to take a minute."""
 
     folder: Path
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
@@ -140,7 +138,7 @@ def test_what_it_notes_is_what_the_phase_is_judged_by(bench: Bench) -> None:
     figures = {one.name: one.value for one in judged.figures}
     assert figures["etcd_writes_per_s"] == 149.0
     assert (figures["etcd_db_before_bytes"], figures["etcd_db_after_bytes"]) == (20480, 20480)
-    assert judged.findings == (), "no keys are left, and no room is to be given back"
+    assert judged.findings == (), "no leftover keys and no reclaimable space"
 
 
 def test_i2_it_runs_marked_in_a_scope_of_the_run_with_its_limits(bench: Bench) -> None:
@@ -157,7 +155,7 @@ def test_i2_it_runs_marked_in_a_scope_of_the_run_with_its_limits(bench: Bench) -
 
 @pytest.mark.parametrize(("run", "is_its"), [("r1", True), ("r", False), ("r1-0", False)])
 def test_i2_guards_know_its_scope_for_that_run_alone(bench: Bench, run: str, is_its: bool) -> None:
-    """By the guard's own function: what it takes for the run's dies without any other mark."""
+    """Uses the guard's function: a scope that it matches is killed without any other marker."""
     bench.result()
     (unit,) = (word for word in bench.words("systemd-run").split() if word.startswith("--unit="))
     path = f"/system.slice/{unit.removeprefix('--unit=')}.scope"
@@ -170,7 +168,7 @@ def test_i2_guards_know_its_scope_for_that_run_alone(bench: Bench, run: str, is_
 @pytest.mark.slow
 @pytest.mark.ci
 def test_i2_the_time_limit_of_its_own_ends_it(bench: Bench) -> None:
-    """The program would take a minute, the step's deadline is 6 s away."""
+    """The program would take a minute, but the step's deadline is in 6 s."""
     program(bench.folder, "etcdctl", 'case "$*" in *" check perf "*) exec sleep 60 ;; esac')
     loads = bench.loads()
     loads.start(replace(STEP, deadline_s=6.0), "n1", bench.halted, bench.clock.unix_s())
@@ -180,10 +178,10 @@ def test_i2_the_time_limit_of_its_own_ends_it(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "why"),
+    ("name", "text", "reason"),
     [
-        ("tombstone", "threshold\n", "the run was stopped here"),
-        ("guard.pid", "", "no guard of this run is here"),
+        ("tombstone", "threshold\n", "the run was stopped on this host"),
+        ("guard.pid", "", "no guard is running for this run on this host"),
     ],
 )
 def test_i3_nothing_starts_where_the_run_is_over_or_has_no_guard(bench: Bench, name: str, text: str, why: str) -> None:
@@ -201,7 +199,7 @@ def test_i3_a_connection_that_was_frozen_starts_nothing_late(bench: Bench) -> No
 
 
 def test_i5_looks_that_took_long_do_not_make_its_last_start_later(bench: Bench) -> None:
-    """The decider counts from its order, and takes hosts for clean then."""
+    """The controller counts the start window from its order, and then treats the hosts as clean."""
 
     ordered_unix_s = bench.clock.unix_s() - 61.0
     assert bench.loads().start(STEP, "n1", bench.halted, ordered_unix_s) is None
@@ -222,7 +220,7 @@ def test_i3_after_a_stop_nothing_more_is_sent(bench: Bench) -> None:
 
 
 class Closing(FakeRemote):
-    """Tells when a caller is done with it; connections that only look are none of it."""
+    """Signals when the load's connection is closed, ignoring connections that only query."""
 
     def __init__(self, machine: FakeHost, closed: threading.Event) -> None:
         super().__init__(machine)
@@ -242,8 +240,7 @@ class Closing(FakeRemote):
     [(Completed(-9, b"", b"", 12.0), False), (Completed(0, GOOD.encode(), b"", 60.2), True)],
 )
 def test_after_a_kill_or_a_stop_nobody_writes_to_etcd(bench: Bench, ended: Completed, halted: bool) -> None:
-    """It may be in trouble: the keys are for `stressor cleanup`. A guard that has tripped is
-    quicker than its word of it."""
+    """etcd may be in trouble, so the keys are left for `stressor cleanup`. A guard kills before its report arrives."""
     (bench.folder / "get").write_text(SOME)
 
     def load(argv: tuple[str, ...], stdin: bytes) -> Outcome:
@@ -259,7 +256,7 @@ def test_after_a_kill_or_a_stop_nobody_writes_to_etcd(bench: Bench, ended: Compl
 
 
 def test_i3_a_stop_while_its_keys_are_counted_leaves_them(bench: Bench) -> None:
-    """The last write may have been what etcd could not take."""
+    """The last write may have overloaded etcd."""
     (bench.folder / "get").write_text(SOME)
     here = locally(bench.folder, 0.1)
 
@@ -276,7 +273,7 @@ def test_i3_a_stop_while_its_keys_are_counted_leaves_them(bench: Bench) -> None:
 
 
 def test_an_end_is_told_though_this_machine_has_no_thread_for_looks_after_it(bench: Bench) -> None:
-    """Else the run would be stopped at the step's deadline, for load that is long gone."""
+    """Otherwise the run would be stopped at the step's deadline, long after the load ended."""
     loads = bench.loads()
 
     def connect(host: Host) -> Remote:
@@ -299,7 +296,7 @@ def test_keys_that_it_has_left_are_removed_below_the_runs_own_prefix(bench: Benc
 
 
 def test_i4_whole_figures_after_too_short_a_time_are_unknown(bench: Bench) -> None:
-    """An interrupt makes `check perf` print what it has."""
+    """An interrupt makes `check perf` print its partial results."""
     short = locally(bench.folder, 20.0)
     bench.machine.commands = {**bench.machine.commands, ("systemd-run",): short}
     result = bench.result()
@@ -314,7 +311,7 @@ def test_i4_whole_figures_after_too_short_a_time_are_unknown(bench: Bench) -> No
 def test_i5_a_connection_that_broke_is_no_end_while_load_may_still_start(
     bench: Bench, reason: UnreachableReason, waits_s: float
 ) -> None:
-    """The host may have the command, and no process for it yet."""
+    """The host may have received the command without having started it yet."""
     bench.halted = Waiting(bench.clock)
     lost = Unreachable("n1", reason, "the connection broke")
     bench.machine.commands = {**bench.machine.commands, ("systemd-run",): lost}
@@ -326,21 +323,21 @@ def test_i5_a_connection_that_broke_is_no_end_while_load_may_still_start(
 
 def test_a_node_whose_etcd_nobody_has_found_gets_no_load(bench: Bench) -> None:
     why = bench.loads().start(STEP, "n2", bench.halted, bench.clock.unix_s())
-    assert why == "not known how to reach the etcd of n2"
+    assert why == "no etcd endpoint is known for n2"
 
 
 @pytest.mark.parametrize("run", ["", "all/", "R1", "a" * 60])
 def test_what_is_no_run_has_no_prefix(run: str) -> None:
-    with pytest.raises(ValueError, match="not a run id"):
+    with pytest.raises(ValueError, match="invalid run ID"):
         prefix(run)
 
 
 @pytest.mark.parametrize(
-    ("step", "said"),
+    ("step", "expected"),
     [
         (STEP, []),
-        (replace(STEP, nodes=("n1", "n3")), ["etcd is written to from one member"]),
-        (replace(STEP, nodes=("n2",)), ["n2 has no member of etcd"]),
+        (replace(STEP, nodes=("n1", "n3")), ["etcd write load runs on one member"]),
+        (replace(STEP, nodes=("n2",)), ["n2 is not an etcd member"]),
         (replace(STEP, hold_s=30.0), ["`check perf` writes for 60 s"]),
         (replace(STEP, warm_up_s=5.0), ["`check perf` writes for 60 s"]),
         (replace(STEP, deadline_s=149.0), ["`deadline` must be 150 s or more"]),
@@ -356,7 +353,7 @@ def test_what_cannot_be_carried_out_is_said_by_the_files_alone(step: Step, said:
 
 
 def test_nobody_makes_an_etcd_sync_while_its_neighbours_are_not_known() -> None:
-    """Its disk may be that of another cluster's etcd, which nobody would watch."""
+    """The disk may be shared with another cluster's etcd, which would not be monitored."""
     (found,) = flaws(a_plan(STEP), Inventory("c", (HOST,)))
     assert "no bystanders are listed" in found
     assert not list(flaws(a_plan(one_step()), Inventory("c", (HOST,))))

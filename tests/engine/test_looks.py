@@ -1,4 +1,4 @@
-"""What is asked of nodes before, amidst and after a step that fills their memory."""
+"""Collecting memory facts before, during and after a step."""
 
 import json
 import queue
@@ -44,7 +44,7 @@ def said(kills: int) -> Completed:
 
 @dataclass(slots=True)
 class Bench:
-    """A node, its host, and all facts that were written, by topic, as a journal has them."""
+    """A node, its host, and the recorded facts by topic, encoded as in the journal."""
 
     machine: FakeHost = field(default_factory=lambda: FakeHost(Host("n1", ()), {("sh",): said(3)}))
     kube: FakeKube = field(default_factory=FakeKube)
@@ -105,7 +105,7 @@ def test_a_host_tells_its_memory_and_who_acts_when_it_is_gone(bench: Bench) -> N
     assert own["available_bytes"] == 6000000 * 1024
     (setup,) = bench.facts["setup"]
     assert (setup["node"], setup["severity"]) == ("n1", "serious")
-    assert "the kernel kills, the kubelet evicts nobody" in str(setup["reason"])
+    assert "the OOM killer runs before the kubelet evicts" in str(setup["reason"])
 
 
 def test_the_setup_is_asked_once(bench: Bench) -> None:
@@ -118,7 +118,7 @@ def test_the_setup_is_asked_once(bench: Bench) -> None:
 def test_a_host_without_an_answer_is_written_down_as_that(bench: Bench, fault: FakeFault) -> None:
     bench.machine.fault = fault
     bench.looks().ask_host(STEP, When.BEFORE, bench.machine.host)
-    assert bench.facts["node"] == [{"when": "before", "node": "n1", "problem": "the host gave no answer"}]
+    assert bench.facts["node"] == [{"when": "before", "node": "n1", "problem": "the host did not respond"}]
 
 
 def test_the_api_tells_of_every_node_and_of_what_is_new(bench: Bench) -> None:
@@ -140,7 +140,7 @@ def test_the_api_tells_of_every_node_and_of_what_is_new(bench: Bench) -> None:
 
 
 def test_of_a_soak_the_processes_of_the_api_servers_are_asked_for_around_it(bench: Bench) -> None:
-    """Of hosts that have one; the answers have the topics that the judgement reads."""
+    """The facts use the topics that the readiness analysis reads."""
     answer = b"stressor-facts apiserver\napiserver=7 100\nend apiserver\n"
     bench.machine.commands = {("sh",): Completed(0, answer, b"", 0.1)}
     looks = bench.looks()
@@ -193,7 +193,7 @@ def test_the_decider_starts_each_look_once_and_waits_for_none(bench: Bench) -> N
 
 
 def test_what_is_looked_up_is_what_is_judged(bench: Bench) -> None:
-    """From the answers of a host and an API to a verdict, by way of the journal's own JSON."""
+    """From host and API responses to a verdict, through the journal's JSON encoding."""
     found, looks = list[Fact](), bench.looks()
     at_s = {When.BEFORE: 29.0, When.HELD: 40.0, When.AFTER: 51.0}
     for when in When:
@@ -207,4 +207,5 @@ def test_what_is_looked_up_is_what_is_judged(bench: Bench) -> None:
     result = judge(phase("memory", [replace(held, facts=tuple(found))], [quiet]))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     (setup,) = result.findings
+    assert setup.code == "node-eviction-config"
     assert setup.text.startswith("n1: no memory.available")

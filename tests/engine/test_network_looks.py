@@ -1,4 +1,4 @@
-"""Facts of both nodes of a network step: asked while load is on, and never waited for."""
+"""Collecting both nodes' network facts under load, without blocking the run."""
 
 import json
 import queue
@@ -35,7 +35,7 @@ def said(name: str) -> bytes:
 
 @dataclass(slots=True)
 class Site:
-    """Two nodes that say something else at each look, and a journal."""
+    """Two nodes whose output differs between snapshots, and a fake journal."""
 
     kube: FakeKube = field(default_factory=FakeKube)
     halted: threading.Event = field(default_factory=threading.Event)
@@ -59,7 +59,7 @@ class Site:
         return FakeRemote(self.machines[host.name])
 
     def fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
-        """As a journal has it."""
+        """Encode the fact as the journal does."""
         self.written.put((step, topic, json.loads(json.dumps(encode(data)))))
 
     def looks(self, hold_s: float = 0.0) -> NetworkLooks:
@@ -142,7 +142,7 @@ def test_each_network_step_is_looked_at_once_and_no_other() -> None:
 
 @dataclass(slots=True)
 class Seen(NetworkLooks):
-    """Keeps what it is shown."""
+    """Records the steps for which collection starts."""
 
     shown: list[Step] = field(default_factory=list)
 

@@ -1,4 +1,4 @@
-"""Whose kubelet is asked over the API, and what happens where that is not allowed."""
+"""Fetching kubelet configurations through the API, with and without permission."""
 
 from dataclasses import replace
 
@@ -41,7 +41,7 @@ def test_another_cluster_says_nothing_of_these_nodes(api: MemoryApi) -> None:
     assert len(live_kubelets(kube, own, 5.0)) == 2
 
 
-@pytest.mark.parametrize(("path", "left"), [("w-1/proxy", ["w-2"]), ("/nodes", []), ("kube-system", [])])
+@pytest.mark.parametrize(("path", "remaining"), [("w-1/proxy", ["w-2"]), ("/nodes", []), ("kube-system", [])])
 def test_an_answer_that_is_missing_leaves_the_others(api: MemoryApi, path: str, left: list[str]) -> None:
     api.fail(Fault("GET", path))
     assert list(live_kubelets(FakeKube(api), SITE, 5.0)) == left

@@ -1,4 +1,4 @@
-"""The operator's own programs as children: an answer, or why there is none."""
+"""Running storage clients as child processes: parsed output, or an error that says why."""
 
 import time
 from pathlib import Path
@@ -20,11 +20,11 @@ def test_what_the_program_prints_is_the_answer(tmp_path: Path, monkeypatch: pyte
 
 
 @pytest.mark.parametrize(
-    ("script", "why"),
+    ("script", "message"),
     [
-        ("exit 13", "`ceph` ended with 13; try it: ceph osd tree"),
-        ("kill -9 $$", "`ceph` ended with -9; try it: ceph osd tree"),
-        ("exit 0", "not whole, or not understood: ceph osd tree"),
+        ("exit 13", "`ceph` exited with status 13; to see why, run: ceph osd tree"),
+        ("kill -9 $$", "`ceph` exited with status -9; to see why, run: ceph osd tree"),
+        ("exit 0", "truncated or unexpected output from: ceph osd tree"),
     ],
 )
 def test_anything_but_an_answer_is_silence(
@@ -37,7 +37,7 @@ def test_anything_but_an_answer_is_silence(
 
 
 def test_a_secret_that_a_program_quotes_goes_no_further(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As a parser does with the line of ceph.conf or clouds.yaml that it stumbles over."""
+    """A parser may quote the offending line of ceph.conf or clouds.yaml."""
     install(tmp_path, monkeypatch, ceph='echo "line 3: key = AQBsecret==" | tee /dev/stderr; exit 1')
     with pytest.raises(Silent) as silent:
         asked("ceph", "osd", "tree")
@@ -52,7 +52,7 @@ def test_a_program_that_hangs_is_ended_with_all_its_children(tmp_path: Path, mon
         ceph=f'sleep 60 & echo $! > "{pid}.new"; mv "{pid}.new" "{pid}"; wait',
     )
     while not pid.exists() and seconds < 60:  # A busy machine takes longer to start it.
-        with pytest.raises(Silent, match="gave no answer in time"):
+        with pytest.raises(Silent, match="timed out"):
             asked("ceph", seconds=seconds)
         seconds *= 3
     child = Path("/proc", pid.read_text().strip(), "stat")
@@ -60,10 +60,10 @@ def test_a_program_that_hangs_is_ended_with_all_its_children(tmp_path: Path, mon
         if not child.exists() or child.read_text().split()[2] == "Z":
             return
         time.sleep(0.02)
-    pytest.fail("the program's child lives")
+    pytest.fail("the program's child is still running")
 
 
 def test_a_program_that_is_not_installed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch)
-    with pytest.raises(Silent, match="`openstack` cannot be started here: No such file"):
+    with pytest.raises(Silent, match="`openstack` could not be started: No such file"):
         asked("openstack", "server", "list")

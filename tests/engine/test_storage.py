@@ -1,4 +1,4 @@
-"""What a path stands on, asked of a host: here this machine, with stand-ins for its programs."""
+"""Reading mounts from this machine, with fake findmnt and lsblk."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Phases as their journal would have them, from a few words."""
+"""Builders for phase evidence."""
 
 from collections.abc import Mapping, Sequence
 
@@ -10,7 +10,7 @@ QUIET_S = 30.0
 
 
 def series(signal: str, source: str, readings: Mapping[float, float | None]) -> Series:
-    """One reading a second is promised."""
+    """Build a series with a period of one second."""
     return Series(signal, source, 1.0, tuple(readings), tuple(readings.values()))
 
 
@@ -20,7 +20,7 @@ def step(
     params: Mapping[str, object] | None = None,
     metrics: Mapping[str, float] | None = None,
 ) -> StepEvidence:
-    """A step that went well: QUIET_S of baseline, then steps of HOLD_S with GAP_S between them."""
+    """Build a valid step. Steps of HOLD_S follow a baseline of BASELINE_S, with GAP_S between them."""
     from_s = QUIET_S + index * (HOLD_S + GAP_S)
     return StepEvidence(
         index=index,
@@ -34,7 +34,7 @@ def step(
 
 
 def phase(kind: str, steps: Sequence[StepEvidence], found: Sequence[Series] = (), name: str = "") -> PhaseEvidence:
-    """Quiet before its first step and after its last one."""
+    """Build a phase with a baseline and a cool-down."""
     end_s = QUIET_S + len(steps) * (HOLD_S + GAP_S)
     return PhaseEvidence(
         phase=name or kind,

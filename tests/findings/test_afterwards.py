@@ -1,4 +1,4 @@
-"""Whether the API was itself again after a phase whose verdict does not hang on that."""
+"""API latency recovery after phases whose verdict does not depend on it."""
 
 from dataclasses import replace
 
@@ -22,7 +22,7 @@ def ended(kind: str, after_s: float, watched_s: float = 30.0) -> PhaseEvidence:
 
 
 def added(one: PhaseEvidence) -> list[Finding]:
-    """What is said beyond the kind's own judgement, whose verdict stays."""
+    """Return the findings added to the kind's analysis, and assert that nothing else changed."""
     own, result = JUDGES[one.kind](one), judge(one)
     assert replace(result, figures=own.figures, findings=own.findings) == own
     return [found for found in result.findings if found not in own.findings]
@@ -38,12 +38,13 @@ def test_an_api_that_came_back_is_a_figure(kind: str) -> None:
 def test_an_api_that_stayed_slow_is_a_finding(kind: str) -> None:
     (found,) = added(ended(kind, 0.3))
     assert found.severity is Verdict.UNKNOWN
-    assert found.text.startswith("n1 still took 3.0 times the quiet latency")
+    assert found.code == "api-latency-not-recovered"
+    assert found.text.startswith("n1 still took 3.0 times")
     assert "stressor diagnose" in found.advice
     assert BACK not in [one.name for one in judge(ended(kind, 0.3)).figures]
 
 
-@pytest.mark.parametrize(("watched_s", "why"), [(2.0, "3 samples"), (6.0, "still slow after 6 s")])
+@pytest.mark.parametrize(("watched_s", "detail"), [(2.0, "3 samples"), (6.0, "the 6 s cool-down ended")])
 def test_a_short_cool_down_is_a_note(watched_s: float, why: str) -> None:
     (found,) = added(ended("disk", 0.3, watched_s))
     assert (found.severity, why in found.text) == (Verdict.PASS, True)
@@ -55,6 +56,6 @@ def test_nothing_is_said_after_a_stop() -> None:
     assert added(replace(one, steps=(replace(one.steps[0], stopped=True),))) == []
 
 
-@pytest.mark.parametrize("one", [ramp(0.1, 0.1), ended("memory", 0.1), ended("soak_disk", 0.1)])
+@pytest.mark.parametrize("evidence", [ramp(0.1, 0.1), ended("memory", 0.1), ended("soak_disk", 0.1)])
 def test_who_judges_it_himself_is_not_told_twice(one: PhaseEvidence) -> None:
     assert judge(one) == JUDGES[one.kind](one)

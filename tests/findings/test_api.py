@@ -1,4 +1,4 @@
-"""API load, judged: what servers say of themselves, what clients got, and what is unknown."""
+"""Evaluating API load from server metrics and client responses."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -23,7 +23,7 @@ READY = [series("apiserver_ready", host, {float(t): 1.0 for t in range(200)}) fo
 
 
 def told(server: str, served: Served | None, **more: object) -> Fact:
-    """As a journal would have it."""
+    """Build a fact as the journal stores it."""
     known = {"server": server, "why": "" if served else "answered 403", "served": encode(served)}
     return Fact(50.0, "api_served", {**known, "answers": {}, "inqueue": {}, "looks": 2, **more})
 
@@ -35,7 +35,7 @@ def tried(
     rate: int = 10,
     **more: object,
 ) -> StepEvidence:
-    """A step on two servers, of which the second is well."""
+    """Build a step on two servers. The second is always healthy."""
     found = step(index, NODES, {"requests_per_s": rate}, {**ALL, "client_create_p99_s": 0.03})
     first = LoadResult("cp1", Verdict.PASS, {**found.results[0].metrics, **(metrics or {})})
     facts = (told("cp1", served, **more), told("cp2", WELL))
@@ -49,7 +49,7 @@ def judged(*steps: StepEvidence, found: list[Series] | None = None) -> PhaseResu
 def test_load_that_was_carried_passes_and_each_figure_says_who_said_so() -> None:
     found = judged(tried(), tried(1, rate=30))
     assert (found.verdict, found.reasons) == (Verdict.PASS, ())
-    assert found.measured == "30 requests/s to each API server, writes within 25 ms"
+    assert found.measured == "30 requests/s to each API server, write p99 25 ms"
     figures = {one.name: one for one in found.figures if one.source.endswith("step 0")}
     create = figures["api_create_p99_s"]
     assert (create.value, create.n, create.expected) == (0.025, 60, 60)
@@ -65,7 +65,7 @@ def test_load_that_was_carried_passes_and_each_figure_says_who_said_so() -> None
 @pytest.mark.parametrize(
     ("changes", "text"),
     [
-        ({"metrics": {"requests_refused_count": 7.0}}, "cp1 refused 7 of 200 requests (429)"),
+        ({"metrics": {"requests_refused_count": 7.0}}, "cp1 rejected 7 of 200 requests (429)"),
         (
             {"metrics": {"requests_failed_count": 2.0}, "answers": {"200": 198, "503": 2}},
             "2 of 200 requests to cp1 failed (2 x 503)",
@@ -77,6 +77,7 @@ def test_what_is_not_carried_fails(changes: Mapping[str, object], text: str) -> 
     found = judged(tried(**changes), tried(1))  # type: ignore[arg-type]
     assert found.verdict is Verdict.FAIL
     assert text in found.findings[0].text
+    assert found.findings[0].code == "api-rate-not-sustained"
 
 
 def test_a_slow_list_is_not_held_to_the_limit_of_writes() -> None:
@@ -87,11 +88,11 @@ def test_a_slow_list_is_not_held_to_the_limit_of_writes() -> None:
 def test_i4_a_server_that_does_not_time_its_writes_is_unknown() -> None:
     found = judged(tried(served=replace(WELL, verbs={"list": QUICK, "delete": QUICK})))
     assert found.verdict is Verdict.UNKNOWN
-    assert found.reasons == ("step 0: cp1 does not say how long it took to create an object",)
+    assert found.reasons == ("step 0: cp1 reports no latency for create requests",)
 
 
 def limited(metrics: Mapping[str, float]) -> StepEvidence:
-    """A step whose clients made too few requests to cp1."""
+    """Build a step whose clients sent too few requests to cp1."""
     found = tried(1, metrics=metrics)
     why = ("the client was the limit: 90 of 200 requests made; this machine was too slow",)
     first = replace(found.results[0], verdict=Verdict.UNKNOWN, problems=why)
@@ -114,7 +115,7 @@ def test_clients_that_wait_in_vain_do_not_hide_that_requests_failed() -> None:
 def test_i4_a_server_that_says_nothing_of_itself_is_unknown_never_zero() -> None:
     found = judged(tried(served=None, inqueue=None, looks=0))
     assert found.verdict is Verdict.UNKNOWN
-    assert found.reasons == ("step 0: cp1 says nothing of it: answered 403",)
+    assert found.reasons == ("step 0: no request metrics from cp1: answered 403",)
     figures = {one.name: one for one in found.figures}
     assert (figures["api_429_count"].value, figures["api_429_count"].n) == (None, 1)
     assert figures["queue_rejected_count"].value is None
@@ -133,20 +134,20 @@ def test_queues_are_told_and_are_no_fault() -> None:
     found = judged(tried(served=replace(WELL, levels=levels)))
     assert (found.verdict, found.binds) == (Verdict.PASS, "flow control")
     texts = [one.text for one in found.findings]
-    assert any("on cp1 those of priority level low waited up to 200 ms" in one for one in texts)
-    assert any("cp1 refused 5 of priority level tiny" in one for one in texts)
+    assert any("on cp1 requests at priority level low waited up to 200 ms" in one for one in texts)
+    assert any("cp1 rejected 5 requests at priority level tiny" in one for one in texts)
 
 
 def test_a_login_that_flow_control_lets_pass_is_told_once() -> None:
-    """Its levels have timed 60 requests of others, and this run alone had more answers."""
+    """Flow control timed 60 requests, fewer than this run alone completed."""
     well = replace(WELL, levels=(Level("low", Latencies(60, 0.001, 0.005, 0.0), 0),))
     answers = {"200": 190, "429": 5, "no answer": 5}
     steps = [tried(index, well, answers=answers) for index in (0, 1)]
     (finding,) = [one for one in judged(*steps).findings if "cp1" in one.text]
     assert finding.severity is Verdict.UNKNOWN
-    assert "flow control lets this login pass on cp1:" in finding.text
+    assert finding.code == "api-flow-control-exempt"
     few = judged(tried(0, well, answers={"200": 60, "no answer": 140})).findings
-    assert not any("lets this login pass" in one.text for one in few)
+    assert not any(one.code == "api-flow-control-exempt" for one in few)
 
 
 def test_a_server_that_was_out_of_service_fails() -> None:

@@ -1,4 +1,4 @@
-"""What the control plane takes: etcd's writes, the room that they cost, and readiness."""
+"""Evaluating etcd write throughput, database growth and API readiness."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -50,29 +50,29 @@ def test_the_cluster_of_the_field_report_fails_because_of_its_disk() -> None:
     result = judged([tried(0, better), tried(1, SLOW)], flushes)
     assert result.verdict is Verdict.FAIL
     assert result.measured == "105 of 150 writes/s (70%)"
-    assert result.binds == "etcd's disk: a flush takes 43 ms on n1"
+    assert result.binds == "etcd's disk: fsync takes 43 ms on n1"
     assert result.findings[0].severity is Verdict.FAIL
     told = [one.text for one in result.findings]
-    assert "109 writes/s, 135 are the least; the slowest took 0.80 s" in told[0]
-    assert "105 writes/s, 135 are the least; the slowest took 0.80 s" in told[1]
+    assert "109 writes/s (minimum 135); slowest write 0.80 s" in told[0]
+    assert "105 writes/s (minimum 135); slowest write 0.80 s" in told[1]
 
 
 def test_a_disk_that_is_quick_is_not_what_holds_writes_back() -> None:
     flushes = series("etcd_wal_fsync_mean_s", "n1", dict.fromkeys(SECONDS, 0.002))
     follower = series("etcd_wal_fsync_mean_s", "n2", dict.fromkeys(SECONDS, 0.2))
     result = judged([tried(0, SLOW)], flushes, follower)
-    assert result.binds == "not the disk: a flush takes 2 ms on n1"
+    assert result.binds == "not the disk: fsync takes 2 ms on n1"
     assert "SSD" not in result.findings[0].advice
     assert "CPU" in result.findings[0].advice
 
 
 def test_the_disk_of_a_bystander_is_not_that_of_the_leader() -> None:
-    """It leads an etcd of its own."""
+    """The bystander leads a different etcd cluster."""
     flushes = series("etcd_wal_fsync_mean_s", "n1", dict.fromkeys(SECONDS, 0.002))
     theirs = series("etcd_wal_fsync_mean_s", "b1", dict.fromkeys(SECONDS, 0.124))
     one = replace(tried(0, SLOW), facts=(EMPTY, db(12, 10, "before")))
     result = judged([one], flushes, theirs, replace(LEADS, source="b1"))
-    assert result.binds == "not the disk: a flush takes 2 ms on n1"
+    assert result.binds == "not the disk: fsync takes 2 ms on n1"
 
 
 def test_a_larger_load_that_is_not_carried_is_good_to_know() -> None:
@@ -82,7 +82,8 @@ def test_a_larger_load_that_is_not_carried_is_good_to_know() -> None:
     assert result.measured == "149 of 150 writes/s (99%), 620 of 1000 writes/s (62%)"
     (told,) = result.findings
     assert told.severity is Verdict.PASS
-    assert told.text == "etcd does not carry 1000 writes/s: 620 writes/s, 900 are the least"
+    assert told.code == "etcd-write-rate-not-sustained"
+    assert "620 writes/s (minimum 900)" in told.text
     assert judged([tried(0, larger, "m")]).verdict is Verdict.FAIL
 
 
@@ -102,7 +103,7 @@ def test_a_disk_that_had_the_load_stopped_is_a_fail_without_a_figure() -> None:
     slow = series("etcd_wal_fsync_slow_count", "n2", {at: float(at == 48) for at in SECONDS})
     result = judged([cut], slow)
     assert (result.verdict, result.measured) == (Verdict.FAIL, "no valid step")
-    assert result.findings[0].text.startswith("150 writes/s had to be stopped: flushes")
+    assert result.findings[0].code == "etcd-fsync-stalled"
     assert result.findings[0].text.endswith(" on n2")
     assert judged([cut]).verdict is Verdict.UNKNOWN, "an operator may have stopped it"
     assert judged([tried(0, GOOD)], slow).findings == ()
@@ -117,13 +118,12 @@ def test_servers_that_were_out_of_service_fail_a_phase_whose_writes_were_carried
 
 
 def test_the_room_that_comes_back_is_said_with_the_commands() -> None:
-    """Report 003: from 12 to 39 MB, for good."""
     one = replace(tried(0, GOOD), facts=(EMPTY, db(12, 10, "before"), db(39, 38, "after")))
     result = judged([one])
     (told,) = result.findings
-    assert told.text == (
-        "the load made etcd's db grow from 12 to 39 MiB, and it stays so: about 29 MiB of each member come back"
-    )
+    assert told.code == "etcd-db-grown"
+    assert "from 12 to 39 MiB" in told.text
+    assert "about 29 MiB" in told.text
     assert told.advice == (
         "stressor etcd compact --cluster prod --confirm prod, then stressor etcd defrag --cluster prod --confirm prod"
     )
@@ -135,7 +135,7 @@ def test_room_that_was_given_back_is_proven_by_the_files_size() -> None:
     one = replace(tried(0, GOOD), facts=(EMPTY, db(12, 10, "before"), db(39, 38, "after"), back))
     result = judged([one])
     (told,) = result.findings
-    assert told.text.endswith("from 12 to 39 MiB; defragmented, it has 13 MiB")
+    assert told.text.endswith("from 12 to 39 MiB; after defragmentation it is 13 MiB")
     assert told.advice == ""
     figures = {one.name: one.value for one in result.figures}
     assert figures["etcd_db_given_back_bytes"] == 26 * 2**20
@@ -144,7 +144,7 @@ def test_room_that_was_given_back_is_proven_by_the_files_size() -> None:
 def test_a_small_db_is_not_told_as_none() -> None:
     facts = (EMPTY, db(2.14, 0.3, "before"), db(43.7, 43.0, "after"), db(0.42, 0.4, "given_back"))
     (told,) = judged([replace(tried(0, GOOD), facts=facts)]).findings
-    assert told.text.endswith("grow from 2.1 to 44 MiB; defragmented, it has 0.4 MiB")
+    assert told.text.endswith("from 2.1 to 44 MiB; after defragmentation it is 0.4 MiB")
 
 
 def test_i4_keys_that_nobody_has_seen_gone_are_told() -> None:
@@ -166,4 +166,4 @@ def test_the_own_client_is_named_and_needs_no_guard_to_see_it() -> None:
     assert result.verdict is Verdict.PASS
     assert result.figures[0].source.startswith("own client over the JSON gateway, SSH hop included")
     assert "SSH hop, which took 4 ms on average and 30 ms at most" in result.findings[0].text
-    assert "may be left" in judged([replace(own, facts=())]).findings[0].text
+    assert judged([replace(own, facts=())]).findings[0].code == "etcd-keys-left-behind"

@@ -1,4 +1,4 @@
-"""What a ramp of CPU load came to, from evidence with a known answer."""
+"""Evaluating a CPU ramp, from evidence with a known answer."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -16,15 +16,14 @@ NODES = ("n1", "n2", "n3")
 
 
 def loaded(index: int, workers: int, had: float = 1.0) -> StepEvidence:
-    """Half a core for each worker, of which it had a part."""
+    """Build a step that requests half a core per worker, and gets the given share of it."""
     cpu_s = 0.5 * workers * HOLD_S * had
     params = {"workers": workers, "load": "50%"}
     return step(index, NODES, params, {"cpu_time_s": cpu_s, "wall_s": HOLD_S})
 
 
 def answers(signal: str, source: str, during_s: Sequence[float], after_s: float = 0.1) -> Series:
-    """Readings once a second that scatter by 5 %: 0.1 s while it is quiet, `during_s` in the steps,
-    and `after_s` when they are over."""
+    """Build readings with 5 % noise: 0.1 s at baseline, `during_s` in the steps and `after_s` afterwards."""
     period_s = HOLD_S + GAP_S
     end_s = QUIET_S + len(during_s) * period_s
     found: dict[float, float | None] = {}
@@ -38,7 +37,7 @@ def answers(signal: str, source: str, during_s: Sequence[float], after_s: float 
 
 
 def ramp(*during_s: float, after_s: float = 0.1, had: float = 1.0) -> PhaseEvidence:
-    """1, 2, 3 … workers a node, and an API server on each node that answers alike."""
+    """Build a ramp of 1, 2, 3 … workers per node, with equal latency at every API server."""
     steps = [loaded(index, index + 1, had) for index in range(len(during_s))]
     found = [answers("apiserver_readyz_s", node, during_s, after_s) for node in NODES]
     return phase("cpu", steps, found)
@@ -52,40 +51,41 @@ def figure(one: PhaseEvidence, name: str) -> float | None:
 def test_a_knee_is_found_where_it_is() -> None:
     result = judge(ramp(0.1, 0.1, 0.26, 0.4))
     assert result.verdict is Verdict.PASS
-    assert result.measured == "API 2.6 times slower from 1.5 busy cores a node on"
+    assert result.measured == "API 2.6 times slower at 1.5 busy cores per node"
     assert (result.binds, result.reasons) == ("CPU", ())
     (knee,) = [one for one in result.figures if one.name == "knee_cores"]
     assert (knee.value, knee.low, knee.high) == (1.5, 1.0, 1.5)
     (finding,) = result.findings
-    assert finding.text.endswith("waits 2.6 times as long; 1 were borne")
+    assert finding.code == "cpu-knee-found"
+    assert finding.text.endswith("take 2.6 times as long; 1 were sustained")
     assert "n1, n2, n3" in finding.advice
 
 
 def test_a_flat_ramp_has_no_knee_up_to_its_highest_load() -> None:
     result = judge(ramp(0.1, 0.11, 0.1, 0.105))
     assert result.verdict is Verdict.PASS
-    assert result.measured == "no knee up to 2 busy cores a node"
+    assert result.measured == "no knee up to 2 busy cores per node"
     assert result.findings == ()
     assert [one.name for one in result.figures if "knee" in one.name] == []
 
 
 def test_the_lowest_knee_of_a_single_server_counts() -> None:
-    """The median over all servers would be calm."""
+    """The median over all servers would show no knee."""
     one = ramp(0.1, 0.1, 0.1, 0.1)
     slow = answers("apiserver_readyz_s", "n2", (0.1, 0.3, 0.3, 0.3))
     later = answers("apiserver_readyz_s", "n3", (0.1, 0.1, 0.5, 0.5))
     found = {(each.signal, each.source): each for each in (slow, later)}
     result = judge(replace(one, series={**one.series, **found}))
-    assert result.measured == "API 3.0 times slower from 1 busy cores a node on"
-    assert "a client of n2 waits" in result.findings[0].text
+    assert result.measured == "API 3.0 times slower at 1 busy cores per node"
+    assert "requests to n2 take" in result.findings[0].text
 
 
 def test_a_rise_that_nothing_confirms_is_inconclusive() -> None:
     result = judge(ramp(0.1, 0.1, 0.3))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.measured == "knee: inconclusive above 1 busy cores a node"
+    assert result.measured == "knee: inconclusive above 1 busy cores per node"
     (reason,) = result.reasons
-    assert reason.startswith("1.5 busy cores a node: 3 times the baseline's latency")
+    assert reason.startswith("1.5 busy cores per node: 3 times the baseline's latency")
     assert reason.endswith("nothing confirms it: repeat it, or go one step higher")
 
 
@@ -94,7 +94,7 @@ def test_a_void_step_is_told_and_does_not_count() -> None:
     steps = list(one.steps)
     steps[1] = replace(steps[1], seen={"n1": 3, "n2": 3})
     result = judge(replace(one, steps=tuple(steps)))
-    assert result.measured == "no knee up to 2 busy cores a node"
+    assert result.measured == "no knee up to 2 busy cores per node"
     assert result.reasons == ("step 1: n3: no guard saw the load",)
     assert result.confidence == "3 of 4 steps, 3 API servers"
     steps[3] = replace(steps[3], results=())
@@ -114,8 +114,8 @@ def test_a_leader_that_moved_between_two_steps_voids_the_later_ones() -> None:
     ]
     found = {(each.signal, each.source): each for each in led}
     result = judge(replace(one, series={**one.series, **found}))
-    assert result.measured == "knee: inconclusive above 1.5 busy cores a node"
-    assert result.reasons == ("2 busy cores a node: etcd is led by n3 by now",)
+    assert result.measured == "knee: inconclusive above 1.5 busy cores per node"
+    assert result.reasons == ("2 busy cores per node: the etcd leader is now n3",)
 
 
 def test_load_that_was_starved_bears_witness_only_of_what_it_had() -> None:
@@ -123,13 +123,12 @@ def test_load_that_was_starved_bears_witness_only_of_what_it_had() -> None:
     pressure = answers("psi_cpu_some_ratio", "n1", (0.8, 0.8, 0.8))
     busy = replace(one, series={**one.series, ("psi_cpu_some_ratio", "n1"): pressure})
     result = judge(busy)
-    assert result.measured == "no knee up to 0.6 busy cores a node"
+    assert result.measured == "no knee up to 0.6 busy cores per node"
     assert [finding.severity for finding in result.findings] == [Verdict.UNKNOWN] * 3
-    assert result.findings[2].text == (
-        "step 2: the load had 0.6 of the 1.5 cores asked for on each node; tasks waited for a CPU "
-        "80% of the time: other work had the rest"
-    )
-    assert judge(one).findings[0].text.endswith("who had the rest is not known")
+    assert result.findings[2].code == "cpu-load-starved"
+    assert result.findings[2].text.startswith("step 2: the load got 0.6 of the 1.5 requested cores")
+    assert result.findings[2].text.endswith("80% of the time: other work used the rest")
+    assert judge(one).findings[0].text.endswith("the cause is unknown")
     idle = answers("psi_cpu_some_ratio", "n1", (0.02, 0.02, 0.02))
     calm = judge(replace(one, series={**one.series, ("psi_cpu_some_ratio", "n1"): idle}))
     assert calm.findings[0].text.endswith("it was not other work: stress-ng itself fell short")
@@ -139,7 +138,7 @@ def test_an_api_that_stays_slow_makes_no_knee_of_the_load() -> None:
     result = judge(ramp(0.1, 0.1, 0.3, 0.3, after_s=0.3))
     assert result.verdict is Verdict.UNKNOWN
     assert len(result.reasons) == 3
-    assert result.reasons[0].startswith("n1 still took 3.0 times the quiet latency after the load")
+    assert result.reasons[0].startswith("n1 still took 3.0 times its baseline latency after the load")
     assert figure(ramp(0.1, 0.1, 0.3, 0.3), "back_to_quiet_within_s") == pytest.approx(4.0)
 
 
@@ -148,7 +147,8 @@ def test_a_return_that_nobody_watched_is_unknown() -> None:
     assert result.verdict is Verdict.PASS
     (finding,) = result.findings
     assert finding.severity is Verdict.UNKNOWN
-    assert "there was no quiet time around the load" in finding.text
+    assert finding.code == "api-recovery-unconfirmed"
+    assert "no baseline or no cool-down" in finding.text
 
 
 def test_answers_in_no_time_are_no_answers() -> None:
@@ -161,22 +161,22 @@ def test_answers_in_no_time_are_no_answers() -> None:
 
 def test_without_quiet_before_it_the_lowest_load_is_the_baseline() -> None:
     result = judge(replace(ramp(0.2, 0.2, 0.6, 0.6), before=None))
-    assert result.measured == "API 3.0 times slower from 1.5 busy cores a node on"
+    assert result.measured == "API 3.0 times slower at 1.5 busy cores per node"
 
 
 def test_nobody_asked_the_api() -> None:
     result = judge(phase("cpu", [loaded(0, 1), loaded(1, 2)]))
-    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("nobody asked the API",))
+    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("API latency was not measured",))
 
 
 def test_one_load_alone_is_asked_whether_it_was_there() -> None:
-    """Whatever the API did meanwhile: nothing confirms a single step."""
+    """API latency is ignored, because nothing confirms a single step."""
     one = ramp(0.5)
-    assert (judge(one).verdict, judge(one).measured) == (Verdict.PASS, "1 of 1 steps carried")
+    assert (judge(one).verdict, judge(one).measured) == (Verdict.PASS, "1 of 1 steps completed")
     again = replace(one, steps=(loaded(0, 1, had=0.2), loaded(1, 1)))
-    assert judge(again).measured == "2 of 2 steps carried"
+    assert judge(again).measured == "2 of 2 steps completed"
     (finding,) = judge(again).findings
-    assert finding.text.startswith("step 0: the load had 0.1 of the 0.5 cores asked for")
+    assert finding.text.startswith("step 0: the load got 0.1 of the 0.5 requested cores")
 
 
 def test_the_servers_own_word_stands_apart_from_the_clients() -> None:
@@ -195,7 +195,7 @@ def test_the_servers_own_word_stands_apart_from_the_clients() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "asked", "had"),
+    ("change", "requested", "achieved"),
     [
         (lambda one: one, 1.0, 1.0),
         (lambda one: replace(one, params={}), 1.0, 1.0),

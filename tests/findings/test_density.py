@@ -1,4 +1,4 @@
-"""What a burst of pods is judged to show. Stamps are whole seconds, as the API has them."""
+"""Evaluating a burst of pods. Timestamps are whole seconds, as in the API."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -18,8 +18,8 @@ BORN_S = 1_790_000_000.0
 
 
 def pod(index: int, *, ahead_s: float = 0.0, rate_per_s: float = RATE_PER_S) -> dict[str, float]:
-    """One of a node's pods: placed within 2 s, and started one after the other. `ahead_s`: by so
-    much the node's clock is off."""
+    """Build the timestamps of a pod that is scheduled within 2 s and started in turn. `ahead_s` is the node's clock
+    offset."""
     started_s = BORN_S + 2.0 + index / rate_per_s
     return {
         "created_unix_s": BORN_S,
@@ -40,13 +40,12 @@ def burst(pods: Mapping[str, Sequence[Mapping[str, float]]], **params: object) -
 
 
 def slow(**params: object) -> StepEvidence:
-    """Field report 003: 60 pods, scheduler p50 1 s, kubelet and CNI p50 30 s, 0.36 pods/s a
-    node."""
+    """Build a burst of 60 pods: scheduler p50 1 s, kubelet p50 30 s, 0.36 pods/s per node."""
     return burst({node: [pod(index) for index in range(EACH)] for node in NODES}, **params)
 
 
 def ready(unready: range = range(0)) -> Series:
-    """An API server, but for those seconds."""
+    """Build a server that is ready except in those seconds."""
     values = {float(at): float(at not in unready) for at in range(400)}
     return series("apiserver_ready", "n1", values)
 
@@ -67,7 +66,7 @@ def test_a_slow_kubelet_is_not_called_a_slow_scheduler() -> None:
     assert figure(result, "kubelet_p50_s").value == pytest.approx(30.0, abs=3.0)
     assert figure(result, "node_pods_per_s").value == pytest.approx(RATE_PER_S, rel=0.03)
     (found,) = (one for one in result.findings if one.severity is Verdict.FAIL)
-    assert found.text.startswith("kubelet, runtime and network: half of the pods waited")
+    assert found.code == "kubelet-startup-slow"
     assert "the scheduler: 1 s, not slow" in found.text
     assert result.binds == "CPU requests, at 81 pods"
     assert result.reasons == ()
@@ -78,7 +77,7 @@ def test_an_api_server_that_flaps_under_the_burst_fails_it() -> None:
     result = judged(fine, unready=range(33, 39))
     assert (judged(fine).verdict, result.verdict) == (Verdict.PASS, Verdict.FAIL)
     assert "not ready: n1 for 6 s" in result.findings[0].text
-    assert judge(phase("density", [fine])).verdict is Verdict.UNKNOWN, "nobody has asked them"
+    assert judge(phase("density", [fine])).verdict is Verdict.UNKNOWN, "readiness was not polled"
 
 
 def test_each_figure_says_how_many_pods_and_how_exact() -> None:
@@ -92,22 +91,23 @@ def test_a_slow_scheduler_is_named() -> None:
     fast = [pod(index, rate_per_s=10.0) | late for index in range(EACH)]
     result = judged(burst(dict.fromkeys(NODES, fast)))
     (found,) = (one for one in result.findings if one.severity is Verdict.FAIL)
-    assert found.text.startswith("the scheduler: half of the pods waited 21 s")
+    assert found.code == "scheduler-startup-slow"
+    assert "p50 21 s" in found.text
 
 
 def test_a_phase_may_have_a_limit_of_its_own() -> None:
     result = judged(slow(startup_limit_s=40))
-    assert (result.verdict, result.limit) == (Verdict.PASS, "p50 of 40 s a leg, API ready")
+    assert (result.verdict, result.limit) == (Verdict.PASS, "p50 under 40 s per stage, API ready")
 
 
 def test_what_stamps_cannot_tell_from_the_limit_is_no_pass_and_no_fail() -> None:
-    """Across two clocks a span is known to 3 s, so 4 s may be over 5 s as well."""
+    """Across two clocks the error is 3 s, so a measured 4 s may exceed 5 s."""
     pods = [pod(index, rate_per_s=4.0) | {"scheduled_unix_s": BORN_S} for index in range(EACH)]
     result = judged(burst(dict.fromkeys(NODES, pods)))
     assert figure(result, "kubelet_p50_s").value == pytest.approx(4.0, abs=0.5)
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == (
-        "half of the pods took 4 s for kubelet, runtime and network, give or take 3 s: too near to 5 s to tell",
+        "p50 for kubelet, runtime and network is 4 s, give or take 3 s: too close to the limit of 5 s to decide",
     )
 
 
@@ -120,7 +120,7 @@ def test_half_of_the_pods_missing_is_inconclusive() -> None:
     half = [pod(index, rate_per_s=10.0) for index in range(EACH // 2)]
     result = judged(burst(dict.fromkeys(NODES, half)))
     assert result.verdict is Verdict.UNKNOWN
-    assert "30 of 60 pods got through the scheduler" in result.reasons
+    assert "30 of 60 pods got past the scheduler" in result.reasons
 
 
 def test_a_node_that_showed_no_pod_counts_as_asked_for() -> None:
@@ -145,7 +145,7 @@ def test_a_clock_that_is_off_voids_what_was_measured_across_clocks(ahead_s: floa
     (why,) = result.reasons
     assert "n2" in why
     assert "n1" not in why
-    # One clock alone made these.
+    # These each come from a single clock.
     assert figure(result, "node_pods_per_s").value == pytest.approx(RATE_PER_S, rel=0.03)
     assert figure(result, "scheduler_p50_s").value == 1.0
 
@@ -177,7 +177,7 @@ def test_the_sandbox_is_told_apart_only_where_the_kubelet_does() -> None:
 def test_what_was_stopped_keeps_its_figures_and_has_no_verdict() -> None:
     result = judged(replace(slow(), stopped=True))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == ("step 0: the run was stopped in it",)
+    assert result.reasons == ("step 0: the run was stopped during this step",)
     assert figure(result, "scheduler_p50_s").value == 1.0
 
 
@@ -209,7 +209,7 @@ def test_the_largest_burst_that_counts_is_told() -> None:
 
 
 def told(*images: Mapping[str, str]) -> PhaseResult:
-    """The slow burst, with what was found out about its image."""
+    """Evaluate the slow burst with these image facts."""
     facts = [Fact(30.1, "image", {"nodes": nodes}) for nodes in images]
     return judged(replace(slow(), facts=(*slow().facts, *facts)))
 
@@ -220,7 +220,7 @@ UNKNOWN, THERE = dict.fromkeys(NODES, "unknown"), dict.fromkeys(NODES, "there")
 def test_a_pull_is_not_called_a_slow_kubelet() -> None:
     result = told(UNKNOWN, THERE, {"n2": "pulled"}, THERE)
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == ("the image was pulled on n2, which is no kubelet's time: stressor pull, first",)
+    assert result.reasons == ("the image was pulled on n2, which inflates kubelet latency: run `stressor pull` first",)
     assert {one.name for one in result.figures if one.value and "apiserver" not in one.name} == {
         f"scheduler_{share}_s" for share in ("p50", "p90", "p99")
     }

@@ -1,4 +1,4 @@
-"""Which way each figure gets worse."""
+"""The direction in which each measurement gets worse."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from stressor.findings.direction import worse
 
 
 @pytest.mark.parametrize(
-    ("figure", "way"),
+    ("name", "direction"),
     [
         ("fsync_p99_s", Worse.HIGHER),
         ("at 1.5 cores: psi_cpu_some_ratio", Worse.HIGHER),

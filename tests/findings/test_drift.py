@@ -1,4 +1,4 @@
-"""Drift against chance: latencies that only scatter, and such that double."""
+"""Drift detection on latencies that only scatter, and on latencies that double."""
 
 import math
 
@@ -14,8 +14,7 @@ TRIALS = 100
 
 
 def verdicts(hold_s: int, times: float) -> list[Verdict]:
-    """Of latencies that scatter between 0.6 and 1.6 times their middle, which goes from 20 ms to so
-    many times as much."""
+    """Evaluate latencies with noise of 0.6 to 1.6 times a median that grows from 20 ms by the factor `times`."""
     found = []
     for seed in range(TRIALS):
         by_lot = enumerate(numbers(seed, hold_s + 1))
@@ -41,8 +40,8 @@ def test_the_thirds_are_those_at_the_ends() -> None:
 
 
 def test_i4_answers_that_do_not_come_are_slower_than_any() -> None:
-    """Half of them are lost in the end, for a while: those that came say nothing of it."""
+    """Most requests time out near the end, while the rest stay fast."""
     readings = {float(at): None if at > 100 and at % 5 else 0.02 for at in range(121)}
     one, held = series("x_s", "n1", readings), Window(0.0, 120.0)
-    assert drift(one, held, silent=math.inf).why == "for a while most answers were missing"
-    assert drift(one, held).verdict is Verdict.PASS, "nothing to measure is no long time"
+    assert drift(one, held, silent=math.inf).why == "most requests timed out for part of the time"
+    assert drift(one, held).verdict is Verdict.PASS, "a missing value is not a slow one"

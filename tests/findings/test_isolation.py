@@ -1,4 +1,4 @@
-"""Pulses of writes as a phase: who felt them."""
+"""Evaluating an isolation phase."""
 
 from dataclasses import replace
 
@@ -15,7 +15,7 @@ STEPS = [step(index, ["n1"], {"arm": str(arm)}) for index, arm in enumerate(ARMS
 
 
 def tails(host: str, steps: list[StepEvidence], **slowest_s: float) -> Series:
-    """The slowest fsync of each second, by the arm that was on; 4 ms while none was."""
+    """Build the slowest fsync of each second by the running arm, and 4 ms between steps."""
     readings = {float(at): 0.004 for at in range(700)}
     for one in steps:
         assert one.held is not None
@@ -32,16 +32,17 @@ def test_an_etcd_that_feels_the_pulses_shares_the_disk() -> None:
     felt, calm = tails("far1", STEPS, pulse=0.032), tails("n2", STEPS)
     result = judge(pulses(felt, calm))
     assert result.verdict is Verdict.FAIL
-    assert result.measured == "shared with the etcd on far1"
+    assert result.measured == "shared with etcd on far1"
     (finding,) = result.findings
-    assert "load on n1 and the etcd on far1: pulses made etcd's fsyncs 8.0 times" in finding.text
-    assert any("n2: pulses did not reach etcd" in reason for reason in result.reasons)
+    assert finding.code == "disk-shared-with-etcd"
+    assert "load on n1 and etcd on far1: pulses made etcd's fsyncs 8.0 times" in finding.text
+    assert any("n2: pulses did not slow etcd" in reason for reason in result.reasons)
 
 
 @pytest.mark.parametrize(
-    ("slowest_s", "why"),
+    ("slowest_s", "reason"),
     [
-        ({}, "did not reach etcd, which proves no other disk"),
+        ({}, "does not prove separate disks"),
         ({"pulse": 0.032, "sham": 0.032}, "CPU work alone"),
     ],
 )
@@ -55,9 +56,10 @@ def test_only_an_etcd_that_storage_proved_apart_passes_and_no_pulse_may_say_othe
     calm, felt = tails("far1", STEPS), tails("far1", STEPS, pulse=0.032)
     proof = {"far1": "by Ceph's CRUSH rules", "far2": "by Ceph's CRUSH rules"}
     result = judge(replace(pulses(calm), apart=proof))
-    assert (result.verdict, result.measured) == (Verdict.PASS, "apart from the etcd on far1")
+    assert (result.verdict, result.measured) == (Verdict.PASS, "isolated from etcd on far1")
     assert result.reasons == ()
-    assert "reached the etcd on far1, and disjoint by Ceph's CRUSH" in result.findings[0].text
+    assert result.findings[0].code == "disk-isolated-from-etcd"
+    assert "disjoint by Ceph's CRUSH" in result.findings[0].text
     assert judge(replace(pulses(felt), apart=proof)).verdict is Verdict.FAIL
     both = pulses(calm, tails("n3", STEPS))
     assert judge(replace(both, apart=proof)).verdict is Verdict.UNKNOWN
@@ -66,14 +68,14 @@ def test_only_an_etcd_that_storage_proved_apart_passes_and_no_pulse_may_say_othe
 def test_an_etcd_on_the_loads_own_host_is_no_witness() -> None:
     result = judge(pulses(tails("n1", STEPS, pulse=0.032)))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == ("no etcd is watched on another host than the load's",)
+    assert result.reasons == ("no etcd is monitored on a host without load",)
 
 
 def test_arms_whose_load_was_not_there_are_not_counted() -> None:
     steps = [replace(one, seen={}) if one.index < 6 else one for one in STEPS]
     result = judge(pulses(tails("far1", STEPS, pulse=0.032), steps=steps))
     assert result.verdict is Verdict.UNKNOWN
-    assert "4 whole rounds of pulses show nothing: 5 are needed" in result.reasons[0]
+    assert "only 4 complete rounds of pulses (minimum 5)" in result.reasons[0]
 
 
 def test_a_pulse_that_a_gate_stopped_is_told() -> None:
@@ -84,4 +86,4 @@ def test_a_pulse_that_a_gate_stopped_is_told() -> None:
     slow = series("etcd_wal_fsync_slow_count", "far1", {held.from_s + 1: 2.0})
     result = judge(pulses(tails("far1", steps, pulse=1.0), slow, steps=steps))
     assert result.verdict is Verdict.UNKNOWN
-    assert "2 fsyncs of etcd were beyond the limit during a pulse" in result.reasons[0]
+    assert "2 etcd fsyncs exceeded the limit during a pulse" in result.reasons[0]

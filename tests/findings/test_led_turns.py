@@ -1,4 +1,4 @@
-"""The same load on one node while its etcd leads, and while another does."""
+"""The same load on one node, while that node leads etcd and while another does."""
 
 from dataclasses import replace
 
@@ -16,7 +16,7 @@ PERIOD_S, CALM_S = HOLD_S + GAP_S, 5.0
 
 
 def turns(blocks: int) -> list[StepEvidence]:
-    """As a plan has them: in each block another one leads in the loaded node's stead."""
+    """Build steps as planned: the other leader alternates between blocks."""
     order = [
         OWN if beside else OTHERS[number % 2]
         for number, block in enumerate(arms.plan((True, False), blocks, seed=3))
@@ -32,8 +32,8 @@ def _turn(index: int, leader: str) -> StepEvidence:
 
 
 def led(blocks: int, loaded: float = 1.59, calm: float = 1.0) -> PhaseEvidence:
-    """How many times slower answers are while the loaded node's etcd leads, with load and without.
-    The leader of a turn leads from CALM_S before it on."""
+    """Build a phase. The factors are the slowdown while the loaded node leads, with and without load. Leadership moves
+    IDLE_S before each step."""
     steps = turns(blocks)
     seconds = [float(at) for at in range(int(2 * QUIET_S + len(steps) * PERIOD_S))]
 
@@ -68,19 +68,19 @@ def ratio(result: PhaseResult, prefix: str = "") -> float | None:
 def test_a_busy_leader_is_slower_than_a_busy_follower() -> None:
     result = judge(led(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    assert result.measured.startswith("beside etcd's leader 1.59 (1.59 to 1.59) times")
+    assert result.measured.startswith("load on the etcd leader gives 1.59 (1.59 to 1.59) times")
     assert (ratio(result), ratio(result, "without_load_")) == pytest.approx((1.59, 1.0))
     first, second = result.findings
-    assert "the load stayed on n1, etcd's leadership moved to n2, n3 and back" in first.text
-    assert first.advice.startswith("keep CPU-hungry pods off the etcd leader's node")
+    assert "the load stayed on n1 while leadership moved to n2, n3 and back" in first.text
+    assert first.advice.startswith("keep CPU-heavy pods off the etcd leader's node")
     assert second.text.startswith("without load, leader against follower: 1.00 times")
-    assert result.binds == "the CPU of etcd's leader"
+    assert result.binds == "CPU on the etcd leader"
 
 
 def test_a_member_that_is_slow_without_load_too_gives_no_advice() -> None:
     result = judge(led(6, calm=1.5))
     assert [one.advice for one in result.findings] == ["", ""]
-    assert result.findings[1].text.endswith("it may be the member that is slow, and not its busy node")
+    assert result.findings[1].text.endswith("the member itself may be slow, regardless of the load")
     assert result.binds == ""
 
 
@@ -104,7 +104,7 @@ def test_too_few_blocks_are_said_as_such() -> None:
 
 
 def test_another_change_of_leader_voids_its_turn() -> None:
-    """The ordered ones lie between the turns, and void none."""
+    """Planned transfers happen between steps, and invalidate none."""
     one = led(7)
     second = one.steps[5]
     assert second.held is not None
@@ -125,7 +125,7 @@ def test_a_leader_that_is_not_the_one_of_the_turn_voids_it() -> None:
     one = led(7)
     wrong = replace(one.steps[0], leader="n3" if one.steps[0].leader == "n2" else "n2")
     result = judge(replace(one, steps=(wrong, *one.steps[1:])))
-    assert result.reasons == (f"step 0: etcd was not seen to be led by {wrong.leader}",)
+    assert result.reasons == (f"step 0: {wrong.leader} was not confirmed as the etcd leader",)
     assert result.figures[0].n == 6
 
 

@@ -1,4 +1,4 @@
-"""What a memory phase found out, from evidence whose answer is known."""
+"""Evaluating a memory phase, from evidence with a known answer."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -18,7 +18,7 @@ Data = Mapping[str, object]
 
 
 def looks(node: str, after: Data | None = None, before: Data | None = None) -> Iterable[Fact]:
-    """What API and host say of a healthy node; `before` and `after` change it."""
+    """Build the facts of a healthy node. `before` and `after` override them."""
     well = {"ready": True, "memory_pressure": False, "oom_kills": 3, "killed": []}
     room = {"before": 6 * GIB, "held": 2 * GIB, "after": 6 * GIB}
     changes = {"before": before or {}, "held": {}, "after": after or {}}
@@ -40,7 +40,7 @@ def held(facts: Sequence[Fact] = FACTS, written_bytes: float = 40 * GIB) -> Step
 
 
 def api(during_s: float = 0.1, after_s: float = 0.1, source: str = "n1") -> Series:
-    """An API that answers in 0.1 s, give or take a tenth; under load and after it, as told."""
+    """Build API latency of 0.1 s ± 10 % at baseline, and as given under and after load."""
     load = Window(QUIET_S, QUIET_S + HOLD_S)
     readings = {}
     for second in range(int(END_S)):
@@ -76,13 +76,13 @@ def test_memory_that_is_held_without_a_victim_passes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("after", "why"),
+    ("after", "message"),
     [
         ({"memory_pressure": True}, "n1 came under MemoryPressure"),
         ({"ready": False}, "n1 is no longer ready"),
         (
             {"oom_kills": 4, "killed": ["node etcd[9]"]},
-            "n1: the kernel killed etcd[9]: out of memory",
+            "n1: out of memory: the kernel killed etcd[9]",
         ),
     ],
 )
@@ -90,6 +90,7 @@ def test_a_node_that_ran_out_fails_the_phase(after: Data, why: str) -> None:
     result = judge(seen((*FACTS, *looks("n1", after))))
     assert (result.verdict, result.binds) == (Verdict.FAIL, "memory")
     assert [one.text for one in result.findings] == [f"step 0: {why}"]
+    assert result.findings[0].code == "node-out-of-memory"
 
 
 def test_what_was_so_before_is_not_due_to_the_load() -> None:
@@ -123,7 +124,7 @@ def test_load_that_was_evicted_fails_the_phase_and_not_only_its_step() -> None:
     result = judge(phase("memory", [replace(own, results=(ended, own.results[1]))], [api()]))
     assert result.verdict is Verdict.FAIL
     assert result.reasons == (f"step 0: n1: {why}",)
-    assert result.measured == "0 of 1 steps carried"
+    assert result.measured == "0 of 1 steps completed"
 
 
 def test_a_run_that_was_stopped_says_so_and_no_more() -> None:
@@ -131,7 +132,7 @@ def test_a_run_that_was_stopped_says_so_and_no_more() -> None:
     result = judge(phase("memory", [own], [api()]))
     assert (result.verdict, result.reasons) == (
         Verdict.UNKNOWN,
-        ("step 0: the run was stopped in it",),
+        ("step 0: the run was stopped during this step",),
     )
 
 
@@ -146,42 +147,42 @@ def test_a_victim_of_its_own_limit_is_told_and_does_not_count() -> None:
     facts = (*FACTS, *looks("n1", {"oom_kills": 5, "killed": ["own java[7]", "own java[8]"]}))
     result = judge(seen(facts))
     assert result.verdict is Verdict.PASS
-    assert result.findings[0].text == "n1: java[7] was killed at its own limit"
+    assert result.findings[0].text == "n1: java[7] was OOM-killed at its memory limit"
     assert figures(result)["at 4 GiB: oom_kills_count"] == 2
 
 
 def test_a_victim_that_nobody_knows_is_a_doubt() -> None:
     result = judge(seen((*FACTS, *looks("n1", {"oom_kills": 5}))))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == ("step 0: n1: the kernel killed 2 processes for memory, nobody knows which",)
+    assert result.reasons == ("step 0: n1: the kernel OOM-killed 2 unidentified processes",)
 
 
 def test_less_than_was_asked_for_is_no_measurement() -> None:
     result = judge(phase("memory", [held(written_bytes=3 * GIB)], [api()]))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons[0] == "step 0: n1: 3 GiB of 4 GiB were written"
+    assert result.reasons[0] == "step 0: n1: only 3 GiB of 4 GiB were written"
 
 
 @pytest.mark.parametrize(
-    ("facts", "doubt"),
+    ("facts", "reason"),
     [
-        (without("load"), "how much was to be held is not known"),
-        (without("events"), "evictions are not known: nobody was asked"),
+        (without("load"), "the requested amount of memory is unknown"),
+        (without("events"), "evictions are unknown: events were not queried"),
         (
             (*without("events"), Fact(51.0, "events", {"found": None, "problem": "403"})),
-            "evictions are not known: 403",
+            "evictions are unknown: 403",
         ),
         (
             tuple(f for f in FACTS if (f.data.get("node"), f.data.get("when")) != ("n2", "after")),
-            "whom the kernel of n2 killed is not known: no answer in time",
+            "OOM kills on n2 are unknown: the query timed out",
         ),
         (
             tuple(replace(f, at_s=31.0) if f.data.get("when") == "before" else f for f in FACTS),
-            "whom the kernel of n1 killed is not known: no answer in time",
+            "OOM kills on n1 are unknown: the query timed out",
         ),
         (
             (*FACTS, *looks("n1", {"oom_kills": 0})),
-            "whom the kernel of n1 killed is not known: no answer in time",
+            "OOM kills on n1 are unknown: the query timed out",
         ),
     ],
     ids=["load", "events", "forbidden", "silent", "late", "rebooted"],
@@ -195,7 +196,7 @@ def test_what_is_not_known_is_no_pass(facts: Sequence[Fact], doubt: str) -> None
 def test_an_api_that_becomes_slow_fails_the_phase() -> None:
     result = judge(seen(FACTS, api(0.26)))
     assert result.verdict is Verdict.FAIL
-    assert result.findings[0].text == "a client of n1 waits 2.6 times as long while 4 GiB are held"
+    assert result.findings[0].text == "requests to n1 take 2.6 times as long while 4 GiB are held"
     assert figures(result)["apiserver_readyz_ratio"] == pytest.approx(2.6, abs=0.1)
 
 
@@ -210,11 +211,11 @@ def test_without_quiet_times_nothing_is_compared() -> None:
         result = judge(replace(seen(), **{quiet: None}))  # type: ignore[arg-type]
         assert result.verdict is Verdict.UNKNOWN
         assert any(quiet in reason for reason in result.reasons)
-    assert judge(phase("memory", [held()])).reasons == ("nobody measured how fast the API answers",)
+    assert judge(phase("memory", [held()])).reasons == ("API latency was not measured",)
 
 
 def test_who_acts_when_memory_runs_out_is_a_finding_for_all_nodes_alike() -> None:
-    reason = "no memory.available: the kernel kills, the kubelet evicts nobody"
+    reason = "no memory.available: the OOM killer runs first"
     setup = {"severity": "serious", "setting": "evictionHard", "reason": reason, "fix": "do it"}
     facts = [Fact(30.0, "setup", {"node": node, **setup}) for node in NODES]
     result = judge(seen((*FACTS, *facts)))
@@ -232,7 +233,7 @@ def test_the_worst_comes_first() -> None:
     found = judge(seen((*FACTS, *setups))).findings
     assert [one.text for one in found] == [
         "n3: serious",
-        "n2: unknown who acts when memory runs out: unknown",
+        "n2: could not determine the out-of-memory behaviour: unknown",
         "n1: good",
     ]
 

@@ -1,4 +1,4 @@
-"""Pods against their nodes: field report 003, the lab, and each way to learn nothing."""
+"""Evaluating pod against node throughput, including each cause of UNKNOWN."""
 
 import json
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ BUSY = Traffic({"vxlan.calico": 64_500.0}, {0: 0.02, 1: 0.99})
 
 
 def facts(end: End, *machines: Machine) -> tuple[Fact, ...]:
-    """One fact about both nodes, as it comes back from a journal."""
+    """Build one fact about both nodes, as read back from a journal."""
     nodes = [{"end": replace(end, host=one.host), "machine": one} for one in machines]
     data = json.loads(json.dumps(encode({"nodes": nodes})))
     return (Fact(31.0, "network", data),)
@@ -58,7 +58,7 @@ def turns(
     paths: Sequence[str] = ABBA,
     protocol: str = "tcp",
 ) -> list[StepEvidence]:
-    """Steps in the order of `paths`, with what arrived in each."""
+    """Build steps in the order of `paths`, with the given received rates."""
     made = []
     for index, (path, gbit) in enumerate(zip(paths, gbits, strict=True), first):
         params = {"path": path, "streams": streams, "protocol": protocol}
@@ -81,7 +81,7 @@ def test_field_report_003_an_overlay_that_costs_18_times_is_found_with_its_cause
     eight = turns((13.4, 0.81, 0.81, 13.4), REPORT, first=4, streams=8)
     result = judge(phase("network", [*one, *eight]))
     assert result.verdict is Verdict.FAIL
-    assert result.measured == "pods reach 6% of their nodes' 13.4 Gbit/s"
+    assert result.measured == "pods reach 6% of node throughput (13.4 Gbit/s)"
     assert (result.binds, result.confidence) == ("offload", "2 pairs, fabric not measured")
     worst = result.findings[0]
     assert worst.severity is Verdict.FAIL
@@ -104,24 +104,24 @@ def test_a_pod_whose_address_came_late_hides_no_tunnel() -> None:
 def test_the_lab_is_routed_and_on_one_machine() -> None:
     result = judge(phase("network", turns((25.0, 20.0, 21.0, 26.0), LAB)))
     assert result.verdict is Verdict.PASS
-    assert (result.binds, result.limit) == ("cause unknown", "at least 45% of it")
-    assert "no tunnel is known to lie between these nodes" in texts(result)
-    assert "fabric not measured: both nodes have one kernel" in texts(result)
+    assert (result.binds, result.limit) == ("cause unknown", "at least 45% of node throughput")
+    assert "no tunnel was detected between these nodes" in texts(result)
+    assert "fabric not measured: both nodes share one kernel" in texts(result)
 
 
 def test_what_one_thread_sent_is_the_tools_limit_and_says_nothing_of_packets() -> None:
     one = turns((13.0, 0.8, 0.8, 13.0), REPORT)
     eight = turns((13.0, 0.8, 0.8, 13.0), REPORT, first=4, streams=8, threads=1)
     said = texts(judge(phase("network", [*one, *eight])))
-    assert "tcp_8: one thread sent all streams, so the tool may be the limit" in said
+    assert "tcp_8: one thread sent all streams, so iperf3 may be the limit" in said
     assert "carry no more" not in said
 
 
 def test_the_scorecard_says_that_the_tool_may_have_been_the_limit() -> None:
-    """A node that could do more makes its pods' share look better than it is."""
+    """A tool-limited node rate makes the pods' share look better than it is."""
     eight = turns((12.2, 8.0, 8.0, 12.2), REPORT, streams=8, threads=1)
     confidence = judge(phase("network", eight)).confidence
-    assert confidence == "2 pairs, the tool may limit, fabric not measured"
+    assert confidence == "2 pairs, iperf3 may be the limit, fabric not measured"
 
 
 def test_a_limit_that_somebody_has_set_is_no_failure() -> None:
@@ -139,7 +139,7 @@ def test_a_void_turn_takes_its_pair_with_it() -> None:
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == (
         "step 1: n2: iperf3: unable to connect to server",
-        "tcp_1: 1 pairs of a pod's and a node's turn are left, 2 are needed",
+        "tcp_1: only 1 valid pairs of pod and host steps (minimum 2)",
     )
     assert figure(result, "pod_tcp_1_received_bps").n == 1
     assert figure(result, "pod_tcp_1_received_bps").expected == 2
@@ -148,7 +148,7 @@ def test_a_void_turn_takes_its_pair_with_it() -> None:
 def test_pairs_on_both_sides_of_the_line_tell_nothing() -> None:
     result = judge(phase("network", turns((10.0, 3.0, 6.0, 10.0), REPORT)))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == ("tcp_1: pods reach 0.30 to 0.60 of their nodes: too wide to tell",)
+    assert result.reasons == ("tcp_1: pods reach 0.30 to 0.60 of node throughput: too wide a range to decide",)
 
 
 def test_six_pairs_have_an_interval() -> None:
@@ -183,4 +183,4 @@ def test_i4_facts_that_cannot_be_read_are_none(data: dict[str, object]) -> None:
 def test_i4_nothing_measured_is_unknown() -> None:
     steps = [replace(one, held=None) for one in turns((1.0, 1.0, 1.0, 1.0), LAB)]
     result = judge(phase("network", steps))
-    assert (result.verdict, result.measured) == (Verdict.UNKNOWN, "nothing")
+    assert (result.verdict, result.measured) == (Verdict.UNKNOWN, "no valid measurement")

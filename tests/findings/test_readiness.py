@@ -1,4 +1,4 @@
-"""API servers under load: flaps, restarts, silence, latencies."""
+"""API server readiness under load: flaps, restarts, timeouts and latencies."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ from tests.findings.phases import phase, series, step
 
 SECONDS = [float(second) for second in range(90)]
 GOOD = step(0, ["n1"])
-"""Its load is on from 30 s to 50 s."""
+"""Its load runs from 30 s to 50 s."""
 
 
 def server(name: str, *bad_s: float, value: float | None = 0.0) -> Series:
@@ -21,7 +21,6 @@ def loaded(*found: Series, facts: tuple[Fact, ...] = ()) -> PhaseEvidence:
 
 
 def test_six_seconds_without_readiness_are_found_at_each_server() -> None:
-    """Field report 003: a burst made all three unready for about 6 s, and none restarted."""
     gone_s = (40.0, 41.0, 42.0, 43.0, 44.0, 45.0)
     process = {"n1": "7 100", "n2": "8 100", "n3": "9 100"}
     facts = (Fact(30.0, STARTS_BEFORE, process), Fact(50.0, STARTS_AFTER, process))
@@ -29,10 +28,9 @@ def test_six_seconds_without_readiness_are_found_at_each_server() -> None:
     assert found.verdict is Verdict.FAIL
     (told,) = found.findings
     assert told.severity is Verdict.FAIL
-    assert told.text == (
-        "API servers said that they were not ready: n1 for 6 s, from 40 s on; "
-        "n2 for 6 s, from 40 s on; n3 for 6 s, from 40 s on; none was restarted"
-    )
+    assert told.code == "apiserver-not-ready"
+    assert all(f"{name} for 6 s, starting at 40 s" in told.text for name in process)
+    assert told.text.endswith("none was restarted")
     figures = {one.name: one.value for one in found.figures}
     assert figures == {"apiserver_flap_count": 3.0, "apiserver_longest_flap_s": 6.0}
 
@@ -49,26 +47,25 @@ def test_i4_a_flap_that_has_not_ended_has_no_length() -> None:
         "apiserver_flap_count": 2.0,
         "apiserver_longest_flap_s": None,
     }
-    assert "n2 to the end, from 45 s on" in found.findings[0].text
+    assert "n2 until the end, starting at 45 s" in found.findings[0].text
 
 
 def test_what_happens_without_load_is_not_the_loads() -> None:
     assert readiness(loaded(server("n1", 10.0, 11.0, 12.0))).findings == ()
     (told,) = readiness(loaded(server("n1", 10.0, 40.0))).findings
-    assert told.text.endswith("; before the load, too: n1")
+    assert told.text.endswith("; also not ready before the load: n1")
 
 
 def test_a_server_that_was_down_before_the_load_came_is_no_pass() -> None:
-    """Nobody can tell what the load would have done to it."""
     found = readiness(loaded(server("n1", *SECONDS[20:70])))
     assert found.verdict is Verdict.UNKNOWN
-    assert found.reasons == ("n1 was not ready already when the load came",)
+    assert found.reasons == ("n1 was already not ready when the load started",)
 
 
 def test_i4_silence_is_neither_ready_nor_a_flap() -> None:
     found = readiness(loaded(server("n1", 40.0, 41.0, 42.0, value=None)))
     assert [one.severity for one in found.findings] == [Verdict.UNKNOWN]
-    assert found.verdict is Verdict.PASS, "most looks had an answer"
+    assert found.verdict is Verdict.PASS, "most polls were answered"
     found = readiness(loaded(server("n1", *SECONDS[30:52], value=None)))
     assert found.verdict is Verdict.UNKNOWN
     assert found.reasons == ("apiserver_ready of n1: 0 of 20 readings",)
@@ -99,17 +96,13 @@ def test_latencies_are_those_of_the_slowest_server_beside_those_without_load() -
 
 
 def test_what_clients_wait_for_under_load_is_told() -> None:
-    """Reads were comfortable in field report 003, and writes took four times as long."""
     both = [
         series(f"apiserver_{what}_p50_s", "n1", {at: p50_s if at >= 30 else 0.02 for at in SECONDS})
         for what, p50_s in (("read", 0.025), ("write", 0.1))
     ]
     (told,) = readiness(loaded(server("n1"), *both)).findings
     assert told.severity is Verdict.PASS
-    assert told.text == (
-        "the slowest API server answered half of its reads within 25 ms (20 ms in the quiet), and "
-        "half of its writes within 100 ms (20 ms in the quiet)"
-    )
+    assert told.text == ("slowest API server: read p50 25 ms (baseline 20 ms), write p50 100 ms (baseline 20 ms)")
 
 
 def test_requests_that_were_refused_under_load_are_counted_over_all_servers() -> None:
@@ -120,4 +113,5 @@ def test_requests_that_were_refused_under_load_are_counted_over_all_servers() ->
     assert (figure.value, figure.n, figure.expected) == (14.0, 4, 6)
     (told,) = found.findings
     assert (told.severity, found.verdict) == (Verdict.PASS, Verdict.PASS)
-    assert "refused 14 requests" in told.text
+    assert told.code == "apiserver-throttled"
+    assert "14 requests" in told.text

@@ -1,4 +1,4 @@
-"""What a soak came to, from evidence with a known answer."""
+"""Evaluating a soak, from evidence with a known answer."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -35,14 +35,14 @@ FACTS = (
 
 
 def readings(signal: str, source: str, value: Callable[[float], float | None]) -> Series:
-    """One a second, which scatter by a tenth."""
+    """Build one reading per second, with 10 % noise."""
     found = {float(at): value(float(at)) for at in range(END_S + 1)}
     scattered = {at: one if one is None else one * (1 + (int(at) * 7 % 5 - 2) / 20) for at, one in found.items()}
     return series(signal, source, scattered)
 
 
 def creeping(times: float, base_s: float = 0.02) -> Callable[[float], float]:
-    """From `base_s` to so many times as much while the load is on, and back at once."""
+    """Return a latency that grows from `base_s` by the factor `times` under load, then drops back."""
 
     def value(at_s: float) -> float:
         on = HELD.from_s <= at_s <= HELD.to_s
@@ -71,7 +71,7 @@ def healthy() -> dict[tuple[str, str], Series]:
 
 
 def soaked(*changed: Series, facts: Sequence[Fact] = FACTS, held: Window | None = HELD) -> PhaseEvidence:
-    """Three minutes of load on a healthy cluster, but for what is `changed`."""
+    """Build three minutes of load on a healthy cluster, with the `changed` series replaced."""
     found = healthy() | {(one.signal, one.source): one for one in changed}
     own = replace(step(0, NODES), held=held, facts=tuple(facts))
     whole = phase("soak", [own], tuple(found.values()))
@@ -79,7 +79,6 @@ def soaked(*changed: Series, facts: Sequence[Fact] = FACTS, held: Window | None 
 
 
 def only(one: PhaseEvidence, **changes: object) -> PhaseEvidence:
-    """The phase with its step changed."""
     changed: StepEvidence = replace(one.steps[0], **changes)  # type: ignore[arg-type]
     return replace(one, steps=(changed,))
 
@@ -91,7 +90,7 @@ def failures(result: PhaseResult) -> list[str]:
 def test_a_cluster_that_stays_as_it_was_is_stable() -> None:
     result = judge(soaked())
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    assert [one.advice for one in result.findings] == ["a `hold` of 30m or more"]
+    assert [one.code for one in result.findings] == ["soak-too-short"]
     assert result.measured == "stable over 180 s"
     assert result.confidence == "4 of 4 latencies compared"
     figures = {(one.name, one.source): one for one in result.figures}
@@ -102,7 +101,7 @@ def test_a_cluster_that_stays_as_it_was_is_stable() -> None:
 
 
 @pytest.mark.parametrize(
-    ("signal", "base_s", "told"),
+    ("signal", "base_s", "subject"),
     [
         ("apiserver_readyz_s", 0.02, "answers of the API on n2"),
         ("etcd_wal_fsync_mean_s", 0.002, "fsyncs of the etcd on n2"),
@@ -121,7 +120,7 @@ def test_a_small_drift_is_told_and_passes() -> None:
     assert result.verdict is Verdict.PASS
     found, _ = result.findings
     assert "1.2 times as long" in found.text
-    assert found.advice == "hold for longer: does it go on?"
+    assert found.code == "latency-drift-minor"
 
 
 def test_what_scatters_too_much_is_neither_stable_nor_not() -> None:
@@ -131,24 +130,22 @@ def test_what_scatters_too_much_is_neither_stable_nor_not() -> None:
     assert result.verdict is Verdict.UNKNOWN
     (why,) = result.reasons
     assert why.startswith("answers of the API on n1: ")
-    assert why.endswith("a longer `hold` tells more")
+    assert why.endswith("use a longer `hold`")
 
 
 def test_a_soak_that_is_too_short_says_so_once_for_all() -> None:
     result = judge(soaked(held=Window(30.0, 60.0)))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == (
-        "answers of the API on n1, n2: 11 readings in a third of the time, 18 are needed",
-        "fsyncs of the etcd on n1, n2: 11 readings in a third of the time, 18 are needed",
+        "answers of the API on n1, n2: only 11 readings in a third of the time (minimum 18)",
+        "fsyncs of the etcd on n1, n2: only 11 readings in a third of the time (minimum 18)",
     )
 
 
 def test_an_api_server_that_flaps_is_not_stable() -> None:
     result = judge(soaked(ready("n1", 100.0, 101.0, 102.0, 103.0)))
     assert result.verdict is Verdict.FAIL
-    assert failures(result) == [
-        "API servers said that they were not ready: n1 for 4 s, from 100 s on; none was restarted"
-    ]
+    assert failures(result) == ["API servers reported not ready: n1 for 4 s, starting at 100 s; none was restarted"]
 
 
 def test_a_restarted_api_server_is_not_stable_however_quick_it_was() -> None:
@@ -165,19 +162,19 @@ def test_i4_a_gap_that_may_have_been_a_restart_is_no_pass() -> None:
     assert judge(soaked(facts=unasked)).verdict is Verdict.PASS, "it answered every second"
     result = judge(soaked(ready("n1", 100.0, 101.0, value=None), facts=unasked))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons == ("API servers were away for a moment, and whether one was restarted is not known",)
+    assert result.reasons == ("API servers were briefly unavailable, and it is unknown whether one restarted",)
 
 
 def test_a_leader_that_moves_is_a_finding_and_voids_nothing() -> None:
     leads = series("etcd_is_leader", "n1", {at: float(at < 100) for at in map(float, range(END_S))})
     result = judge(soaked(leads))
     assert (result.verdict, result.reasons) == (Verdict.FAIL, ())
-    assert failures(result) == ["step 0: etcd's leader moved while the load was on"]
+    assert failures(result) == ["step 0: etcd's leader moved under load"]
 
 
 def test_a_victim_of_memory_is_not_stable_and_an_unknown_one_no_pass() -> None:
     result = judge(soaked(facts=(*FACTS, *looks("n1", 4, ["node etcd[9]"]))))
-    assert failures(result) == ["step 0: n1: the kernel killed etcd[9]: out of memory"]
+    assert failures(result) == ["step 0: n1: out of memory: the kernel killed etcd[9]"]
     result = judge(soaked(facts=(*FACTS, *looks("n1", 4))))
     assert result.verdict is Verdict.UNKNOWN
 
@@ -186,7 +183,7 @@ def test_a_soak_that_was_stopped_keeps_what_it_has_shown() -> None:
     stopped = only(soaked(), stopped=True, results=(), facts=())
     result = judge(stopped)
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons[0] == "step 0: the run was stopped in it"
+    assert result.reasons[0] == "step 0: the run was stopped during this step"
     assert result.confidence == "4 of 4 latencies compared"
     drifted = soaked(readings("etcd_wal_fsync_mean_s", "n1", creeping(4.0, 0.002)))
     result = judge(only(drifted, stopped=True, results=(), facts=()))
@@ -209,7 +206,7 @@ def test_i4_signals_that_nobody_read_are_no_pass() -> None:
     result = judge(blind)
     assert (result.verdict, result.reasons) == (
         Verdict.UNKNOWN,
-        ("nobody measured the fsyncs of the etcd",),
+        ("no readings for fsyncs of the etcd",),
     )
 
 
@@ -219,4 +216,4 @@ def test_evictions_of_a_long_soak_are_known_of_its_last_hour() -> None:
         for one in judge(soaked(held=Window(30.0, 30.0 + 7200.0))).findings
         if one.severity is Verdict.UNKNOWN and "evictions" in one.text
     )
-    assert "last hour only" in found.text
+    assert found.code == "eviction-events-expired"

@@ -13,11 +13,11 @@ from tests.findings.test_soak import NODES, failures, soaked
 
 MIB = 2**20
 Course = Callable[[float], float | None]
-"""By the share of the time that has passed."""
+"""A value as a function of the elapsed share of the soak."""
 
 
 def long(mib: Course = lambda _: 500.0, io: Course = lambda _: 0.0, hold_s: int = 1800) -> PhaseEvidence:
-    """All is well but for the memory of the API server on n2, and the I/O pressure there."""
+    """Build a healthy long soak, with the given API server memory and I/O pressure on n2."""
 
     def read(signal: str, source: str, value: Course) -> Series:
         found = {float(at): value((at - 30) / hold_s) for at in range(0, hold_s + 70, 2)}
@@ -48,7 +48,7 @@ def test_a_long_soak_in_which_nothing_grows_says_that_it_looked() -> None:
 def test_memory_that_keeps_growing_under_its_garbage_is_a_leak() -> None:
     result = judge(long(lambda part: 500 + 600 * part + 400 * (round(part * 120) % 4)))
     assert (result.verdict, result.binds) == (Verdict.FAIL, "memory of the API server on n2")
-    assert "grew all the time, from 500 MiB to 1000 MiB" in failures(result)[0]
+    assert "grew steadily from 500 MiB to 1000 MiB" in failures(result)[0]
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_memory_that_keeps_growing_under_its_garbage_is_a_leak() -> None:
     [
         pytest.param(lambda part: 1500 - 1000 * 0.01**part, 0, id="a cache fills up"),
         pytest.param(lambda part: 500 if part < 0.8 else 1500, 0, id="one jump"),
-        pytest.param(lambda part: 500 + 2000 * (part % 0.5), 0, id="given back in between"),
+        pytest.param(lambda part: 500 + 2000 * (part % 0.5), 0, id="released in between"),
         pytest.param(lambda part: 1000 + 400 * part, 1, id="a small share"),
         pytest.param(lambda part: 30 + 60 * part, 1, id="few bytes"),
     ],
@@ -75,7 +75,7 @@ def test_pressure_that_rises_from_none_is_not_stable() -> None:
 @pytest.mark.parametrize(
     "io",
     [
-        pytest.param(lambda part: 0.001 + 0.05 * part, id="many times next to nothing"),
+        pytest.param(lambda part: 0.001 + 0.05 * part, id="large ratio of tiny values"),
         pytest.param(lambda part: 0.6 + 0.3 * part, id="high from the start"),
         pytest.param(lambda part: 0.9 if 0.9 < part < 0.95 else 0.0, id="a peak"),
         pytest.param(lambda part: 0.4 * (0 < part < 0.14 or 0.81 < part < 1), id="by chance"),
@@ -90,14 +90,14 @@ def test_a_short_soak_gives_no_alarm_and_says_why() -> None:
     assert (result.verdict, result.binds, "leak" in result.limit) == (Verdict.PASS, "", False)
     risen, short = result.findings
     assert risen.text.startswith("tasks on n2 waited for I/O")
-    assert short.text.startswith("300 s are too short to tell a leak")
+    assert short.code == "soak-too-short"
 
 
 def test_i4_what_nobody_read_is_said() -> None:
     result = judge(long(lambda part: 500 if part < 0.6 else None, lambda _: None))
-    assert [(one.severity, one.text.partition(":")[0]) for one in result.findings] == [
-        (Verdict.UNKNOWN, "whether memory leaks is not known of the API server on n2"),
-        (Verdict.UNKNOWN, "whether pressure rose is not known of n2"),
+    assert [(one.severity, one.code, "n2" in one.text) for one in result.findings] == [
+        (Verdict.UNKNOWN, "memory-trend-unknown", True),
+        (Verdict.UNKNOWN, "pressure-trend-unknown", True),
     ]
     assert "leak" not in result.limit
     assert "the API server on any host" in judge(long(lambda _: None)).findings[0].text

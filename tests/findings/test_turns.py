@@ -1,4 +1,4 @@
-"""The same load beside etcd's leader, beside a follower, and spread: known ratios, void turns."""
+"""The same load on the etcd leader, on a follower and spread: known ratios and invalid steps."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -18,7 +18,7 @@ PERIOD_S = HOLD_S + GAP_S
 
 
 def turns(blocks: int) -> list[StepEvidence]:
-    """As a plan has them: three workers on one node, or one on each of three."""
+    """Build steps as planned: three workers on one node, or one on each of three."""
     placements = [*((node,) for node in NODES), NODES]
     order = [nodes for block in arms.plan(placements, blocks, seed=3) for nodes in block]
     return [
@@ -39,8 +39,8 @@ def placed(
     led: Callable[[float], str] = lambda _: LEADER,
     n3_s: float | None = None,
 ) -> PhaseEvidence:
-    """Spread load takes 0.1 s, that on n3 may differ. `led`: who leads at a time; the etcd of a
-    bystander always does."""
+    """Build a phase in which spread load gives 0.1 s. `leader_at` returns the leader at a time. A bystander always
+    leads its cluster."""
     steps = turns(blocks)
     seconds = [float(at) for at in range(int(2 * QUIET_S + len(steps) * PERIOD_S))]
 
@@ -69,17 +69,16 @@ def ratio(result: PhaseResult, against: str) -> float | None:
 
 
 def test_load_beside_the_leader_is_worse_than_spread() -> None:
-    """Field report 003: 59 % worse."""
     result = judge(placed(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    assert result.measured == ("beside etcd's leader 1.59 (1.59 to 1.59) times the latency of spread load")
+    assert result.measured == ("load on the etcd leader gives 1.59 (1.59 to 1.59) times the latency of spread load")
     assert ratio(result, "spread") == pytest.approx(1.59)
     assert ratio(result, "follower") == pytest.approx(1.59)
     first, second = result.findings
-    assert first.text.endswith("beyond chance")
-    assert first.advice.startswith("keep CPU-hungry pods off the etcd leader's node")
+    assert first.code == "cpu-leader-vs-spread"
+    assert first.advice.startswith("keep CPU-heavy pods off the etcd leader's node")
     assert second.text.startswith("leader against follower: 1.59 times")
-    assert result.binds == "the CPU of etcd's leader"
+    assert result.binds == "CPU on the etcd leader"
 
 
 @pytest.mark.parametrize("leader_s", [0.1, 0.08])
@@ -100,8 +99,8 @@ def test_too_few_blocks_are_said_as_such() -> None:
 
 @pytest.mark.parametrize(("turn", "spread", "follower"), [(2, 6, 7), (1, 6, 6)])
 def test_a_turn_in_which_the_leader_moves_is_void(turn: int, spread: int, follower: int) -> None:
-    """For good, in the middle of a turn: of spread load, which voids nothing else, or of load on
-    one node, which was beside the leader for a while. Whoever leads in the others is known."""
+    """The leader moves permanently in mid-step: under spread load, or under single-node load, which invalidates both
+    arms."""
     assert [len(one.nodes) for one in placed(7).steps[:3]] == [1, 1, 3]
     moves_s = QUIET_S + turn * PERIOD_S + HOLD_S / 2
     result = judge(placed(7, led=lambda at: "n1" if at < moves_s else "n3"))
@@ -116,7 +115,7 @@ def test_a_leader_that_nobody_knows_voids_every_turn() -> None:
     kept = {key: found for key, found in one.series.items() if key[0] != "etcd_is_leader"}
     result = judge(replace(one, series=kept))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons[0] == "step 0: who led etcd is not known"
+    assert result.reasons[0] == "step 0: the etcd leader is unknown"
     assert result.reasons[-1] == "leader against spread: unknown, no whole block; 6 void"
     assert len(result.reasons) == 48 + 1
 
@@ -130,7 +129,7 @@ def test_a_turn_whose_load_was_starved_is_void(node: str, spread: int) -> None:
     starved = replace(whole, metrics={"cpu_time_s": 1.2 * HOLD_S, "wall_s": HOLD_S})
     steps[at] = replace(steps[at], results=(starved,))
     result = judge(replace(one, steps=tuple(steps)))
-    told = f"step {at}: the load had 1.2 of the 3 cores asked for on each node"
+    told = f"step {at}: the load got 1.2 of the 3 requested cores per node"
     assert result.reasons == (told,)
     assert [one.n for one in result.figures[:2]] == [spread, 6]
 
@@ -140,7 +139,7 @@ def test_answers_that_did_not_come_void_a_turn() -> None:
     key = ("apiserver_readyz_s", "n1")
     lost = replace(one.series[key], values=(None,) * len(one.series[key].values))
     result = judge(replace(one, series={**one.series, key: lost}))
-    assert result.reasons[0] == "step 0: apiserver_readyz_s of n1 has too few answers"
+    assert result.reasons[0] == "step 0: apiserver_readyz_s of n1 has too few readings"
     assert ratio(result, "spread") is None
 
 

@@ -1,4 +1,4 @@
-"""What makes a step void."""
+"""The conditions that invalidate a step."""
 
 from dataclasses import replace
 
@@ -20,10 +20,10 @@ def test_a_step_whose_load_was_there_counts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("bad", "flaw"),
+    ("bad", "reason"),
     [
-        (replace(GOOD, stopped=True), "the run was stopped in it"),
-        (replace(GOOD, stopped=True, results=()), "the run was stopped in it"),
+        (replace(GOOD, stopped=True), "the run was stopped during this step"),
+        (replace(GOOD, stopped=True, results=()), "the run was stopped during this step"),
         (replace(GOOD, held=None), "no load was held"),
         (replace(GOOD, results=GOOD.results[:1]), "no result from n2"),
         (replace(GOOD, seen={"n1": 3}), "n2: no guard saw the load"),
@@ -58,7 +58,7 @@ def test_a_neighbours_etcd_has_a_leader_of_its_own() -> None:
 
 
 def test_a_move_is_seen_by_one_member_too() -> None:
-    """The other one did not answer any more."""
+    """The other member stopped responding."""
     last = series("etcd_is_leader", "n2", {at: float(at >= 40) for at in SECONDS})
     assert flaws(phase("cpu", [GOOD], [last]), GOOD) == ("etcd's leader moved",)
 

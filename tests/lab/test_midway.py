@@ -1,4 +1,4 @@
-"""Each kind of load is aborted in its middle: `make experiment NAME=midway`."""
+"""Abort each workload kind in mid-step: `make experiment NAME=midway`."""
 
 import json
 import time
@@ -22,7 +22,7 @@ OWN: Mapping[str, Mapping[str, object]] = {
     "isolation": {"params": {"host_path": SCRATCH, "arm": "pulse"}},
     "network": {"placement": {"nodes": ["node1", "node2"]}},
     "api": {"params": {"requests_per_s": 5}},
-    # A step of etcdctl is a minute: the first one is aborted.
+    # An etcdctl step takes a minute, so the first one is aborted.
     "control_plane": {"hold": "60s", "steps": [{}]},
     "density": {"params": {"pods": 2}},
     "soak": {"params": {**LIGHT, "bytes": "64MiB"}},
@@ -39,7 +39,7 @@ def phases(kind: str) -> str:
 
 @contextmanager
 def aborted(bed: Bed, path: Path, step: int) -> Iterator[Run]:
-    """A second after the load of that step was seen. Afterwards it is cleaned up."""
+    """Start a run, abort it a second after the load of `step` is seen, and clean up afterwards."""
     run = bed.start(path, log=path.with_suffix(".log"))
     try:
         wait_for(lambda: run.said().count(" LOAD ") > step or run.process.poll(), 120.0, run.said)
@@ -68,7 +68,7 @@ def test_it_keeps_what_it_has_leaves_nothing_and_runs_again(bed: Bed, tmp_path: 
 
 
 def _there(bed: Bed) -> tuple[str, ...]:
-    """Objects of runs, files of load, and keys of etcd that are not Kubernetes' own."""
+    """List run objects, load files, and etcd keys that are not Kubernetes'."""
     ledger = Ledger.load(places().ledger)
     assert ledger is not None
     keys = bed.ssh("node1", *ledger.layout.etcdctl, "get", "/", "--prefix", "--keys-only").split()

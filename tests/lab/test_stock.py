@@ -125,7 +125,7 @@ def test_every_other_workload_kind_runs_to_its_end(user):
     phases = [
         {"name": kind.replace("_", "-"), "kind": kind, "gates": gates, **phase} for kind, phase in OTHER_KINDS.items()
     ]
-    # The lab's own inventory allows storage load on the disk that its etcd members share.
+    # The lab's inventory allows storage load on the disk that its etcd members share.
     inventory = ("--inventory", str(user.lab.inventory_path))
     user.succeed("drill", *inventory)
     result = user.run("run", user.write_suite("kinds", phases), *inventory)

@@ -1,4 +1,4 @@
-"""What an API server did for API load: pages with a known answer, and the recorded ones."""
+"""Parsing and diffing API server metrics, from synthetic and recorded scrapes."""
 
 from collections.abc import Iterator
 
@@ -98,7 +98,7 @@ def test_i4_a_page_that_says_nothing_is_unknown_not_zero() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "why"),
+    ("before", "after", "message"),
     [
         (page(), page(start="process_start_time_seconds 8"), "restarted"),
         (page(start=""), page(), "process_start_time_seconds is missing"),

@@ -1,4 +1,4 @@
-"""What Ceph prints, as facts; and nothing at all for a part of it."""
+"""Parsing Ceph's output. Partial output gives None."""
 
 import json
 from collections.abc import Callable
@@ -115,7 +115,7 @@ def test_i4_one_device_without_an_id_makes_an_osds_disks_unknown() -> None:
 
 
 def test_a_disk_of_virtio_is_marked_as_made_up() -> None:
-    """All that its id says is what the hypervisor was told to call it."""
+    """The hypervisor assigns its id."""
     made_up = {"devices": "vdd,vde", "device_ids": "vdd=e8d89e2f-ffc6-4988-9,vde=2926ff77-7491"}
     osds = ceph.osds(edited("osds", lambda found: found[0].update(made_up)))
     assert osds is not None
@@ -151,7 +151,7 @@ def test_an_image_is_written_in_its_data_pool_and_reads_its_parent() -> None:
     ],
 )
 def test_i4_an_image_that_also_stands_where_nobody_looks_says_so(change: object) -> None:
-    """Its parent's name may be another image's there; and a journal may have a pool of its own."""
+    """A parent's name may be ambiguous, and a journal may be in another pool."""
     found = ceph.image(edited("clone", lambda found: found.update(change)), "volumes")
     assert found is not None
     assert found.limitation

@@ -1,4 +1,4 @@
-"""Where volumes of Ceph's CSI driver are."""
+"""Locating Ceph CSI volumes."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def test_an_existing_volume_is_in_the_pool_that_was_chosen() -> None:
 
 
 def test_an_image_that_somebody_made_is_named_by_the_volumes_handle() -> None:
-    """As the driver's docs/static-pvc.md has it; its data may be in a pool that is not named."""
+    """See ceph-csi's docs/static-pvc.md."""
     static = {**CLASS, "staticVolume": "true"}
     pools = (PoolChoice("replicapool"),)
     found = made_volume("rbd.csi.ceph.com", static, "by-hand")

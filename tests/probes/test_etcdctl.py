@@ -1,4 +1,4 @@
-"""What etcdctl 3.6.16 answers as JSON."""
+"""Parsing the JSON output of etcdctl 3.6.16."""
 
 import json
 from pathlib import Path
@@ -16,7 +16,7 @@ def recorded(name: str) -> str:
 
 
 def status(*addresses: str) -> str:
-    """The recorded answer, of members at these addresses."""
+    """Return the recorded status, with the members at these addresses."""
     rows = json.loads(recorded("status"))
     for number, address in enumerate(addresses):
         rows[number]["Endpoint"] = f"https://{address}:2379"
@@ -35,10 +35,10 @@ def test_a_member_says_who_it_is_and_whom_it_follows() -> None:
     (_, second, _) = json.loads(recorded("status"))
     assert seat(json.dumps([second])) == Seat(12426150358283876695, 7889420379162159005)
     del second["Status"]["leader"]
-    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0), "it leaves out what is zero"
+    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0), "etcd omits zero values"
     second["Status"]["isLearner"] = True
-    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0, "it is a learner, and has no vote")
-    assert seat(recorded("status")) is None, "nobody knows whose word that is"
+    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0, "it is a non-voting learner")
+    assert seat(recorded("status")) is None, "the status of several members is ambiguous"
 
 
 def test_warnings_before_the_answer_are_no_answer() -> None:

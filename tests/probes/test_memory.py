@@ -1,4 +1,4 @@
-"""What a kernel says of its memory, and of whom it killed for it."""
+"""Parsing a host's memory state and OOM kills."""
 
 import shutil
 import subprocess
@@ -23,7 +23,7 @@ def read(*lines: str) -> Memory:
 
 
 def kill(limit: str, task: str, pid: int) -> str:
-    """As mm/oom_kill.c (dump_oom_summary) words it."""
+    """Build a kernel log line as mm/oom_kill.c (dump_oom_summary) prints it."""
     where = f"oom_memcg={limit}" if limit else "global_oom"
     constraint = "CONSTRAINT_MEMCG" if limit else "CONSTRAINT_NONE"
     return (

@@ -1,5 +1,5 @@
-"""What a node says of its network, recorded on Linux 6.18 with iproute2 6.1 and ethtool 6.1: a
-virtio NIC, and a VXLAN over a veth pair, before and after a limit of 4 Mbit/s held packets back."""
+"""Parsing network.sh output, recorded on Linux 6.18 with iproute2 6.1 and ethtool 6.1: a virtio NIC, and VXLAN over
+veth before and after a 4 Mbit/s limit delayed packets."""
 
 import shutil
 import subprocess
@@ -49,14 +49,14 @@ def test_the_tunnel_is_the_device_that_leads_to_pods() -> None:
 
 
 def test_a_tunnel_that_no_route_shows_is_found_when_it_is_the_only_one() -> None:
-    """Cilium's pods are routed to a device of its own, and a program hands them to the tunnel."""
+    """Cilium routes pods to a separate device, and eBPF redirects them to the tunnel."""
     found = look("vxlan", ("overlay=vx0", "overlay=eth0")).overlay
     assert found is not None
     assert found.name == "vx0"
 
 
 def test_only_a_real_line_has_a_rate() -> None:
-    """veth says 10 Gbit/s, and an emulated NIC says what it likes."""
+    """veth reports 10 Gbit/s, and an emulated NIC reports an arbitrary speed."""
     metal = (("virtual=yes", "virtual=no"), ("speed:eth0=-1", "speed:eth0=25000"))
     real = look("virtio", *metal).underlay
     assert real is not None
@@ -89,7 +89,7 @@ def test_a_limit_that_held_packets_is_the_cause() -> None:
     end = end_of(look("limited-after"), look("limited-before"))
     found = attribute(Throughput(9e9, 8e9, 9e9), Throughput(3.9e6, 3.8e6, 4e6), (end, end))
     assert found.cause is Cause.RATE_LIMIT
-    assert "tbf on eth0 at 0.004 Gbit/s held packets 2036 times" in found.evidence[1]
+    assert "tbf on eth0 at 0.004 Gbit/s delayed packets 2036 times" in found.evidence[1]
 
 
 def test_i4_a_host_that_was_started_anew_tells_nothing_of_the_time_between() -> None:
@@ -101,7 +101,7 @@ def test_i4_a_host_that_was_started_anew_tells_nothing_of_the_time_between() -> 
 
 
 @pytest.mark.parametrize(
-    "said",
+    "output",
     [
         text("vxlan")[:9000],
         text("vxlan").replace("asked=yes\n", ""),

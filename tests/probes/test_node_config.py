@@ -1,5 +1,4 @@
-"""How kubelets were started, and what follows from their files; recorded from stand-ins of a
-kubelet that were started as each distribution starts it."""
+"""Parsing kubelet flags and files, recorded from fake kubelets started as each distribution starts them."""
 
 import os
 import shutil
@@ -72,14 +71,14 @@ def test_k3s_without_a_folder_hands_its_defaults_over() -> None:
 def test_arguments_that_stand_elsewhere_leave_the_kubelet_unknown() -> None:
     unit = "/etc/systemd/system/k3s.service"
     found = recorded("k3s", ("\nfolder=", f"\nunread={unit}\nfolder="))
-    assert (found.kubelet, found.problem) == (None, f"kubelet-arg in {unit} is not read")
+    assert (found.kubelet, found.problem) == (None, f"kubelet-arg in {unit} could not be read")
 
 
 CONFIG = "text=/var/lib/kubelet/config.yaml:"
 
 
 def configured(*lines: str) -> tuple[str, str]:
-    """Lines more in kubeadm's file."""
+    """Return a replacement that adds lines to kubeadm's file."""
     return (f"{CONFIG}kind", "".join(f"{CONFIG}{line}\n" for line in lines) + f"{CONFIG}kind")
 
 
@@ -115,11 +114,11 @@ def test_a_flag_beats_the_files() -> None:
     ("name", "change", "problem"),
     [
         ("kubeadm", (CONFIG, "x="), "/var/lib/kubelet/config.yaml could not be read"),
-        ("kubeadm", (f"{CONFIG}kind", f"{CONFIG}: {{"), "/var/lib/kubelet/config.yaml is no YAML"),
-        ("kubeadm", configured("evictionHard: none"), "evictionHard is no map"),
+        ("kubeadm", (f"{CONFIG}kind", f"{CONFIG}: {{"), "/var/lib/kubelet/config.yaml is not valid YAML"),
+        ("kubeadm", configured("evictionHard: none"), "evictionHard is not a map"),
         ("rke2", ("\nfolder=", "\nx="), "kubelet.conf.d could not be read"),
-        ("rke2", ("\nprocess=", "\nprocess=7 kubelet /k\nprocess="), "2 are seen"),
-        ("rke2", ("\nprocess=", "\nx="), "0 are seen"),
+        ("rke2", ("\nprocess=", "\nprocess=7 kubelet /k\nprocess="), "(found 2 kubelets, expected 1)"),
+        ("rke2", ("\nprocess=", "\nx="), "(found 0 kubelets, expected 1)"),
     ],
 )
 def test_i4_what_cannot_be_read_whole_is_unknown(name: str, change: tuple[str, str], problem: str) -> None:
@@ -147,7 +146,7 @@ def test_swap_of_proc_swaps(lines: str, swap_kib: int | None) -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "hard"),
+    ("document", "hard"),
     [
         ({"kubeletconfig": {"evictionHard": RANCHER}}, RANCHER),
         ({"kubeletconfig": {}}, {}),
@@ -163,7 +162,7 @@ def test_what_a_kubelet_says_of_itself(said: dict[str, Any], hard: dict[str, str
 
 @pytest.mark.parametrize("shell", [name for name in SHELLS if shutil.which(SHELLS[name][0])])
 def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) -> None:
-    """A stand-in under a name of its own: other kubelets may run on this machine."""
+    """The fake kubelet has a unique name, because real ones may run on this machine."""
     name = f"kl{os.getpid()}"
     own = Path(shutil.copy("/bin/bash", tmp_path / name))
     (tmp_path / "a b").mkdir()

@@ -1,4 +1,4 @@
-"""What the `openstack` client prints of servers and volumes."""
+"""Parsing the `openstack` client's output for servers and volumes."""
 
 import json
 from pathlib import Path
@@ -33,7 +33,7 @@ def test_who_is_no_administrator_sees_a_hash_of_the_project() -> None:
 
 
 def test_i4_a_server_that_is_nowhere_has_no_seat() -> None:
-    """As one that was shelved."""
+    """For example, a shelved server."""
     said = edited("server", hostId="", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
     server = openstack.server(said, "staging")
     assert server is not None
@@ -41,7 +41,7 @@ def test_i4_a_server_that_is_nowhere_has_no_seat() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "own_disks"),
+    ("change", "has_local_disks"),
     [
         ({"image": "debian-12 (c3f6c1b8)"}, True),
         ({"flavor": {"ephemeral": 20, "swap": 0}}, True),
@@ -78,7 +78,7 @@ def test_cinders_pools_that_are_cephs() -> None:
     }
 
 
-@pytest.mark.parametrize("said", ["", "null", "[]x", "[3]", '{"name": "cp1"}'])
+@pytest.mark.parametrize("output", ["", "null", "[]x", "[3]", '{"name": "cp1"}'])
 def test_i4_anything_else_is_unknown(said: str) -> None:
     assert openstack.server(said, "staging") is None
     assert openstack.volume(said) is None

@@ -1,4 +1,4 @@
-"""API load: its parameters, its mix in words, and the objects that it makes."""
+"""The api workload: parameters, request mix and objects."""
 
 import pytest
 
@@ -17,8 +17,8 @@ STEP = one_step(3, kind="api")
         ({"requests_per_s": 101}, "`requests_per_s` must be 1 to 100: 101"),
         ({"requests_per_s": "20"}, "`requests_per_s` is not a whole number: '20'"),
         ({"clients": 51}, "`clients` must be 1 to 50: 51"),
-        ({"lists": 0.5}, "`lists` is not a share: 0.5; write it like 40%"),
-        ({"watches": "50%"}, "`watches` and lists are more than 100% together"),
+        ({"lists": 0.5}, "`lists` is not a percentage: 0.5; write it like 40%"),
+        ({"watches": "50%"}, "`watches` and lists add up to more than 100%"),
         ({"rate": 5}, "unknown parameter `rate`"),
     ],
 )

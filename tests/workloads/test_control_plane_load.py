@@ -38,7 +38,7 @@ def parsed(text: str, exit_code: int | None) -> LoadResult:
         ({"defrag": "yes"}, "`defrag` must be true or false: 'yes'"),
         (
             {"client": "gateway", "load": "l"},
-            "`load` must be s or m with client gateway, more needs etcdctl: 'l'",
+            "`load` must be s or m with client gateway (larger loads need etcdctl): 'l'",
         ),
         ({"laod": "s"}, "unknown parameter `laod` (did you mean `load`?)"),
     ],
@@ -54,7 +54,7 @@ def test_good_parameters_have_no_mistakes() -> None:
 
 
 def test_an_etcd_that_is_too_slow_has_carried_out_the_load() -> None:
-    """Whether its figures are good enough is judged later, beside everything else."""
+    """The limits are evaluated later, by the phase analysis."""
     result = parsed(SLOW, 1)
     assert (result.verdict, result.problems) == (Verdict.PASS, ())
     assert result.metrics == {
@@ -88,7 +88,7 @@ def test_an_etcd_that_took_no_write_at_all_has_no_deviation() -> None:
 
 
 def test_progress_in_the_same_lines_changes_nothing() -> None:
-    """etcdctl before 3.6 draws it on stdout, whenever it comes."""
+    """Before 3.6, etcdctl prints its progress bar on stdout."""
     bar = "\r 59 / 60 Booooooom !  98.33%"
     text = GOOD.replace("PASS: Th", f"{bar}PASS: Th").replace("\nPASS\n", f"\n{bar}PASS\n")
     assert parsed(text, 0) == parsed(GOOD, 0)
@@ -99,11 +99,11 @@ def test_progress_in_the_same_lines_changes_nothing() -> None:
     [
         (GOOD, None, "the exit code is not known"),
         (GOOD, 1, "exit code 1: etcdctl failed"),
-        (SLOW, 0, "exit code 0: its output says something else"),
+        (SLOW, 0, "exit code 0: the output does not say PASS"),
         (GOOD, 137, "exit code 137: killed (SIGKILL)"),
-        (GOOD[:-6], 0, "exit code 0: its output says something else"),
-        ("PASS\n", 0, "the output is missing or cut: not all figures of `check perf`"),
-        ("", 0, "the output is missing or cut: not all figures of `check perf`"),
+        (GOOD[:-6], 0, "exit code 0: the output does not say PASS"),
+        ("PASS\n", 0, "the output is missing or truncated: some `check perf` metrics are absent"),
+        ("", 0, "the output is missing or truncated: some `check perf` metrics are absent"),
     ],
 )
 def test_i4_what_is_cut_or_contradicts_its_exit_code_is_unknown(text: str, exit_code: int | None, problem: str) -> None:
@@ -115,7 +115,7 @@ def test_i4_what_is_cut_or_contradicts_its_exit_code_is_unknown(text: str, exit_
 @pytest.mark.parametrize(
     ("name", "exit_code", "problem"),
     [
-        ("taken", 3, 'exit code 3: there are keys below its prefix: prefix "/stressor/r1/" has'),
+        ("taken", 3, 'exit code 3: keys already exist under its prefix: prefix "/stressor/r1/" has'),
         ("sigterm", 143, "exit code 143: terminated (SIGTERM)"),
     ],
 )
@@ -126,5 +126,5 @@ def test_recorded_ends_that_are_no_measurement(name: str, exit_code: int, proble
 
 
 def test_an_interrupt_looks_like_a_whole_minute() -> None:
-    """After 8 s, with exit 0: only the time tells (engine.host_load)."""
+    """Interrupted after 8 s with exit code 0. Only the driver's elapsed time shows it."""
     assert recorded("sigint", 0).verdict is Verdict.PASS

@@ -22,7 +22,7 @@ def recorded(name: str) -> str:
         ({"workers": 2000}, "`workers` must be 1 to 1024: 2000"),
         ({"workers": True}, "`workers` is not a whole number: True"),
         ({"workers": "2"}, "`workers` is not a whole number: '2'"),
-        ({"load": 50}, "`load` is not a share: 50; write it like 40%"),
+        ({"load": 50}, "`load` is not a percentage: 50; write it like 40%"),
         ({"load": "0%"}, "`load` must be 1% to 100%: '0%'"),
         ({"load": "101%"}, "`load` must be 1% to 100%: '101%'"),
         ({"wrokers": 1}, "unknown parameter `wrokers` (did you mean `workers`?)"),
@@ -41,7 +41,7 @@ def test_good_parameters_have_no_mistakes() -> None:
 
 def test_a_total_is_shared_equally_or_not_at_all() -> None:
     assert cpu.shared({"workers": 6, "load": "30%"}, 3) == {"workers": 2}
-    with pytest.raises(ValueError, match="`workers`: 7 cannot be shared equally by 3 nodes: write 9"):
+    with pytest.raises(ValueError, match="`workers`: 7 cannot be divided equally among 3 nodes: use 9"):
         cpu.shared({"workers": 7}, 3)
 
 
@@ -90,20 +90,20 @@ def test_a_killed_run_is_unknown() -> None:
     result = cpu.parse(recorded("sigkill"), 137, 5.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
     assert result.problems[0] == "exit code 137: killed (SIGKILL)"
-    assert "missing or cut" in result.problems[1]
+    assert "missing or truncated" in result.problems[1]
 
 
 def test_a_refused_option_is_unknown() -> None:
     result = cpu.parse(recorded("bad"), 1, 5.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
-    assert "refused its options" in result.problems[0]
+    assert "rejected its options" in result.problems[0]
 
 
 def test_no_work_with_exit_zero_is_unknown() -> None:
     text = recorded("normal").replace("cpu                 887", "cpu                   0")
     result = cpu.parse(text, 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
-    assert result.problems == ("no work was done (killed for memory?)",)
+    assert result.problems == ("no work was done (possibly OOM-killed)",)
 
 
 def test_a_failed_stressor_fails() -> None:

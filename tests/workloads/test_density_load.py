@@ -1,4 +1,4 @@
-"""density load: parameters, what its pods may use, and what one of them came to."""
+"""The density workload: parameters, pod requirements and results."""
 
 import pytest
 
@@ -41,7 +41,7 @@ def test_a_pod_sleeps_and_ends_by_itself() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "code", "verdict", "problem"),
+    ("output", "code", "verdict", "problem"),
     [
         ("", 0, Verdict.PASS, ()),
         (
@@ -54,9 +54,9 @@ def test_a_pod_sleeps_and_ends_by_itself() -> None:
             "stressor-entry: not started: the clock cannot be read\n",
             78,
             Verdict.UNKNOWN,
-            ("ended with 78",),
+            ("exited with status 78",),
         ),
-        ("", 137, Verdict.UNKNOWN, ("ended with 137",)),
+        ("", 137, Verdict.UNKNOWN, ("exited with status 137",)),
         ("", None, Verdict.UNKNOWN, ("the exit code is not known",)),
     ],
 )

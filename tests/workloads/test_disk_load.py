@@ -33,7 +33,7 @@ def recorded(name: str) -> str:
         ),
         (
             {"profile": "fsync", "jobs": 2},
-            "`jobs` does not go with the profile fsync: one writer of etcd's blocks",
+            "`jobs` cannot be set with profile fsync, which uses one writer and etcd's block size",
         ),
         (
             {"profile": "fsync", "rate_iops": 21},
@@ -58,7 +58,7 @@ def recorded(name: str) -> str:
         ({"storage_class": True}, "`storage_class` must be the name of a StorageClass: True"),
         (
             {"storage_class": "fast", "host_path": "/d"},
-            "`storage_class` and `host_path` exclude each other",
+            "`storage_class` and `host_path` are mutually exclusive",
         ),
     ],
 )
@@ -165,7 +165,7 @@ def test_disk_load_touches_storage() -> None:
 def test_a_normal_end_passes() -> None:
     result = disk.parse(recorded("normal"), 0, 2.0, "w-1")
     assert (result.node, result.verdict) == ("w-1", Verdict.PASS)
-    assert result.problems == ("no p99 of 100 fdatasyncs: 500 are needed",)
+    assert result.problems == ("no p99: only 100 fdatasyncs (minimum 500)",)
     assert result.metrics == {
         "runtime_s": 2.001,
         "write_iops": 49.975012,
@@ -188,10 +188,10 @@ def test_a_p99_needs_many_samples() -> None:
 
 def test_reads_are_timed_as_such() -> None:
     text = recorded("randread")
-    assert not text.startswith("{"), "fio says something before its document"
+    assert not text.startswith("{"), "fio prints text before its JSON"
     result = disk.parse(text, 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
-    assert result.problems == ("no p99 of 300 reads: 500 are needed",)
+    assert result.problems == ("no p99: only 300 reads (minimum 500)",)
     assert result.metrics == {
         "runtime_s": 3.009,
         "read_iops": 99.700897,

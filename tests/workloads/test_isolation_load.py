@@ -1,4 +1,4 @@
-"""Pulses, shams and rests: one tool, and only the pulse reaches a disk."""
+"""The isolation workload: all arms run fio, and only the pulse writes to disk."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The only builder of load: deadlines, marks, and nothing that restarts."""
+"""Job, namespace and Lease manifests: deadlines, run markers, and no restarts."""
 
 import json
 from typing import Any
@@ -24,7 +24,7 @@ STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())
 
 
 def built(**changes: Any) -> Any:
-    """A Job with good arguments, but for `changes`."""
+    """Build a valid Job, with `changes` applied to the arguments."""
     arguments: dict[str, Any] = {
         "run": "r1",
         "namespace": "stressor-r1",
@@ -151,7 +151,7 @@ def test_a_storage_class_gives_each_pod_a_volume_that_goes_with_it() -> None:
         },
     }
     assert container(job)["volumeMounts"][1] == {"name": "scratch", "mountPath": "/scratch"}
-    # The mark stays: it is what a guard knows the load by.
+    # The marker volume stays, because guards identify load by it.
     assert pod(job)["volumes"][0]["name"] == "stressor-r1"
 
 
@@ -258,9 +258,8 @@ def test_every_workload_makes_a_job_from_its_defaults(kind: str) -> None:
 
 @pytest.mark.parametrize("kind", IN_PODS)
 def test_complaint_14_whoever_deletes_a_pod_gets_no_other(kind: str) -> None:
-    """The Job controller counts a deleted pod as a failed one, and a Job that may not fail is over
-    then; unless one of three fields says that deletions do not count (isPodFailed and
-    onlyReplaceFailedPods in Kubernetes' job_controller.go)."""
+    """The Job controller counts a deleted pod as failed, which ends a Job with backoffLimit 0, unless one of three
+    fields exempts deletions (isPodFailed and onlyReplaceFailedPods in job_controller.go)."""
     one = workload(kind)
     job = built(argv=one.argv(one.DEFAULTS, 10.0), needs=one.needs(one.DEFAULTS))
     spec = job["spec"]

@@ -1,4 +1,4 @@
-"""Sizes and shares of phase files: one meaning for workloads and gates, each with its own words."""
+"""Sizes and percentages mean the same in workload parameters and in gate limits."""
 
 import pytest
 
@@ -46,7 +46,7 @@ def test_each_reader_refuses_in_its_own_words() -> None:
         params.size_bytes("1KB")
     with pytest.raises(ValueError, match=r"^`1KB` is not a size: write it like 4KiB, 16MiB or"):
         units.size_bytes("1KB")
-    with pytest.raises(ValueError, match=r"^is not a share: '40'; write it like 40%$"):
+    with pytest.raises(ValueError, match=r"^is not a percentage: '40'; write it like 40%$"):
         params.ratio("40")
     with pytest.raises(ValueError, match=r"^`40` is not a share: write it like 40%$"):
         units.ratio("40")
@@ -56,5 +56,5 @@ def test_zero_needs_a_unit_in_a_parameter_and_none_in_a_limit() -> None:
     assert (units.size_bytes(0), units.ratio(0)) == (0, 0.0)
     with pytest.raises(ValueError, match="is not a size: 0"):
         params.size_bytes(0)
-    with pytest.raises(ValueError, match="is not a share: 0"):
+    with pytest.raises(ValueError, match="is not a percentage: 0"):
         params.ratio(0)

@@ -1,7 +1,7 @@
-"""Memory load: parameters, command line, and outputs recorded from stress-ng 0.15.06.
+"""The memory workload: parameters, command line, and output recorded from stress-ng 0.15.06.
 
-`vm-killed`: its worker was sent SIGKILL three times, which is what the kernel's killer does.
-`vm-nomem`: its address space was limited to less than it was to hold.
+`vm-killed`: the worker got SIGKILL three times, as from the OOM killer. `vm-nomem`: its address space was limited to
+less than the requested amount.
 """
 
 import shutil
@@ -41,7 +41,7 @@ def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
 def test_a_share_is_refused_with_the_reason(share: str) -> None:
     (told,) = memory.mistakes({"bytes": share})
     assert told.startswith("`bytes` must be absolute, like 4GiB")
-    assert "another amount on each node" in told
+    assert "each node's free memory" in told
 
 
 def test_the_command_line() -> None:
@@ -71,7 +71,7 @@ def test_a_worker_that_was_killed_for_memory_does_not_pass_although_work_was_don
     assert "successful run completed" in text
     result = memory.parse(text, 0, 6.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
-    assert result.problems == ("the kernel killed its worker for memory (3x)",)
+    assert result.problems == ("the stress-ng worker was OOM-killed (3x)",)
     assert result.metrics["written_bytes"] > 0
     assert result.metrics["oom_kills_count"] == 3.0
 
@@ -79,7 +79,7 @@ def test_a_worker_that_was_killed_for_memory_does_not_pass_although_work_was_don
 def test_memory_that_was_not_to_be_had_is_no_load() -> None:
     result = memory.parse(recorded("vm-nomem"), 0, 4.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
-    assert result.problems == ("no work was done (killed for memory?)",)
+    assert result.problems == ("no work was done (possibly OOM-killed)",)
 
 
 def test_a_terminated_run_that_says_success_is_unknown() -> None:
@@ -99,7 +99,7 @@ def test_a_failed_stressor_fails() -> None:
 
 
 def resident_bytes(parent: int) -> int:
-    """Of the largest process below `parent`."""
+    """Return the RSS of the largest descendant of `parent`."""
     told = subprocess.run(["ps", "-eo", "ppid,pid,rss"], capture_output=True, text=True, check=True)
     rows = [tuple(map(int, line.split())) for line in told.stdout.splitlines()[1:]]
     below = {parent}
@@ -125,11 +125,11 @@ def test_the_bytes_are_resident_while_it_sleeps(tmp_path: Path) -> None:
 
 
 def test_a_worker_killed_20_times_with_exit_0_makes_its_phase_invalid() -> None:
-    """The recorded output, with 17 more of its kills."""
+    """The recorded output, with 17 more kills."""
     lines = recorded("vm-killed").replace("OOM restarts: 3", "OOM restarts: 20").splitlines(True)
     at = next(at for at, line in enumerate(lines) if "child died" in line)
     result = memory.parse("".join(lines[:at] + 17 * lines[at : at + 2] + lines[at:]), 0, 6.0, "n1")
     assert (result.verdict, result.metrics["oom_kills_count"]) == (Verdict.UNKNOWN, 20.0)
     found = judge(phase("memory", [replace(step(0, ["n1"]), results=(result,))]))
     assert found.verdict is Verdict.UNKNOWN
-    assert "step 0: n1: the kernel killed its worker for memory (20x)" in found.reasons
+    assert "step 0: n1: the stress-ng worker was OOM-killed (20x)" in found.reasons

@@ -26,8 +26,8 @@ def recorded(name: str) -> str:
         ({"port": 80}, "`port` must be 1024 to 65535: 80"),
         ({"protocol": "udp", "datagram": "15B"}, "`datagram` must be 16B to 1400B: '15B'"),
         ({"protocol": "udp", "rate_pps": 0}, "`rate_pps` must be 1 to 10000000: 0"),
-        ({"rate_pps": 5}, "`rate_pps` goes with protocol: udp"),
-        ({"datagram": "100B"}, "`datagram` goes with protocol: udp"),
+        ({"rate_pps": 5}, "`rate_pps` requires protocol: udp"),
+        ({"datagram": "100B"}, "`datagram` requires protocol: udp"),
         ({"stream": 8}, "unknown parameter `stream` (did you mean `streams`?)"),
     ],
 )
@@ -55,7 +55,7 @@ def test_datagrams_go_out_at_the_rate_that_was_asked_for() -> None:
     line = network.argv({"protocol": "udp", "datagram": "64B", "rate_pps": 20_000}, 6.0)
     assert line[-5:] == ("--udp", "--length", "64", "--bitrate", "10240000")
     assert line[line.index("--time") + 1] == "6"
-    # 0 is iperf3's word for no limit.
+    # For iperf3, 0 means unlimited.
     assert network.argv({"protocol": "udp"}, 6.0)[-1] == "0"
 
 
@@ -136,7 +136,7 @@ def test_i4_an_error_inside_beats_exit_zero(name: str, error: str) -> None:
 def test_i4_a_server_to_which_nobody_came_says_nothing() -> None:
     result = network.parse("", 0, 3.0, "n1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
-    assert "no figures of iperf3" in result.problems[0]
+    assert "no iperf3 metrics" in result.problems[0]
 
 
 def test_i4_an_early_end_without_an_error_is_unknown() -> None:
@@ -157,7 +157,7 @@ def test_i4_a_cut_document_is_unknown(share: float) -> None:
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
 
 
-@pytest.mark.parametrize(("code", "words"), [(None, "is not known"), (137, "SIGKILL"), (7, "not")])
+@pytest.mark.parametrize(("code", "expected_text"), [(None, "is not known"), (137, "SIGKILL"), (7, "not")])
 def test_i4_an_exit_code_that_is_not_zero_is_no_pass(code: int | None, words: str) -> None:
     result = network.parse(recorded("tcp_client"), code, 3.0, "n2")
     assert result.verdict is Verdict.UNKNOWN

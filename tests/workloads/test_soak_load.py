@@ -54,7 +54,7 @@ def test_both_loads_have_to_be_there() -> None:
         without = "\n".join(line for line in text.splitlines() if f"] {stressor} " not in line)
         cut = soak.parse(without, 0, 7.0, "w-1")
         assert cut.verdict is Verdict.UNKNOWN
-        assert cut.problems == (f"the output is missing or cut: no figures of the {stressor} stressor",)
+        assert cut.problems == (f"the output is missing or truncated: no metrics for the {stressor} stressor",)
 
 
 def test_an_early_end_is_told_once() -> None:
@@ -66,7 +66,7 @@ def test_an_early_end_is_told_once() -> None:
 
 
 def test_a_disk_is_written_to_by_that_kind_alone() -> None:
-    """Design rule 1 asks the kind."""
+    """Storage isolation is enforced by kind."""
     assert (soak.touches_storage, soak_disk.touches_storage) == (False, True)
     assert soak_disk.needs({"host_path": "/data"}).host_path == "/data"
     assert soak_disk.needs({"storage_class": "fast"}).storage_class == "fast"
@@ -79,7 +79,7 @@ def test_its_writes_keep_to_a_pace_whoever_gives_none() -> None:
 
 def test_mistakes_of_its_disk_part() -> None:
     both: dict[str, ParamValue] = {"host_path": "/a", "storage_class": "b"}
-    assert soak_disk.mistakes(both) == ("`storage_class` and `host_path` exclude each other",)
+    assert soak_disk.mistakes(both) == ("`storage_class` and `host_path` are mutually exclusive",)
     assert soak_disk.mistakes({"size": "1B"}) == ("`size` must be 1MiB to 64GiB: '1B'",)
     assert len(soak_disk.mistakes({"profile": "write"})) == 1
 
@@ -88,7 +88,7 @@ def test_both_tools_have_their_own_command_line() -> None:
     params = {**LEVELS, "host_path": "/da ta", "size": "8MiB"}
     shell, flag, script, name, steady, *written = soak_disk.argv(params, 65.0)
     assert (shell, flag, name) == ("sh", "-c", "soak_disk")
-    assert "da ta" not in script, "data is no part of a script"
+    assert "da ta" not in script, "parameters must not be embedded in the script"
     assert steady.split() == list(soak.argv(LEVELS, 65.0))
     assert tuple(written) == disk.argv({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
 
@@ -100,11 +100,11 @@ def test_the_output_of_two_tools_is_read_as_one_load() -> None:
 
 
 @pytest.mark.parametrize(
-    ("was", "now", "code", "why"),
+    ("was", "now", "code", "problem"),
     [
         ("stress-ng 0, fio 0", "stress-ng 0, fio 1", 1, "exit code 1: fio reported an error"),
         ("stress-ng 0, fio 0", "stress-ng 3, fio 0", 3, "exit code 3: stress-ng lacked a resource"),
-        ("ended: stress-ng 0, fio 0", "", 0, "the end of its output is cut"),
+        ("ended: stress-ng 0, fio 0", "", 0, "the output is truncated"),
         ("ended: stress-ng 0, fio 0", "", 137, "exit code 137: killed (SIGKILL)"),
         ("", "", 137, "exit code 137: killed (SIGKILL)"),
         ("", "", None, "the exit code is not known"),
@@ -120,7 +120,7 @@ def test_each_tool_answers_for_itself(was: str, now: str, code: int | None, why:
 def test_the_shell_waits_for_both_and_tells_how_they_ended(
     steady: str, written: str, code: int, tmp_path: Path
 ) -> None:
-    """Two small programs in the places of the tools."""
+    """Two trivial programs replace the tools."""
     shell, flag, script, name, *_ = soak_disk.argv({}, 1.0)
     own = script.replace("/stressor/fio.json", str(tmp_path / "none"))
     done = subprocess.run((shell, flag, own, name, steady, written), capture_output=True, text=True, check=False)

@@ -55,9 +55,9 @@ def test_impossible_datagram_loss_is_unknown(lost):
 @pytest.mark.parametrize(("workload", "name"), [(cpu, "normal"), (memory, "vm-normal")])
 def test_older_stress_ng_prints_its_table_after_info(workload, name):
     output = read_fixture(f"stress_ng/{name}")
-    current = workload.parse(output, 0, 1.0, "n1")
+    current = workload.parse_result(output, 0, 1.0, "n1")
     assert current.verdict is Verdict.PASS
-    assert workload.parse(output.replace("metrc: ", "info:  "), 0, 1.0, "n1") == current
+    assert workload.parse_result(output.replace("metrc: ", "info:  "), 0, 1.0, "n1") == current
 
 
 @pytest.mark.parametrize(
@@ -72,8 +72,8 @@ def test_older_stress_ng_prints_its_table_after_info(workload, name):
 def test_an_overrun_is_noted_and_still_passes(workload, name, duration, monkeypatch):
     monkeypatch.setattr("stressor.workloads.output.OVERRUN_SLACK_S", 0.5)
     output = read_fixture(name)
-    ran_s = workload.parse(output, 0, 1.0, "n1").metrics[duration]
-    on_time, late = (workload.parse(output, 0, ran_s - extra_s, "n1") for extra_s in (0.4, 0.9))
+    ran_s = workload.parse_result(output, 0, 1.0, "n1").metrics[duration]
+    on_time, late = (workload.parse_result(output, 0, ran_s - extra_s, "n1") for extra_s in (0.4, 0.9))
     assert late.verdict is Verdict.PASS
     assert late.problems[:-1] == on_time.problems
     assert late.problems[-1].startswith(f"ran {ran_s:.1f} s, 0.9 s longer than")
