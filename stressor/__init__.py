@@ -1,4 +1,4 @@
-"""stressor finds out what a Kubernetes cluster can carry, without killing it."""
+"""stressor load-tests a Kubernetes cluster and stops the load before the cluster fails."""
 
 __version__ = "0.1.0"
 USER_AGENT = f"stressor/{__version__}"

@@ -1,7 +1,6 @@
-"""The error tree and the exit codes: the bottom of the house, imported by everything.
+"""Exception classes and exit codes.
 
-Third-party exceptions are mapped to these at the seam where they arise, with the cause chained, so
-that nothing above an adapter has to know which library was in use.
+Adapters convert third-party exceptions to these, with the cause chained, so callers never depend on a library.
 """
 
 from collections.abc import Mapping
@@ -10,7 +9,7 @@ from types import MappingProxyType
 
 
 class ExitCode(IntEnum):
-    """What a verb answers to its caller. One table for every verb (docs/exit-codes.md)."""
+    """Exit codes, shared by all commands."""
 
     PASS = 0
     INTERNAL = 1
@@ -31,31 +30,31 @@ class ExitCode(IntEnum):
 MEANINGS: Mapping[ExitCode, str] = MappingProxyType(
     {
         ExitCode.PASS: "passed, or every host is proven clean",
-        ExitCode.INTERNAL: "an error without a code of its own, or a bug",
-        ExitCode.USAGE: "a mistake in options or files; nothing was touched",
+        ExitCode.INTERNAL: "unexpected error, or a bug",
+        ExitCode.USAGE: "invalid options or files; nothing was changed",
         ExitCode.REFUSED: "a precondition is not met; nothing was started",
-        ExitCode.UNVERIFIED_HOSTS: "some host is unreachable, unverified or not well",
+        ExitCode.UNVERIFIED_HOSTS: "a host is unreachable, unverified or unhealthy",
         ExitCode.LOCK_HELD: "another run holds the cluster or a host",
-        ExitCode.INCONCLUSIVE: "nothing failed, and something is not known",
-        ExitCode.FAILED: "a verdict failed, without a breach; etcd is sick",
-        ExitCode.REGRESSION: "a metric has become worse, in more than one run",
-        ExitCode.NOT_PROVEN_DEAD: "load may be alive: page a human, run `stressor abort`",
+        ExitCode.INCONCLUSIVE: "nothing failed, but a result is unknown",
+        ExitCode.FAILED: "a check failed without a breach, or etcd is unhealthy",
+        ExitCode.REGRESSION: "a metric regressed in more than one run",
+        ExitCode.NOT_PROVEN_DEAD: "load may still be running: page on-call, run `stressor abort`",
         ExitCode.BREACH: "load was stopped, and every host is proven clean",
-        ExitCode.BUDGET: "the verb's own time ran out",
-        ExitCode.INTERRUPTED: "Ctrl-C; a run has started nothing, or proven it dead",
-        ExitCode.TERMINATED: "SIGTERM; the same",
+        ExitCode.BUDGET: "the command's time budget expired",
+        ExitCode.INTERRUPTED: "Ctrl-C; no load was started, or it is proven stopped",
+        ExitCode.TERMINATED: "SIGTERM; no load was started, or it is proven stopped",
     }
 )
 
 
 class StressorError(Exception):
-    """Any failure that stressor names itself; `exit_code` is what a verb ends with on it."""
+    """Base class of expected errors. The command exits with `exit_code`."""
 
     exit_code = ExitCode.INTERNAL
 
 
 class ConfigError(StressorError):
-    """One or more mistakes in files or options, each line as `file:line: what, and the remedy`."""
+    """Invalid files or options. Each line has the form `file:line: problem and remedy`."""
 
     exit_code = ExitCode.USAGE
 
@@ -65,43 +64,43 @@ class ConfigError(StressorError):
 
 
 class Refused(StressorError):
-    """A precondition of load is not met; nothing was started."""
+    """A precondition is not met, and nothing was started."""
 
     exit_code = ExitCode.REFUSED
 
 
 class NoSnapshot(StressorError):
-    """There is no snapshot under the name that was asked for; the message says what went wrong."""
+    """The requested snapshot does not exist."""
 
     exit_code = ExitCode.FAILED
 
 
 class LockHeld(StressorError):
-    """Another run holds the cluster or a host; the message names it and how to abort it."""
+    """Another run holds the cluster or a host. The message names the run and how to abort it."""
 
     exit_code = ExitCode.LOCK_HELD
 
 
 class NotProvenDead(StressorError):
-    """Nobody decides any more, and load may live; the message says what to type."""
+    """The controller has stopped and load may still be running. The message gives the command to run."""
 
     exit_code = ExitCode.NOT_PROVEN_DEAD
 
 
 class RemoteError(StressorError):
-    """A channel or stream to a host broke; the message names host, operation and deadline."""
+    """A channel or stream to a host failed. The message names the host, operation and deadline."""
 
 
 class ChannelClosed(RemoteError):
-    """The peer closed a channel, or it was closed here: nothing more can be sent or received."""
+    """Either end closed the channel."""
 
 
 class KubeError(StressorError):
-    """The Kubernetes API refused or did not answer in time; names verb, object and deadline."""
+    """A Kubernetes API request failed or timed out. The message names the verb, object and deadline."""
 
 
 class ProfileError(StressorError):
-    """A file is no CPU profile that can be read; the message says why, and what would do."""
+    """A file is not a readable CPU profile."""
 
     exit_code = ExitCode.USAGE
 
@@ -111,4 +110,4 @@ class JournalError(StressorError):
 
 
 class HistoryError(StressorError):
-    """The store of earlier runs could not be written or read; the message names it."""
+    """The history database could not be written or read."""

@@ -1,8 +1,7 @@
-"""The lifeline file: what an emergency needs to know of a cluster, in one JSON file.
+"""The lifeline file: one JSON file per cluster with everything that the emergency commands need.
 
-`abort`, `diagnose` and `recover` read it with nothing but the standard library, no DNS and no
-prompt (I6). It holds IP addresses and the paths of keys, never a key: reading it needs no secret,
-using it needs the operator's own. Preflight writes it; a run adds itself before its first load.
+`abort`, `diagnose` and `recover` read it with only the standard library, without DNS or prompts (I6). It holds IP
+addresses and key paths, never keys. Preflight writes it, and each run adds itself before starting load.
 """
 
 import fcntl
@@ -30,8 +29,7 @@ RUNS_KEPT = 20
 DRILLS_KEPT = 1000
 LOCK_WAIT_S = 2.0
 CLOCK_SLACK_S = 3600.0
-"""A run counts as live for this long after its deadline: the most common error of a wall clock is
-the hour of a time zone."""
+"""A run may be active for this long after its deadline. The most common clock error is a one-hour time zone offset."""
 _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 
 
@@ -41,11 +39,12 @@ _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 )
 @dataclass(frozen=True, slots=True)
 class RunEntry:
-    """A run that may have load on the cluster: `hosts` are those with a guard. `deadline_unix_s` is
-    the worst-case end of its load. `closed_unix_s` is None while nobody has proven it over.
-    `kubeconfig_path` is a list as in KUBECONFIG: the files that the run's API was found in.
-    `beat_timeout_s`: how long its guards wait for a beat. `control_path`: where its process takes
-    an order to stop (engine.control)."""
+    """A run that may have load on the cluster.
+
+    `hosts` have a guard. `deadline_unix_s` is the latest end of the load. `closed_unix_s` is None until the load is
+    proven stopped. `kubeconfig_path` is a list in KUBECONFIG format. `beat_timeout_s` is the guards' heartbeat timeout.
+    `control_path` is the run's control socket.
+    """
 
     run: str
     started_unix_s: float
@@ -63,7 +62,7 @@ class RunEntry:
 @wire.names("way at_unix_s access")
 @dataclass(frozen=True, slots=True)
 class ProvenWay:
-    """A route or a backstop that was rehearsed with success, when, and by which ways in."""
+    """A route or backstop that passed a drill, with the time and the access digest."""
 
     way: str
     at_unix_s: float
@@ -73,9 +72,11 @@ class ProvenWay:
 @wire.names("host at_unix_s ways access rehearsed")
 @dataclass(frozen=True, slots=True)
 class DrillEntry:
-    """The last drill of a host in which every way of `ways` was proven. `access` is `access_of` the
-    host as it was drilled: another way in than that has not been tried. `rehearsed` has a date of
-    its own for each route and backstop, by name (docs/drill.md)."""
+    """A host's last drill in which all of `mechanisms` passed.
+
+    `access` is the host's access digest at the time; other settings are untested. `verified` has a separate date for
+    each route and backstop.
+    """
 
     host: str
     at_unix_s: float
@@ -87,7 +88,7 @@ class DrillEntry:
 @wire.names("cluster written_unix_s hosts runs drills")
 @dataclass(frozen=True, slots=True)
 class Lifeline:
-    """One cluster. `runs` are the latest RUNS_KEPT, oldest first; `drills` has one entry a host."""
+    """One cluster. `runs` holds the latest MAX_RUNS, oldest first. `drills` has one entry per host."""
 
     cluster: str
     written_unix_s: float
@@ -97,24 +98,26 @@ class Lifeline:
 
     @property
     def open_runs(self) -> tuple[RunEntry, ...]:
-        """The runs that nobody has proven over."""
+        """The runs that are not proven stopped."""
         return tuple(run for run in self.runs if run.closed_unix_s is None)
 
 
 def access_of(host: Host) -> str:
-    """A short digest of the ways into a host: routes, keys, sudo, transport."""
+    """Return a short digest of a host's routes, keys, sudo setting and transport."""
     known = (wire.to_dict(host)["routes"], host.become, str(host.transport))
     return hashlib.sha256(json.dumps(known).encode()).hexdigest()[:16]
 
 
 def route_access(host: Host, number: int) -> str:
-    """As `access_of`, of the host's route `number` alone."""
+    """Return the access digest of the route with index `number`."""
     return access_of(replace(host, routes=(host.routes[number],)))
 
 
 def state_dir(env: Mapping[str, str]) -> Path:
-    """`$STRESSOR_STATE`, else `$XDG_STATE_HOME/stressor`, else `~/.local/state/stressor`. A
-    relative XDG folder is ignored, as the XDG Base Directory Specification asks."""
+    """Return `$STRESSOR_STATE`, else `$XDG_STATE_HOME/stressor`, else `~/.local/state/stressor`.
+
+    A relative XDG path is ignored, as the XDG specification requires.
+    """
     if env.get("STRESSOR_STATE"):
         return Path(env["STRESSOR_STATE"]).absolute()
     base = env.get("XDG_STATE_HOME", "")
@@ -125,29 +128,27 @@ def state_dir(env: Mapping[str, str]) -> Path:
 
 
 def runs_dir(state: Path) -> Path:
-    """Where the folders of all runs are."""
     return state / "runs"
 
 
 def journal_path(state: Path, run: str) -> Path:
-    """The journal of `run`, whether it exists or not."""
     return runs_dir(state) / run / "journal.jsonl"
 
 
 def path_of(state: Path, cluster: str) -> Path:
-    """Where the file of `cluster` is. Raises ConfigError for a name that cannot be a file's."""
+    """Return the lifeline path of `cluster`. Raises ConfigError if the name is invalid."""
     if not _CLUSTER.fullmatch(cluster):
-        raise ConfigError((f"`{cluster}` is no cluster name",))
+        raise ConfigError((f"`{cluster}` is not a valid cluster name: use a-z, 0-9, `-` and `.`",))
     return state / "lifeline" / f"{cluster}.json"
 
 
 def known_clusters(state: Path) -> tuple[str, ...]:
-    """The clusters that have a lifeline file, by name."""
+    """Return the sorted names of the clusters that have a lifeline file."""
     return tuple(sorted(path.stem for path in (state / "lifeline").glob("*.json")))
 
 
 def read(path: Path) -> Lifeline:
-    """The file at `path`. Raises ConfigError, with the remedy, when it is missing or damaged."""
+    """Read a lifeline file. Raises ConfigError if it is missing or damaged."""
     try:
         data = json.loads(path.read_bytes())
     except OSError as error:
@@ -161,9 +162,10 @@ def read(path: Path) -> Lifeline:
 
 
 def permission_warning(path: Path) -> str | None:
-    """What is wrong with who may change the file, as the rest of a sentence that begins with its
-    name; None for one that is not there. Whoever can change it, chooses where abort logs in.
-    Raises nothing: a warning must not keep an abort from its work."""
+    """Return a warning if other users can change the file, and so redirect an abort. Never raises.
+
+    The text continues a sentence that starts with the file name. A missing file gives None.
+    """
     try:
         status = path.stat()
     except FileNotFoundError:
@@ -174,24 +176,23 @@ def permission_warning(path: Path) -> str | None:
 
 
 def permission_flaw(owner_uid: int, mode: int, own_uid: int) -> str | None:
-    """`permission_warning` for a file that is there. Short enough for a line of abort's screen."""
+    """Check the owner and mode. The text must fit on one line of abort output."""
     if owner_uid not in (0, own_uid):
-        return f"belongs to uid {owner_uid}: is it yours?"
+        return f"is owned by another user (uid {owner_uid})"
     if stat.S_IMODE(mode) & 0o077:
         return "is open to others: chmod 600 it"
     return None
 
 
 def write(state: Path, lifeline: Lifeline) -> Path:
-    """Write the file as a whole, or leave the old one: temporary name, fsync, rename. Mode 0600.
-    Raises ConfigError for an address that is no IP address or a disk that refuses."""
+    """Write the file atomically with mode 0600. Raises ConfigError for a non-IP address or a failed write."""
     path = path_of(state, lifeline.cluster)
     try:
         for host in lifeline.hosts:
             _check_addresses(host.name, host.routes)
     except ValueError as error:
         raise ConfigError((f"{path}: {error}",)) from error
-    # Drills of hosts that are gone stay: each is bound to its routes, and the host may return.
+    # Keep the drills of removed hosts: each is tied to its routes, and the host may return.
     kept = replace(lifeline, runs=lifeline.runs[-RUNS_KEPT:], drills=lifeline.drills[-DRILLS_KEPT:])
     document = {"schema": SCHEMA, **wire.to_dict(kept), "hosts": [*map(_encode_host, kept.hosts)]}
     text = json.dumps(document, indent=1, default=_plain)
@@ -203,19 +204,21 @@ def write(state: Path, lifeline: Lifeline) -> Path:
 
 
 def read_or_create(state: Path, cluster: str) -> Lifeline:
-    """The cluster's file, or an empty lifeline if there is none. Raises ConfigError if the file is
-    damaged: writing a new one would silently lose its runs."""
+    """Read the cluster's file, or return an empty lifeline if there is none.
+
+    Raises ConfigError if the file is damaged, because replacing it would silently lose its runs.
+    """
     path = path_of(state, cluster)
     return read(path) if exists(path) else Lifeline(cluster, 0.0, ())
 
 
 def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:
-    """Add the run, or replace what is known of it. Raises ConfigError as `read` and `write`."""
+    """Add or replace a run. Raises ConfigError."""
     return _with_runs(state, cluster, lambda runs: (*(r for r in runs if r.run != entry.run), entry))
 
 
 def close_run(state: Path, cluster: str, run: str, now_unix_s: float) -> Path:
-    """Say that the run is proven over; an unknown run changes nothing."""
+    """Mark the run as proven stopped. An unknown run is ignored."""
     return _with_runs(
         state,
         cluster,
@@ -229,10 +232,11 @@ def record_drills(
     entries: tuple[DrillEntry, ...],
     failed: Mapping[str, frozenset[str]] = MappingProxyType({}),
 ) -> Path:
-    """Put these drills in place of what is known of their hosts. An entry without `ways` leaves the
-    last whole drill as it is. What was rehearsed earlier keeps its date, unless it is rehearsed
-    anew here or among the `failed` ones of its host: then it is known no longer to work. Raises as
-    `read` and `write`."""
+    """Merge new drill results into the file. Raises ConfigError.
+
+    An entry without `mechanisms` leaves the last complete drill in place. Earlier results keep their dates, unless they
+    were repeated or are listed in `failed`.
+    """
     path, new = path_of(state, cluster), {entry.host: entry for entry in entries}
     with _locked(path):
         known = read(path)
@@ -252,8 +256,10 @@ def _merged(old: DrillEntry | None, new: DrillEntry, failed: frozenset[str]) -> 
 
 @contextmanager
 def exclusive(state: Path, cluster: str) -> Iterator[Path]:
-    """The file's path, while nobody else writes it: for files that must match it. Of the functions
-    here that write, only `write` may be called meanwhile. Raises ConfigError as `read`."""
+    """Hold the writer lock and yield the file's path. Raises ConfigError.
+
+    The only writer in this module that may be called inside is `write_lifeline`.
+    """
     path = path_of(state, cluster)
     with _locked(path):
         yield path
@@ -271,7 +277,7 @@ def _with_runs(state: Path, cluster: str, change: Callable[[_Runs], _Runs]) -> P
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Two writers of one file take turns. Readers never lock: abort waits for nobody."""
+    """Serialise writers. Readers never lock, so that abort never waits."""
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         fd = os.open(path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
@@ -296,7 +302,7 @@ def _lock(fd: int, path: Path) -> None:
 
 
 def replace_file(path: Path, data: bytes) -> None:
-    """As a whole or not at all, with mode 0600, and through no link. Raises OSError."""
+    """Replace `path` atomically with mode 0600, without following symlinks. Raises OSError."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
@@ -316,8 +322,7 @@ def replace_file(path: Path, data: bytes) -> None:
 
 
 def _encode_host(host: Host) -> dict[str, Any]:
-    """The etcd role has a key of its own. Older releases refuse an unknown role but ignore an
-    unknown key, so their `abort` can still read the file."""
+    """Store the etcd role under a separate key. Older releases reject unknown roles but ignore unknown keys."""
     data = wire.to_dict(replace(host, roles=host.roles - {Role.ETCD}))
     return {**data, "etcd_role": True} if Role.ETCD in host.roles else data
 
@@ -325,7 +330,7 @@ def _encode_host(host: Host) -> dict[str, Any]:
 def _plain(value: object) -> object:
     if isinstance(value, frozenset):
         return sorted(value)
-    raise TypeError(f"a {type(value).__name__} has no place in a lifeline file")
+    raise TypeError(f"a {type(value).__name__} cannot be stored in a lifeline file")
 
 
 def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
@@ -333,19 +338,19 @@ def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
         try:
             ipaddress.ip_address(route.address)
         except ValueError as error:
-            message = f"host {name}: `{route.address}` is no IP address: abort asks no DNS"
+            message = f"host {name}: `{route.address}` is not an IP address; abort must work without DNS"
             raise ValueError(message) from error
         _check_addresses(name, route.jumps)
 
 
 def _damaged(path: Path, what: str) -> ConfigError:
-    remedy = "move it aside and run `stressor run`; meanwhile `stressor abort --host IP` works"
+    remedy = "move it aside and run `stressor run`; until then, use `stressor abort --host IP`"
     return ConfigError((f"{path}: damaged ({what}): {remedy}",))
 
 
 def _lifeline(data: dict[str, object]) -> Lifeline:
     if data["schema"] != SCHEMA:
-        raise ValueError(f"schema {data['schema']}, this program knows {SCHEMA}")
+        raise ValueError(f"schema {data['schema']}, expected {SCHEMA}")
     kept = _known(Lifeline, data, "cluster")
     hosts, runs = _list(kept.pop("hosts")), _list(kept.pop("runs", []))
     drills = tuple(map(_drill, _list(kept.pop("drills", []))))
@@ -381,7 +386,7 @@ def _route(data: dict[str, object]) -> Route:
 def _run(data: dict[str, object]) -> RunEntry:
     times = ("started_unix_s", "deadline_unix_s") if data.get("closed_unix_s") is None else ()
     kept = _known(RunEntry, data, "run", *times)
-    # What only makes an abort faster or better explained must not keep it from its work.
+    # Invalid optional fields must not prevent an abort.
     for name, kind in (("control_path", str), ("beat_timeout_s", int | float)):
         if not isinstance(kept.get(name), kind):
             kept.pop(name, None)
@@ -397,13 +402,13 @@ def _drill(data: dict[str, object]) -> DrillEntry:
 
 def _list(value: object) -> list:  # type: ignore[type-arg]
     if not isinstance(value, list):
-        raise TypeError(f"{value!r} is no list")
+        raise TypeError(f"{value!r} is not a list")
     return value
 
 
 def _known(record: type, data: dict[str, object], *needed: str) -> dict[str, Any]:
-    """The fields that this program knows: a newer one may have written more. Raises TypeError
-    where one that an abort has `needed` is of another type."""
+    """Drop unknown keys, which a newer version may have written. Raises TypeError if a `required` one has the wrong
+    type."""
     kinds = {field.key: field.annotation for field in wire.get_fields(record)}
     for name in data.keys() & needed:
         if not isinstance(data[name], int | float if kinds[name] is float else kinds[name]):

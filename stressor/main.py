@@ -1,4 +1,4 @@
-"""The command: verbs are imported when they are called, so that each pays for itself alone."""
+"""The `stressor` entry point. Subcommands are imported on use, to keep startup fast."""
 
 import contextlib
 import importlib
@@ -21,74 +21,73 @@ if TYPE_CHECKING:
 
 VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
-        "abort": ("stressor.cli.abort:abort", "Stop all load now, over SSH, and prove it"),
+        "abort": ("stressor.cli.abort:abort", "Stop all load over SSH and verify that it is gone"),
         "changepoints": (
-            "stressor.cli.changepoints:changepoints",
-            "Which run made a metric worse",
+            "stressor.cli.changepoints:changepoints_command",
+            "Find the run in which a metric regressed",
         ),
-        "cleanup": ("stressor.cli.cleanup:cleanup", "Remove what a run left behind"),
-        "compare": ("stressor.cli.compare:compare", "What differs between two runs"),
-        "completion": ("stressor.cli.manual:completion", "Tab completion for bash, zsh and fish"),
-        "config": ("stressor.cli.config:config", "Which settings hold, and who set them"),
+        "cleanup": ("stressor.cli.cleanup:cleanup", "Remove a run's Jobs, namespace and host files"),
+        "compare": ("stressor.cli.compare:compare_command", "Compare the results of two runs"),
+        "completion": ("stressor.cli.manual:completion", "Print a completion script for bash, zsh or fish"),
+        "config": ("stressor.cli.config:config", "Show the effective settings and their sources"),
         "crossover": (
             "stressor.cli.crossover:crossover",
-            "What a setting does, by hosts that swapped it",
+            "Analyse an A/B test of a host setting",
         ),
-        "demo": ("stressor.lab.demo:demo", "The main job, on the lab or --simulated in 20 s"),
-        "diagnose": ("stressor.cli.diagnose:diagnose", "What is wrong with etcd, over SSH alone"),
-        "drill": ("stressor.cli.drill:drill", "Try every way of an abort before it is needed"),
-        "etcd": ("stressor.cli.etcd:etcd", "Its db: room, snapshots, compaction, defragmentation"),
-        "examples": ("stressor.cli.manual:examples", "Copy the shipped phase files and playbooks"),
-        "exit-codes": ("stressor.cli.manual:exit_codes", "What each exit code means"),
+        "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
+        "diagnose": ("stressor.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
+        "drill": ("stressor.cli.drill:drill", "Test every abort mechanism with harmless processes"),
+        "etcd": ("stressor.cli.etcd:etcd", "Check, snapshot, compact or defragment etcd"),
+        "examples": ("stressor.cli.manual:examples", "Copy the example phase files and playbooks"),
+        "exit-codes": ("stressor.cli.manual:exit_codes", "List the exit codes"),
         "exporter": (
             "stressor.cli.exporter:exporter",
-            "Metrics of runs for a Prometheus, live and afterwards",
+            "Serve run metrics to Prometheus",
         ),
-        "history": ("stressor.cli.history:history", "What became of each figure over many runs"),
-        "init": ("stressor.cli.init:init", "Draft an inventory from what is there already"),
-        "lab": ("stressor.lab.command:lab", "A real Kubernetes on this machine, with faults"),
+        "history": ("stressor.cli.history:history", "Store and query results across runs"),
+        "init": ("stressor.cli.init:init", "Generate an inventory for a cluster"),
+        "lab": ("stressor.lab.command:lab", "Run a local Kubernetes cluster and inject faults"),
         "man": ("stressor.cli.manual:man", "Write man pages"),
         "manifests": (
             "stressor.cli.manifests:manifests",
-            "Roles, schedules, alerts, a dashboard: printed, not applied",
+            "Print RBAC, schedule, alert and dashboard manifests",
         ),
         "metrics": (
-            "stressor.cli.metrics:metrics",
-            "Ask a Prometheus what it saw while a run had its load",
+            "stressor.cli.metrics:metrics_command",
+            "Query Prometheus for the time range of a run",
         ),
         "nightly": (
-            "stressor.cli.nightly:nightly",
-            "Run, and say what became worse since the nights before",
+            "stressor.cli.nightly:nightly_command",
+            "Run a suite and report regressions from earlier runs",
         ),
-        "plan": ("stressor.cli.plan:plan", "What a phase file would do, without touching anything"),
+        "plan": ("stressor.cli.plan:plan", "Show what a phase file would do, without running it"),
         "preflight": (
             "stressor.cli.preflight:preflight",
-            "May load start, and could it be stopped?",
+            "Check that load can be started and stopped safely",
         ),
         "psi": (
             "stressor.cli.psi:psi",
-            "Pressure of containers: is it measured, what does it cost",
+            "Check kubelet PSI metrics and measure their overhead",
         ),
-        "profile": ("stressor.cli.profile:profile", "Which Go function became slower, from pprof"),
-        "pull": ("stressor.cli.pull:pull", "Bring the load image to the nodes, and time that"),
-        "recover": ("stressor.cli.recover:recover", "Bring etcd's quorum back, over SSH alone"),
-        "report": ("stressor.cli.report:report", "What a run did and found, from its journal"),
-        "run": ("stressor.cli.run:run", "Run a phase file: watched, guarded, stopped at a limit"),
-        "unlock": ("stressor.cli.unlock:unlock", "Give back the lock of a run that is over"),
-        "status": ("stressor.cli.status:status", "Where a run stands, from its journal"),
-        "watch": ("stressor.cli.watch:watch", "A run, live: in this terminal or in a browser"),
+        "profile": ("stressor.cli.profile:profile", "Collect and compare Go CPU profiles (pprof)"),
+        "pull": ("stressor.cli.pull:pull", "Pull the load image onto the nodes and time it"),
+        "recover": ("stressor.cli.recover:recover", "Restore etcd quorum over SSH"),
+        "report": ("stressor.cli.report:report_command", "Show the results of a run"),
+        "run": ("stressor.cli.run:run", "Run a load test, stopping it if a limit is breached"),
+        "unlock": ("stressor.cli.unlock:unlock", "Release the cluster lock of a finished run"),
+        "status": ("stressor.cli.status:status_command", "Show the progress of a run"),
+        "watch": ("stressor.cli.watch:watch", "Follow a run live in the terminal or a browser"),
     }
 )
 FOR_ABORT = frozenset({"stop", "kill", "cancel", "halt"})
-"""What people type who mean it."""
+"""Unknown commands for which `abort` is suggested."""
 
 DESCRIPTORS = 65536
-"""Far above what thousands of hosts take. Not the hard limit, which may be a billion: some programs
-that we start close every number below it."""
+"""Enough for thousands of hosts. The hard limit may be a billion, and some children close every descriptor below it."""
 
 
 class Verbs(click.Group):
-    """A group whose commands are named as text and imported on use."""
+    """A command group that imports its commands on use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted(VERBS)
@@ -113,10 +112,10 @@ class Verbs(click.Group):
 
             meant = ["abort"] if args[0] in FOR_ABORT else difflib.get_close_matches(args[0], VERBS)
             ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {meant[0]}?' if meant else ''}")
-        # An abort loads little, and says its own first line.
+        # abort imports little and prints its first line itself.
         if ctx.resilient_parsing or args[0] == "abort" or not _is_watched():
             return super().resolve_command(ctx, args)
-        # Libraries take up to a second to load: a person sees at once that the command was taken.
+        # Imports can take a second, so show immediately that the command has started.
         _show(f"{args[0]} ...")
         try:
             return super().resolve_command(ctx, args)
@@ -124,7 +123,7 @@ class Verbs(click.Group):
             _show("\r\x1b[K")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
-        """click's own would import every verb, for seconds."""
+        """Complete command names without importing every command, which would take seconds."""
         from click.shell_completion import CompletionItem
 
         names = (name for name in sorted(VERBS) if name.startswith(incomplete))
@@ -132,12 +131,12 @@ class Verbs(click.Group):
         return [*verbs, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def invoke(self, ctx: click.Context) -> object:
-        """The top of every verb: what nobody has named ends here, as some lines."""
+        """Run the subcommand and turn unexpected exceptions into a short error message."""
         try:
             return super().invoke(ctx)
         except click.NoSuchOption as error:
             if any(error.option_name in param.opts for param in self.params):
-                raise click.UsageError(f"{error.option_name} goes before the verb.", error.ctx) from error
+                raise click.UsageError(f"{error.option_name} must come before the subcommand.", error.ctx) from error
             raise
         except (StressorError, click.ClickException, click.Abort, Exit, BrokenPipeError):
             raise
@@ -162,17 +161,17 @@ class Verbs(click.Group):
     "--config",
     shell_complete=click.Path().shell_complete,
     metavar="FILE",
-    help="Settings, instead of the nearest stressor.yaml.",
+    help="Settings file. Default: the nearest stressor.yaml.",
 )
-@click.option("-v", "--verbose", count=True, help="Log to stderr what is done; -vv: everything.")
+@click.option("-v", "--verbose", count=True, help="Log progress to stderr. Use -vv for debug output.")
 @click.option("-q", "--quiet", is_flag=True, help="Log errors only.")
 @click.option(
     "--log-file",
     shell_complete=click.Path().shell_complete,
     metavar="FILE",
-    help="Append the log to FILE, too.",
+    help="Also append the log to FILE.",
 )
-@click.option("--debug", is_flag=True, help="Show the traceback of an unforeseen error.")
+@click.option("--debug", is_flag=True, help="Show the traceback of an unexpected error.")
 @click.pass_context
 def stressor(
     ctx: click.Context,
@@ -182,66 +181,65 @@ def stressor(
     log_file: str | None,
     debug: bool,
 ) -> None:
-    """Find out what a Kubernetes cluster can carry, without killing it.
+    """Load-test a Kubernetes cluster and stop the load before etcd or the API servers fail.
 
-    In an emergency: `stressor abort`, from any terminal. It needs no Kubernetes API.
+    In an emergency, run `stressor abort` from any terminal. It does not need the Kubernetes API.
     """
     if config is not None:
-        # There the verbs look for it, and the processes that they start.
+        # Subcommands and their child processes read it from the environment.
         os.environ["STRESSOR_CONFIG"] = os.path.abspath(config)
     ctx.obj = {"log_file": log_file, "log_level": _log_level(verbose, quiet)}
 
 
 def _is_watched() -> bool:
-    """Whether all output goes to a terminal that can take a line back."""
+    """Return whether stdout and stderr are a terminal that can erase a line."""
     is_plain = os.environ.get("TERM", "dumb") == "dumb" or os.environ.get("CI")
     return not is_plain and all(one and one.isatty() for one in (sys.stdout, sys.stderr))
 
 
 def _show(text: str) -> None:
-    """Not on a terminal that was stopped: `recover` must not wait for that."""
+    """Print to stderr unless it would block: `recover` must not wait for a paused terminal."""
     with contextlib.suppress(OSError):
         if select.select((), (2,), (), 0.0)[1]:
             print(text, end="", file=sys.stderr, flush=True)
 
 
 def _log_level(verbose: int, quiet: bool) -> str | None:
-    """None: not given. The names are those of `log.Level`, which is not imported for a verb that
-    logs nothing."""
+    """Return the log level name, or None if no option was given. Uses strings to avoid importing the logging module."""
     if verbose and quiet:
-        raise click.UsageError("--verbose and --quiet contradict each other")
+        raise click.UsageError("--verbose and --quiet cannot be used together")
     if quiet:
         return "error"
     return (None, "info", "debug")[min(verbose, 2)]
 
 
 def _unforeseen(error: Exception) -> str:
-    """What happened, where, and what to do."""
+    """Describe the error, its location and what to do."""
     import traceback
 
     if isinstance(error, OSError) and error.filename is not None:
-        return f"{error.filename}: {error.strerror}\n  If load may be on: stressor abort"
+        return f"{error.filename}: {error.strerror}\n  If load may be running: stressor abort"
     frames = traceback.extract_tb(error.__traceback__)
     last = [frame for frame in frames if frame.filename.startswith(os.path.dirname(__file__))][-1]
     return (
-        f"unforeseen {type(error).__name__}: {error}\n"
+        f"unexpected {type(error).__name__}: {error}\n"
         f"  in {os.path.basename(last.filename)}:{last.lineno} of version {__version__}\n"
-        "  If load may be on: stressor abort. For a bug report: stressor --debug ..."
+        "  If load may be running: stressor abort. For a bug report: stressor --debug ..."
     )
 
 
 def kubectl_plugin() -> None:
-    """`kubectl stressor`: kubectl finds a program of the name kubectl-stressor on PATH."""
+    """Entry point of `kubectl stressor`, installed as kubectl-stressor."""
     main(called="kubectl stressor")
 
 
 def main(argv: Sequence[str] | None = None, called: str = "stressor") -> None:
-    """Run the command line; errors that stressor names end with their exit code, others with 1."""
+    """Run the command line. A StressorError exits with its code, any other error with 1."""
     raise_descriptor_limit()
     try:
         stressor.main(args=None if argv is None else list(argv), prog_name=called)
     except StressorError as error:
-        # It may quote a host, and a terminal that has gone must not change the exit code.
+        # Escape control characters, which may come from a host. A closed terminal must not change the exit code.
         told = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
         with contextlib.suppress(OSError):
             print(f"stressor: {told}", file=sys.stderr)
@@ -252,19 +250,18 @@ def main(argv: Sequence[str] | None = None, called: str = "stressor") -> None:
 
 
 def raise_descriptor_limit() -> None:
-    """Let this process open as many files as the system lets it, up to DESCRIPTORS: the soft limit
-    is 1024 mostly, and an armed host of OpenSSH takes three."""
+    """Raise the open-file limit up to MAX_DESCRIPTORS. The usual limit is 1024, and OpenSSH uses three per host."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS)
     if soft != resource.RLIM_INFINITY and soft < wanted:
-        # A system that refuses leaves things as they are: no reason to end an abort.
+        # A refusal must not stop an abort.
         with contextlib.suppress(OSError, ValueError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 def _let_go(stream: TextIO | None) -> None:
-    """Leave nothing in a stream that takes nothing: Python would try once more at its end, and put
-    120 in the place of the exit code (a full disk under a redirected abort, for one)."""
+    """Flush the stream, or redirect it to /dev/null. If the flush at exit fails, Python changes the exit code
+    to 120."""
     if stream is None:
         return
     try:

@@ -1,8 +1,7 @@
-"""The words that every room of the house uses: frozen records without behaviour or I/O.
+"""Frozen records shared by all packages, without behaviour or I/O.
 
-Times are seconds. `at_s` is always seconds since the run's anchor on CLOCK_BOOTTIME (it goes on
-while a laptop sleeps), never wall-clock time: the journal header holds the one wall-clock anchor.
-Missing values are None and mean *unknown*; nothing turns them into a zero (I4).
+Times are in seconds. `at_s` is the time since the run's anchor on CLOCK_BOOTTIME, which keeps counting during suspend.
+The only wall-clock anchor is in the journal header. None means unknown and is never converted to zero (I4).
 """
 
 from collections.abc import Mapping
@@ -15,9 +14,9 @@ ParamValue = str | int | float | bool
 
 
 class Role(StrEnum):
-    """What a host is to a run. One host may have several roles.
+    """A host's role in a run. A host may have several.
 
-    `ETCD` marks the members of the cluster's etcd when some of them run outside the control plane.
+    `ETCD` marks the etcd members when some of them run outside the control plane.
     """
 
     CONTROL_PLANE = "control_plane"
@@ -27,7 +26,7 @@ class Role(StrEnum):
 
 
 class Transport(StrEnum):
-    """Which backend reaches a host."""
+    """The backend used to reach a host."""
 
     PARAMIKO = "paramiko"
     OPENSSH = "openssh"
@@ -37,10 +36,10 @@ class Transport(StrEnum):
 @wire.names("address port user key_path host_key known_hosts_path jumps")
 @dataclass(frozen=True, slots=True)
 class Route:
-    """One way to log in to a host. `address` is an IP address: abort never asks DNS.
+    """SSH login details for a host. `address` is an IP address, because abort never uses DNS.
 
-    `host_key` is the pinned public key ("ssh-ed25519 AAAA…"); without one, `known_hosts_path` must
-    vouch for the host. `jumps` are dialled in order, outermost first.
+    `host_key` is the pinned public key ("ssh-ed25519 AAAA…"). Without it, `known_hosts_path` must list the host.
+    `jumps` are ordered outermost first.
     """
 
     address: str
@@ -60,16 +59,13 @@ class Route:
 )
 @dataclass(frozen=True, slots=True)
 class Host:
-    """A machine as the inventory has it. `become` means: commands run under `sudo -n`.
+    """An inventory host. With `become`, commands run under `sudo -n`.
 
-    `fence` is the argv that cuts the host's power from here, the last resort (empty: none known);
-    `fence_check` is the argv of its harmless form, which only asks for the power's state.
-    `hypervisor` names the machine that it stands on, by the operator's word; None: nobody said.
-    `ceph_pools` are all that its disks are in, by the same word. `openstack_server` is its id in
-    `openstack_cloud`, an entry of the operator's clouds.yaml. `protected`: its inventory forbids
-    changes; said by each host, because hosts are all that an emergency knows of an inventory.
-    `no_etcd_reason` is the operator's statement that the host runs no etcd; preflight verifies it.
-    `ceph_secondary_pools` hold only parent images, metadata, or disks without load or etcd.
+    `fence` is the local command that powers the host off (empty: none), and `fence_check` only queries the power state.
+    `hypervisor` and `ceph_pools` (all pools that hold its disks) are declared by the operator. `ceph_secondary_pools`
+    hold only parent images, metadata, or disks without load or etcd. `openstack_server` is the server ID in
+    `openstack_cloud`, an entry of clouds.yaml. `protected` forbids changes; it is stored per host because emergency
+    commands know only the hosts. `no_etcd_reason` declares that the host runs no etcd, which preflight verifies.
     """
 
     name: str
@@ -103,16 +99,14 @@ class Host:
 )
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """The hosts of one cluster and its bystanders, as read from an Ansible inventory.
+    """The hosts of one cluster and its bystanders, read from an Ansible inventory.
 
-    `bystanders_none_reason` is the written reason of an operator who says that there are none;
-    None together with no bystander host means that nobody has answered the question.
-    `disposable` is true only where the inventory says so (the lab): proven shared storage may be
-    overridden there and nowhere else. `recover_unattended`: a run may recover its etcd by itself.
-    `kubeconfig_path` and `context` say which API it is meant with (None: what kubectl would use);
-    `cluster_uid`, the UID of its kube-system namespace, pins the cluster, whatever its names and
-    addresses may come to mean. `ceph_conf_path` leads to the Ceph that may be asked about storage
-    (None: none is), as `ceph_user`; `ceph_cluster_id` is what StorageClasses call it.
+    `bystanders_none_reason` declares that there are no bystanders; None without any bystander host means that they are
+    not configured. Only a `disposable` cluster (the lab) may override proven shared storage. `recover_unattended` lets
+    a run recover etcd automatically. `kubeconfig_path` and `context` select the API (None: kubectl's default).
+    `cluster_uid`, the UID of the kube-system namespace, pins the cluster even if names or addresses are reused.
+    `ceph_conf_path` and `ceph_user` give access to Ceph (None: do not query it), and `ceph_cluster_id` is its ID in
+    StorageClasses.
     """
 
     cluster: str
@@ -130,11 +124,11 @@ class Inventory:
     source_path: str = ""
 
     def with_role(self, role: Role) -> tuple[Host, ...]:
-        """The hosts that have `role`, in inventory order."""
+        """Return the hosts with `role`, in inventory order."""
         return tuple(host for host in self.hosts if role in host.roles)
 
     def host(self, name: str) -> Host:
-        """The host called `name`. Raises KeyError when there is none."""
+        """Return the host called `name`. Raises KeyError."""
         for host in self.hosts:
             if host.name == name:
                 return host
@@ -142,7 +136,7 @@ class Inventory:
 
 
 class Comparison(StrEnum):
-    """Which side of the limit is bad."""
+    """Which side of the limit is a breach."""
 
     ABOVE = "above"
     BELOW = "below"
@@ -158,11 +152,10 @@ class GateAction(StrEnum):
 @wire.names("signal comparison limit hold_s window_s action")
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """A limit on a signal, applied to each source (host) that reports it.
+    """A limit on a signal, applied to each host that reports it.
 
-    `hold_s` 0 fires on the first bad sample; otherwise the signal must be bad for that long without
-    a good sample between. `window_s` is the span over which a counting signal is summed (0: each
-    sample alone). A stale signal fires like a breach (I4).
+    The signal must breach continuously for `hold_s` (0: the first sample fires). A counting signal is summed over
+    `window_s` (0: not summed). A stale signal fires like a breach (I4).
     """
 
     signal: str
@@ -174,7 +167,7 @@ class Gate:
 
 
 class Subject(StrEnum):
-    """What a signal is about, hence which hosts must report it."""
+    """The component that a signal measures, which determines the hosts that must report it."""
 
     ETCD = "etcd"
     APISERVER = "apiserver"
@@ -183,7 +176,7 @@ class Subject(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SignalSpec:
-    """A signal that probes report: its name ends in its unit. Stale after 3 × `period_s`."""
+    """A signal definition. The name ends in the unit. A signal is stale after 3 × `period_s`."""
 
     name: str
     subject: Subject
@@ -194,10 +187,10 @@ class SignalSpec:
 @wire.names("at_s signal source value n detail")
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One reading of one signal at one source. `value` None = asked, and no answer that counts.
+    """One reading of a signal from one source.
 
-    `n` is the number of observations behind the value where there is one (fsyncs in the window);
-    `detail` says why a value is None, or is empty.
+    `value` is None if there was no valid answer, and `detail` then gives the reason. `n` is the number of underlying
+    observations, such as fsyncs in the window.
     """
 
     at_s: float
@@ -211,7 +204,7 @@ class Sample:
 @wire.names("at_s gate source value since_s stale")
 @dataclass(frozen=True, slots=True)
 class Breach:
-    """A gate that fired: which, where, on what value (None: stale), since when."""
+    """A gate that fired at `source`. `value` is None if the signal was stale."""
 
     at_s: float
     gate: Gate
@@ -244,11 +237,11 @@ class Toleration:
 @wire.names("blocks seed share move_leader")
 @dataclass(frozen=True, slots=True)
 class Turns:
-    """The same load in turns on each node alone and on all of them together (core.arms).
+    """A randomised block design: the same load on each node alone and on all nodes together.
 
-    `seed` draws the order of each of the `blocks`. `share` are the parameters that differ for each
-    node where all carry the load, so that its total stays the same. `move_leader`: the load stays
-    on its one node instead, and etcd is led from there in one turn and from elsewhere in another.
+    `seed` determines the order within each of the `blocks`. `share` holds the per-node parameters that keep the total
+    load constant on all nodes. With `move_leader`, the load stays on one node, and the etcd leader alternates between
+    that node and another.
     """
 
     blocks: int
@@ -260,7 +253,7 @@ class Turns:
 @wire.names("params said")
 @dataclass(frozen=True, slots=True)
 class Level:
-    """Parameters of a soak that an earlier run gave, and from where; or none, and why not."""
+    """Soak parameters derived from an earlier run. `explanation` gives their source, or why there are none."""
 
     params: Mapping[str, ParamValue]
     said: str
@@ -269,7 +262,7 @@ class Level:
 @wire.names("name kind needs stands_on")
 @dataclass(frozen=True, slots=True)
 class Later:
-    """A phase that a run leaves to the one that goes on from it (core.needs)."""
+    """A phase that is deferred to a follow-up run."""
 
     name: str
     kind: str
@@ -283,17 +276,16 @@ class Later:
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
-    """One phase of a phase file, validated. Durations in seconds. `needs` names earlier phases:
-    when one of them comes to no good result, this one is passed over. Those that it `stands_on`
-    are judged before it starts, and none may have failed. `levels` are in `params` already.
+    """A validated phase of a phase file.
 
-    `nodes` are inventory names chosen at planning. `steps` override `params` one after the other,
-    each held for `hold_s`; a phase without steps has one empty step. With `turns` it has no other
-    and becomes a step each turn. `deadline_s` bounds each step's load from its start, whatever else
-    fails (I2).
+    The phase is skipped if one of the earlier phases in `needs` has no good result. The phases in `depends_on` are
+    evaluated before it starts and must not have failed. `levels` are already merged into `params`.
 
-    `tolerations` come from the phase file and apply to every Job. The Jobs on `control_plane_nodes`
-    also tolerate the control-plane taints (core.taints).
+    `nodes` are inventory names chosen during planning. Each of `steps` overrides `params` and is held for `hold_s`. A
+    phase without steps has one empty step, and with `turns` it gets one step per round. `deadline_s` bounds each step's
+    load from its start, whatever else fails (I2).
+
+    `tolerations` apply to every Job. The Jobs on `control_plane_nodes` also tolerate the control-plane taints.
     """
 
     name: str
@@ -315,7 +307,7 @@ class Phase:
 
 
 class ApiVerb(StrEnum):
-    """What API load asks of a server (core.api_load)."""
+    """The request types of the API workload."""
 
     LIST = "list"
     WATCH = "watch"
@@ -324,7 +316,7 @@ class ApiVerb(StrEnum):
 
 
 class Trip(StrEnum):
-    """What a guard may hold its host to by itself (docs/guard-protocol.md)."""
+    """A host metric that a guard can enforce locally."""
 
     PSI_CPU_SOME = "psi_cpu_some"
     PSI_IO_SOME = "psi_io_some"
@@ -338,9 +330,11 @@ class Trip(StrEnum):
 @wire.names("trip above window_s")
 @dataclass(frozen=True, slots=True)
 class TripLimit:
-    """A guard kills when its host is above this. `above` is a share of `window_s` for stalls,
-    seconds for the mean flush and for an fsync; None, for an fsync: half the election time-out. For
-    fsyncs `window_s` is how long etcd may give no answer."""
+    """A limit above which a guard kills the load.
+
+    For PSI, `above` is a fraction of `window_s`. For the mean flush time and etcd fsync it is in seconds (None for
+    fsync: half the election timeout). For fsync, `window_s` is how long etcd metrics may be unavailable.
+    """
 
     trip: Trip
     above: float | None
@@ -353,15 +347,13 @@ TRIP_LIMITS = (
     TripLimit(Trip.FLUSH, 0.5, 5.0),
     TripLimit(Trip.ETCD_FSYNC, None, 30.0),
 )
-"""What holds unless the phase file says otherwise; docs/guard-protocol.md gives the sources. None
-on the CPU: a load that saturates it is what a CPU phase is for."""
+"""Default limits. CPU pressure has none, because CPU phases saturate the CPU on purpose."""
 
 
 @wire.names("beat_timeout_s limits")
 @dataclass(frozen=True, slots=True)
 class GuardRules:
-    """When the guards of a run kill by themselves, apart from the end of channel and deadline.
-    `beat_timeout_s` is 2 to 30."""
+    """When guards kill the load, in addition to channel loss and the deadline. `beat_timeout_s` is 2 to 30."""
 
     beat_timeout_s: float = 5.0
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
@@ -370,8 +362,11 @@ class GuardRules:
 @wire.names("name baseline_s phases source_path guard recover_s")
 @dataclass(frozen=True, slots=True)
 class Suite:
-    """A whole phase file. `baseline_s` is watched without load before each phase. `recover_s`:
-    how long a run may recover etcd by itself after a breach; None: it only shows how."""
+    """A phase file.
+
+    `baseline_s` is the observation time without load before each phase. `recover_s` is the time allowed for automatic
+    etcd recovery after a breach (None: only print the steps).
+    """
 
     name: str
     baseline_s: float
@@ -387,11 +382,10 @@ class Suite:
 )
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One piece of load: a phase's step on its nodes, with its parameters merged.
+    """One load level of a phase, with merged parameters.
 
-    `index` counts steps over the whole suite from 0 and is the step's identity in a run. `leader`
-    is the host whose etcd is made to lead before the load starts; empty: whoever leads goes on.
-    `tolerations` and `control_plane_nodes` are as in `Phase`.
+    `index` numbers the steps of the whole suite from 0. `leader` is the host that is made etcd leader before the load
+    starts (empty: no transfer).
     """
 
     index: int
@@ -417,19 +411,19 @@ class Step:
 )
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What a run will do, complete before anything is touched.
+    """Everything that a run will do, computed before any change is made.
 
-    `guarded` names every host that must be armed: control plane, bystanders, load hosts.
-    `sources` names, for each signal, the hosts that must report it, and `periods_s` how often.
-    `storage_notes` are the sentences about storage isolation that head plan and report;
-    `storage_apart` has each etcd's host, and how the storage itself proved that no load of the run
-    is on its disks.
-    `accepted` are failures of preflight that the operator accepted, with the reason; they head the
-    report as well. `deadline_s` is the worst-case end of all load, from the run's anchor. `limits`
-    are what the guards hold their hosts to by themselves. `recover_s` is that of the suite. `needs`
-    has the phases that need others, by name. `members` are the hosts of the cluster's etcd where a
-    step says who leads it; else empty. `later` are phases of the suite that have no steps here;
-    `levels` say, by phase, where those of a soak came from.
+    `guarded`: the hosts to arm (control plane, bystanders and load hosts).
+    `sources`, `periods_s`: for each signal, the hosts that must report it and how often.
+    `deadline_s`: the latest end of all load, from the run's anchor.
+    `storage_notes`: storage isolation notes, shown at the top of the plan and the report.
+    `storage_apart`: for each etcd host, the evidence that its disks receive no load.
+    `accepted`: the preflight failures that the operator accepted, with reasons.
+    `limits`: the limits that the guards enforce.
+    `needs`: the prerequisites of each phase.
+    `members`: the etcd hosts, if a step sets the leader.
+    `deferred`: the phases of the suite that have no steps in this run.
+    `levels`: for each soak phase, the source of its load levels.
     """
 
     run: str
@@ -456,7 +450,7 @@ class Plan:
 
 
 class HostState(StrEnum):
-    """What is known of a host after a kill. Only CLEAN and STOPPED are proof of death (I5)."""
+    """The state of a host after a kill. Only CLEAN and STOPPED prove that the load is gone (I5)."""
 
     CLEAN = "CLEAN"
     STOPPED = "STOPPED"
@@ -472,7 +466,7 @@ PROVEN = frozenset({HostState.CLEAN, HostState.STOPPED})
 @wire.names("pid comm state wchan age_s")
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A marked process that outlived the kill. `wchan` is the kernel function it waits in."""
+    """A marked process that survived the kill. `wchan` is the kernel function in which it waits."""
 
     pid: int
     comm: str
@@ -484,14 +478,13 @@ class Survivor:
 @wire.names("host state stopped survivors took_s detail cause late_s instead uptime_s?")
 @dataclass(frozen=True, slots=True)
 class HostProof:
-    """The evidence of one host after a kill: `stopped` processes were killed there by it.
+    """The evidence from one host after a kill that ended `stopped` processes.
 
-    `took_s` is from the order to the host's last word; None when there was none. `cause`: why the
-    run had been killed there before this kill; empty where it had not, or nobody said so. `late_s`:
-    for how long after its last word the host goes on killing load that starts late; 0: not at all,
-    None: it did not say. `instead`: the runs that have a guard there, by the word of a host on
-    which this one never had any; None: it had, or the host did not say. `uptime_s`: the host's
-    uptime when it scanned for load; None if it was not reported.
+    `took_s`: from the command to the host's last reply; None if it never replied.
+    `cause`: the reason of an earlier kill of this run, if any.
+    `late_s`: how long the host keeps killing late-starting load; None if not reported.
+    `other_runs`: the runs with a guard on the host, reported only if this run never had one there.
+    `uptime_s`: the host's uptime at the scan; None if not reported.
     """
 
     host: str
@@ -507,7 +500,7 @@ class HostProof:
 
 
 class StopReason(StrEnum):
-    """Why load is stopped: one stop path, and its cause in journal and verdict."""
+    """Why load was stopped, as recorded in the journal and the verdict."""
 
     COMPLETED = "completed"
     THRESHOLD = "threshold"
@@ -526,7 +519,7 @@ class StopReason(StrEnum):
 
 
 class Verdict(StrEnum):
-    """The answer of a step or a run. On merging, fail beats unknown beats pass."""
+    """The result of a step or a run. When merged, FAIL outranks UNKNOWN, which outranks PASS."""
 
     PASS = "pass"
     FAIL = "fail"
@@ -536,10 +529,9 @@ class Verdict(StrEnum):
 @wire.names("node verdict metrics problems")
 @dataclass(frozen=True, slots=True)
 class LoadResult:
-    """What a load tool reported from one node: `metrics` with units in their names.
+    """A load tool's result from one node. Metric names include their units.
 
-    `verdict` is UNKNOWN when the output is missing, cut, or contradicts the exit code; `problems`
-    says so in words (exit codes lie: docs/signals.md).
+    `verdict` is UNKNOWN if the output is missing, truncated or contradicts the exit code. `problems` explains why.
     """
 
     node: str

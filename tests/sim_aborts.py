@@ -1,5 +1,4 @@
-"""The real cold abort against simulated hosts, in virtual time: as after a SIGKILL of the run,
-with nothing of it left but its load."""
+"""Runs the real SSH kill against simulated hosts in virtual time, as after SIGKILL of the run."""
 
 import random
 from collections.abc import Iterable
@@ -30,13 +29,11 @@ _LIES = {
     "one scan": _HELLO + _GOOD.replace("scans=2", "scans=1"),
     "both": _HELLO + _SURVIVOR + _GOOD,
 }
-"""What a host says with exit code 0, and without having killed anything."""
+"""Output of a host that exits 0 without killing anything."""
 
 
 @dataclass(slots=True)
 class Machine:
-    """`way` is how it answers."""
-
     host: SimHost
     way: str
     rng: random.Random
@@ -59,8 +56,7 @@ class Machine:
 
 
 def aborted(seed: int, left: Iterable[SimHost] = ()) -> int:
-    """The exit code of an abort of the hosts that a run has `left`, else of two with load and
-    troubles from the seed. Raises AssertionError."""
+    """Abort `remaining_hosts`, or two seeded faulty hosts, and return the exit code. Raises AssertionError."""
     rng = random.Random(seed)
     hosts = [replace(host) for host in left] or [_troubled(name, rng) for name in ("n1", "n2")]
     proofs = {host.name: _swept(host, rng) for host in hosts}
@@ -75,7 +71,7 @@ def _troubled(name: str, rng: random.Random) -> SimHost:
 
 
 def _swept(host: SimHost, rng: random.Random) -> HostProof:
-    """Each host by itself, on a clock of its own: threads side by side would make chance."""
+    """Kill one host with a separate clock, because concurrent threads would be nondeterministic."""
     machine = Machine(host, rng.choice(WAYS), rng)
     fake = FakeHost(Host(host.name, (Route("127.0.0.1"),)), commands={("sh",): machine.answer})
     killer, clock = ColdKiller(lambda _host, _route: FakeRemote(fake)), machine.clock

@@ -1,4 +1,4 @@
-"""Real sshd processes on loopback, each with keys and a folder of its own."""
+"""Real sshd processes on loopback, each with separate keys and a separate directory."""
 
 import contextlib
 import os
@@ -15,7 +15,7 @@ from stressor.model import Host, Route, Transport
 
 _START_S = 10.0
 _PORTS = iter(random.sample(range(15_000, 30_000), 15_000))
-"""Each once: who draws nine before he takes one gets the same one twice in 1 of 400 times."""
+"""Each port is handed out once. Random draws would repeat in 1 of 400 sets of nine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +43,7 @@ def start_ticks(pid: int) -> int:
 
 
 def alive(pid: int) -> bool:
-    """Is a thread of it left that has not ended? The first one ends before those that wait for a
-    disk, and until the last has ended its ports and locks are taken."""
+    """Return whether any thread is still running. A thread blocked on a disk keeps the process's ports and locks."""
     states = list[str]()
     for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
         with contextlib.suppress(OSError):
@@ -90,8 +89,7 @@ class Sshd:
 
     @contextlib.contextmanager
     def frozen(self, *, whole: bool = False) -> Iterator[None]:
-        """Every open connection stopped, as in a hung machine: TCP goes on acknowledging. `whole`:
-        the listener too, so that new connections are silent."""
+        """Stop all sessions while TCP keeps acknowledging, like a hung machine. `whole` also stops the listener."""
         stopped = (self.started, *self.sessions()) if whole else self.sessions()
         for process in stopped:
             process.signal(signal.SIGSTOP)
@@ -111,8 +109,10 @@ def make_key(path: Path) -> str:
 
 @contextlib.contextmanager
 def running_sshd(folder: Path, *options: str, keys: Sequence[Path] = ()) -> Iterator[Sshd]:
-    """An sshd with its own host and client key, and `options` before the defaults (the first
-    value of an option wins, sshd_config(5)). `keys`: these host keys instead of its own."""
+    """Start an sshd with new host and client keys.
+
+    `options` precede the defaults, because the first value wins. `keys` replaces the generated host key.
+    """
     Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
     host_key, client_key = make_key(folder / "host"), make_key(folder / "client")
@@ -135,8 +135,7 @@ def running_sshd(folder: Path, *options: str, keys: Sequence[Path] = ()) -> Iter
 
 
 def free_port() -> int:
-    """A port of 127.0.0.1 that was free a moment ago. It lies below those that connections take for
-    their own end (Linux: from 32768 on): whoever is ended and started again there finds it free."""
+    """Return a free loopback port below the ephemeral range (32768), so that a restarted server can rebind it."""
     for port in _PORTS:
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))

@@ -1,4 +1,4 @@
-"""What earlier runs left under /run/stressor: a living guard owns the host."""
+"""Preflight check for state that earlier runs left in /run/stressor. A running guard locks the host."""
 
 import re
 from dataclasses import dataclass
@@ -9,8 +9,8 @@ from stressor.model import Host
 
 NAME = "leftovers"
 RECOVERIES = "recover"
-"""The folder in which recoveries of etcd keep their notes, beside those of runs."""
-# Only the stat line's presence, state and start time are used: a process chooses its own name.
+"""The directory of etcd recovery state, beside the run directories."""
+# Only the state and start time in /proc/PID/stat are used, because a process can choose its name.
 _SCRIPT = """\
 [ -e /run/stressor ] || echo folder=none
 [ -d /run/stressor ] && [ -r /run/stressor ] && [ -x /run/stressor ] && echo folder=read
@@ -42,7 +42,7 @@ _RUN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """A run whose guard lives on a host. `who` started it, by its own word; "-" where unsaid."""
+    """A run with a running guard on a host. `user` is who started it, or "-" if unknown."""
 
     run: str
     pid: str
@@ -50,8 +50,11 @@ class Owner:
 
 
 class Hold(StrEnum):
-    """What a run is to a host. UNPROVEN: its folder is there, no guard lives, and the last word of
-    a kill there, if any, was no proof. A tombstone is no such word: it comes before the kill."""
+    """Whether a run holds a host.
+
+    UNPROVEN: its directory exists, no guard is running, and no kill ended with proof. A tombstone is not proof, because
+    it is written before the kill.
+    """
 
     FREE = "free"
     HELD = "held"
@@ -59,33 +62,33 @@ class Hold(StrEnum):
 
 
 def argv(host: Host) -> tuple[str, ...]:
-    """The runs' folders, their tombstones, and the processes that their guards' files name."""
+    """List the run directories, their tombstones and their guard processes."""
     return script_argv(NAME, _SCRIPT)
 
 
 def judge(reading: Reading) -> tuple[Finding, ...]:
-    """A living guard: FAIL. A folder without guard or tombstone: its guard died, WARN. A kill whose
-    last word was no proof: WARN. Tombstones alone are how a run ends: PASS."""
+    """FAIL for a running guard. WARN for a dead guard without a tombstone, or a kill without proof."""
     facts, host = reading.facts, reading.host
     if facts.one("folder") == "none":
-        return (Finding(NAME, host, Level.PASS, "nothing of earlier runs"),)
+        return (Finding(NAME, host, Level.PASS, "no state from earlier runs"),)
     if facts.one("folder") is None:
-        return (unknown(NAME, host, Level.FAIL, "/run/stressor", "ls -l /run/stressor as root"),)
+        remedy = "run `ls -l /run/stressor` as root"
+        return (unknown(NAME, host, Level.FAIL, "/run/stressor", remedy, code="run-state-unreadable"),)
     ended = set(facts.all("tombstone"))
     living = owners(reading)
     dead = sorted(set(facts.all("run")) - ended - {RECOVERIES} - {owner.run for owner in living})
     unproven = sorted(set(facts.all("unproven")) & ended - {owner.run for owner in living})
     found = (
         *_held(host, living),
-        *_dead(host, dead, "lost its guard"),
-        *_dead(host, unproven, "killed, not proven dead"),
+        *_dead(host, dead, "lost its guard", "guard-lost"),
+        *_dead(host, unproven, "was killed without proof", "kill-not-proven"),
     )
-    text = f"tombstones of {len(ended)} ended runs, no guard"
+    text = f"no guard running; {len(ended)} ended runs left tombstones"
     return found or (Finding(NAME, host, Level.PASS, text),)
 
 
 def owners(reading: Reading) -> tuple[Owner, ...]:
-    """The runs whose guards live on the host: it is theirs until they end."""
+    """Return the runs that have a running guard on the host."""
     facts = reading.facts
     who = dict(line.split(" ", 1) for line in facts.all("holder") if " " in line)
     living = dict(filter(None, map(_living, facts.all("guard"))))
@@ -93,7 +96,7 @@ def owners(reading: Reading) -> tuple[Owner, ...]:
 
 
 def hold(reading: Reading, run: str) -> Hold | None:
-    """What `run` is to the host; None when /run/stressor could not be read."""
+    """Return whether `run` holds the host, or None if /run/stressor is unreadable."""
     facts = reading.facts
     if facts.one("folder") == "none":
         return Hold.FREE
@@ -106,10 +109,9 @@ def hold(reading: Reading, run: str) -> Hold | None:
 
 
 def _living(line: str) -> tuple[str, str] | None:
-    """Run and pid, when the process with that pid is the one that wrote the file.
+    """Return the run and PID if that process still is the one that wrote the PID file.
 
-    The line: run, pid, start time as noted, then /proc/PID/stat from its third field (state) on;
-    the start time is field 22.
+    The line holds the run, PID and recorded start time, then /proc/PID/stat from field 3. The start time is field 22.
     """
     words = line.split()
     if len(words) < 23:
@@ -126,32 +128,34 @@ def _held(host: str, living: tuple[Owner, ...]) -> tuple[Finding, ...]:
             NAME,
             host,
             Level.FAIL,
-            f"run {owner.run[:24]}{_of(owner)} has a guard here (pid {owner.pid[:10]})",
-            f"wait, or {abort_command(owner.run)}",
+            f"run {owner.run[:24]}{_of(owner)} has a running guard (pid {owner.pid[:10]})",
+            f"wait for it to end, or {abort_command(owner.run)}",
+            code="host-held-by-run",
         )
         for owner in living
     )
 
 
 def _of(owner: Owner) -> str:
-    return "" if owner.who == "-" else f" of {owner.who}"
+    return "" if owner.who == "-" else f" by {owner.who}"
 
 
-def _dead(host: str, runs: list[str], why: str) -> tuple[Finding, ...]:
+def _dead(host: str, runs: list[str], why: str, code: str) -> tuple[Finding, ...]:
     return tuple(
         Finding(
             NAME,
             host,
             Level.WARN,
-            f"run {run[:24]} {why}: load may live",
+            f"run {run[:24]} {why}: load may still be running",
             abort_command(run),
+            code=code,
         )
         for run in runs
     )
 
 
 def abort_command(run: str) -> str:
-    """The command, where the name can be a run's: it comes from the host."""
+    """Return the abort command. The run name comes from the host, so it is validated first."""
     if _RUN.fullmatch(run):
         return f"stressor abort --run {run}"
-    return "look into /run/stressor as root"
+    return "inspect /run/stressor as root"

@@ -1,7 +1,7 @@
-"""`stressor abort`: the 3 a.m. verb. Plain lines, at most 64 columns, the verdict last.
+"""`stressor abort`: the emergency stop. Prints plain lines of at most 64 columns, with the verdict last.
 
-It needs the lifeline file and nothing else: no API, no DNS, no lock, no prompt, no journal. It may
-be repeated at any time; it never starts load. Nothing that it says, logs or asks holds up the kill.
+It needs only the lifeline file: no API, DNS, lock, prompt or journal. It is idempotent and never starts load. Output
+and logging never delay the kill.
 """
 
 import os
@@ -21,32 +21,32 @@ from stressor.errors import ConfigError, StressorError
 from stressor.lifeline import Lifeline, permission_warning, state_dir
 
 _RUN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
-"""As the kill script has it (guard/lib.sh, run_id)."""
+"""Must match `run_id` in guard/lib.sh."""
 
 
 @click.command()
-@click.option("--cluster", help="The cluster; needed only when several are known.")
-@click.option("--run", "run_name", help="Only this run. Default: the open run, or all runs.")
-@click.option("--budget", default=60.0, show_default=True, help="Seconds until the verdict.")
-@click.option("--reason", default="operator", help="Word for the tombstones and the journal.")
-@click.option("--host", "hosts", multiple=True, metavar="IP", help="Go there; needs no file.")
-@click.option("--user", default="root", show_default=True, help="With --host: the user.")
-@click.option("--port", default=22, type=click.IntRange(1, 65535), help="With --host: sshd's port.")
-@click.option("--key", help="With --host: the private key. Default: ~/.ssh/id_*.")
+@click.option("--cluster", help="Cluster name. Required only when several clusters are known.")
+@click.option("--run", "run_name", help="Stop only this run. Default: the open run, or all runs.")
+@click.option("--budget", default=60.0, show_default=True, help="Seconds to keep retrying before the verdict.")
+@click.option("--reason", default="operator", help="One-word reason to record in the tombstones and the journal.")
+@click.option("--host", "hosts", multiple=True, metavar="IP", help="Use this host, not the lifeline file. Repeatable.")
+@click.option("--user", default="root", show_default=True, help="SSH user (with --host).")
+@click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host).")
+@click.option("--key", help="SSH private key (with --host). Default: ~/.ssh/id_*.")
 @click.option(
     "--host-key",
     "host_keys",
     multiple=True,
     metavar="SHA256:...",
-    help="With --host: each host must show one of these; repeat it. Default: known_hosts.",
+    help="Accepted host key fingerprint (with --host). Repeatable. Default: use known_hosts.",
 )
-@click.option("--sudo", is_flag=True, help="With --host: become root by sudo -n.")
-@click.option("--jump", "jumps", multiple=True, metavar="USER@IP:PORT", help="With --host: by it.")
-@click.option("--jump-key", help="With --jump: the private key there. Default: as --key.")
-@click.option("--fence", is_flag=True, help="Then cut the power of hosts that stay unreachable.")
-@click.option("--fence-quorum", is_flag=True, help="With --fence: even if etcd loses its quorum.")
-@click.option("--print-commands", is_flag=True, help="Show what to paste; do nothing.")
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@click.option("--sudo", is_flag=True, help="Become root with sudo -n (with --host).")
+@click.option("--jump", "jumps", multiple=True, metavar="USER@IP:PORT", help="SSH jump host (with --host).")
+@click.option("--jump-key", help="Private key for the jump hosts (with --jump). Default: the same as --key.")
+@click.option("--fence", is_flag=True, help="Power off hosts that are still unreachable at the end.")
+@click.option("--fence-quorum", is_flag=True, help="Fence even if etcd would lose quorum (with --fence).")
+@click.option("--print-commands", is_flag=True, help="Print equivalent ssh commands and exit without running them.")
+@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
 def abort(
     cluster: str | None,
     run_name: str | None,
@@ -65,22 +65,28 @@ def abort(
     print_commands: bool,
     output: str,
 ) -> None:
-    """Stop all load of stressor now, over SSH, and prove that it is dead.
+    """Stop all stressor load over SSH and verify that it is gone.
 
-    Exit 0: every host proven clean. 4: some host is unreachable or unverified. Safe to repeat.
+    Does not use the Kubernetes API to stop load, and is safe to repeat. Exits 0 if every host is proven clean, or 4
+    if a host is unreachable or unverified.
+
+    \b
+    Example:
+      stressor abort
+      stressor abort --host 10.0.0.11 --user ops --sudo
     """
     screen = Screen(time.monotonic(), as_json=output == "json")
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     if run_name is not None and not _RUN.fullmatch(run_name):
-        raise ConfigError((f"--run {run_name}: no name of a run (a-z, 0-9 and `-`)",))
+        raise ConfigError((f"--run {run_name}: invalid run ID. Use only a-z, 0-9 and `-`.",))
     asked = Asked(hosts, user, port, key, host_keys, sudo, jumps, run_name, jump_key)
     if hosts and cluster is not None:
-        raise ConfigError(("--cluster goes without --host: it names hosts, too",))
+        raise ConfigError(("--cluster and --host both select hosts. Use only one of them.",))
     if not hosts and asked != Asked((), run=run_name):
-        line = "--user, --port, --key, --host-key, --sudo, --jump go with --host"
+        line = "--user, --port, --key, --host-key, --sudo and --jump require --host"
         raise ConfigError((line,))
     if fence_quorum and not fence:
-        raise ConfigError(("--fence-quorum goes with --fence",))
+        raise ConfigError(("--fence-quorum requires --fence",))
     fencing = Fencing.WITH_QUORUM if fence_quorum else Fencing.YES if fence else Fencing.NO
     known = (reason, budget, fencing)
     chosen, task = _by_hand(asked, *known) if hosts else _by_file(cluster, run_name, *known)
@@ -93,7 +99,7 @@ def abort(
     except StressorError:
         screen.drain(DRAIN_S)
         raise
-    # Here and not above: the first line does not wait for it.
+    # Imported late so that the first line of output does not wait for it.
     from stressor.cli import abort_flow
 
     abort_flow.run(screen, task)
@@ -103,12 +109,12 @@ def _require_hosts(asked: Asked, task: Task) -> None:
     if asked.hosts:
         require_usable_keys(asked, task.lifeline.hosts)
     elif not names_of(task):
-        # Nobody was asked, so nothing is proven (I5): that must not read like "all clean".
-        raise ConfigError(("the lifeline file names no host: nothing was done, nothing is known",))
+        # No host was contacted, so nothing is proven (I5). This must not look like "all clean".
+        raise ConfigError(("the lifeline file lists no hosts, so nothing was stopped. Use --host.",))
 
 
 def _by_hand(asked: Asked, reason: str, budget_s: float, fence: Fencing) -> tuple[None, Task]:
-    """Hosts from the command line: no lifeline file is read or written, and no API is known."""
+    """Build the target from --host, without reading or writing a lifeline file."""
     hosts = hosts_of(asked, os.environ)
     lifeline = Lifeline("by hand", 0.0, hosts)
     return None, Task(lifeline, None, asked.run or "all", reason, budget_s, None, fence)
@@ -122,8 +128,7 @@ def _by_file(
 
 
 def task_of(lifeline: Lifeline, run_name: str | None, reason: str, budget_s: float, fence: Fencing) -> Task:
-    """What to stop on that cluster: the run of that name, else the only one that may live. In doubt
-    it is every run: an abort rather stops one too many."""
+    """Select the named run, else the only run that may be active, else all runs."""
     live = may_live(lifeline.open_runs, time.time())
     if run_name is not None:
         live = tuple(entry for entry in lifeline.runs if entry.run == run_name)
@@ -133,7 +138,7 @@ def task_of(lifeline: Lifeline, run_name: str | None, reason: str, budget_s: flo
 
 
 def _print(task: Task) -> None:
-    """What would run, for somebody who wants to do it by hand. Nothing does."""
+    """Print the equivalent ssh commands without running them."""
     from stressor.cli import abort_commands
 
     for host in routes_of(task)[0]:
@@ -142,10 +147,10 @@ def _print(task: Task) -> None:
 
 
 def _open(screen: Screen, chosen: Choice | None, task: Task) -> None:
-    """The first lines, before anything that can take time."""
+    """Print the first lines, before any slow operation."""
     count = len(names_of(task))
     if chosen is None:
-        screen.say(f"ABORT  {task.called}  {count} hosts by hand")
+        screen.say(f"ABORT  {task.called}  {count} hosts from --host")
         screen.say(f"       over SSH, API not used, budget {task.budget_s:.0f} s")
         return
     screen.say(f"ABORT  {task.called}  cluster {task.cluster}")
@@ -157,10 +162,10 @@ def _open(screen: Screen, chosen: Choice | None, task: Task) -> None:
     if warning is not None:
         screen.say(f"WARNING  lifeline file {warning}")
     for name in chosen.damaged:
-        screen.say(f"WARNING  not asked, its lifeline file is damaged: {name}")
-        screen.say_all("         if it is that one: ", f"stressor abort --cluster {name}")
+        screen.say(f"WARNING  cluster skipped, lifeline file damaged: {name}")
+        screen.say_all("         to try it: ", f"stressor abort --cluster {name}")
     if task.entry is None and task.run != "all":
-        screen.say("WARNING  no run of that name was started from here")
+        screen.say("WARNING  this run was not started from this machine")
 
 
 def _short(path: Path, limit: int) -> str:

@@ -1,9 +1,7 @@
-"""`stressor abort --print-commands`: what a person can paste where stressor cannot go.
+"""--print-commands: one OpenSSH command per route, which runs the kill script installed during arming.
 
-A line of plain OpenSSH for each route of each host, that runs the kill script which arming left
-there. Nothing runs here. Data reaches the shell through `shlex` and nowhere else. Host keys are
-verified as everywhere: a pinned key travels in the line (ssh_config(5), KnownHostsCommand: OpenSSH
-8.5 and later); a fingerprint alone is one that ssh asks you to compare.
+A pinned host key is passed with KnownHostsCommand (OpenSSH 8.5 or later). If only a fingerprint is known, ssh prompts
+for confirmation.
 """
 
 import itertools
@@ -17,11 +15,11 @@ from stressor.remote.fault import Fault, hops
 from stressor.remote.trust import required_trust
 
 _ANY = f'set -- {STATE_DIR}/*/kill.sh; exec sh "$1" all'
-"""Any run's script kills the load of all runs, when it is told `all`."""
+"""Given `all`, the kill script of any run kills the load of every run."""
 
 
 def lines(host: Host, run: str, left_s: float | None) -> Iterator[str]:
-    """A comment, and a command for each route of `host`; `run` may be `all`."""
+    """Yield a comment and one command per route of `host`. `run` may be `all`."""
     yield f"# {_shown(host.name)}"
     if host.transport is Transport.LOCAL:
         yield shlex.join(elevated(host, _kill(run, left_s)))
@@ -43,13 +41,12 @@ def _kill(run: str, left_s: float | None) -> tuple[str, ...]:
 
 
 def ssh_argv(route: Route, command: str) -> tuple[str, ...]:
-    """The ssh that runs `command` at the end of `route`. Raises Fault for a host that nothing
-    vouches for."""
+    """Build the ssh command that runs `command` over `route`. Raises if a host key is unknown."""
     chain = hops(route)
     argv = _login(chain[0])
     for before, hop in itertools.pairwise(chain):
         proxy = (*argv, "-W", f"[{hop.address}]:{hop.port}", f"{before.user}@{before.address}")
-        # A percent sign is ssh's own in this option (ssh_config(5), TOKENS).
+        # ssh expands % in this option (ssh_config(5), TOKENS).
         argv = (*_login(hop), "-o", "ProxyCommand=" + shlex.join(proxy).replace("%", "%%"))
     return (*argv, f"{route.user}@{route.address}", command)
 
@@ -64,7 +61,7 @@ def _trusting(hop: Route) -> tuple[str, ...]:
     trust = required_trust(hop)
     if not trust.keys:
         return ("-o", "StrictHostKeyChecking=ask")
-    # One key: ssh takes one line from such a command here, and the first is what was pinned.
+    # ssh reads only one line from this command, so use the first pinned key.
     key = trust.keys[0]
     known = f"KnownHostsCommand=/bin/echo %H {key.kind} {key.blob}"
     return (
@@ -75,7 +72,7 @@ def _trusting(hop: Route) -> tuple[str, ...]:
 
 
 def _algorithms(kind: str) -> str:
-    """An RSA key is shown under newer names (RFC 8332)."""
+    """RSA keys are negotiated under newer algorithm names (RFC 8332)."""
     return "rsa-sha2-512,rsa-sha2-256" if kind == "ssh-rsa" else kind
 
 

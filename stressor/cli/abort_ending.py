@@ -1,6 +1,6 @@
-"""The end of an abort in words: what is proven, what is not, what that means, and what to type.
+"""Formats the progress, summary and JSON result of an abort, using only the standard library (I6).
 
-Pure: text from values. Each line fits a phone; times of day are UTC, with how far away they are.
+Lines fit in 64 columns. Times of day are UTC and include the time remaining.
 """
 
 import time
@@ -14,16 +14,18 @@ from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import PROVEN, HostProof, HostState, StopReason
 
 DEADMAN_SLACK_S = 1.5
-"""Beats may go on for HEAD_START_S after the abort began, and guards look once a second."""
+"""Heartbeats may continue for HEAD_START_S after the abort begins, and guards check once a second."""
 _RULE = "-" * 62
 _SHOWN = 4
 
 
 @dataclass(frozen=True, slots=True)
 class Backstops:
-    """What ends load on a host that nobody reached. `deadman_unix_s`: its guard, when no beat comes
-    any more; None where nothing says that the beats have ended. `deadline_unix_s`: guard, host
-    timer, Job, pod and entry point, each by itself; None where no run is known there."""
+    """When load will stop on an unreachable host.
+
+    `deadman_unix_s`: the guard's heartbeat timeout; None if heartbeats may continue. `deadline_unix_s`: the deadline
+    that the guard, host timer, Job, pod and entry point each enforce; None if no run is known on the host.
+    """
 
     deadman_unix_s: float | None
     deadline_unix_s: float | None
@@ -31,10 +33,12 @@ class Backstops:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What an abort knows at its end. `late_unix_s`: until when late-comers are killed, on each
-    host that said so; a time that is over where nothing stays. `cleanup` and `again`: what to type.
-    `fences`: the last resort, ready to be typed. `unknown`: the run, where neither this machine nor
-    a host knows it: that nothing of it was found says nothing then."""
+    """The final state of an abort.
+
+    `late_unix_s`: per host, until when late-starting load is killed (in the past if it is not). `fences`: fence
+    commands to print. `unknown_run`: the requested run, if neither this machine nor any host knows it; a clean scan
+    then means nothing.
+    """
 
     proofs: Mapping[str, HostProof]
     backstops: Mapping[str, Backstops]
@@ -51,12 +55,12 @@ class Outcome:
 
     @property
     def staying(self) -> tuple[float, ...]:
-        """The ends of the killers that stay."""
+        """The end times of the late-start killers that are still running."""
         return tuple(at for at in self.late_unix_s.values() if at > self.now_unix_s)
 
     @property
     def late_until_unix_s(self) -> float | None:
-        """Until when every killer that stays is there; None where none does."""
+        """When the first late-start killer ends; None if none is running."""
         return min(self.staying, default=None)
 
     @property
@@ -67,19 +71,21 @@ class Outcome:
 
 
 def unknown(proofs: Iterable[HostProof]) -> bool:
-    """Whether every host says that no guard of the run was ever armed there, and had no load."""
+    """Return whether every host reports that the run never had a guard or load there."""
     proofs = tuple(proofs)
     return all(p.instead is not None and not p.stopped and not p.survivors for p in proofs)
 
 
 def others(proofs: Iterable[HostProof]) -> tuple[str, ...]:
-    """The runs that have a guard on these hosts, by their word."""
+    """Return the runs that have a guard on these hosts."""
     return tuple(dict.fromkeys(run for proof in proofs for run in proof.instead or ()))
 
 
 def backstops_of(lifeline: Lifeline, entry: RunEntry | None, host: str, silent_unix_s: float | None) -> Backstops:
-    """The backstops of `host`: of `entry`, else of every open run. `silent_unix_s`: from when on no
-    run beats any more; None where nothing says so."""
+    """Compute the backstops of `host` for `entry`, or for all open runs.
+
+    `silent_unix_s` is when heartbeats stopped, or None if unknown.
+    """
     runs = (entry,) if entry is not None else lifeline.open_runs
     runs = tuple(run for run in runs if host in run.hosts)
     if not runs:
@@ -92,7 +98,7 @@ def backstops_of(lifeline: Lifeline, entry: RunEntry | None, host: str, silent_u
 
 
 def of_day(unix_s: float, now_unix_s: float) -> str:
-    """A time of day, and how far away it is: `03:14:10Z (in 74 s)`."""
+    """Format a time as `03:14:10Z (in 74 s)`."""
     stamp = time.strftime("%H:%M:%SZ", time.gmtime(unix_s))
     ahead_s = unix_s - now_unix_s
     if ahead_s <= 0:
@@ -105,7 +111,7 @@ def of_day(unix_s: float, now_unix_s: float) -> str:
 
 
 def told(outcome: Outcome, column: int) -> Iterator[tuple[str, str]]:
-    """The ending, as (head, text that goes beside or below it)."""
+    """Yield the summary as (heading, text) pairs for `print_wrapped`."""
     yield _RULE, ""
     if outcome.unproven:
         clean = len(outcome.proofs) - len(outcome.unproven)
@@ -119,9 +125,9 @@ def told(outcome: Outcome, column: int) -> Iterator[tuple[str, str]]:
         yield f"NEXT     {outcome.again}        (safe to repeat)", ""
         return
     if outcome.unknown is not None:
-        yield "UNKNOWN  no host here ever had a guard or load of ", f"run {outcome.unknown}"
+        yield "UNKNOWN  no host ever had a guard or load for ", f"run {outcome.unknown}"
         there = ", ".join(others(outcome.proofs.values())[:_SHOWN])
-        yield "         runs with a guard here: ", there or "none"
+        yield "         runs with a guard on these hosts: ", there or "none"
         yield "NEXT     ", outcome.again
         return
     stopped = sum(proof.stopped for proof in outcome.proofs.values())
@@ -133,12 +139,11 @@ def told(outcome: Outcome, column: int) -> Iterator[tuple[str, str]]:
 
 
 def _causes(outcome: Outcome) -> Iterator[tuple[str, str]]:
-    """Why the load had been killed before: an abort that finds nothing has not ended it. What the
-    run's own process has done for an abort is no cause."""
+    """Report what had already killed the load, other than this abort acting through the run's process."""
     causes = Counter(proof.cause for proof in outcome.proofs.values())
     for cause, hosts in causes.items():
         if cause not in ("", StopReason.ABORTED_ELSEWHERE):
-            yield f"before   killed already on {hosts} hosts: ", cause
+            yield f"before   already killed on {hosts} hosts: ", cause
 
 
 def _detail(proof: HostProof) -> str:
@@ -146,39 +151,39 @@ def _detail(proof: HostProof) -> str:
         return proof.detail
     stuck = sum(survivor.state == "D" for survivor in proof.survivors)
     where = f", {stuck} in D" if stuck else ""
-    return f"{len(proof.survivors)} outlived the kill{where}"
+    return f"{len(proof.survivors)} survived the kill{where}"
 
 
 def _late(outcome: Outcome) -> Iterator[tuple[str, str]]:
     until = outcome.late_until_unix_s
     if until is not None:
         there = f"{len(outcome.staying)} of {len(outcome.proofs)}"
-        yield f"late     killer on {there} hosts until ", of_day(until, outcome.now_unix_s)
+        yield f"late     load is killed on {there} hosts until ", of_day(until, outcome.now_unix_s)
     elif outcome.late_unix_s:
-        yield "late     no killer stays behind", ""
+        yield "late     load that starts later will not be killed", ""
     else:
-        yield "late     no host says that a killer stays there", ""
+        yield "late     no host confirmed that it will kill later load", ""
 
 
 def meaning(proof: HostProof, outcome: Outcome) -> Iterator[str]:
-    """What the state of a host that is not proven means, in lines of a phone's width."""
+    """Explain what an unproven host state means for the operator."""
     stops = outcome.backstops.get(proof.host, Backstops(None, None))
     match proof.state:
         case HostState.SURVIVORS:
             yield from (survived(one) for one in proof.survivors[:_SHOWN])
             yield from _stuck(proof, stops, outcome.now_unix_s)
         case HostState.UNVERIFIED if "unseen-load" in proof.detail:
-            yield "a pod may run there that no scan finds: check with"
+            yield "a pod may be running that scans cannot see: check"
             yield "crictl pods, then rm /run/stressor/RUN/unverified"
             yield from _waiting(stops, outcome.now_unix_s)
         case HostState.UNVERIFIED:
-            yield "it answered, and did not prove it: load may live there"
+            yield "the host answered without proof: load may be running"
             yield from _waiting(stops, outcome.now_unix_s)
         case HostState.UNREACHABLE:
             yield from _waiting(stops, outcome.now_unix_s)
         case HostState.KEY_CHANGED:
-            yield "reinstalled, or somebody in between: compare the"
-            yield "fingerprint at its console; nothing was sent there"
+            yield "host reinstalled or connection intercepted: check the"
+            yield "fingerprint on its console; no command was sent"
             yield from _waiting(stops, outcome.now_unix_s)
         case HostState.CLEAN | HostState.STOPPED:
             return
@@ -186,16 +191,16 @@ def meaning(proof: HostProof, outcome: Outcome) -> Iterator[str]:
 
 def _stuck(proof: HostProof, stops: Backstops, now_unix_s: float) -> Iterator[str]:
     if any(one.state == "D" for one in proof.survivors):
-        yield "D: its storage does not answer, and SIGKILL waits with"
-        yield "it; the process dies when the storage answers"
+        yield "state D: blocked on storage I/O, so SIGKILL is pending;"
+        yield "the process exits when the storage responds"
     if stops.deadline_unix_s is not None:
-        yield f"no deadline can end it either; last: {of_day(stops.deadline_unix_s, now_unix_s)}"
+        yield f"the deadline cannot end it either: {of_day(stops.deadline_unix_s, now_unix_s)}"
 
 
 def _waiting(stops: Backstops, now_unix_s: float) -> Iterator[str]:
     if stops.deadman_unix_s is not None:
-        yield f"dead-man expected by {of_day(stops.deadman_unix_s, now_unix_s)}"
+        yield f"guard should stop the load by {of_day(stops.deadman_unix_s, now_unix_s)}"
     if stops.deadline_unix_s is None:
-        yield "no run is known there: no time by which its load ends"
+        yield "no known run on this host, so no known deadline"
     else:
-        yield f"deadline of its load {of_day(stops.deadline_unix_s, now_unix_s)}"
+        yield f"load deadline {of_day(stops.deadline_unix_s, now_unix_s)}"

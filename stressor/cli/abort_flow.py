@@ -1,5 +1,4 @@
-"""An abort from its second line on: the race, the API's clean-up, the verdict. Imported when the
-first line has been said: that must not wait for it."""
+"""Runs an abort: the kill, Job suspension and the verdict. Imported only after the first line is printed."""
 
 import os
 import queue
@@ -30,20 +29,19 @@ from stressor.lifeline import state_dir
 from stressor.model import PROVEN, Host, HostProof
 
 SUSPEND_WAIT_S = 2.0
-"""For the API's clean-up, after the kill; it never changes the verdict (design.md)."""
+"""How long to wait for Job suspension after the kill. It never changes the verdict."""
 SUSPENDED_AT_ONCE = 4
-"""Each child takes 100 MB and a second of CPU. There is one run at a time for a cluster: what else
-is open was left by processes that died, and its Jobs have ended by their deadline."""
+"""Each child costs 100 MB and a second of CPU. A cluster has one run at a time, so older open runs are left over from
+crashes, and their Jobs have reached their deadline."""
 KILLED_S = 3.0
-"""A cold kill to a host that answers was sent by then; the API is not left for the others."""
+"""Responsive hosts have received the kill by then, so Job suspension stops waiting for the others."""
 _WIDEST = 39
-"""An IPv6 address written out."""
+"""The length of a full IPv6 address."""
 
 
 @dataclass(slots=True)
 class Suspension:
-    """The API's clean-up, a child for each run that this machine knows, started when the kill was
-    sent; none for hosts from the command line. `asked`: how many there are."""
+    """Suspends the Jobs of each known run in a child process, after the kill is sent. Does nothing with --host."""
 
     task: Task
     asked: int = field(default=0, init=False)
@@ -51,8 +49,7 @@ class Suspension:
     _started_s: float = field(default=0.0, init=False)
 
     def start(self) -> None:
-        """Start it, where there is something to clean. A process that cannot be made is no matter:
-        the hosts are what counts. In a thread each, for starting a program waits for a disk."""
+        """Start the children from threads, because exec can block on a disk. A failure to start is not fatal."""
         for entry in self.task.runs()[-SUSPENDED_AT_ONCE:]:
             self.asked += in_thread(partial(self._run, entry.run), "suspend")
         self._started_s = time.monotonic()
@@ -64,35 +61,35 @@ class Suspension:
             self._ended.put(-1)
 
     def wait(self, screen: Screen) -> bool | None:
-        """Its answer, if there is one within SUSPEND_WAIT_S of its start."""
+        """Return whether suspension succeeded, or None if there is no result within SUSPEND_WAIT_S of its start."""
         if not self.asked:
             return None
         end_s = self._started_s + SUSPEND_WAIT_S
         try:
             codes = [self._ended.get(timeout=max(0.0, end_s - time.monotonic())) for _ in range(self.asked)]
         except queue.Empty:
-            screen.say("api    still being asked to suspend the jobs (20 s at most)")
+            screen.say("api    still suspending jobs in the background (up to 20 s)")
             return None
         good = "api    jobs suspended"
-        screen.say("api    not cleaned: try cleanup later" if any(codes) else good)
+        screen.say("api    jobs not suspended: run `stressor cleanup` later" if any(codes) else good)
         return not any(codes)
 
 
 def run(screen: Screen, task: Task) -> None:
-    """Do it, and end the process with the exit code of the verdict."""
+    """Run the abort and exit with the verdict's code."""
     suspension = Suspension(task)
     race = _stop(screen, task, suspension.start)
     _finish(screen, task, race, suspension)
 
 
 def _stop(screen: Screen, task: Task, clean_api: Callable[[], None]) -> Race:
-    """Kill, and say what happens. `clean_api` is called once, when the kill was sent."""
+    """Kill the load and print progress. `suspend_jobs` is called once, after the kill is sent."""
     hosts, known = hosts_of(task)
     screen.column = min(_WIDEST, max(screen.column, *map(len, known)))
     left_s = task.left_s(time.time())
     sweep = wiring_ssh.cold_sweep(screen.now_s, task.budget_s, task.run, task.reason, left_s)
     asks = wiring_ssh.asks_of(task.runs(), task.reason, task.budget_s)
-    # What several runs pass on does not add up to the proof of all.
+    # Proofs relayed by several runs do not prove that all runs are stopped.
     race = Race(sweep, asks, screen.now_s, task.budget_s, counts=task.entry is not None)
     wiring_ssh.preload_aside(hosts)
     _on_signals(race.leave)
@@ -106,7 +103,7 @@ def _stop(screen: Screen, task: Task, clean_api: Callable[[], None]) -> Race:
 
 
 def _on_signals(leave: Callable[[], None]) -> None:
-    """Ctrl-C and SIGTERM ask for the verdict now; what was sent to hosts goes on there."""
+    """Make Ctrl-C and SIGTERM print the verdict immediately. Kills that were already sent continue."""
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _signal, _frame: leave())
 
@@ -145,14 +142,14 @@ def _finish(screen: Screen, task: Task, race: Race, suspension: Suspension) -> N
 def _outcome(screen: Screen, task: Task, race: Race, proofs: dict[str, HostProof]) -> Outcome:
     now_unix_s = time.time()
     began_unix_s = now_unix_s - screen.now_s()
-    # A run that took the order beats no more; one whose guard met our tombstone stops as well.
+    # Heartbeats stop once the run accepts the request or one of its guards finds the tombstone.
     reached = race.accepted or any(proof.state in PROVEN for proof in race.own.values())
     silent_unix_s = began_unix_s if reached else None
     stops: dict[str, Backstops] = {
         name: backstops_of(task.lifeline, task.entry, name, silent_unix_s) for name in proofs
     }
     late_unix_s = {name: began_unix_s + until_s for name, until_s in race.late_until_s.items()}
-    where = "   where it was started" if task.cluster is None else ""
+    where = "   where the run started" if task.cluster is None else ""
     strange = task.entry is None and task.run != "all" and unknown(proofs.values())
     again = _instead(task, others(proofs.values())) if strange else _again(task)
     typed, fences = (_cleanup(task) + where, again), _fences(task, race, proofs)
@@ -161,7 +158,7 @@ def _outcome(screen: Screen, task: Task, race: Race, proofs: dict[str, HostProof
 
 
 def _next_command(task: Task, outcome: Outcome) -> str:
-    """For programs: as a command in any case."""
+    """Return a runnable command for the JSON result."""
     if outcome.unproven:
         return abort_json.repeated()
     if outcome.unknown is None:
@@ -170,15 +167,15 @@ def _next_command(task: Task, outcome: Outcome) -> str:
 
 
 def _instead(task: Task, there: tuple[str, ...]) -> str:
-    """What to type where nobody knows the run that was named."""
+    """Suggest a command when the requested run is unknown."""
     if task.cluster is None:
-        return "the same command without --run: all runs"
+        return "repeat without --run to stop all runs"
     named = f" --run {there[0]}" if len(there) == 1 else ""
     return f"stressor abort --cluster {task.cluster}{named}"
 
 
 def _spared(hosts: tuple[Host, ...], race: Race) -> frozenset[str]:
-    """Those whose power is cut by nobody but who types it: no try at them has come back."""
+    """Return the hosts that must not be fenced automatically, because no attempt on them has finished."""
     return frozenset(host.name for host in hosts if not race.tried(host.name))
 
 
@@ -190,10 +187,9 @@ def _fences(task: Task, race: Race, proofs: dict[str, HostProof]) -> tuple[str, 
 
 
 def _again(task: Task) -> str:
-    """What to type to repeat it. A command with fingerprints in it does not fit, and is what the
-    caller's shell still has."""
+    """Return the retry command. One with fingerprints would not fit, and is in the shell history anyway."""
     if task.cluster is None:
-        return "the same command again"
+        return "run the same command again"
     typed = abort_json.repeated()
     return typed if len(typed) <= WIDTH - 32 else "stressor abort"
 

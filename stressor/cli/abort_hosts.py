@@ -1,7 +1,7 @@
-"""`stressor abort --host …`: hosts named on the command line, for a machine without any file.
+"""Builds hosts from --host and related options, for machines without a lifeline file.
 
-Part of the emergency side (I6): SSH and the standard library. Host keys are verified here as
-everywhere: by fingerprints that somebody read from a page or a console, or by known_hosts.
+Emergency commands use it, so it imports only SSH code and the standard library (I6). Host keys are always verified,
+against --host-key or known_hosts.
 """
 
 import ipaddress
@@ -17,13 +17,16 @@ from stressor.remote.trust import fingerprints, pinned
 
 _KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
 _MAX_KEY_BYTES = 64 * 1024
-_CONSOLE = "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub     at its console"
+_CONSOLE = "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub     on the host's console"
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What was typed. `host_keys`: fingerprints or public keys; each host, jump hosts included,
-    must show one of them. Without any, known_hosts decides. `verb` is what was called."""
+    """The SSH options of an emergency command.
+
+    Every host and jump host must present one of `host_keys` (fingerprints or public keys). If there are none,
+    known_hosts is used. `command` is the subcommand, for error messages.
+    """
 
     hosts: tuple[str, ...]
     user: str = "root"
@@ -38,12 +41,11 @@ class Asked:
 
 
 def hosts_of(asked: Asked, env: Mapping[str, str]) -> tuple[Host, ...]:
-    """The hosts, under their addresses. Raises ConfigError, with the ready command, for an address
-    that is no IP address, a key that is none, and a host that nothing vouches for."""
+    """Build hosts named by address. Raises ConfigError for an invalid address or key, or an unknown host key."""
     home = Path(env["HOME"]) / ".ssh" if env.get("HOME") else None
     key = asked.key or _own_key(home)
     if key is None:
-        raise ConfigError(("which private key? Name it:", _command(asked, "--key", "KEY")))
+        raise ConfigError(("no private key found in ~/.ssh. Specify one:", _command(asked, "--key", "KEY")))
     pin = _pin(asked)
     jump_key = asked.jump_key or key
     jumps = tuple(_route(*_jump(jump, asked), jump_key, pin, home) for jump in asked.jumps)
@@ -54,8 +56,10 @@ def hosts_of(asked: Asked, env: Mapping[str, str]) -> tuple[Host, ...]:
 
 
 def require_usable_keys(asked: Asked, hosts: tuple[Host, ...]) -> None:
-    """Raise ConfigError, with the command to type, for a private key that neither paramiko nor
-    OpenSSH can use. Any other key is tried: OpenSSH reads formats that paramiko does not."""
+    """Raise ConfigError for a private key that neither backend can use.
+
+    Unrecognised formats are accepted, because OpenSSH reads some that paramiko does not.
+    """
     paths = (hop.key_path for host in hosts for hop in hops(host.routes[0]) if hop.key_path)
     for path in dict.fromkeys(paths):
         problem = _find_key_problem(path)
@@ -69,7 +73,7 @@ def require_usable_keys(asked: Asked, hosts: tuple[Host, ...]) -> None:
 
 
 def _find_key_problem(path: str) -> str | None:
-    # Here and not above: `abort --help` does not pay for the preflight checks.
+    # Imported late to keep `abort --help` fast.
     from stressor.checks.key_life import kind_of
 
     try:
@@ -94,7 +98,7 @@ def _own_key(home: Path | None) -> str | None:
 
 
 def _pin(asked: Asked) -> str | None:
-    """Everything that was given as fingerprints."""
+    """Return all --host-key values as space-separated fingerprints."""
     found: list[str] = []
     for text in asked.host_keys:
         try:
@@ -105,8 +109,7 @@ def _pin(asked: Asked) -> str | None:
 
 
 def _jump(text: str, asked: Asked) -> tuple[str, str, int]:
-    """[USER@]ADDRESS[:PORT] -> address, user, port. An IPv6 address with a port stands in
-    brackets."""
+    """Parse [USER@]ADDRESS[:PORT] into (address, user, port). An IPv6 address with a port needs brackets."""
     user, _, rest = text.rpartition("@")
     address, port = rest, "22"
     if rest.startswith("["):
@@ -115,7 +118,7 @@ def _jump(text: str, asked: Asked) -> tuple[str, str, int]:
     elif rest.count(":") == 1:
         address, _, port = rest.partition(":")
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
-        raise ConfigError((f"--jump {text}: `{port}` is no port: USER@ADDRESS:PORT",))
+        raise ConfigError((f"--jump {text}: `{port}` is not a valid port. Use USER@ADDRESS:PORT",))
     return address, user or asked.user, int(port)
 
 
@@ -123,7 +126,7 @@ def _route(address: str, user: str, port: int, key: str, pin: str | None, home: 
     try:
         ipaddress.ip_address(address)
     except ValueError as error:
-        message = f"`{address}` is no IP address, and abort asks no DNS: name the address"
+        message = f"`{address}` is not an IP address. Use an IP address, so that this works when DNS is down."
         raise ConfigError((message,)) from error
     route = Route(address, port, user, key, host_key=pin)
     if pin is not None:
@@ -138,17 +141,17 @@ def _require_trust(asked: Asked, routes: tuple[Route, ...]) -> None:
     unknown = [route.address for route in routes if not fingerprints(route)]
     if unknown:
         lines = (
-            f"nothing vouches for the host key of {', '.join(unknown)}.",
-            "The fingerprint is in the report, in preflight and in abort-CLUSTER.sh, or:",
+            f"unknown host key for {', '.join(unknown)}.",
+            "Find the fingerprint in the report, preflight output or abort-CLUSTER.sh, or run:",
             _CONSOLE,
-            "Then:",
+            "Then run:",
             _command(asked, "--host-key", "SHA256:FINGERPRINT"),
         )
         raise ConfigError(lines)
 
 
 def _command(asked: Asked, *more: str) -> str:
-    """What to type: the same again, with what was missing."""
+    """Format the same command with the `extra` arguments appended."""
     words = ["stressor", *asked.verb.split()]
     words += [word for host in dict.fromkeys(asked.hosts) for word in ("--host", host)]
     words += ["--user", asked.user]

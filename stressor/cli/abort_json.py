@@ -1,6 +1,3 @@
-"""What an abort found, for programs. Standard library only (I6); made and written after all hosts
-had their last word, so that nothing here can hold an abort up."""
-
 import json
 import shlex
 import sys
@@ -16,10 +13,11 @@ SCHEMA_VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """The end of an abort. `cluster` is None for hosts from the command line. `jobs_suspended` is
-    the API's word after the kill: None where it was not asked, or did not answer in time.
-    `late_until_unix_s`: until when late-comers are killed, by the hosts' own word; None where no
-    host says that a killer stays there."""
+    """The data of an abort's JSON result.
+
+    `cluster` is None with --host. `jobs_suspended` is None if the API was not asked or timed out. `late_until_unix_s`
+    is None if no host confirmed that it kills late-starting load.
+    """
 
     code: ExitCode
     cluster: str | None
@@ -32,12 +30,12 @@ class Ending:
 
 
 def repeated() -> str:
-    """The command as it was called: an abort is safe to repeat."""
+    """Return the command line that started this abort."""
     return shlex.join(("stressor", *sys.argv[1:]))
 
 
 def of_all_runs() -> str:
-    """The same without the run's name."""
+    """Return the same command line without --run."""
     words = sys.argv[1:]
     kept = [
         word
@@ -48,9 +46,11 @@ def of_all_runs() -> str:
 
 
 def render(ending: Ending) -> str:
-    """One JSON object, ending in a newline. The verdict is `fail` with survivors, `unknown` while
-    any other host is not proven and for a run that nobody knows, else `pass`; `run` is null for all
-    runs."""
+    """Format the result as JSON.
+
+    The verdict is `fail` with survivors, `unknown` with any other unproven host or an unknown run, else `pass`. `run`
+    is null for all runs.
+    """
     document = {
         "schema_version": SCHEMA_VERSION,
         "verdict": "unknown" if ending.code is ExitCode.USAGE else _verdict(ending.proofs),

@@ -1,5 +1,3 @@
-"""What happens during an abort, as lines: a host's word once, and again when it changes."""
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -15,25 +13,24 @@ INDENT = " " * 20
 
 @dataclass(slots=True)
 class Teller:
-    """Says on `screen` what it is shown. `last` is what each host has said."""
+    """Prints abort progress. A host's state is printed when it changes or becomes final."""
 
     screen: Screen
     last: dict[str, tuple[HostState, str]] = field(default_factory=dict, init=False)
 
     def show(self, happened: Told) -> None:
-        """One thing that happened."""
         say, at = self.screen.say, f"{self.screen.now_s():5.1f}s"
         match happened:
             case Line():
                 self._line(happened)
             case Accepted():
-                say(f"{at} the run's process has the order")
+                say(f"{at} run process: abort request received")
             case Gone():
-                self.screen.say_all(f"{at} the run's process: ", happened.why)
+                self.screen.say_all(f"{at} run process: ", happened.why)
             case Cold():
                 if happened.acknowledged:
                     say(f"{at} {happened.acknowledged} guards acknowledged the kill")
-                say(f"{at} new logins to all {happened.acknowledged + happened.others} hosts")
+                say(f"{at} opening new SSH connections to {happened.acknowledged + happened.others} hosts")
             case Proven():
                 proof = happened.proof
                 word = f"{proof.state:<11} guard: {proof.stopped} killed"
@@ -52,7 +49,7 @@ class Teller:
         for survivor in proof.survivors[:_SHOWN]:
             self.screen.say(INDENT + survived(survivor))
         if not line.last:
-            self.screen.say(f"{INDENT}trying again, until the budget is over")
+            self.screen.say(f"{INDENT}retrying until the budget expires")
 
     def _name(self, proof: HostProof) -> str:
         return f"{proof.host:<{self.screen.column}.{self.screen.column}}"
@@ -65,21 +62,21 @@ def _what(proof: HostProof) -> str:
         case HostState.STOPPED:
             return f"{proof.stopped} processes killed, none left"
         case HostState.SURVIVORS:
-            return f"{len(proof.survivors)} outlived the kill"
+            return f"{len(proof.survivors)} survived the kill"
         case _:
             return proof.detail
 
 
 def survived(survivor: Survivor) -> str:
-    """A survivor in a few words: what it is, and what it waits in."""
+    """Format a surviving process with its state and wait channel."""
     where = f" in {survivor.wchan}" if survivor.wchan not in ("", "-", "0") else ""
     return f"{survivor.pid} {survivor.comm} state {survivor.state}{where}"
 
 
 @dataclass(slots=True)
 class Once:
-    """Does `act` once: when each of `hosts` has had a word after the cold kill began, or a first
-    look after `limit_s` of that."""
+    """Calls `action` once, when every host has a direct result, or at the first event `limit_s` after those kills
+    began."""
 
     act: Callable[[], None]
     hosts: frozenset[str]
@@ -90,7 +87,7 @@ class Once:
     _heard: set[str] = field(default_factory=set, init=False)
 
     def look(self, happened: Told) -> None:
-        """Shown everything that happens."""
+        """Observe one abort event."""
         if isinstance(happened, Cold):
             self._cold_s = self.now_s()
         if isinstance(happened, Line):
@@ -101,7 +98,7 @@ class Once:
             self.finish()
 
     def finish(self) -> None:
-        """Do it now, unless it was done."""
+        """Call `action` unless it has been called."""
         if not self.done:
             self.done = True
             self.act()

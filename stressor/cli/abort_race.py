@@ -1,12 +1,10 @@
-"""Both ways of an abort at once: the run's own guards, by its control socket, and the cold kill.
+"""Runs both abort mechanisms together: the run's guards, via its control socket, and new SSH connections.
 
-The run has a head start of HEAD_START_S, and less when all hosts have acknowledged or nobody
-listens. Then the cold kill goes to *every* host: first to those that did not acknowledge, and to
-the others because an acknowledgement is no proof, and because a run that is frozen or wrong must
-cost nothing. What the host says on our own connection decides. A proof that the run passes on
-counts where the cold way brought no word of the host at all (a starved sshd, say, where the guard
-still answers): it is the host's own proof line of this run, ordered after our request; and it is
-named as passed on. Survivors, from either source, stand until the host has scanned clean later.
+The guards get a head start of HEAD_START_S, or less if all hosts acknowledge or no run is listening. Then every host
+gets a kill over a new connection, unacknowledged hosts first: an acknowledgement is not proof, and the run may be
+frozen or wrong. The direct result takes precedence. A proof relayed by the run is used, and labelled, only if the host
+sent no direct result (for example, sshd is starved but the guard answers). Survivors from either source count until a
+later scan is clean.
 """
 
 import queue
@@ -29,26 +27,26 @@ from stressor.engine.dialling import in_thread
 from stressor.engine.sweep import Line
 from stressor.model import PROVEN, Host, HostProof, HostState
 
-PASSED_ON = "by its guard; no new login came through"
+PASSED_ON = "reported by its guard; new SSH login failed"
 BUDGET_SLACK_S = 0.5
-"""The sweep ends by itself at the budget; this ends an abort whose sweep does not."""
+"""Backstop in case the cluster-wide kill does not end at the budget."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cold:
-    """The cold kills are starting, at hosts that have `acknowledged` and at those that have not."""
+    """The kills over new SSH connections are starting. Counts the hosts with and without an acknowledgement."""
 
     acknowledged: int
     others: int
 
 
 class Left(Exception):
-    """Somebody at the terminal has had enough: the verdict is wanted now."""
+    """The operator interrupted the abort and wants the verdict now."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Swept:
-    """The cold kill has said its last word."""
+    """The cluster-wide kill has finished."""
 
 
 Told = Line | Word | Cold
@@ -59,9 +57,11 @@ Sweeping = Callable[[tuple[Host, ...]], Iterable[Line]]
 
 @dataclass(slots=True)
 class Race:
-    """One abort. `asks` each talk to a run that may have load on the hosts; `counts`: what they
-    pass on is of the load in question. `own` and `passed_on`: what is known, host by host;
-    `late_until_s`: until when late-comers are killed there, by its own word."""
+    """The state of one abort.
+
+    Each of `requests` contacts one run. `trust_relayed` means that relayed proofs cover all of the targeted load.
+    `late_until_s` holds the time until which each host keeps killing load that starts late.
+    """
 
     sweep: Sweeping
     asks: tuple[Ask, ...]
@@ -81,10 +81,9 @@ class Race:
     _gone: int = field(default=0, init=False)
 
     def run(self, hosts: tuple[Host, ...]) -> Iterator[Told]:
-        """Kill on all hosts, and yield what happens as it happens; ends when each host has said its
-        last word, at the budget, or when somebody `leaves`."""
+        """Kill on all hosts and yield events until every host is done, the budget expires or `interrupt` is called."""
         for ask in self.asks:
-            # Without a thread for it nobody is asked, and the cold kill goes all the same.
+            # If no thread can be started, the request is skipped. The kill over SSH still runs.
             in_thread(partial(ask, self._queue.put), "ask")
         try:
             yield from self._head_start(hosts)
@@ -97,16 +96,15 @@ class Race:
             self.left = True
 
     def leave(self) -> None:
-        """End it now, with what is known. May be called by a signal handler."""
+        """End the abort with the results so far. Safe to call from a signal handler."""
         self._queue.put(Left())
 
     def tried(self, host: str) -> bool:
-        """Whether a try at `host` has come back, and nobody left before the others did. Who merely
-        was not heard yet may be killing."""
+        """Return whether an attempt on `host` has finished. Always False after an interrupt: a kill may be running."""
         return not self.left and host in self.own
 
     def proofs(self, known: Mapping[str, HostProof]) -> dict[str, HostProof]:
-        """The evidence of each host of `known`, where that is what is believed without any."""
+        """Return the best proof for each host in `defaults`, or its default if there is none."""
         return {host: self._select_proof(host) or nothing for host, nothing in known.items()}
 
     def _select_proof(self, host: str) -> HostProof | None:
@@ -116,7 +114,7 @@ class Race:
         return proof
 
     def _find_survivors(self, host: str) -> HostProof | None:
-        """The last report of survivors that no later clean scan has replaced (I11)."""
+        """Return the last report of survivors that no later clean scan has replaced (I11)."""
         clean_scans = self._clean_scans.get(host, ())
         for scan, proof in reversed(self._survivors.get(host, ())):
             if not any(clean.is_after(scan) for clean in clean_scans):
@@ -161,7 +159,7 @@ class Race:
             self._over |= {name for name in names if self._by_guard_alone(name)}
 
     def _by_guard_alone(self, host: str) -> bool:
-        """Proven by its guard, and one cold try has brought no word."""
+        """Return whether the guard proved the host clean and a direct attempt got no response."""
         own, passed_on = self.own.get(host), self.passed_on.get(host)
         if own is None or passed_on is None:
             return False
@@ -199,8 +197,10 @@ class Race:
         yield item
 
     def _note_passed_on(self, proof: HostProof) -> None:
-        """The run's process may have been paused, so the request is dated to the abort's start.
-        Survivors count even where the proofs of one run do not cover the abort."""
+        """Record a relayed proof, dated to the start of the abort because the run may have been paused.
+
+        Survivors count even without `trust_relayed`.
+        """
         if self.counts:
             self.passed_on[proof.host] = proof
         if self.counts or has_survivors(proof):
@@ -209,8 +209,7 @@ class Race:
 
 
 def weighed(own: HostProof | None, passed_on: HostProof | None) -> HostProof | None:
-    """What is believed of a host. Its word on our own connection decides; what its guard counted
-    before we came is added. Without such a word, what the guard proved stands, and is named."""
+    """Prefer the direct proof, with the guard's higher kill count. Use the relayed one if the host did not respond."""
     if passed_on is None:
         return own
     if own is None or _wordless(own):
@@ -221,6 +220,5 @@ def weighed(own: HostProof | None, passed_on: HostProof | None) -> HostProof | N
 
 
 def _wordless(proof: HostProof) -> bool:
-    """Nothing came from the host itself. One that could not show that it is the host, is another
-    matter: that must be seen."""
+    """Return whether the host sent nothing. A changed host key is excluded, because it must be reported."""
     return proof.took_s is None and proof.state is not HostState.KEY_CHANGED

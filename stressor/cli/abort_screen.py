@@ -1,8 +1,7 @@
-"""What an abort says, and where: a screen that may take nothing, and a log on a disk that may hang.
+"""Non-blocking terminal and log output for an abort.
 
-Each has a thread of its own, and the log a child as well; saying something never waits. A terminal
-that was closed, a pipe that nobody reads or a full disk costs lines, never the kill and never the
-exit code.
+Each destination has a writer thread, and the log also has a child process. A closed terminal, a blocked pipe or a full
+disk can lose output but cannot affect the kill or the exit code.
 """
 
 import contextlib
@@ -21,16 +20,16 @@ from typing import TextIO
 from stressor.remote.child import Child
 
 WIDTH = 64
-"""Columns of a phone."""
+"""Columns that fit on a phone screen."""
 DRAIN_S = 2.0
-"""What a screen that takes nothing costs at the end, where the budget is over already."""
+"""Time allowed for flushing output after the budget has expired."""
 _DETAIL_LINES = 4
 _LOGS = "aborts"
 
 
 @dataclass(slots=True)
 class Sink:
-    """Writes what it is given, in order, in a thread. `descend` opens the way, in that thread."""
+    """Writes text in order from a background thread, which calls `open_fd` on first use."""
 
     descend: Callable[[], int]
     failure: str | None = field(default=None, init=False)
@@ -41,11 +40,11 @@ class Sink:
         return self
 
     def put(self, text: str) -> None:
-        """Give it `text`; returns at once."""
+        """Queue `text` without blocking."""
         self._waiting.put(text.encode("ascii", "replace"))
 
     def drained(self, deadline_s: float) -> bool:
-        """Whether all that was put is written, or lost for good, within `deadline_s`."""
+        """Wait until all queued text is written or dropped. Return False on timeout."""
         done = threading.Event()
         self._waiting.put(done)
         return done.wait(max(0.0, deadline_s))
@@ -65,7 +64,7 @@ class Sink:
 
 
 def _write_all(fd: int, data: bytes) -> None:
-    """All of it, also where whoever shares the descriptor has made it non-blocking."""
+    """Write all of `data`, even if another process made the descriptor non-blocking."""
     view, room = memoryview(data), select.poll()
     room.register(fd, select.POLLOUT)
     while view:
@@ -76,8 +75,10 @@ def _write_all(fd: int, data: bytes) -> None:
 
 
 def stream(one: TextIO | None) -> Sink:
-    """Writes to the descriptor of a stream, past its buffer: a lock that a stuck writer holds would
-    be waited for when the process ends."""
+    """Start a writer on the stream's descriptor.
+
+    It bypasses the buffer, because interpreter exit would wait for a buffer lock that a blocked writer holds.
+    """
 
     def descend() -> int:
         if one is None:
@@ -88,7 +89,6 @@ def stream(one: TextIO | None) -> Sink:
 
 
 def log_path(state: Path, now_unix_s: float, pid: int) -> Path:
-    """The log of the abort of this process."""
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now_unix_s))
     return state / _LOGS / f"{stamp}-{pid}.log"
 
@@ -98,8 +98,10 @@ _KEEPER = 'umask 077; mkdir -p -- "${1%/*}" && set -C && exec cat >"$1"'
 
 @dataclass(slots=True)
 class LogFile:
-    """A new file of mode 0600, whose folder is made, too. A child writes it: no process can end
-    while one of its threads waits for a disk that hangs, and somebody waits for our exit code."""
+    """A new log file of mode 0600, written by a child process that also creates its directory.
+
+    A thread blocked on a hung disk would keep this process from exiting and delivering its exit code.
+    """
 
     path: Path
     _child: Child | None = field(default=None, init=False)
@@ -110,20 +112,20 @@ class LogFile:
         self._way = Sink(self._begin).start()
 
     def put(self, text: str) -> None:
-        """Give it `text`; returns at once."""
+        """Queue `text` without blocking."""
         if not self._over:
             self._way.put(text)
 
     def failure(self) -> str | None:
-        """Why it is not written, as far as that is known."""
+        """Return the write error, if one is known."""
         if self._way.failure is None or self._child is None or self._child.stderr is None:
             return self._way.failure
-        # It takes nothing any more, so it has ended, and these were its last words.
+        # The pipe is broken, so the child has exited and reading its stderr cannot block.
         said = self._child.stderr.read().decode("utf-8", "replace").strip()
         return said.rpartition(": ")[2] or self._way.failure
 
     def finish(self, deadline_s: float) -> None:
-        """Wait, at most so long, until all that was put is in the file. It takes nothing more."""
+        """Stop accepting text and wait up to `deadline_s` for queued text to reach the file."""
         self._over, end_s = True, time.monotonic() + deadline_s
         if self._way.drained(deadline_s) and self._child is not None:
             assert self._child.stdin is not None
@@ -147,9 +149,11 @@ class LogFile:
 
 @dataclass(slots=True)
 class Screen:
-    """Says lines of at most WIDTH columns, and logs them. `as_json`: stdout is for the ending
-    alone, and the lines go to stderr. `column` is as wide as the longest host's name: two hosts
-    must not read the same."""
+    """Prints and logs lines of at most WIDTH columns.
+
+    With `as_json`, lines go to stderr and stdout carries only the JSON result. `column` is the width of the longest
+    host name, so that truncation never makes two hosts look alike.
+    """
 
     started_s: float
     as_json: bool = False
@@ -164,7 +168,7 @@ class Screen:
         self._screen = stream(sys.stderr) if self.as_json else self._object
 
     def log_to(self, log: LogFile) -> None:
-        """From now on, and what was said before."""
+        """Attach the log file and replay earlier lines to it."""
         self._log = log
         for line in self._said:
             log.put(line)
@@ -173,7 +177,7 @@ class Screen:
         return time.monotonic() - self.started_s
 
     def say(self, text: str) -> None:
-        """One line, cut at WIDTH."""
+        """Print one line, truncated to WIDTH."""
         line = text[:WIDTH] + "\n"
         self._screen.put(line)
         stamped = f"{time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime())} {line}"
@@ -183,8 +187,7 @@ class Screen:
             self._log.put(stamped)
 
     def say_all(self, head: str, text: str) -> None:
-        """`text` beside `head`, or below it where it does not fit: what is cut off could be the
-        fingerprint that somebody has to compare."""
+        """Print `text` after `head`, or wrapped below it: truncation could cut off a host key fingerprint."""
         if len(head) + len(text) <= WIDTH:
             self.say(head + text)
             return
@@ -195,18 +198,15 @@ class Screen:
             self.say(f"       {line}")
 
     def say_of_log(self) -> None:
-        """That the log could not be written, where that is known by now."""
         failure = None if self._log is None else self._log.failure()
         if failure is not None:
             self.say(f"log    not written: {failure}")
 
     def put_object(self, text: str) -> None:
-        """The ending, for programs, to stdout."""
         self._object.put(text)
 
     def drain(self, deadline_s: float) -> None:
-        """Give the screen and the log, together, at most `deadline_s` to take what was said; then
-        let the process end, whatever they do."""
+        """Wait up to `deadline_s` in total for the terminal and the log to be flushed."""
         end_s = self.now_s() + deadline_s
         for sink in (self._screen, self._object):
             sink.drained(end_s - self.now_s())

@@ -1,4 +1,4 @@
-"""What an abort is to do: which run, on which hosts. Made before the first line, so light."""
+"""The run and hosts that an abort targets. Imported before the first line of output, so it must stay light."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from stressor.model import PROVEN, Host, HostProof, HostState
 
 
 class Fencing(StrEnum):
-    """What was asked for: nothing; all but what would take etcd's quorum; that, too."""
+    """Whether to fence: no, yes unless etcd would lose quorum, or yes regardless."""
 
     NO = "no"
     YES = "yes"
@@ -18,9 +18,10 @@ class Fencing(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """What is to be stopped: `run` ("all": every run) on the hosts of `entry`, or on all of the
-    lifeline's. `cluster` is None for hosts from the command line, of which no file is known.
-    `fence`: whether hosts that stay unreachable are fenced, where the file says how."""
+    """The `run` to stop ("all": every run), on the hosts of `entry` or else on all lifeline hosts.
+
+    `cluster` is None with --host.
+    """
 
     lifeline: Lifeline
     entry: RunEntry | None
@@ -35,9 +36,11 @@ class Task:
         return "all runs" if self.run == "all" else f"run {self.run}"
 
     def left_s(self, now_unix_s: float) -> float | None:
-        """For how long late-comers are killed at least: until the run's deadline, and never longer
-        than the run may last. None where it is not known here or has passed by this clock, which
-        may be hours ahead or years behind: the hosts know better."""
+        """Return the minimum time to keep killing late-starting load: until the deadline, capped at the run's length.
+
+        Return None if the deadline is unknown or has passed on the local clock, which may be wrong. The hosts then
+        decide.
+        """
         if self.entry is None:
             return None
         whole_s = self.entry.deadline_unix_s - self.entry.started_unix_s
@@ -45,13 +48,13 @@ class Task:
         return left_s if left_s > 0.0 else None
 
     def runs(self) -> tuple[RunEntry, ...]:
-        """The runs to stop that this machine knows: to ask, to suspend, to note as over."""
+        """Return the targeted runs that this machine knows."""
         if self.entry is not None:
             return (self.entry,)
         return self.lifeline.open_runs if self.run == "all" and self.cluster else ()
 
     def over(self, proofs: Mapping[str, HostProof]) -> tuple[str, ...]:
-        """The known runs of which every host is proven clean."""
+        """Return the known runs whose hosts are all proven clean."""
         clean = {name for name, proof in proofs.items() if proof.state in PROVEN}
         return tuple(e.run for e in self.runs() if e.hosts and clean >= set(e.hosts))
 
@@ -61,8 +64,7 @@ def names_of(task: Task) -> tuple[str, ...]:
 
 
 def hosts_of(task: Task) -> tuple[tuple[Host, ...], dict[str, HostProof]]:
-    """The hosts to go to, and what is known of each before its first word: nothing. A host of the
-    run that the file has no route to is said to be unverified, not left out (I5)."""
+    """Return the hosts to contact and a default proof for each name. A host without a route is unverified (I5)."""
     names = names_of(task)
     hosts = tuple(host for host in task.lifeline.hosts if host.name in names)
     reachable = {host.name for host in hosts}

@@ -1,8 +1,7 @@
-"""Noting in the lifeline file that a run is over, by a child that nobody has to wait for.
+"""Marks runs as ended in the lifeline file, from a detached child process.
 
-The note is a convenience: without it `stressor abort` still goes to that run's hosts. The disk
-under the state folder may be full, or hang for ever, and a process with a thread in such a write
-cannot even end; so the write is not made by the process whose verdict somebody waits for.
+The mark is optional: without it, `stressor abort` just contacts the run's hosts again. A child does the write because a
+thread blocked on a hung disk would keep the main process from exiting.
 """
 
 import subprocess
@@ -14,17 +13,17 @@ from stressor.lifeline import close_run
 from stressor.remote.deadline import Attempt, Deadline, Overrun
 
 WAIT_S = 1.0
-"""A disk that works takes a hundredth of this; the rest is for a busy machine."""
+"""A healthy disk needs about 10 ms. The rest allows for a busy machine."""
 
 
 def close_aside(state: Path, cluster: str, *runs: str) -> bool | None:
-    """Whether each of `runs` was noted. None: not within WAIT_S; it is still being tried."""
+    """Return whether all `runs` were marked, or None if the child is still running after WAIT_S."""
     argv = (sys.executable, "-m", "stressor.cli.closing", str(state), cluster, *runs)
     return run_detached_write(argv, WAIT_S)
 
 
 def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
-    """Whether the child `argv` succeeded. None: it did not start, or still runs after `wait_s`."""
+    """Return whether the child succeeded, or None if it did not start or still runs after `wait_s`."""
 
     def note() -> bool:
         child = subprocess.Popen(
@@ -37,7 +36,7 @@ def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
         return child.wait() == 0
 
     try:
-        # Starting it waits for a disk, too: for the one with the interpreter.
+        # Starting the child can also block, on the disk that holds the interpreter.
         return Attempt(note).wait(Deadline.after(wait_s))
     except (Overrun, OSError, RuntimeError):  # no process, no thread
         return None

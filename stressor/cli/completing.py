@@ -1,14 +1,14 @@
-"""Which words of a command line a shell completes as names of files."""
-
 import click
 
 FILES = frozenset({"file", "inventory", "jump_key", "key", "kubeconfig", "phasefile"})
-"""Parameters that name a file, beside those whose help says FILE."""
+"""Parameters that take a file, in addition to those with the metavar FILE."""
 
 
 def offer_files(command: click.Command) -> None:
-    """Verbs take these as text, for they tell themselves what is wrong with a file, and click
-    offers nothing for text. It changes the command: only for a process that completes."""
+    """Enable file name completion. Mutates the command, so call it only during shell completion.
+
+    Commands declare files as strings to report errors themselves, and click does not complete strings.
+    """
     for param in command.params:
         if param.type is click.STRING and (param.name in FILES or param.metavar == "FILE"):
             param.type = click.Path()

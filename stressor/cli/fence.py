@@ -1,6 +1,3 @@
-"""What `stressor abort` says and does about fencing. Emergency side (I6): the standard library and
-SSH's own parts."""
-
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 
@@ -19,8 +16,7 @@ def last_resort(
     say: Say,
     spared: frozenset[str] = frozenset(),
 ) -> dict[str, HostProof]:
-    """The proofs, after fencing where that was asked for, every host that may be fenced but those
-    that are `spared`. A fenced host is not proven: its proof says so."""
+    """Fence the eligible hosts, except `excluded`, if `mode` allows it. Return the updated proofs."""
     known = dict(proofs)
     if asked is Fencing.NO:
         return known
@@ -44,13 +40,12 @@ def say_ready(
     say: Say,
     spared: frozenset[str] = frozenset(),
 ) -> None:
-    """The fence command of each host that may be fenced, ready to be typed. None of those that have
-    been run just now, and none that would help to take etcd's quorum."""
+    """Print the fence commands that were not run, omitting hosts that etcd needs for quorum."""
     kept = _kept(hosts, proofs)
     left = {host.name for host in hosts} if asked is Fencing.NO else spared
     chosen = [host for host in fenceable(hosts, proofs) if host.name in left - kept]
     if chosen:
-        say("FENCE    cuts power, the last resort; nothing of it was run:")
+        say("FENCE    last resort, not run: these commands cut the power")
     for host in chosen:
         for line in typed(host.fence) or (f"# {host.name[:20]}: too wide; stressor abort --fence",):
             say(line)
@@ -64,13 +59,12 @@ def _kept(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> frozenset[s
 
 def _say_kept(kept: frozenset[str], say: Say) -> None:
     if kept:
-        say(f"FENCE    not {len(kept)} of etcd's hosts: its quorum would go")
-        say("         that too: stressor abort --fence --fence-quorum")
+        say(f"FENCE    {len(kept)} etcd hosts skipped: quorum would be lost")
+        say("         override: stressor abort --fence --fence-quorum")
 
 
 def typed(argv: Sequence[str], width: int = WIDTH) -> tuple[str, ...]:
-    """A command as lines that a shell joins again, none wider than `width`; empty where a word
-    that needs quotes does not fit."""
+    """Wrap a command with backslash continuations. Return () if a quoted argument does not fit `width`."""
     lines, line = list[str](), ""
     for word in (shlex.quote(word) for word in argv):
         if line and len(line) + 1 + len(word) > width - 2:

@@ -1,5 +1,3 @@
-"""Updates the lifeline file for the commands that are about to rely on it."""
-
 import time
 from collections.abc import Collection
 from pathlib import Path
@@ -21,7 +19,7 @@ def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLog
 
 
 def list_findings(update: LifelineUpdate) -> tuple[Finding, ...]:
-    """What the update left as it was, as preflight findings."""
+    """Report the hosts whose stored routes were not updated, as preflight findings."""
     return check_stored_routes(update.kept, update.script_blockers)
 
 

@@ -1,7 +1,7 @@
-"""The lifeline files of this machine, each read by itself, and the one that an abort means.
+"""Finds lifeline files and runs in the state directory, using only the standard library (I6).
 
-Standard library only (I6). A file that is damaged keeps nobody from the others, and is never taken
-for a cluster without load: it is named, with what still works for its cluster.
+A damaged lifeline file does not block the others, and is never treated as a cluster without load. It is reported with a
+command that still works.
 """
 
 import math
@@ -16,8 +16,7 @@ from stressor.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry, known_clusters,
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """The file that an abort goes by. `damaged`: clusters whose files could not be read; whether
-    something runs there is not known."""
+    """The selected lifeline file. `damaged` lists the clusters with unreadable files, whose state is unknown."""
 
     path: Path
     lifeline: Lifeline
@@ -25,7 +24,7 @@ class Choice:
 
 
 def read_each(state: Path) -> tuple[tuple[Choice, ...], tuple[str, ...]]:
-    """Every file that can be read, and the clusters of those that cannot. Raises nothing."""
+    """Return all readable lifeline files and the names of the clusters with damaged ones. Never raises."""
     sound, damaged = list[Choice](), list[str]()
     for cluster in known_clusters(state):
         try:
@@ -37,14 +36,15 @@ def read_each(state: Path) -> tuple[tuple[Choice, ...], tuple[str, ...]]:
 
 
 def choose(state: Path, cluster: str | None, run: str | None, now_unix_s: float, verb: str = "abort") -> Choice:
-    """The file of `cluster`; else the one that knows `run`; else the only one with a run that may
-    live; else the only one there is. Raises ConfigError, with a ready line for each that it could
-    be, when that is not one: `verb` is what they call."""
+    """Select the file of `cluster`, else the one with `run`, else the only one with an active run, else the only one.
+
+    If that is ambiguous, raise ConfigError with one `stressor COMMAND` line per candidate.
+    """
     if cluster is not None:
         return _of(state, cluster, run)
     sound, damaged = read_each(state)
     if not sound and not damaged:
-        raise ConfigError((f"no lifeline file in {state / 'lifeline'}: nothing ran from here",))
+        raise ConfigError((f"no lifeline file in {state / 'lifeline'}: no run was started from this machine",))
     meant = _meant(sound, run, now_unix_s)
     if len(meant) == 1:
         return Choice(meant[0].path, meant[0].lifeline, damaged)
@@ -53,15 +53,15 @@ def choose(state: Path, cluster: str | None, run: str | None, now_unix_s: float,
     named = f" --run {run}" if run is not None else ""
     lines = [f"  stressor {verb} --cluster {one.lifeline.cluster}{named}" for one in meant or sound]
     lines += [line for name in damaged for line in _damaged(state, name, run)]
-    unknown = f"no file here knows the run {run}. " if run is not None and not meant else ""
-    raise ConfigError((f"{unknown}which cluster? One of:", *lines))
+    unknown = f"run {run} is not in any lifeline file. " if run is not None and not meant else ""
+    raise ConfigError((f"{unknown}Choose a cluster:", *lines))
 
 
 def may_live(runs: Iterable[RunEntry], now_unix_s: float) -> tuple[RunEntry, ...]:
-    """Of runs that nobody has proven over, those that may have load now.
+    """Return the open runs that may have load now.
 
-    A run is over CLOCK_SLACK_S after its deadline, if a later one is not: otherwise the clock may
-    have jumped, and the run that seems over may be the one that somebody wants to stop.
+    A run expires CLOCK_SLACK_S after its deadline, but only if a later run has not expired. Otherwise the clock may
+    have jumped.
     """
     runs = tuple(runs)
     live = {run for run in runs if now_unix_s < run.deadline_unix_s + CLOCK_SLACK_S}
@@ -92,7 +92,7 @@ def _of(state: Path, cluster: str, run: str | None) -> Choice:
 
 
 def _damaged(state: Path, cluster: str, run: str | None) -> tuple[str, ...]:
-    """What to type for a cluster whose file cannot be read: its script holds the same hosts."""
+    """Suggest a command for a cluster with a damaged lifeline file. Its abort script lists the same hosts."""
     script = state / "lifeline" / f"abort-{cluster}.sh"
     if not script.exists():
         return (f"  stressor abort --host IP      ({cluster}: its lifeline file is damaged)",)

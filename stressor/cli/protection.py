@@ -1,7 +1,6 @@
-"""`protected: true`: a cluster that may be looked at, and not changed (docs/security.md).
+"""Enforces `protected: true`, which makes a cluster read-only.
 
-What only takes stressor's own load, objects or lock away is never refused: the word may have been
-written while a run was on.
+Removing stressor's own load, objects or lock is always allowed, because protection may be enabled during a run.
 """
 
 from collections.abc import Iterable
@@ -11,7 +10,7 @@ from stressor.model import Host
 
 
 def describe_protection(cluster: str, hosts: Iterable[Host]) -> tuple[str, ...]:
-    """Why a plan for these hosts is refused; empty if the cluster is not protected."""
+    """Return why a plan for these hosts is refused, or () if the cluster is not protected."""
     if not any(host.protected for host in hosts):
         return ()
     return (
@@ -21,10 +20,10 @@ def describe_protection(cluster: str, hosts: Iterable[Host]) -> tuple[str, ...]:
 
 
 def refuse_protected(cluster: str, hosts: Iterable[Host]) -> None:
-    """Raises Refused where any of them is of a protected cluster. No option lifts it."""
+    """Raise Refused if any host belongs to a protected cluster. No option overrides this."""
     if describe_protection(cluster, hosts):
         raise Refused(
             f"cluster {cluster} is protected. Nothing was done.\n"
-            "  To allow it, take `protected: true` out of its inventory; then\n"
-            "  `stressor preflight --only drill` writes the lifeline file anew."
+            "  To allow it, remove `protected: true` from its inventory, then run\n"
+            "  `stressor preflight --only drill` to update the lifeline file."
         )

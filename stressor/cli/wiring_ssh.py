@@ -1,4 +1,4 @@
-"""What the verbs of an emergency are made of: SSH and the standard library (I6)."""
+"""Builds the collaborators of the emergency commands from SSH and the standard library only (I6)."""
 
 import importlib
 import os
@@ -29,20 +29,19 @@ _BACKENDS: Mapping[Transport, str] = {
 
 
 def cold_killer() -> ColdKiller:
-    """Kills through the real backends."""
     return ColdKiller(_connect)
 
 
 def cold_sweep(
     now_s: Callable[[], float], budget_s: float, run: str, reason: str, left_s: float | None
 ) -> Callable[[tuple[Host, ...]], Iterable[Line]]:
-    """A cold kill of `run` on the hosts that it is given, within `budget_s` of `now_s`."""
+    """Return a function that kills `run` on the given hosts until `now_s()` reaches `budget_s`."""
     sweep = Sweep(cold_killer(), now_s, time.sleep, budget_s)
     return lambda hosts: sweep.run(hosts, run, reason, left_s)
 
 
 def preload_aside(hosts: tuple[Host, ...]) -> None:
-    """Import the backends of `hosts` in a thread of its own, while a run is being asked."""
+    """Import the SSH backends of `hosts` in a background thread."""
     names = sorted({_BACKENDS[host.transport] for host in hosts})
     in_thread(partial(_import, names), "preload")
 
@@ -53,8 +52,8 @@ def _import(names: Iterable[str]) -> None:
 
 
 def asks_of(runs: Iterable[RunEntry], reason: str, limit_s: float) -> "tuple[Callable[[Hear], None], ...]":
-    """For each run that says where it listens: a call that asks it to stop and tells what comes."""
-    # Here and not above: the verb's first line does not pay for it.
+    """Return one abort request function for each run that has a control socket."""
+    # Imported late so that the first line of output does not wait for it.
     from stressor.engine import control
 
     request = control.Request(who(os.environ), whence(os.environ), reason)
@@ -66,13 +65,13 @@ def asks_of(runs: Iterable[RunEntry], reason: str, limit_s: float) -> "tuple[Cal
 
 
 def who(env: Mapping[str, str]) -> str:
-    """The name of who types, from the environment alone: a look-up may ask a network."""
+    """Return the user name from the environment. A passwd lookup could block on the network."""
     names = (env.get(name) for name in ("SUDO_USER", "LOGNAME", "USER"))
     return next((name for name in names if name), f"uid {os.getuid()}")
 
 
 def whence(env: Mapping[str, str]) -> str:
-    """From where: the SSH client's address where there is one, this machine, the terminal."""
+    """Describe the session: the SSH client address if any, the host name and the terminal."""
     words = [f"ssh {env['SSH_CONNECTION'].split(' ')[0]}"] if env.get("SSH_CONNECTION") else []
     words.append(os.uname().nodename)
     for descriptor in (0, 1, 2):
@@ -84,7 +83,7 @@ def whence(env: Mapping[str, str]) -> str:
 
 
 def start_suspend(run: str) -> subprocess.Popen[bytes]:
-    """Start the API's clean-up as a child that outlives this process for 20 s at most."""
+    """Start a detached child that suspends the run's Jobs, with a 20 s timeout."""
     argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run, "--suspend")
     return subprocess.Popen(
         (*argv, "--timeout", "20"),

@@ -1,6 +1,6 @@
 """Merges an inventory's hosts into those of the lifeline file without losing a working route (I11).
 
-Pure. `engine.lifeline_update` makes the logins and writes the result.
+Pure. `abort.lifeline_update` performs the logins and writes the result.
 """
 
 from collections.abc import Collection, Iterator, Sequence

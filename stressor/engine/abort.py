@@ -1,8 +1,7 @@
-"""Killing load on a host through a connection of its own, with proof: no guard, no API, no journal.
+"""Kills load over new SSH connections, on one host or on a whole cluster, without a guard, the API or the journal.
 
-The same script that a guard carries is sent with the command, so nothing on the host has to be
-there but a shell. A way that is silent does not hold up the next one, and the first proof counts;
-what the host says is the only evidence (I5).
+The guard's script is sent with the command, so the host needs only a shell. An unresponsive route does not delay the
+next one, and the first proof wins. The host's output is the only evidence (I5).
 """
 
 from collections import deque
@@ -33,9 +32,9 @@ from stressor.remote.base import (
 from stressor.remote.gate import Gated
 
 KILL_DEADLINE_S = 8.0
-"""Login, kill, and the reports at 1 s and 5 s for what does not die at once."""
+"""Covers the login, the kill, and the survivor reports at 1 s and 5 s."""
 _OVERRUN_S = 2.0
-"""What a backend may overrun its deadline by before it is taken to be stuck."""
+"""A backend that overruns its deadline by more than this is considered stuck."""
 _DECISIVE = PROVEN | {HostState.SURVIVORS}
 _BEST_LAST = (
     HostState.UNREACHABLE,
@@ -45,15 +44,18 @@ _BEST_LAST = (
     HostState.STOPPED,
     HostState.CLEAN,
 )
-"""Where the ways disagree: who got in knows more than who did not."""
+"""From least to most informative. Decides between routes that disagree."""
 
 Answers = list[tuple[Way, Outcome]]
 
 
 @dataclass(frozen=True, slots=True)
 class Killed:
-    """What one try at a host came to. `reasons` are those of the ways that did not get in; `final`
-    is true when no other try can better it: each way shows another machine's key."""
+    """The result of one kill attempt on a host.
+
+    `reasons` explains the routes that failed. `final` means that a retry is pointless: every route shows a changed host
+    key.
+    """
 
     proof: HostProof
     reasons: tuple[UnreachableReason, ...] = ()
@@ -61,7 +63,7 @@ class Killed:
 
 
 class _Course:
-    """The ways of one try in their order; grows with what comes back."""
+    """The routes left to try in one attempt. Fallbacks are added as results arrive."""
 
     def __init__(self, ways: Sequence[Way], around: Callable[[], Sequence[Way]]) -> None:
         self._left, self._around = deque(ways), around
@@ -69,15 +71,14 @@ class _Course:
         self._went_around = False
 
     def next(self) -> Way | None:
-        """The next way; None for now when there is none. Detours begin when all else is begun and
-        nothing that came back speaks against them."""
+        """Return the next route, or None for now. Detours come last, and only if no result rules them out."""
         if not self._left and not self._went_around and self._may_go_around():
             self._left += self._around()
             self._went_around = bool(self._left)
         return self._left.popleft() if self._left else None
 
     def heard(self, way: Way, outcome: Outcome) -> None:
-        """What came back by `way`: where OpenSSH may do better, it is next."""
+        """Record an outcome, and queue OpenSSH next if it may succeed where paramiko failed."""
         self.answers.append((way, outcome))
         other = twin(way, outcome.reason) if isinstance(outcome, Unreachable) else None
         if other is not None:
@@ -89,23 +90,26 @@ class _Course:
 
 @dataclass(frozen=True, slots=True)
 class ColdKiller:
-    """`connect` makes a Remote of a host and the number of its route; `dialling` is shared with
-    everybody else who dials these hosts; `stagger_s` is how long a way may be silent alone."""
+    """Kills load on one host over a new SSH connection.
+
+    `connect` takes a host and a route index. `dialer` is shared by all code that connects to these hosts. `stagger_s`
+    is how long a route may be unresponsive before the next one is also tried.
+    """
 
     connect: Callable[[Host, int], Remote]
     dialling: Dialling = field(default_factory=Dialling)
     stagger_s: float = STAGGER_S
 
     def kill(self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()) -> HostProof:
-        """Kill the load of `run` ("all": of any run) on `host`, and prove it. Late-comers are
-        killed for `left_s` more; None: until the deadline that the host knows. Bounded by
-        KILL_DEADLINE_S for each way from its turn at a handshake on, and ways begin `stagger_s`
-        after each other at the latest; never raises. `unseen` is from `build_unseen_args`."""
+        """Kill the load of `run` ("all": every run) on `host` and return the proof. Never raises.
+
+        Load that starts late is killed for another `left_s` (None: until the deadline stored on the host). Each route
+        has KILL_DEADLINE_S from the time it gets a handshake slot. `unseen` comes from `build_unseen_args`.
+        """
         return self._try(host, run, (*kill_argv(run, reason, left_s), *unseen), 1).proof
 
     def try_kill(self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1) -> Killed:
-        """As `kill`, with what the next try needs to know. `attempt` counts from 1 and turns the
-        detours."""
+        """Like `kill`, but also return what a retry needs. `attempt` starts at 1 and rotates the detours."""
         return self._try(host, run, kill_argv(run, reason, left_s), attempt)
 
     def _try(self, host: Host, run: str, argv: tuple[str, ...], attempt: int) -> Killed:
@@ -118,10 +122,11 @@ class ColdKiller:
         return concluded(host, self._race(host, argv, around, decisive), run)
 
     def rehearse(self, host: Host) -> str | None:
-        """Try the way that `kill` goes, without killing: a new login, as root, by the transport
-        that a kill would use. None when a route of `host` can do that, else why none can (I1).
-        A detour is no rehearsed route: it hangs on another host. Connections that are lost are
-        tried again, at most ARMING_TRIES times in all."""
+        """Log in as `kill` would and check for root. Return None on success, else the reason (I1).
+
+        Detours do not count, because they depend on another host. Lost connections are retried, up to ARMING_TRIES
+        attempts in total.
+        """
         attempt = 1
         while True:
             answers = self._race(host, ("id", "-u"), tuple, lambda o: _no_root(o) is None)
@@ -141,7 +146,7 @@ class ColdKiller:
         around: Callable[[], Sequence[Way]],
         decisive: Callable[[Outcome], bool],
     ) -> Answers:
-        """What came back by which way, the decisive answer last, where there is one."""
+        """Return each route's outcome. A decisive outcome, if any, is last."""
         reach = self.dialling.reach
         course = _Course(own_ways(host, reach.proven(host)), around)
 
@@ -163,8 +168,7 @@ class ColdKiller:
         return course.answers
 
     def _run(self, way: Way, lane: Lane, argv: tuple[str, ...]) -> Outcome:
-        """`argv` over a connection of its own. A rehearsal has no more time than the kill will
-        have: a login that takes longer in peace is no abort route."""
+        """Run `argv` over a new connection. Verification gets the same deadline as a real kill."""
         try:
             remote = self.connect(way.host, way.route)
             if not isinstance(remote, Gated):
@@ -173,9 +177,9 @@ class ColdKiller:
             with lane.queue(way.host.routes[way.route]):
                 return _run(remote, argv)
         except TimeoutError as error:
-            detail = f"no turn at a handshake in time: {error}"
+            detail = f"timed out waiting for a handshake slot: {error}"
             return Unreachable(way.of.name, UnreachableReason.SILENT, detail)
-        except Exception as error:  # noqa: BLE001  the top of a thread: a verdict waits for it
+        except Exception as error:  # noqa: BLE001  thread entry point: the caller waits for a result
             detail = f"{type(error).__name__}: {error}"
             return Unreachable(way.of.name, UnreachableReason.PROTOCOL, detail)
 
@@ -188,15 +192,14 @@ def _run(remote: Remote, argv: tuple[str, ...]) -> Outcome:
 
 
 def _why_no_way(answers: Answers) -> str:
-    """The last word of a way that was tried on its own account: what OpenSSH said just in
-    paramiko's place explains less than what paramiko did."""
+    """Return the last route's error, preferring paramiko's to the less specific one of the OpenSSH fallback."""
     own = [outcome for way, outcome in answers if not way.fell_back]
     last = own or [outcome for _, outcome in answers]
     return (_no_root(last[-1]) if last else None) or "no route"
 
 
 def concluded(host: Host, answers: Answers, run: str | None = None) -> Killed:
-    """What the answers of one try to kill `run` amount to, the last of equals counting. Pure."""
+    """Combine the outcomes of one attempt. Among equally conclusive proofs, the last one wins."""
     judged = [(way, _of_way(way, judge(host.name, outcome, run))) for way, outcome in answers]
     if not judged:
         return Killed(HostProof(host.name, HostState.UNREACHABLE, detail="no route"))
@@ -209,27 +212,26 @@ def concluded(host: Host, answers: Answers, run: str | None = None) -> Killed:
 
 
 def _of_way(way: Way, proof: HostProof) -> HostProof:
-    """Another key at the end of a detour is another machine: private addresses repeat. It does not
-    say that the host itself has changed."""
+    """Treat a different key behind a detour as another machine with the same private address, not a changed host."""
     if way.over and proof.state is HostState.KEY_CHANGED:
-        detail = f"over {way.over} another machine has its address"
+        detail = f"via {way.over}, the address leads to another machine"
         return replace(proof, state=HostState.UNREACHABLE, detail=detail)
     return proof
 
 
 def proof_counts(proof: HostProof) -> bool:
-    """Whether somebody was inside and saw what is there."""
+    """Return whether the proof comes from a completed scan on the host."""
     return proof.state in _DECISIVE
 
 
 def _noted(proof: HostProof, way: Way, changed: Sequence[Way], ways: int) -> HostProof:
-    """The proof with what is not plain about the way that it came, or did not come."""
+    """Add any unusual route details to the proof."""
     words = [proof.detail] if proof.detail else []
     if proof_counts(proof):
         words += [way.note()] if way.note() else []
-        words += [f"route {w.route + 1} shows another host key" for w in changed]
+        words += [f"route {w.route + 1} has a changed host key" for w in changed]
     elif ways > 1:
-        words.append(f"{ways} ways tried")
+        words.append(f"{ways} routes tried")
     return replace(proof, detail="; ".join(words))
 
 
@@ -238,16 +240,16 @@ def _reasons(answers: Answers) -> tuple[UnreachableReason, ...]:
 
 
 def _no_root(outcome: Outcome) -> str | None:
-    """Why this answer to `id -u` does not show that we may kill there; None when it does."""
+    """Return why this outcome of `id -u` does not show root access, or None if it does."""
     match outcome:
         case Completed(returncode=0):
-            # Noise of a login shell may stand before the answer.
+            # A login shell may print a banner first.
             said = outcome.stdout.decode("utf-8", "replace").split()[-1:]
-            return None if said == ["0"] else f"not root there: {' '.join(said) or 'no answer'}"
+            return None if said == ["0"] else f"not root, UID is {' '.join(said) or 'unknown'}"
         case Completed():
-            return f"id ended with {outcome.returncode}"
+            return f"`id -u` exited {outcome.returncode}"
         case TimedOut():
-            return f"no login within {outcome.after_s:.0f} s"
+            return f"login timed out after {outcome.after_s:.0f} s"
         case Unreachable():
             return f"{outcome.reason}: {outcome.detail}"
         case _:
@@ -255,8 +257,7 @@ def _no_root(outcome: Outcome) -> str | None:
 
 
 def judge(host: str, outcome: Outcome, run: str | None = None) -> HostProof:
-    """What an outcome of the kill script proves about `host`: an answer about another run than
-    `run` proves nothing (None: of whatever run)."""
+    """Convert the kill script's outcome to a proof. Output about another run proves nothing (None: any run)."""
     match outcome:
         case Completed():
             return _spoken(host, run, outcome.stdout, f"no proof, exit {outcome.returncode}")

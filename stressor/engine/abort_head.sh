@@ -1,16 +1,15 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2016,SC2034,SC2329 # quoted text for other shells; some hosts need no sudo
-# Stops all load of stressor on the hosts below, over SSH, and proves it: for a machine that has sh
-# and OpenSSH, and neither Python nor the lifeline file. It asks no API, no DNS and nobody; it may be
-# repeated at any time, and starts nothing. It holds addresses, users, key paths and host keys of
-# when it was written, and no secret: the keys themselves must be where they were.
+# Stops all stressor load on the hosts below over SSH, and verifies that it is gone. Needs only sh and
+# OpenSSH: no Python, lifeline file, Kubernetes API, DNS or prompt. It is safe to repeat and starts no load.
+# It contains addresses, users, key paths and host keys, but no secrets. The private keys must be at those paths.
 #
 #   sh abort-CLUSTER.sh [RUN] [SECONDS]
 #
-# RUN: only this run's load; without it, that of all runs. SECONDS: for how long late-comers are killed
-# afterwards, at least. Without it until the deadline of each run that was killed, as its host knows it.
-# Exit 0: every host proven clean; 4: some host is not.
-# No pathname expansion: what hosts say is taken apart into words.
+# RUN      Stop only this run. Default: all runs.
+# SECONDS  Keep killing load that starts late for at least this long. Default: until the run's deadline.
+# Exits 0 if every host is proven clean, else 4.
+# Globbing is off, because host output is split into words.
 set -uf
 unset ENV BASH_ENV CDPATH TMOUT
 umask 077
@@ -19,17 +18,17 @@ export LC_ALL
 run=${1:-all} late=${2:--}
 case $run in '' | *[!a-z0-9-]*) echo "usage: sh $0 [RUN] [SECONDS]" >&2; exit 2 ;; esac
 case $late in -) ;; *[!0-9]*) echo "usage: sh $0 [RUN] [SECONDS]" >&2; exit 2 ;; esac
-# In memory, where there is a place for that: /tmp may lie on a disk that is full or hangs.
+# Prefer tmpfs, because /tmp may be on a full or hung disk.
 for place in "${TMPDIR:-/dev/shm}" /dev/shm /tmp; do
     work=$(mktemp -d "$place/stressor-abort.XXXXXX" 2>/dev/null) && break
 done
-[ -n "$work" ] || { echo "$0: no place for temporary files" >&2; exit 4; }
-# Only what this process made is removed, by the name that mktemp gave.
+[ -n "$work" ] || { echo "$0: cannot create a temporary directory; set TMPDIR" >&2; exit 4; }
+# Remove only the directory that mktemp created.
 trap 'rm -rf -- "$work"' EXIT
 trap '' HUP
 limit_s=20 pause_s=2 return=$(printf '\r')
 
-# limited COMMAND...: ends it with SIGKILL after limit_s, also where there is no timeout(1).
+# limited COMMAND...: run it and send SIGKILL after limit_s. Does not need timeout(1).
 limited() {
     "$@" &
     li_child=$!
@@ -47,17 +46,17 @@ limited() {
     return $li_code
 }
 
-# say HOST STATE DETAIL: one line, of at most 64 columns unless the name is long.
+# say HOST STATE DETAIL: print one line of at most 64 columns, unless the name is long.
 say() {
     printf '  %-14s %-12s %.34s\n' "$1" "$2" "$3"
 }
 
-# count TEXT: is it a plain number? It may go to the screen, and is a stranger's word.
+# count TEXT: true for a plain number. Host output is untrusted and may be printed.
 count() {
     case $1 in '' | *[!0-9]* | ???????????????????*) return 1 ;; esac
 }
 
-# proof WORD...: what a proof line says -> STATE STOPPED, unchanged where it is no whole proof line.
+# proof WORD... -> STATE STOPPED: parse a proof line. Both are unchanged if it is invalid.
 proof() {
     pr_state='' pr_stopped='' pr_scans='' pr_took=''
     for pr_word in "$@"; do
@@ -77,16 +76,15 @@ proof() {
     STATE=$pr_state STOPPED=$pr_stopped
 }
 
-# beside SURVIVORS: good news of a host that names survivors as well is no proof.
+# beside SURVIVORS: downgrade a clean state to UNVERIFIED if the host also reported survivors.
 beside() {
     case $STATE in CLEAN | STOPPED) [ "$1" -eq 0 ] || STATE=UNVERIFIED ;; esac
 }
 
-# answer OUTPUT -> STATE STOPPED SURVIVED STUCK LATE, from the last proof line; STATE is empty where
-# there is none. Nothing but the host's own proof counts, of this run and to this order (number 0): not an exit
-# code, not silence. SURVIVED processes outlived the kill, STUCK of them in state D. LATE: for how many
-# seconds late-comers are killed there; empty where it says nothing, or that nothing stays.
-# The rules are those of stressor itself (guard/protocol.py, proof_of); a test compares the two.
+# answer OUTPUT -> STATE STOPPED SURVIVED STUCK LATE: parse the last proof line. STATE is empty if there is none.
+# Only a proof for this run with sequence number 0 counts, never an exit code or silence. STUCK counts the
+# survivors in state D. LATE is how long the host keeps killing late-starting load, in seconds, or empty.
+# A test checks that this matches parse_kill_output in guard/protocol.py.
 answer() {
     STATE='' STOPPED='' SURVIVED=0 STUCK=0 LATE='' an_survivors=0 an_stuck=0
     while read -r an_bang an_word an_order an_rest; do
@@ -108,7 +106,7 @@ answer() {
     beside "$an_survivors"
 }
 
-# way NUMBER CONFIG KNOWN_HOSTS PREFIX: one route of host NUMBER. True when the host has answered.
+# way NUMBER CONFIG KNOWN_HOSTS PREFIX: try one route of host NUMBER. True if the host answered.
 way() {
     wa_at="$work/$1"
     printf '%s\n' "$2" "  UserKnownHostsFile \"$wa_at.known\"" >"$wa_at.config" &&
@@ -120,8 +118,8 @@ way() {
     [ -n "$STATE" ] || changed "$wa_at.log"
 }
 
-# changed LOG: true, and STATE KEY_CHANGED, when ssh refused the key that the host showed. Nothing was
-# sent there then, and no other route to it is believed more.
+# changed LOG: true, with STATE=KEY_CHANGED, if ssh rejected the host key. No command was sent, and no other route is
+# tried.
 changed() {
     while IFS= read -r ch_line; do
         case $ch_line in
@@ -131,24 +129,23 @@ changed() {
     return 1
 }
 
-# silent CODE -> SILENT, why a host that was reached, or may have been, gave no proof. 255 is ssh's
-# own: it was not reached on this route.
+# silent CODE -> SILENT: why a host that may have been reached gave no proof. 255 means that ssh did not reach it.
 silent() {
     case $1 in
     255) ;;
-    137) SILENT="no proof; killed, or after $limit_s s" ;;
+    137) SILENT="no proof; killed or $limit_s s timeout" ;;
     *) SILENT="no proof, exit $1" ;;
     esac
 }
 
-# here NUMBER PREFIX: this very machine.
+# here NUMBER PREFIX: run the kill on the local machine.
 here() {
     limited sh -c "$2 $run script $late" >"$work/$1.out" 2>"$work/$1.log" </dev/null
     silent $?
     answer "$work/$1.out"
 }
 
-# again: true when another try may bring proof from a host that was reached. FIRST is what it said.
+# again: true if a retry may bring proof from a host that was reached. Saves the state in FIRST.
 again() {
     FIRST=$STATE
     case $STATE in
@@ -158,7 +155,7 @@ again() {
     sleep "$pause_s"
 }
 
-# why LOG -> WHY, its last line. It may be a stranger's: no control character reaches the screen.
+# why LOG -> WHY: the last line of LOG, with control characters replaced.
 why() {
     WHY=''
     while IFS= read -r wh_line; do [ -z "$wh_line" ] || WHY=$wh_line; done <"$1"
@@ -166,8 +163,8 @@ why() {
     case $WHY in *[!\ -~]*) WHY=$(printf '%s' "$WHY" | tr -c ' -~' '?') ;; esac
 }
 
-# told NUMBER NAME: what is known of a host, to the screen and for the verdict.
-told() {
+# print_result NUMBER NAME: print the host's state and save it for the verdict.
+print_result() {
     case $STATE in
     CLEAN) say "$2" "$STATE" 'no load found' ;;
     STOPPED) say "$2" "$STATE" "$STOPPED processes killed" ;;
@@ -183,13 +180,13 @@ told() {
         ;;
     SURVIVORS)
         if [ "$STUCK" -gt 0 ]; then
-            say "$2" "$STATE" "$SURVIVED left, $STUCK in D: no storage"
+            say "$2" "$STATE" "$SURVIVED left, $STUCK blocked on I/O (D)"
         else
-            say "$2" "$STATE" "$SURVIVED outlived the kill"
+            say "$2" "$STATE" "$SURVIVED survived the kill"
         fi
         ;;
-    KEY_CHANGED) say "$2" "$STATE" 'another host key; nothing was sent' ;;
-    *) say "$2" "$STATE" 'look at it: load may live there' ;;
+    KEY_CHANGED) say "$2" "$STATE" 'host key changed; no command sent' ;;
+    *) say "$2" "$STATE" 'load may be running; check host' ;;
     esac
     printf '%s\n' "$STATE ${LATE:-}" >"$work/$1.state"
 }
@@ -207,14 +204,14 @@ verdict() {
         case $ve_state in CLEAN | STOPPED) ;; *) ve_bad=$((ve_bad + 1)) ;; esac
     done
     if [ "$1" -eq 0 ]; then
-        echo 'NOTHING  no host is named here: nothing is known'
+        echo 'NOTHING  this script lists no hosts, so nothing was stopped'
         exit 4
     fi
     if [ "$ve_staying" -gt 0 ]; then
-        echo "late     killer on $ve_staying of $1 hosts for $ve_least s"
+        echo "late     load is killed on $ve_staying of $1 hosts for $ve_least s"
     fi
     if [ "$ve_bad" -gt 0 ]; then
-        echo "NOT PROVEN  $ve_bad of $1 hosts; repeat, or go to their consoles:"
+        echo "NOT PROVEN  $ve_bad of $1 hosts; retry, or run on their consoles:"
         echo "            sh /run/stressor/RUN/kill.sh"
         exit 4
     fi

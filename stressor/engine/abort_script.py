@@ -1,8 +1,7 @@
-"""`abort-CLUSTER.sh`: the cold abort of a cluster as a file of plain sh, beside the lifeline file.
+"""Shell equivalents of `stressor abort`: the `abort-CLUSTER.sh` script and the output of --print-commands.
 
-For machines without Python. It is written anew whenever stressor learns of a cluster's hosts, and
-carries what it needs: the kill script, an ssh_config and the host keys of every route. Data reaches
-the shell through `shlex.quote` and nowhere else.
+The script is for machines without Python. It is stored beside the lifeline file, is regenerated with it, and embeds the
+kill script and each route's ssh_config and host keys. All data is quoted with `shlex`.
 """
 
 import itertools
@@ -25,11 +24,11 @@ from stressor.remote.openssh_config import known_hosts_text, open_config_text
 from stressor.remote.trust import fingerprints, required_trust
 
 _TAIL = ("all", "script", "0.00")
-"""The last words of the kill's argv; the script puts its own run and seconds there."""
+"""The last arguments of the kill command, which the script replaces with its run and duration."""
 
 
 def script_path(state: Path, cluster: str) -> Path:
-    """Where the script of `cluster` is. Raises ConfigError for a name that cannot be a file's."""
+    """Return the script path for `cluster`. Raises ConfigError if the name is not a valid file name."""
     return path_of(state, cluster).with_name(f"abort-{cluster}.sh")
 
 
@@ -72,7 +71,7 @@ def export_script(state: Path, cluster: str, path: Path) -> Path:
 
 
 def write_script(state: Path, lifeline: Lifeline) -> Path:
-    """Write the script of a lifeline, whole or not at all; mode 0700. Raises ConfigError."""
+    """Write the script atomically with mode 0700. Raises ConfigError."""
     return _write(script_path(state, lifeline.cluster), script_text(lifeline))
 
 
@@ -93,8 +92,7 @@ def _write(path: Path, text: str) -> Path:
 
 
 def script_text(lifeline: Lifeline) -> str:
-    """The script for all hosts of the lifeline file. A route that cannot be written into it (no
-    known host key, a key under a fingerprint alone) is said as such when the script runs."""
+    """Generate the script. Routes without a full host key are reported as errors when it runs."""
     head = files("stressor.engine").joinpath("abort_head.sh").read_text(encoding="utf-8")
     return "\n".join(("#!/bin/sh", head, *_body(lifeline)))
 
@@ -115,15 +113,16 @@ def _body(lifeline: Lifeline) -> Iterator[str]:
 
 
 def _names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
-    """How the script calls the hosts; by number, too, where names look alike on its screen: nobody
-    may take one host's proof for another's."""
+    """Return display names, numbered where two would look alike."""
     names = [shown(host.name) for host in hosts]
     return tuple(f"{name}#{number}" if names.count(name) > 1 else name for number, name in enumerate(names, 1))
 
 
 def _host(number: int, host: Host, name: str) -> Iterator[str]:
-    """A background job of this host: its routes in order, until one of them brings an answer; once
-    more where that answer was no proof, as a host under load may need a second scan."""
+    """Generate a background job that tries the host's routes in order.
+
+    It retries once after an answer without proof, because a loaded host may need a second scan.
+    """
     yield f"# {name}"
     yield from (f"#   {shown(line)}" for line in by_hand(host))
     yield "("
@@ -136,13 +135,12 @@ def _host(number: int, host: Host, name: str) -> Iterator[str]:
         ways = " || ".join([*(_way(number, route, prefix) for route in host.routes), ":"])
         yield f"ways() {{ {ways}; }}"
     yield 'ways; if again; then ways; [ -n "$STATE" ] || STATE=$FIRST; fi'
-    yield f"told {number} {shlex.quote(name)}"
+    yield f"print_result {number} {shlex.quote(name)}"
     yield ") &"
 
 
 def by_hand(host: Host) -> Iterator[str]:
-    """For each route of `host` with known keys all along the way, the abort that needs no file of
-    this machine. It has one private key for the jump hosts and one for the host itself."""
+    """Yield a `stressor abort --host` command for each route with known host keys and at most one jump key."""
     for route in host.routes:
         chain = hops(route)
         known = [fingerprints(hop) for hop in chain]
@@ -186,7 +184,7 @@ def _format_route(route: Route) -> str:
 
 
 def _impossible(number: int, why: str) -> str:
-    """A route that cannot be gone from here, and says so."""
+    """Generate a command that logs why a route is unusable, and fails."""
     return f"{{ echo {shlex.quote(shown(why))} >{_work(number, 'log')}; false; }}"
 
 
@@ -195,5 +193,5 @@ def _work(number: int, name: str) -> str:
 
 
 def shown(text: str) -> str:
-    """Fit for a comment or a line of the screen: no control characters, nothing but ASCII."""
+    """Replace control characters and non-ASCII characters."""
     return re.sub(r"[^ -~]", "?", text)

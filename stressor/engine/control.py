@@ -1,14 +1,13 @@
-"""The local control socket of a running orchestrator, as `stressor abort` uses it.
+"""Client for the control socket of a running `stressor run`.
 
-An armed guard kills within milliseconds where a new login may take seconds, or not come through
-at all. So `stressor abort` asks the run's own process first. It never relies on it: that process
-may be frozen, dead or wrong, and the cold kill goes to every host after HEAD_START_S at the latest.
+An armed guard kills within milliseconds, whereas a new SSH login can take seconds or fail, so `stressor abort` asks the
+run's process first. That process may be frozen, dead or wrong, so after at most HEAD_START_S the abort also kills on
+every host over new SSH connections.
 
-JSON lines over a Unix socket in the run's folder (mode 0600 in a folder of mode 0700); both ends
-look at the other's uid (SO_PEERCRED, unix(7)). The caller sends one request. The run puts a
-StopRequested into its decider's queue (engine.control_server) and sends a line for each guard that
-acknowledges the kill, and for each proof that a host gives from then on. Nothing here is on the
-path of a kill: a caller that reads nothing costs a thread, never the decider.
+The protocol is JSON lines over a Unix socket in the run directory (mode 0600 in a 0700 directory). Both ends check the
+peer's UID (SO_PEERCRED, unix(7)). The client sends one request. The server queues a stop event for the controller, then
+sends one line per guard acknowledgement and one per host proof. A client that stops reading blocks one server thread,
+never the controller.
 """
 
 import contextlib
@@ -25,17 +24,16 @@ from stressor.guard.protocol import PROOF_STATES
 from stressor.model import HostProof, HostState, Survivor
 
 HEAD_START_S = 0.5
-"""What an abort waits for the run's guards before it goes cold everywhere (issue: 500 ms); an armed
-guard answered within 0.1 s on 200 hosts (notes of core.stopping.COLD_AFTER_S)."""
+"""How long an abort waits for the run's guards. They answered within 0.1 s in a test with 200 hosts."""
 LINE_LIMIT_BYTES = 256 * 1024
-"""A proof with a thousand survivors has about 100 KB; longer than this is no proof."""
+"""A proof with 1,000 survivors is about 100 KB."""
 NAME = "control.sock"
 
 
 @wire.names("who origin reason")
 @dataclass(frozen=True, slots=True)
 class Request:
-    """Who wants the load stopped, from where (an SSH session, a terminal), and why."""
+    """The user who requests the stop, their SSH session or terminal, and the reason."""
 
     who: str
     origin: str
@@ -44,27 +42,26 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """The run has the order; its decider may still be frozen."""
+    """The run received the request. Its controller may still be frozen."""
 
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """The guard of `host` said that it kills. No proof of anything."""
+    """The guard on `host` acknowledged the kill order. This is not proof."""
 
     host: str
 
 
 @dataclass(frozen=True, slots=True)
 class Proven:
-    """A host's own proof of this run, from its guard or a new login. A clean one was ordered after
-    the request."""
+    """A host's proof, relayed by the run. A clean proof was always requested after the abort request."""
 
     proof: HostProof
 
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """Nothing more will come from the run."""
+    """The run will send no more messages."""
 
     why: str
 
@@ -74,13 +71,15 @@ Hear = Callable[[Word], None]
 
 
 def socket_path(journal: Path) -> Path:
-    """Where the run with this journal listens."""
+    """Return the control socket path of the run that writes `journal`."""
     return journal.with_name(NAME)
 
 
 def ask(path: Path, run: str, request: Request, limit_s: float, hear: Hear) -> None:
-    """Ask the run that listens at `path` to stop, and tell `hear` what comes, with Gone as the last
-    word. Each wait is at most `limit_s`. Raises nothing: there is always the cold kill."""
+    """Ask the run at `path` to stop and pass each reply to `on_message`, ending with ControlClosed.
+
+    Each wait is limited to `limit_s`. Never raises, because the abort continues over SSH regardless.
+    """
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             connection.settimeout(limit_s)
@@ -93,16 +92,16 @@ def ask(path: Path, run: str, request: Request, limit_s: float, hear: Hear) -> N
 
 def _listened(connection: socket.socket, run: str, request: Request, hear: Hear) -> str:
     if not trusted(connection):
-        return "its socket belongs to somebody else"
+        return "socket is owned by another user"
     connection.sendall(encoded({"abort": wire.to_dict(request)}))
     lines = lines_of(connection, LINE_LIMIT_BYTES)
     if decoded(next(lines, b"")) != {"run": run}:
-        return "it is another run, or none"
+        return "socket does not belong to this run"
     hear(Accepted())
     for line in lines:
         word = _word(decoded(line))
         if word is None:
-            return "it says what nobody knows"
+            return "unrecognised reply"
         hear(word)
     return "the run has ended"
 
@@ -117,8 +116,7 @@ def _word(data: Mapping[str, object]) -> Acknowledged | Proven | None:
 
 
 def _proof(data: Mapping[str, object]) -> HostProof | None:
-    """The proof, if it is one that a host can give; no default stands in for what is missing. Good
-    news beside survivors is none, as in guard.protocol."""
+    """Return the proof, or None if a field is missing or invalid, or if a clean state lists survivors."""
     try:
         state = HostState(str(data["state"]))
         host, stopped, took_s, rest = (data[k] for k in ("host", "stopped", "took_s", "survivors"))
@@ -148,13 +146,12 @@ def _is_span(value_s: object) -> bool:
     return isinstance(value_s, float) and 0.0 <= value_s < float("inf")
 
 
-# --- what both ends need
+# Helpers shared with the server.
 
 
 @contextlib.contextmanager
 def short(path: Path) -> Iterator[str]:
-    """A name of `path` that fits into the 108 bytes of sockaddr_un (unix(7)), however deep the
-    state folder lies: by way of a descriptor of its folder."""
+    """Yield an alias of `path`, via a directory descriptor, that fits the 108 bytes of sockaddr_un (unix(7))."""
     folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield f"/proc/self/fd/{folder}/{path.name}"
@@ -163,7 +160,7 @@ def short(path: Path) -> Iterator[str]:
 
 
 def trusted(connection: socket.socket) -> bool:
-    """Whether the other end is this user or root, by the kernel's word."""
+    """Return whether the peer is this user or root."""
     raw = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     _, uid, _ = struct.unpack("3i", raw)
     return uid in (0, os.geteuid())
@@ -182,10 +179,10 @@ def decoded(line: bytes) -> Mapping[str, object]:
 
 
 def lines_of(connection: socket.socket, limit_bytes: int) -> Iterator[bytes]:
-    """Whole lines until the other end closes. Raises OSError, also for a line that is too long."""
+    """Yield complete lines until the peer closes. Raises OSError, including for a line above `limit_bytes`."""
     rest = b""
     while data := connection.recv(65536):
         *whole, rest = (rest + data).split(b"\n")
         yield from whole
         if len(rest) > limit_bytes:
-            raise OSError("a line without an end")
+            raise OSError(f"line exceeds {limit_bytes} bytes")

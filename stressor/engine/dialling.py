@@ -1,8 +1,7 @@
-"""When to dial: how many at once, what to start beside a way that is silent, when to try again.
+"""Schedules SSH connections: concurrency limits, staggered routes, retries and guard channels.
 
-Three things are scarce: the handshakes that an sshd takes at once (MaxStartups), the patience of
-an sshd with failures (PerSourcePenalties), and the time of an abort. Nothing here decides what is
-tried; that is in `reach`.
+It works within three limits: concurrent handshakes (sshd's MaxStartups), failed logins (PerSourcePenalties) and the
+abort's budget. `ssh.routing` decides which routes are tried.
 """
 
 import queue
@@ -24,39 +23,36 @@ T = TypeVar("T")
 
 HANDSHAKES = 32
 JUMP_HANDSHAKES = 8
-"""sshd's MaxStartups is 10:30:100 by default: beyond 10 that are not logged in yet it drops some by
-chance. Of 64 handshakes at once over one jump host 37 to 51 succeeded (measured)."""
+"""With the default MaxStartups of 10:30:100, sshd randomly drops connections above 10 unauthenticated ones. In a test,
+37 to 51 of 64 concurrent handshakes through one jump host succeeded."""
 PATIENCE_S = 1.5
-"""A handshake takes a tenth of that over a LAN. One that takes longer keeps nobody else out."""
+"""A LAN handshake takes a tenth of this. A slower one stops counting against the limit."""
 USUAL_TIMES = 3.0
-"""A way is not silent before so many times what a login takes here on average: where all are slow,
-this machine or the hosts are busy, and more handshakes would make it worse."""
+"""A route counts as stalled only after this multiple of the mean login time. If every login is slow, more handshakes
+would make it worse."""
 STAGGER_S = 1.5
-"""How long a way may be silent before the next one is tried beside it. A cold login over 100 ms of
-round trip takes 0.9 s (measured)."""
+"""How long a route may stall before the next is also tried. A login at 100 ms RTT was measured at 0.9 s."""
 INSIDE_PATIENCE = 3.0
-"""So many times as long may somebody be silent who is logged in: the kill has begun there, and
-another way adds nothing but load, unless the host froze in the middle."""
+"""Extra patience after login: the kill has started, so another route helps only if the host froze."""
 QUEUE_S = 60.0
-"""For the first turn, as long as an abort has by default. It is not the host's own time: of 200
-hosts the last ones had none left of that when their turn came, and were gone around."""
+"""Maximum wait for the first slot, equal to the default abort budget. It is not charged to the host's deadline, which
+the last of 200 hosts would use up in the queue."""
 RETRY_S = 1.5
 AUTH_RETRY_S = 5.0
-"""For each refused login. OpenSSH 9.8 and later count 5 s for one, and shut an address out when
-15 s have come together (sshd_config(5), PerSourcePenalties): all are forgotten by the next try."""
+"""Delay per refused login. OpenSSH 9.8 and later add a 5 s penalty for each and block the address at 15 s
+(sshd_config(5), PerSourcePenalties), so the penalties expire before the retry."""
 AUTH_FEWEST = 2
-"""By each transport one. Where one was refused and the other not tried, it will be."""
+"""Assume one refused login per transport, because the other transport is tried too."""
 LOST_RETRY_MOST_S = 6.0
 JITTER = 0.2
 ARMING_TRIES = 3
 
 
-NO_THREAD = "this machine has no thread left"
+NO_THREAD = "cannot start a thread on this machine"
 
 
 def in_thread(work: Callable[[], object], name: str) -> bool:
-    """Do `work` in a daemon thread of its own. False when this machine has none left (ulimit -u,
-    the pids limit of a container): nothing was begun then."""
+    """Run `work` in a daemon thread. Return False if none can be started (ulimit -u, a container's PID limit)."""
     try:
         threading.Thread(target=work, name=name, daemon=True).start()
     except RuntimeError:
@@ -65,13 +61,14 @@ def in_thread(work: Callable[[], object], name: str) -> bool:
 
 
 def retry_after_s(reasons: Sequence[Why], attempt: int, chance: float) -> float:
-    """Seconds to wait after the failed attempt number `attempt`, counted from 1, in which ways
-    failed for `reasons`, one each. `chance` is in [0, 1): whoever was dropped together does not
-    come back together."""
+    """Return the delay after failed attempt number `attempt` (from 1), given each route's failure reason.
+
+    `jitter` is in [0, 1) and spreads out connections that were dropped together.
+    """
     if Why.AUTH in reasons:
         base_s = AUTH_RETRY_S * max(AUTH_FEWEST, reasons.count(Why.AUTH))
     elif Why.LOST in reasons:
-        # Above MaxStartups, or shut out: the more often, the longer.
+        # MaxStartups or a penalty block: back off exponentially.
         base_s = min(RETRY_S * 2 ** (attempt - 1), LOST_RETRY_MOST_S)
     else:
         base_s = RETRY_S
@@ -79,13 +76,12 @@ def retry_after_s(reasons: Sequence[Why], attempt: int, chance: float) -> float:
 
 
 def worth_another_try(reasons: Collection[Why], attempt: int) -> bool:
-    """Whether arming tries again: only after a connection that was lost, which says nothing about
-    the way itself. Whoever is silent has had its time, and a refused login stays refused."""
+    """Return whether arming retries. Only lost connections are retried, not timeouts or refused logins."""
     return attempt < ARMING_TRIES and bool(reasons) and set(reasons) <= {Why.LOST}
 
 
 class Handshakes:
-    """Turns at handshakes: JUMP_HANDSHAKES at once over each jump host, HANDSHAKES without one."""
+    """Limits concurrent handshakes to MAX_JUMP_HANDSHAKES per jump host and MAX_HANDSHAKES for direct routes."""
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self._now_s = now_s
@@ -96,18 +92,18 @@ class Handshakes:
 
     @property
     def usual_s(self) -> float:
-        """What a login has taken on average so far; 0 before the first."""
+        """The mean login time so far, or 0."""
         with self._lock:
             return self._logins_s / max(1, self._logins)
 
     def took(self, span_s: float) -> None:
-        """A login took so long, from its turn on."""
+        """Record a login time, measured from when the slot was granted."""
         with self._lock:
             self._logins, self._logins_s = self._logins + 1, self._logins_s + span_s
 
     @contextmanager
     def turn(self, route: Route, wait_s: float) -> Iterator[None]:
-        """A `remote.gate.Turn`. Raises TimeoutError after `wait_s` seconds."""
+        """Hold a handshake slot. Raises TimeoutError after `wait_s`."""
         until_s = self._now_s() + wait_s
         with ExitStack() as stack:
             shown = [
@@ -118,7 +114,7 @@ class Handshakes:
                 alive()
 
     def _needed(self, route: Route) -> tuple[Turns, ...]:
-        """Always in one order, so that two chains never wait for each other."""
+        """Return the limiters for `route`, sorted so that two jump chains cannot deadlock."""
         *jumps, _ = hops(route)
         doors = sorted({(jump.address, jump.port) for jump in jumps})
         if not doors:
@@ -130,7 +126,7 @@ class Handshakes:
 
 @dataclass(frozen=True, slots=True)
 class Dialling:
-    """What all who dial for one run or one abort share: the turns, and what is known to work."""
+    """Connection state shared within one run or abort: handshake limits and known working routes."""
 
     reach: Reach = field(default_factory=Reach)
     handshakes: Handshakes = field(default_factory=Handshakes)
@@ -139,7 +135,7 @@ class Dialling:
 
 
 class Lane:
-    """One way in flight: when it last showed something. It waits for its turn, dials, is inside."""
+    """The progress of one route: waiting for a slot, connecting or logged in."""
 
     def __init__(self, handshakes: Handshakes, wanted: Callable[[], bool]) -> None:
         self._handshakes, self._wanted = handshakes, wanted
@@ -149,8 +145,7 @@ class Lane:
 
     @contextmanager
     def queue(self, route: Route) -> Iterator[None]:
-        """Wait for a turn, at most QUEUE_S; the first `turn` in here has it at once. Raises
-        TimeoutError."""
+        """Reserve a slot for the next `hold_slot` call. Raises TimeoutError after QUEUE_TIMEOUT_S."""
         self._taken = self._take(route, QUEUE_S)
         try:
             yield
@@ -160,8 +155,7 @@ class Lane:
 
     @contextmanager
     def turn(self, route: Route, wait_s: float) -> Iterator[None]:
-        """A `remote.gate.Turn` that tells how far the way has come, and gives the turn back at once
-        when the answer came by another way meanwhile."""
+        """Hold a handshake slot and track progress. The slot is released at once if another route has won."""
         taken, self._taken = self._taken, None
         with taken or self._take(route, wait_s):
             began_s = self.since_s
@@ -174,7 +168,7 @@ class Lane:
         with ExitStack() as stack:
             stack.enter_context(self._handshakes.turn(route, wait_s))
             if not self._wanted():
-                raise TimeoutError("the answer came by another way")
+                raise TimeoutError("another route already answered")
             self._now()
             return stack.pop_all()
 
@@ -183,7 +177,7 @@ class Lane:
         self.waiting, self.inside = waiting, inside
 
     def silent(self, stagger_s: float) -> bool:
-        """Whether it is time to try another way beside this one."""
+        """Return whether another route should be tried in parallel."""
         if self.waiting:
             return False
         patience_s = max(stagger_s, USUAL_TIMES * self._handshakes.usual_s)
@@ -192,11 +186,11 @@ class Lane:
 
 
 class Race(Generic[T]):
-    """Tries one way; beside one that is silent, or after one that failed, the next; until an answer
-    decides or none is left. Whoever loses is left to its own deadline: killing twice is harmless.
+    """Tries routes in order, starting the next when one stalls or fails, until a result is decisive.
 
-    `supply` gives the next way or None, also later than a None; `attempt` tries one and must come
-    back by itself; `decides` hears each answer. `late` stands for an answer that never came.
+    Losing routes run on until their deadline, because killing twice is harmless. `next_route` may return more routes
+    after a None. `attempt` must enforce its own deadline. `on_timeout` provides the result for a route that never
+    returns.
     """
 
     def __init__(
@@ -212,8 +206,7 @@ class Race(Generic[T]):
         self._started, self._decided = 0, False
 
     def run(self, handshakes: Handshakes, stagger_s: float, limit_s: float) -> None:
-        """Until `decides` says so, or nothing is left. No way that has had its turn is waited for
-        longer than `limit_s` without a sign."""
+        """Run until a result is decisive or no route is left. Abandon a route after `limit_s` without progress."""
         self._start(handshakes)
         while self._open and not self._decided:
             try:
@@ -239,7 +232,7 @@ class Race(Generic[T]):
             self._answers.put((number, self._attempt(way, lane)))
 
         if not in_thread(work, f"way-{way.of.name}"):
-            # Without a next way beside it, but the kill is sent.
+            # No thread is available. Run inline: routes are no longer parallel, but the kill is sent.
             work()
 
     def _heard(self, number: int, answer: T) -> None:
@@ -248,7 +241,7 @@ class Race(Generic[T]):
             self._decided = self._decides(known[0], answer)
 
     def _give_up(self, limit_s: float) -> None:
-        """A backend that does not keep its deadline must not keep the verdict back."""
+        """Give up on backends that overran their deadline, so that they cannot delay the verdict."""
         now_s = time.monotonic()
         for number, (way, lane) in tuple(self._open.items()):
             if not lane.waiting and now_s - lane.since_s > limit_s and not self._decided:

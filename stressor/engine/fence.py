@@ -1,8 +1,8 @@
-"""The last resort: cutting the power of a host that no abort could reach.
+"""Fencing: powering off a host that an abort cannot reach. This is the last resort.
 
-The inventory names the command (`stressor_fence`), and its harmless form that a drill may try
-(`stressor_fence_check`). Neither is read by a shell. A fence command that ends with 0 proves
-nothing: it may have cut another machine's power, or none, so a fenced host stays unverified (I5).
+The inventory provides the command (`stressor_fence`) and a read-only variant for drills (`stressor_fence_check`).
+Neither runs in a shell. Exit code 0 does not show that the right machine lost power, so a fenced host stays unverified
+(I5).
 """
 
 import contextlib
@@ -19,26 +19,22 @@ from stressor.remote.child import run_child
 from stressor.remote.deadline import Deadline
 
 FENCE_DEADLINE_S = 30.0
-"""ipmitool gives up after 4 tries of some seconds, and a cloud's client starts an interpreter and
-asks for a token first: 20 s are common, and whoever waits longer had better use the console."""
+"""ipmitool retries 4 times, and cloud clients start an interpreter and fetch a token. 20 s is common."""
 OVERRUN_S = 2.0
-"""Longer than that after its deadline a command is not waited for: it may not even have started, on
-a disk that hangs."""
+"""Extra wait after the deadline. On a hung disk the command may not even have started."""
 LINES_KEPT = 4
 LINE_LENGTH = 160
 FENCEABLE = frozenset({HostState.UNREACHABLE})
-"""Not SURVIVORS, not UNVERIFIED: those hosts answer, if slowly, and can be worked on. Not
-KEY_CHANGED: another machine stands there now, and nobody knows whose power would be cut."""
+"""SURVIVORS and UNVERIFIED hosts still answer. With KEY_CHANGED, the command might power off another machine."""
 _AWAY = frozenset({HostState.UNREACHABLE, HostState.KEY_CHANGED})
 
 
 @dataclass(frozen=True, slots=True)
 class FenceRehearsal:
-    """What the harmless form of a host's fence command did.
+    """The result of a host's read-only fence check.
 
-    `works` None: there is none to try, so nothing is known; True: it ended with 0 in time, which
-    shows that the way to the power is open, and not that the power can be cut. `took_s` is None
-    where it was not tried. `said` are its last lines.
+    `works` and `took_s` are None if no check is configured. True shows that the power controller is reachable, not that
+    it can power off the host. `output` holds the last lines printed.
     """
 
     host: str
@@ -50,7 +46,7 @@ class FenceRehearsal:
 
 @dataclass(frozen=True, slots=True)
 class _Ran:
-    """A command's end. `problem` is empty when it ended with 0 in time."""
+    """The result of a command. `problem` is empty if it exited 0 before the deadline."""
 
     problem: str
     took_s: float
@@ -58,43 +54,43 @@ class _Ran:
 
 
 def rehearse(host: Host, deadline_s: float) -> FenceRehearsal:
-    """Run `host.fence_check` for at most `deadline_s` seconds. Never runs `host.fence`; raises
-    nothing."""
+    """Run `host.fence_check` for at most `deadline_s`. Never runs `host.fence` and never raises."""
     if not host.fence:
         return FenceRehearsal(host.name, None, "no fence command in the inventory")
     if not host.fence_check or host.fence_check == host.fence:
-        return FenceRehearsal(host.name, None, "no harmless form: set stressor_fence_check")
+        return FenceRehearsal(host.name, None, "no fence check command: set stressor_fence_check")
     ran = _run(host.fence_check, deadline_s)
-    detail = ran.problem or f"ended with 0 after {ran.took_s:.1f} s"
+    detail = ran.problem or f"exited 0 after {ran.took_s:.1f} s"
     return FenceRehearsal(host.name, not ran.problem, detail, ran.took_s, ran.said)
 
 
 def why_not(host: Host, proof: HostProof) -> str | None:
-    """Why `host` must not be fenced, None when it may be. Pure: this alone decides."""
+    """Return why `host` must not be fenced, or None if it may be."""
     if proof.state in PROVEN:
-        return "it is proven"
+        return "it is proven clean"
     if proof.state not in FENCEABLE:
         return f"it is {proof.state}"
     if Role.BYSTANDER in host.roles:
-        return "a bystander carries no load of ours"
+        return "a bystander runs no stressor load"
     if host.is_dedicated_etcd:
-        return "a dedicated etcd host carries no load"
+        return "a dedicated etcd host runs no stressor load"
     if host.transport is Transport.LOCAL:
         return "it is this machine"
     return None if host.fence else "no fence command in the inventory"
 
 
 def fenceable(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> tuple[Host, ...]:
-    """The hosts that `why_not` lets, each looked at alone."""
+    """Return the hosts that may be fenced, ignoring etcd quorum."""
     known = (host for host in hosts if host.name in proofs)
     return tuple(host for host in known if why_not(host, proofs[host.name]) is None)
 
 
 def quorum_at_stake(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> frozenset[str]:
-    """The members of etcd among `hosts` that must keep their power, because more are away than its
-    quorum can lose: (members - 1) / 2 (etcd's FAQ, "What is failure tolerance?"). One that no login
-    reaches may still vote. Whether a control-plane host is a member is not always known: they count
-    as one group, the hosts that name their etcd as a second, and the known members as a third."""
+    """Return the etcd hosts that must stay powered because more than (members - 1) / 2 of them may be down.
+
+    See "What is failure tolerance?" in the etcd FAQ. A member that SSH cannot reach may still vote. Membership is not
+    always known, so three groups are checked: control-plane hosts, hosts with etcd settings, and known members.
+    """
     groups = (
         [host for host in hosts if Role.CONTROL_PLANE in host.roles],
         [host for host in hosts if host.etcd_data_dir or host.etcd_metrics_url],
@@ -109,20 +105,19 @@ def quorum_at_stake(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> f
 
 
 def _may_be_down(proof: HostProof | None) -> bool:
-    """A host that gave no answer at all, as when its login hangs, may not vote either (I11)."""
+    """A host that never answered, for example because the login hangs, may not be voting either (I11)."""
     if proof is None or proof.state in _AWAY:
         return True
     return proof.state is HostState.UNVERIFIED and proof.took_s is None
 
 
 def ready_line(host: Host) -> str:
-    """The fence command of `host` as somebody would type it; empty when it has none."""
+    """Return the fence command as a shell line, or an empty string if there is none."""
     return shlex.join(host.fence)
 
 
 def fence(host: Host, proof: HostProof, deadline_s: float = FENCE_DEADLINE_S) -> HostProof:
-    """Run the fence command of `host`, if `why_not` lets it, and say so in the proof. A proof that
-    may not be fenced comes back as it is. Whatever the command answers, the host is not proven."""
+    """Fence `host` if allowed and record the result in its proof. Fencing never makes a host proven."""
     if why_not(host, proof) is not None:
         return proof
     ran = _run(host.fence, deadline_s)
@@ -140,8 +135,7 @@ def _unfenced(proof: HostProof, why: str) -> HostProof:
 def fence_all(
     hosts: Sequence[Host], proofs: Mapping[str, HostProof], deadline_s: float = FENCE_DEADLINE_S
 ) -> Iterator[HostProof]:
-    """Fence every host that `why_not` lets, all at once; what `fence` says of each, as it comes.
-    Who calls has looked at `quorum_at_stake`."""
+    """Fence all eligible hosts concurrently and yield the updated proofs. The caller must check quorum first."""
     chosen = fenceable(hosts, proofs)
     answers: SimpleQueue[HostProof] = SimpleQueue()
 
@@ -158,11 +152,11 @@ def fence_all(
             silent.discard(proof.host)
             yield proof
     for name in sorted(silent):
-        yield _unfenced(proofs[name], f"not started within {limit_s:.0f} s, and it may run later")
+        yield _unfenced(proofs[name], f"not started within {limit_s:.0f} s; it may still run")
 
 
 def _run(argv: tuple[str, ...], deadline_s: float) -> _Ran:
-    """Run it in a process group of its own, which is killed at the deadline."""
+    """Run `argv` in a new process group, which is killed at the deadline."""
     deadline = Deadline.after(deadline_s)
     try:
         ended = run_child(argv, b"", deadline)
@@ -170,13 +164,13 @@ def _run(argv: tuple[str, ...], deadline_s: float) -> _Ran:
         return _Ran(f"cannot start {argv[0]}: {error}", deadline.took_s(), ())
     said = _lines(ended.stdout + b"\n" + ended.stderr)
     if ended.returncode is None:
-        return _Ran(f"no end within {deadline_s:.0f} s", deadline.took_s(), said)
+        return _Ran(f"timed out after {deadline_s:.0f} s", deadline.took_s(), said)
     problem = f"exit {ended.returncode}" if ended.returncode else ""
     return _Ran(problem, deadline.took_s(), said)
 
 
 def _lines(output: bytes) -> tuple[str, ...]:
-    """The last lines that say something, without what could steer a terminal."""
+    """Return the last non-empty lines, with control characters replaced."""
     texts = (line.strip() for line in output.decode("utf-8", "replace").splitlines())
     clean = ("".join(c if c.isprintable() else "?" for c in text) for text in texts if text)
     return tuple(line[:LINE_LENGTH] for line in clean)[-LINES_KEPT:]

@@ -1,11 +1,10 @@
-"""The armed guards of a run: one channel a host, orders to all at once, answers as events.
+"""The guard pool of a run: one channel per host, with replies converted to controller events.
 
-Sending never waits: an order is written to every channel first, and answers are collected by one
-reader thread (write to all, then read; in the other order one frozen host cost the healthy ones a
-second each). A send that succeeded proves nothing; only acknowledgements count.
+Sending never blocks. A command is written to every channel, and one reader thread collects the replies. (Writing and
+reading host by host let one frozen host delay each healthy one by a second.) Only an acknowledgement shows that a
+command arrived.
 
-A host is armed by the way that its rehearsal went, else by the next of its routes that works; which
-one it was stands among the facts of its GuardArmed.
+A guard is armed over the route that was verified, or else the next one that works. GuardArmed records the route.
 """
 
 import selectors
@@ -29,19 +28,21 @@ from stressor.model import Host, TripLimit
 from stressor.remote.base import Channel, Remote
 
 ARM_DEADLINE_S = 20.0
-"""Handshake, sudo and the guard's first answer, once: slow logins are refused, not waited for."""
+"""Covers the handshake, sudo and the guard's first reply. A slower host is refused."""
 PENDING_LIMIT = 256
-"""Unanswered orders remembered per host: a frozen host gets four a second at most."""
+"""Unanswered commands remembered per host. A frozen host gets at most four a second."""
 PROOF_FOLLOWS = frozenset({"kill", "prove"})
 SELECT_S = 0.5
 
 
 @dataclass(slots=True)
 class Member:
-    """One host's channel. `pending` maps a sequence number to its verb and when it was sent, until
-    it is answered; `proofs` those of orders that a proof will follow. `way` is the one by which the
-    channel goes. `answered_s` is when the latest order was given that was answered: an answer may
-    have been on its way for long, and shows no more."""
+    """The channel to one host's guard.
+
+    `pending` maps the sequence numbers of unanswered commands to their name and send time. `proofs` does the same for
+    commands that a proof follows. `answered_s` is the send time of the latest answered command, because the reply may
+    have been delayed.
+    """
 
     host: str
     way: Way
@@ -56,7 +57,7 @@ class Member:
     lock: threading.RLock = field(default_factory=threading.RLock)
 
     def order(self, words: str, at_s: float) -> int:
-        """Send one order; its sequence number. Raises ChannelClosed."""
+        """Send a command and return its sequence number. Raises ChannelClosed."""
         with self.lock:
             self.sequence += 1
             asked = self.pending[self.sequence] = (words.split(" ", 1)[0], at_s)
@@ -69,14 +70,12 @@ class Member:
             return self.sequence
 
     def close(self) -> None:
-        """Close the channel without waiting, and what carried it: nothing goes over that any more,
-        and with OpenSSH a folder of temporary files is its."""
+        """Close the channel and its connection without blocking. With OpenSSH this also removes temporary files."""
         self.channel.close()
         self.remote.close()
 
     def settle(self, sequence: int, *, willing: bool) -> tuple[str, float] | None:
-        """The verb and send time that an answer belongs to; None for one never asked. Only a
-        `willing` answer to something that was asked counts as a sign of life."""
+        """Return the name and send time of the answered command, or None. Only a success counts as a sign of life."""
         with self.lock:
             asked = self.pending.pop(sequence, None)
             if willing and asked is not None:
@@ -86,11 +85,12 @@ class Member:
 
 @dataclass(slots=True)
 class Fleet:
-    """All guards of one run. `connect` makes a Remote of a host; `rehearse` tries the way of an
-    abort from outside, and says what is wrong with it; `guard_argv` starts a guard; `holder` says
-    who does all this, for somebody whom the guards refuse. `dialling` is the one of whoever
-    rehearses: it knows by which way the abort got there. `late_s`: for how long
-    late-comers are killed on a host whose guard has quit after a kill, by its own word."""
+    """All guards of one run.
+
+    `verify_route` tests a host's abort route and returns any error. It must share `dialer`, which caches the route that
+    worked. `holder` identifies the operator to other runs that the guards refuse. `late_s` holds how long each host
+    keeps killing late-starting load after its guard quit.
+    """
 
     run: str
     clock: Clock
@@ -123,8 +123,10 @@ class Fleet:
         beat_s: float,
         limits: tuple[TripLimit, ...] = (),
     ) -> None:
-        """Rehearse the abort route of each host and arm it, in a thread of its own; answers come
-        as GuardArmed or GuardRefused. Which of `limits` a host can hold, its answer says."""
+        """Verify and arm each host in a separate thread.
+
+        Results arrive as GuardArmed, which lists the `limits` that the host can enforce, or GuardRefused.
+        """
         for host in hosts:
             words = self._arm_words(host, left_s, beat_s, limits)
             if not in_thread(partial(self._arm, host, words), f"arm-{host.name}"):
@@ -135,7 +137,7 @@ class Fleet:
         return " ".join((*words, *limit_words(limits, host.etcd_metrics_url)))
 
     def order(self, words: str, hosts: Iterable[str] | None = None) -> None:
-        """Write one order to all members (or those of `hosts`) without waiting for anybody."""
+        """Send a command to all guards, or to those on `hosts`, without blocking."""
         names = self.members if hosts is None else hosts
         for name in tuple(names):
             member = self.members.get(name)
@@ -147,7 +149,7 @@ class Fleet:
                 self._lost(member, str(error))
 
     def round_trip(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]:
-        """Beat the guards of `hosts` and wait for their answers: those that did not in time."""
+        """Send a heartbeat to `hosts` and return those that do not reply in time."""
         asked_s = self.clock.now_s()
         self.order("beat", hosts)
         with self._answered:
@@ -155,23 +157,23 @@ class Fleet:
         return self._silent(hosts, asked_s)
 
     def quit(self, hosts: Iterable[str] | None = None) -> None:
-        """Tell all members (or those of `hosts`) to quit, without waiting. A host that is still
-        being logged in to is not armed any more: its guard would hold it until the deadline."""
+        """Send `quit` without blocking, and cancel arming in progress: such a guard would hold its host until the
+        deadline."""
         self._leaving = True
         self.order("quit", hosts)
 
     def wait_quit(self, deadline_s: float) -> None:
-        """Wait, at most so long, until every guard that was told to quit has answered."""
+        """Wait up to `deadline_s` for every `quit` to be acknowledged."""
         with self._answered:
             self._answered.wait_for(self._all_quit, timeout=deadline_s)
 
     def _all_quit(self) -> bool:
-        # The reader takes members out meanwhile: guards that quit close their channels.
+        # Copy first: the reader thread removes guards as their channels close.
         members = tuple(self.members.values())
         return "quit" not in (verb for m in members for verb, _ in tuple(m.pending.values()))
 
     def close(self) -> None:
-        """Close every channel without waiting; guards that were not told to quit will kill."""
+        """Close every channel without blocking. Guards that did not receive `quit` kill the load."""
         self._closing = True
         self._wakeup.wake()
         for member in (*tuple(self.members.values()), *tuple(self._gone)):
@@ -188,7 +190,7 @@ class Fleet:
 
     def _rehearsed(self, host: Host) -> str | None:
         why = self.rehearse(host)
-        return None if why is None else f"abort could not get there: {why}"
+        return None if why is None else f"abort route check failed: {why}"
 
     def _open(self, host: Host, words: str) -> str | None:
         opener = Opener(self.connect, self.dialling, self.guard_argv)
@@ -197,13 +199,13 @@ class Fleet:
             return opened
         descriptor, reports = opened.channel.fileno(), Reports(host.name)
         member = Member(host.name, opened.way, opened.remote, opened.channel, descriptor, reports)
-        # A member gets the orders to all, and a guard refuses any that comes before its arming.
+        # Hold the lock so that `arm` is sent before any broadcast. A guard rejects commands until it is armed.
         with member.lock:
             self.members[host.name] = member
             if self._leaving or self._closing:
-                # Whoever left may not have seen it: no guard is armed for a run that is over.
+                # Shutdown may have missed this connection. Never arm a guard for a finished run.
                 member.close()
-                return "the run has ended meanwhile"
+                return "the run ended during arming"
             self._joining.append(member)
             self._wakeup.wake()
             try:
@@ -215,9 +217,9 @@ class Fleet:
     def _read(self) -> None:
         try:
             self._read_on()
-        except Exception as error:  # noqa: BLE001  the top of a thread: nobody hears the guards now
+        except Exception as error:  # noqa: BLE001  thread entry point: report every guard as lost
             for member in tuple(self.members.values()):
-                self._lost(member, f"nobody reads its channel: {type(error).__name__}: {error}")
+                self._lost(member, f"guard reader thread failed: {type(error).__name__}: {error}")
 
     def _read_on(self) -> None:
         while not self._closing:
@@ -255,7 +257,7 @@ class Fleet:
                 self._answered.notify_all()
         if isinstance(message, protocol.ProofLine):
             if message.sequence > member.sequence:
-                # Nobody has given that order yet: whatever this is, it is no evidence (I5).
+                # This sequence number has not been sent yet, so the line is not evidence (I5).
                 return
             asked = member.proofs.get(message.sequence)
         for event in member.reports.events(message, asked, at_s):
@@ -273,7 +275,7 @@ class Fleet:
 
 
 def _with_way(event: ev.Event, way: Way) -> ev.Event:
-    """An arming says by which transport and route it was: the report has to know (I1)."""
+    """Add the transport and route to GuardArmed, for the report (I1)."""
     if isinstance(event, ev.GuardArmed):
         return replace(event, facts=(*event.facts, *way.facts()))
     return event

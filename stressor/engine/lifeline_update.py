@@ -1,7 +1,7 @@
 """Updates the lifeline file and the abort script from an inventory.
 
 A route in either file is replaced only after the new one has led to root (I11). The rules are in
-`core.stored_hosts`.
+`abort.host_merge`.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -29,8 +29,11 @@ VerifyLogin = Callable[[Host], str | None]
 
 @dataclass(frozen=True, slots=True)
 class LifelineUpdate:
-    """The lifeline file as written. `kept`: the hosts whose stored routes are not the inventory's.
-    `script_blockers`: the hosts whose unverified host keys kept the script from being rewritten."""
+    """The lifeline file as written.
+
+    `keep_reasons`: the hosts whose stored routes differ from the inventory. `script_blockers`: the hosts whose
+    unverified host keys prevented rewriting the script.
+    """
 
     path: Path
     lifeline: Lifeline
@@ -77,7 +80,7 @@ def verify_and_publish(
     *,
     failed: Collection[SshLogin] = (),
 ) -> LifelineUpdate:
-    """Try the routes that would change, then `publish`. The file is not locked during the logins.
+    """Try the routes that would change, then `publish_lifeline`. The file is not locked during logins.
 
     The logins in `failed` are not tried again: OpenSSH 9.8 and later block an address after a few
     refused logins (PerSourcePenalties), and that would block an abort too.

@@ -1,9 +1,5 @@
-"""Opening a host's resident channel by the first of its ways that works.
-
-Only at arming, where there is time: one way after the other, and again what was merely lost. Which
-transport it is was settled by the rehearsal of the abort; nothing falls back here, for a guard by a
-transport that no abort has tried would be armed for nothing.
-"""
+"""Guard channels are opened only during arming, so routes are tried one at a time. The transport was fixed by the abort
+route check. There is no fallback here, because an abort must be able to use the same transport."""
 
 from collections import deque
 from collections.abc import Callable
@@ -21,7 +17,7 @@ Failed = Unreachable | TimedOut
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A resident channel, and the way that it goes."""
+    """An open channel and the route that it uses."""
 
     way: Way
     remote: Remote
@@ -30,16 +26,17 @@ class Opened:
 
 @dataclass(frozen=True, slots=True)
 class Opener:
-    """`connect` makes a Remote of a host with one route; `argv` is what the channel talks to."""
+    """Opens a channel to `argv`. `connect` takes a host with a single route."""
 
     connect: Callable[[Host], Remote]
     dialling: Dialling
     argv: tuple[str, ...]
 
     def open(self, host: Host, deadline_s: float) -> Opened | str:
-        """The channel, within `deadline_s` for all ways together; else why there is none. The way
-        that is known to work comes first. Connections that are lost are tried again: sshd drops
-        some above MaxStartups."""
+        """Return the channel, or an error message. `deadline_s` covers all routes.
+
+        The known working route is tried first. Lost connections are retried, because sshd drops some above MaxStartups.
+        """
         deadline, attempt = Deadline.after(deadline_s), 1
         while True:
             found = self._by_any_way(host, deadline)
@@ -55,11 +52,11 @@ class Opener:
             attempt += 1
 
     def _by_any_way(self, host: Host, deadline: Deadline) -> Opened | list[Failed]:
-        """The channel, or what each way said."""
+        """Return the channel, or each route's failure."""
         left, said = deque(own_ways(host, self.dialling.reach.proven(host))), list[Failed]()
         while left and not deadline.passed():
             way = left.popleft()
-            # A way that is silent leaves half of the time to those after it.
+            # Leave half of the remaining time for the later routes.
             found = self._by(way, deadline.remaining_s() / (2 if left else 1))
             if isinstance(found, Opened):
                 return found
@@ -81,4 +78,4 @@ class Opener:
 def _why(failed: Failed) -> str:
     if isinstance(failed, Unreachable):
         return f"{failed.reason}: {failed.detail}"
-    return f"no guard within {failed.after_s:.0f} s"
+    return f"the guard did not start within {failed.after_s:.0f} s"

@@ -1,9 +1,7 @@
-"""By which ways a host may be reached, in which order, and which of them is known to work.
+"""Chooses which routes to try for a host, and caches the ones that work.
 
-A *way* is a route of the host with a transport: the inventory's own, or OpenSSH in place of
-paramiko where paramiko failed for a reason that OpenSSH may not have. A *detour* leads over another
-host that has answered, when none of a host's own routes does. What is chosen is chosen by pure
-functions; `Reach` remembers what worked.
+A candidate is a route plus a transport: the inventory's, or OpenSSH after a paramiko failure that OpenSSH may avoid. A
+detour uses another responsive host as a jump host when no direct route works.
 """
 
 import threading
@@ -16,17 +14,17 @@ from stressor.remote.base import UnreachableReason as Why
 from stressor.remote.fallback import FALLS_BACK
 
 AROUND = frozenset({Why.SILENT, Why.REFUSED, Why.NO_ROUTE, Why.LOST, Why.FORBIDDEN})
-"""What may lie on the way to a host, and not at the host: another way around it may do. A refused
-login is refused from everywhere, and each one more counts towards sshd's penalties."""
+"""Failures that may lie on the network path. A refused login would fail on any path and add to sshd's penalties."""
 DETOURS = 3
-"""At one try for one host, one beside the other: a dead host must cost the living ones little, and
-its own routes are not tried again before the last of them was given up."""
+"""Detours per attempt. A dead host must cost the others little, and its direct routes are retried only afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """`of` is the host as the inventory has it; `host` and `route` are what is dialled. `over`
-    names the host of a detour; `fell_back` is why paramiko could not do it."""
+    """A route and transport to try for `inventory_host`. `host` and the index `route` are what is dialled.
+
+    `via` names the jump host of a detour. `fallback_reason` is why paramiko failed.
+    """
 
     of: Host
     host: Host
@@ -35,20 +33,20 @@ class Way:
     fell_back: str = ""
 
     def alone(self) -> Host:
-        """The host with this route as its only one."""
+        """Return the host with only this route."""
         return replace(self.host, routes=self.host.routes[self.route : self.route + 1])
 
     def note(self) -> str:
-        """How it differs from the first route by the inventory's transport; empty when not."""
-        words = [f"by a detour over {self.over}"] if self.over else []
+        """Describe how this differs from the first route and configured transport, or return ""."""
+        words = [f"via jump host {self.over}"] if self.over else []
         if self.route and not self.over:
-            words.append(f"by route {self.route + 1}, {self.host.routes[self.route].address}")
+            words.append(f"via route {self.route + 1}, {self.host.routes[self.route].address}")
         if self.host.transport is not self.of.transport:
-            words.append(f"by {self.host.transport}")
+            words.append(f"using {self.host.transport}")
         return ", ".join(words)
 
     def facts(self) -> tuple[str, ...]:
-        """For the journal: which transport, which route, and why not the inventory's own."""
+        """Return the transport, route and fallback reason for the journal."""
         if self.host.transport is Transport.LOCAL:
             return ("transport=local",)
         found = (f"transport={self.host.transport}", f"route={self.route + 1}")
@@ -56,8 +54,7 @@ class Way:
 
 
 def own_ways(host: Host, proven: Way | None = None) -> tuple[Way, ...]:
-    """The host's routes by its own transport, in their order; a way that is proven for just this
-    host comes first, and in place of its route."""
+    """Return the host's configured routes in order. A known working route comes first, unless it is a detour."""
     plain = tuple(Way(host, host, route) for route in range(len(host.routes)))
     if proven is None or proven.of != host:
         return plain
@@ -67,7 +64,7 @@ def own_ways(host: Host, proven: Way | None = None) -> tuple[Way, ...]:
 
 
 def twin(way: Way, reason: Why) -> Way | None:
-    """The same route by OpenSSH, where paramiko failed for a reason that OpenSSH may not have."""
+    """Return the same route over OpenSSH, if OpenSSH may avoid paramiko's failure."""
     if way.over or way.host.transport is not Transport.PARAMIKO or reason not in FALLS_BACK:
         return None
     host = replace(way.host, transport=Transport.OPENSSH)
@@ -75,12 +72,10 @@ def twin(way: Way, reason: Why) -> Way | None:
 
 
 def detours(host: Host, answered: Sequence[Way], attempt: int) -> tuple[Way, ...]:
-    """At most DETOURS ways to `host` over hosts that have answered by the ways `answered`. Which
-    ones turns with the host, so that many silent hosts spread, and with the attempt, counted from
-    1, so that a host that cannot lead there is not all that is ever tried.
+    """Return up to MAX_DETOURS routes to `host` through responsive hosts.
 
-    The key of `host` is verified as on its own routes; over which machine one comes changes
-    nothing.
+    The choice rotates by host name, to spread the load, and by `attempt` (from 1), so that retries use other hosts. The
+    host key is verified as on a direct route.
     """
     if host.transport is Transport.LOCAL:
         return ()
@@ -94,20 +89,20 @@ def detours(host: Host, answered: Sequence[Way], attempt: int) -> tuple[Way, ...
 
 
 def _leads(way: Way, host: Host) -> bool:
-    """Whether a detour over the host of `way` may lead anywhere: one hop of a detour is enough."""
+    """Return whether this route's host can be a jump host for `host`. Detours are never chained."""
     same = way.of.name == host.name
     return not (same or way.over or way.host.transport is Transport.LOCAL)
 
 
 def _ends(host: Host) -> tuple[Route, ...]:
-    """The host itself on each of its routes, without the jump hosts before it, each once."""
+    """Return the host's distinct endpoints, without their jump hosts."""
     return tuple(dict.fromkeys(replace(route, jumps=()) for route in host.routes))
 
 
 def _detour(host: Host, way: Way, end: Route) -> Way:
     last = way.host.routes[way.route]
     jumps = (*last.jumps, replace(last, jumps=()))
-    # The way to the other host worked by its transport; by another one it may not.
+    # Keep the transport that worked for the jump host.
     fallen = way.host.transport is Transport.OPENSSH
     transport = Transport.OPENSSH if fallen else host.transport
     routes = (*host.routes, replace(end, jumps=jumps))
@@ -116,29 +111,28 @@ def _detour(host: Host, way: Way, end: Route) -> Way:
 
 
 class Reach:
-    """What is known to work, host by host. Threads may tell and ask side by side."""
+    """Remembers the last working route of each host. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._ways: dict[str, Way] = {}
 
     def answered(self) -> tuple[Way, ...]:
-        """The way by which each host answered last, in the order in which they first did."""
+        """Return each host's last working route, in order of first success."""
         with self._lock:
             return tuple(self._ways.values())
 
     def proven(self, host: Host) -> Way | None:
-        """The way by which `host` answered last, None when it did not, or is another one now."""
+        """Return the last working route, or None if there is none or the host's settings have changed."""
         with self._lock:
             way = self._ways.get(host.name)
         return way if way is not None and way.of == host else None
 
     def worked(self, way: Way) -> None:
-        """The host answered by this way."""
         with self._lock:
             self._ways[way.of.name] = way
 
     def failed(self, host: Host) -> None:
-        """The host answers by no way any more: it leads nowhere."""
+        """Forget the host's route, so that it is no longer used for detours."""
         with self._lock:
             self._ways.pop(host.name, None)

@@ -1,6 +1,3 @@
-"""What a guard says, as events: sequence numbers are matched, PSI totals differenced, survivors
-gathered until their proof line. Pure but for what it remembers of one host."""
-
 import shlex
 from dataclasses import dataclass, field, replace
 from typing import assert_never
@@ -11,19 +8,19 @@ from stressor.model import HostProof, Survivor
 from stressor.probes import psi
 
 Asked = tuple[str, float] | None
-"""Verb and send time of the order that an answer belongs to; None for one that nobody gave."""
+"""The name and send time of the command that a reply answers; None if it is unsolicited."""
 
 
 @dataclass(slots=True)
 class Reports:
-    """The translator of one host's guard."""
+    """Converts one guard's messages to events: matches replies, computes PSI deltas and collects survivors."""
 
     host: str
     _totals: psi.PsiTotals | None = field(default=None, init=False)
     _survivors: dict[int, list[Survivor]] = field(default_factory=dict, init=False)
 
     def events(self, message: protocol.Message, asked: Asked, at_s: float) -> tuple[ev.Event, ...]:
-        """What `message`, which arrived at `at_s`, tells the decider."""
+        """Return the controller events for a message received at `at_s`."""
         match message:
             case protocol.Ack():
                 return self._acknowledged(message, asked, at_s)
@@ -62,7 +59,7 @@ class Reports:
             word, *holder = refusal.reason.split()
             if word == "held" and len(holder) == 2:
                 run, who = holder
-                reason = f"run {run} of {who} holds it; stressor abort --run {shlex.quote(run)}"
+                reason = f"locked by run {run} of {who}; stressor abort --run {shlex.quote(run)}"
                 return (ev.GuardRefused(at_s, self.host, reason, run),)
             return (ev.GuardRefused(at_s, self.host, refusal.reason),)
         return (ev.GuardTripped(at_s, self.host, refusal.reason.removeprefix("tripped ")),)
@@ -94,9 +91,7 @@ class Reports:
 
 
 def since(proof: HostProof, asked_s: float | None, at_s: float) -> HostProof:
-    """A proof that arrived at `at_s`, as an answer to what was asked at `asked_s`. The host counts
-    from when it got the order until it spoke; its word may have been held up on the way, and must
-    not be taken for one on what happened meanwhile (I5)."""
+    """Extend `took_s` back to the request time, so that a delayed proof cannot cover later events (I5)."""
     if asked_s is None or proof.took_s is None:
         return proof
     return replace(proof, took_s=max(proof.took_s, at_s - asked_s))

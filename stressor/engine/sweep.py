@@ -1,5 +1,3 @@
-"""The cold abort of a whole cluster: every host at once, again until proven, one budget."""
-
 import queue
 import random
 from collections.abc import Callable, Iterator
@@ -11,15 +9,14 @@ from stressor.engine.dialling import in_thread, retry_after_s
 from stressor.model import PROVEN, Host, HostProof
 
 THREADS_EACH = 4
-"""What a login takes of this machine: a thread for the host, its way, the call, the connection."""
+"""Threads per login: one each for the host, the route, the call and the connection."""
 SHORT_S = 0.5
-"""How often a thread is asked for again where there was none."""
+"""Retry interval when no thread could be started."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One thing that happened at one host; `last` when nothing more will come from it. The attempt
-    began at `started_s`."""
+    """The result of one attempt on one host. `last` means that no retry follows."""
 
     at_s: float
     proof: HostProof
@@ -30,8 +27,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class _Try:
-    """The next try at a host, and when it is due. It has a thread while it lasts, and none while it
-    waits: where threads are few, a dead host must not keep them from the others."""
+    """A scheduled attempt. It holds no thread while it waits, so dead hosts cannot starve the others of threads."""
 
     host: Host
     attempt: int = 1
@@ -43,7 +39,10 @@ _Said = tuple[Line, _Try | None]
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """`now_s` is seconds since the abort began; `pause` sleeps; `chance` is in [0, 1)."""
+    """Kills on all hosts and retries until each is proven clean or the budget expires.
+
+    `now_s` returns seconds since the abort began. `jitter` returns a value in [0, 1).
+    """
 
     killer: ColdKiller
     now_s: Callable[[], float]
@@ -52,11 +51,9 @@ class Sweep:
     chance: Callable[[], float] = random.random
 
     def run(self, hosts: tuple[Host, ...], run: str, reason: str, left_s: float | None) -> Iterator[Line]:
-        """Kill on all hosts at once, and yield what happens as it happens. Where this machine has
-        too few threads for that, on as many at once as it has threads for.
+        """Kill on all hosts concurrently, as far as threads are available, and yield results as they arrive.
 
-        Ends when every host has said its last word, or at the budget; hosts that are missing then
-        have no line with `last`: nothing is known of them.
+        Hosts that are unfinished when the budget expires get no result with `last` set. Their state is unknown.
         """
         said: queue.SimpleQueue[_Said] = queue.SimpleQueue()
         waiting, busy, most = [_Try(host) for host in hosts], 0, len(hosts)
@@ -78,12 +75,12 @@ class Sweep:
                 yield line
 
     def _due(self, waiting: list[_Try]) -> list[_Try]:
-        """What may begin now: those that were tried less before the others."""
+        """Return the attempts that are due, hosts with the fewest attempts first."""
         now_s = self.now_s()
         return sorted((one for one in waiting if one.due_s <= now_s), key=lambda one: one.attempt)
 
     def _hear(self, said: "queue.SimpleQueue[_Said]", waiting: list[_Try], busy: int) -> _Said | None:
-        """What comes next; None when something else is due, or the budget is over."""
+        """Return the next result, or None when another attempt is due or the budget has expired."""
         now_s = self.now_s()
         dues_s = [one.due_s - now_s if one.due_s > now_s else SHORT_S for one in waiting]
         wait_s = max(0.01, min([self.budget_s - now_s, *dues_s]))

@@ -1,7 +1,6 @@
-"""Removing what a run left on a host: units, its folder under /run, its scratch files.
+"""Removes a run's systemd units, /run directory and scratch files from a host.
 
-Only names that carry the run's id are touched, and only after a proof that none of its processes
-lives: the caller kills first and tidies hosts that were proven.
+Only names that contain the run ID are touched. Callers must first prove that the run's processes are gone.
 """
 
 from stressor.model import Host
@@ -9,9 +8,9 @@ from stressor.remote.base import Completed, Remote
 
 TIDY_DEADLINE_S = 15.0
 
-# The loop for late-comers is halted and its scan left to end before its unit is stopped. On cgroup
-# v1 in a container systemd is not told that a cgroup became empty: where a scan outlived the loop
-# by a moment, the unit stayed "deactivating" for 90 s (one such stop in eight, measured).
+# Pause the late-start killer and let its scan finish before stopping its unit. With cgroup v1 in a container, systemd
+# gets no empty-cgroup notification, so a scan that outlived the loop left the unit "deactivating" for 90 s (measured in
+# one stop out of eight).
 _SCRIPT = """\
 run=$1 scratch=$2 left=0 pid='' start=''
 [ ! -r "/run/stressor/$run/late.pid" ] || read -r pid start <"/run/stressor/$run/late.pid"
@@ -37,12 +36,12 @@ exit "$left"
 
 
 def tidy(remote: Remote, host: Host, run: str) -> str | None:
-    """Remove the run's leftovers on `host`; None, or why that is not certain."""
+    """Remove the run's files and units from `host`. Return None on success, else the error."""
     argv = ("sh", "-c", _SCRIPT, "stressor-tidy", run, host.scratch_dir or "")
     outcome = remote.run(argv, deadline_s=TIDY_DEADLINE_S)
     if not isinstance(outcome, Completed):
-        return f"{host.name}: not tidied ({type(outcome).__name__})"
+        return f"{host.name}: cleanup failed ({type(outcome).__name__})"
     if outcome.returncode != 0:
         said = outcome.stderr.decode("utf-8", "replace").strip()
-        return f"{host.name}: not tidied (exit {outcome.returncode}) {said}".rstrip()
+        return f"{host.name}: cleanup failed (exit {outcome.returncode}) {said}".rstrip()
     return None

@@ -1,17 +1,17 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
-# Arming: before it nothing is promised, after it everything that the kill needs is in memory or
-# under /run. Here, and only here, forks and the disk may be used freely.
+# Arming. Afterwards, everything that the kill needs is in memory or under /run.
+# This is the only stage that may fork and use the disk freely.
 
-# clear_up: stop the host timer and leave nothing, except a tombstone and what goes with it. Where no late
-# loop could be left after a kill, the timer stays: it is all that there is.
+# clear_up: stop the host timer and remove the run's state, unless it has a tombstone. If no late-start loop could be
+# started after a kill, keep the timer as the only remaining backstop.
 clear_up() {
     if [ "$TIMER" = ok ] && [ "$LATE_S" != none ] && can_fork; then
         # shellcheck disable=SC2086
         $LIMIT systemctl stop "stressor-$RUN.timer" >/dev/null 2>&1
     fi
-    give_back
+    restore_priority
     if [ -e "$DIR/tombstone" ] || ! can_fork; then
         put "$DIR/guard.pid" ''
     else
@@ -19,9 +19,8 @@ clear_up() {
     fi
 }
 
-# held: does a living guard of another run, or of this one, own the host? -> OTHER, its run and who
-# started it. Each claims first and looks then, so that of two at the same moment both refuse rather
-# than none.
+# held -> OTHER (run and user): true if another running guard owns the host. Each guard writes its claim before it
+# checks, so two simultaneous guards both refuse.
 held() {
     OTHER=''
     set +f
@@ -38,7 +37,7 @@ held() {
     return 1
 }
 
-# limit -> LIMIT, which bounds whatever is forked, and TASKS_MAX. Forks.
+# limit -> LIMIT (a timeout prefix for forked commands) and TASKS_MAX. Forks.
 limit() {
     LIMIT=''
     tasks_max
@@ -47,8 +46,8 @@ limit() {
     fi
 }
 
-# host_timer: PID 1 runs the same kill at the same moment, whatever became of us. /run is often
-# mounted noexec, hence sh.
+# host_timer: make systemd run the kill at the deadline, even if the guard dies. Uses sh because /run is often mounted
+# noexec.
 host_timer() {
     TIMER=missing LATE_S=''
     command -v systemd-run >/dev/null 2>&1 || return 0
@@ -89,7 +88,7 @@ refuse() {
     return 1
 }
 
-# prepare: the run's folder, with the files that the kill needs.
+# prepare: create the files that the kill needs in the run's directory.
 prepare() {
     printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh" && chmod 700 "$DIR/kill.sh" || return 1
     [ -e "$DIR/armed" ] || put "$DIR/armed" "$NOW" || return 1
@@ -102,16 +101,15 @@ prepare() {
     rm -f -- "$DIR"/answer.[0-7]
     set -f
     mkfifo "$DIR/events" "$DIR/jobs" "$DIR/idle" || return 1
-    # For a one-shot kill that can fork nothing.
+    # For a one-shot kill that cannot fork.
     [ -p "$DIR/cold" ] || mkfifo "$DIR/cold" || return 1
-    # No time, which counts as now: what is forked while arming may take a slow host longer than main may
-    # be silent, and nothing is promised yet.
+    # A non-numeric pulse counts as current. On a slow host, arming may take longer than the main process may be silent.
     put "$DIR/pulse" arming && put "$DIR/deadline" "$DEADLINE" && put "$DIR/holder" "$WHO" &&
         put "$DIR/guard.pid" "$ME $ME_START"
 }
 
-# arm SEQ RUN LEFT_S BEAT_S [WHO [LIMIT...]] -> ARM_SEQ FACTS, for the answer that is given when all processes
-# run; false, with the reason said, when the host is not ours to guard.
+# arm SEQ RUN LEFT_S BEAT_S [WHO [LIMIT...]] -> ARM_SEQ FACTS, for the reply that is sent once all processes run. On
+# failure, sends the reason and returns false.
 arm() {
     token "${5:-}"
     WHO=$TOKEN
@@ -120,7 +118,7 @@ arm() {
     ar_seq=$1 RUN=$2
     shift 4
     [ "$#" -eq 0 ] || shift
-    limit_words "$@" || { say "$ar_seq err arm usage"; return 1; }
+    validate_limits "$@" || { say "$ar_seq err arm usage"; return 1; }
     set -- "$ar_seq" "$@"
     [ -r /proc/1/environ ] && host_ns || { say "$1 err arm not-root"; return 1; }
     DIR=$BASE/$RUN
@@ -141,13 +139,13 @@ arm() {
     known_read
     ARM_SEQ=$1
     shift
-    promise "$@"
+    enable_limits "$@"
     now
     BEAT_AT=$NOW ETCD_AT=$NOW
     facts
 }
 
-# await_arm: until armed there is nothing to guard; an end of the stream ends the process.
+# await_arm: read commands until armed. End of input exits, because there is nothing to guard yet.
 await_arm() {
     whoami
     mounts
@@ -170,8 +168,8 @@ await_arm() {
             aw_seq=$1
             shift 2
             now
-            if limit_words "$@"; then
-                promise "$@"
+            if validate_limits "$@"; then
+                enable_limits "$@"
                 say "$aw_seq ok limits$LIMIT_FACTS"
             else
                 say "$aw_seq err limits usage"

@@ -1,9 +1,9 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
-# Control groups: where they are mounted, which one a process is in, how one is killed.
+# cgroups: find their mounts, locate a process and kill a cgroup.
 
-# mounts -> FREEZER_MNT BLKIO_MNT PIDS_MNT CPU_MNT V2_MNT, empty where there is none.
+# mounts -> FREEZER_MNT BLKIO_MNT PIDS_MNT CPU_MNT V2_MNT (empty if not mounted).
 mounts() {
     FREEZER_MNT='' BLKIO_MNT='' PIDS_MNT='' CPU_MNT='' V2_MNT=''
     while read -r lib_x mo_at mo_type mo_opts lib_x; do
@@ -18,8 +18,8 @@ mounts() {
     done </proc/self/mounts
 }
 
-# paths BASE -> IN_FREEZER IN_BLKIO IN_PIDS IN_V2 IN_ALL: its cgroups as /proc/PID/cgroup names
-# them. Never composed from a pod's UID: drivers differ, and an empty guess reads like success.
+# paths BASE -> IN_FREEZER IN_BLKIO IN_PIDS IN_V2 IN_ALL, read from /proc/PID/cgroup. Paths are never derived from a pod
+# UID: cgroup drivers differ, and a wrong guess would look like an empty cgroup.
 paths() {
     IN_FREEZER='' IN_BLKIO='' IN_PIDS='' IN_V2='' IN_ALL=''
     {
@@ -42,15 +42,15 @@ own_paths() {
     OWN_PIDS=$IN_PIDS OWN_V2=$IN_V2
 }
 
-# usable PATH: below the root, not deleted, inside our view, and a single word.
+# usable PATH: true if it is below the root, not deleted, inside this cgroup namespace and a single word.
 usable() {
     # shellcheck disable=SC2221,SC2222
     case $1 in '' | / | *..* | *' '* | *'	'* | *[*?]* | *\[* | *\\*) return 1 ;; /*) return 0 ;; esac
     return 1
 }
 
-# listed DIR -> LISTED: the processes in DIR itself. In one go where read can: line by line, bash goes back
-# after each, and the kernel begins anew; a thousand took it a quarter of a second.
+# listed DIR -> LISTED: the PIDs directly in DIR. Uses one read if possible: line by line, bash seeks after each line
+# and the kernel regenerates the file, which took 0.25 s for 1,000 PIDs.
 listed() {
     LISTED=''
     if [ "$READ_D" = yes ]; then
@@ -65,15 +65,15 @@ listed() {
     return 0
 }
 
-# holds DIR PID: does the kernel list PID in DIR itself?
+# holds DIR PID: true if the kernel lists PID directly in DIR.
 holds() {
     listed "$1"
     case " $LISTED " in *" $2 "*) return 0 ;; esac
     return 1
 }
 
-# cgroup_of BASE -> KIND (v1|v2) and CG (its directory), only when the kernel confirms membership: once
-# for each path, which PLACES remembers, for a thousand processes of one cgroup name the same.
+# cgroup_of BASE -> KIND (v1|v2) and CG (its directory), only if the kernel confirms membership. Confirmed paths are
+# cached in PLACES.
 cgroup_of() {
     KIND='' CG=''
     paths "$1" || return 1
@@ -86,14 +86,14 @@ cgroup_of() {
     [ -n "$CG" ]
 }
 
-# confirmed DIR: does DIR hold PID, or did it hold one that named it, too?
+# confirmed DIR: true if DIR contains PID, or was already confirmed for another process.
 confirmed() {
     case "${PLACES:-} " in *" $1 "*) return 0 ;; esac
     holds "$1" "$PID" && PLACES="${PLACES:-} $1"
 }
 
-# tree DIR -> TREE (DIR and everything below it), PIDS (every process in it), ODD (yes: below it is
-# what we cannot name, such as what systemd escapes).
+# tree DIR -> TREE (DIR and its descendants), PIDS (all their processes), ODD (yes if a descendant has an unusable name,
+# such as one escaped by systemd).
 tree() {
     TREE=$1 PIDS='' ODD=no tr_level=$1
     while [ -n "$tr_level" ]; do
@@ -114,11 +114,10 @@ tree() {
     done
 }
 
-# whole DIR: may DIR be killed as one? Each process in it shares the mount namespace of a marked
-# process (REPS), or DIR lies in a scope of the run. -> WHOLE (yes|no), QUALIFIED (those that do), TREE,
-# PIDS, and LOOKED_AT, the DIR that they speak of
-# A process that our process table does not show reads as 0: whose it is nobody can say.
-whole() {
+# is_load_only DIR -> WHOLE (yes|no), QUALIFIED, TREE, PIDS, LOOKED_AT (DIR): true if DIR can be killed as a whole. A
+# process qualifies if it shares a mount namespace with a marked process (REPS), or if DIR is in a scope of the run. A
+# process outside this PID namespace is listed as 0 and never qualifies.
+is_load_only() {
     tree "$1"
     LOOKED_AT=$1 QUALIFIED='' wh_all=yes
     [ "$ODD" = no ] || wh_all=no
@@ -136,8 +135,8 @@ whole() {
     [ "$WHOLE" = yes ]
 }
 
-# lift DIR...: take away I/O limits: fio behind 128 KiB/s outlived SIGKILL by 16 s, without limit
-# by 8 ms (docs/guard-protocol.md).
+# lift_v2, lift_v1 DIR...: remove I/O limits. fio throttled to 128 KiB/s took 16 s to die after SIGKILL, against 8 ms
+# without the limit.
 lift_v2() {
     for li_dir in "$@"; do
         {
@@ -157,18 +156,18 @@ lift_v1() {
     done
 }
 
-# lift_for BASE: blkio is a hierarchy of its own on v1; its cgroup too must be the load's alone.
+# lift_for BASE: on v1, blkio is a separate hierarchy, so that cgroup must also contain only load.
 lift_for() {
     [ -n "$BLKIO_MNT" ] && paths "$1" && usable "$IN_BLKIO" || return 0
     pid_of "$1"
     lf_dir=$BLKIO_MNT$IN_BLKIO
     # shellcheck disable=SC2086
-    holds "$lf_dir" "$PID" && whole "$lf_dir" && lift_v1 $TREE
+    holds "$lf_dir" "$PID" && is_load_only "$lf_dir" && lift_v1 $TREE
     return 0
 }
 
-# shoot PID...: SIGKILL, and count each process once in KILLED.
-shoot() {
+# kill_pids PID...: send SIGKILL and add each PID to KILLED once.
+kill_pids() {
     for sh_pid in "$@"; do
         case $sh_pid in '' | 0 | 1 | *[!0-9]*) continue ;; esac
         { kill -9 "$sh_pid"; } 2>/dev/null || continue
@@ -176,47 +175,47 @@ shoot() {
     done
 }
 
-# shoot_one BASE START: only if it is still that process.
-shoot_one() {
+# kill_if_same BASE START: kill it unless the PID has been reused.
+kill_if_same() {
     same "$1" "$2" || return 0
     pid_of "$1"
-    shoot "$PID"
+    kill_pids "$PID"
 }
 
 thaw() {
     for th_dir in "$@"; do put "$th_dir/freezer.state" THAWED; done
 }
 
-# kill_v1 DIR: freeze (nothing forks away), SIGKILL, thaw (a frozen task ignores SIGKILL until it
-# thaws, runc #3217); again until empty, at most `rounds` times. Who calls has just looked. FROZEN is for
-# the EXIT trap, ICE for whoever ends this shell with SIGKILL.
+# kill_v1 DIR: freeze (to stop forks), SIGKILL, thaw (a frozen task ignores SIGKILL, runc #3217). Repeats until the
+# cgroup is empty, at most 5 times. The caller has just checked DIR. FROZEN serves the EXIT trap, and the ICE file
+# serves the parent if this shell gets SIGKILL.
 kill_v1() {
     k1_round=0
     while [ "$k1_round" -lt 5 ]; do
         k1_round=$((k1_round + 1)) k1_look=0
-        [ "$k1_round" -eq 1 ] || whole "$1" || break
+        [ "$k1_round" -eq 1 ] || is_load_only "$1" || break
         FROZEN=$TREE
-        ice "$1"
+        record_frozen "$1"
         put "$1/freezer.state" FROZEN
         while [ "$k1_look" -lt 40 ] && line "$1/freezer.state" && [ "$LINE" != FROZEN ]; do
             k1_look=$((k1_look + 1))
         done
-        # Again: what was forked before the freeze took hold, what moved in, what does not belong.
+        # Check again for processes that forked before the freeze, moved in, or are not load.
         # shellcheck disable=SC2086
-        { whole "$1" && shoot $PIDS; } || shoot $QUALIFIED
+        { is_load_only "$1" && kill_pids $PIDS; } || kill_pids $QUALIFIED
         # shellcheck disable=SC2086
         thaw $FROZEN $TREE
-        ice ''
+        record_frozen ''
         FROZEN=''
         [ "$k1_round" -lt 5 ] && [ "${QUICK:-no}" = no ] && pause 0.02
     done
     tree "$1"
-    # Also when nothing was left to kill: somebody's freeze must not keep the dying alive.
+    # Thaw even if nothing was killed: an earlier freeze would keep dying processes alive.
     # shellcheck disable=SC2086
     thaw $TREE
 }
 
-# kill_v2 DIR: cgroup.kill (Linux 5.14) covers racing forks; without it freeze, SIGKILL, thaw.
+# kill_v2 DIR: use cgroup.kill (Linux 5.14), which handles racing forks. Otherwise freeze, SIGKILL, thaw.
 kill_v2() {
     # shellcheck disable=SC2086
     lift_v2 $TREE
@@ -227,24 +226,23 @@ kill_v2() {
         done
     else
         FROZEN_V2=$1
-        ice "$1"
+        record_frozen "$1"
         put "$1/cgroup.freeze" 1
         # shellcheck disable=SC2086
-        { whole "$1" && shoot $PIDS; } || shoot $QUALIFIED
+        { is_load_only "$1" && kill_pids $PIDS; } || kill_pids $QUALIFIED
     fi
     for k2_dir in $TREE; do put "$k2_dir/cgroup.freeze" 0; done
-    [ -z "$FROZEN_V2" ] || ice ''
+    [ -z "$FROZEN_V2" ] || record_frozen ''
     FROZEN_V2=''
 }
 
-# ice DIR: note in the file ICE, where there is one, what is frozen from now on; nothing when empty.
-ice() {
+# record_frozen DIR: write the frozen cgroup to the file $ICE, if set. An empty DIR clears it.
+record_frozen() {
     [ -z "${ICE:-}" ] || put "$ICE" "$1"
 }
 
-# melt FILE: thaw what a shell left frozen that had this ICE and was ended with SIGKILL: nothing in there
-# could die any more, nor could its pod.
-melt() {
+# thaw_recorded FILE: thaw the cgroup that a killed shell left frozen. Otherwise its processes and pod could never exit.
+thaw_recorded() {
     line "$1" && [ -n "$LINE" ] || return 0
     put "$1" ''
     tree "$LINE"
@@ -254,28 +252,28 @@ melt() {
     done
 }
 
-# unfreeze: for the EXIT trap; whatever happened, nothing stays frozen by us.
+# unfreeze: for the EXIT trap. Thaws everything that this shell froze.
 unfreeze() {
     # shellcheck disable=SC2086
     [ -z "$FROZEN" ] || thaw $FROZEN
     [ -z "$FROZEN_V2" ] || put "$FROZEN_V2/cgroup.freeze" 0
 }
 
-# kill_cgroup KIND DIR [looked]: as a whole when it is the load's alone, else one by one. A look costs 5 ms
-# where fifty processes live: `looked` says that the last one was at DIR, and just now.
+# kill_cgroup KIND DIR [looked]: kill it as a whole if it contains only load, else process by process. `looked` skips
+# the check (5 ms for 50 processes) because the caller has just made it.
 kill_cgroup() {
-    [ "${3:-}" = looked ] || whole "$2"
+    [ "${3:-}" = looked ] || is_load_only "$2"
     if [ "$WHOLE" = yes ]; then
         for kc_pid in $QUALIFIED; do
             lift_for "/proc/$kc_pid"
             break
         done
-        [ "$LOOKED_AT" = "$2" ] || whole "$2"
+        [ "$LOOKED_AT" = "$2" ] || is_load_only "$2"
         "kill_$1" "$2"
     else
         for kc_pid in $QUALIFIED; do
             pstat "/proc/$kc_pid" && kc_start=$P_START || continue
-            of_load "/proc/$kc_pid" && shoot_one "/proc/$kc_pid" "$kc_start"
+            of_load "/proc/$kc_pid" && kill_if_same "/proc/$kc_pid" "$kc_start"
         done
     fi
 }

@@ -1,23 +1,22 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# The resident guard. Six processes watch each other, because each of them may hang:
-#   main    reads events from a FIFO, answers the client, kills what is remembered; only builtins
-#           after arming, so that neither a full process table nor a hung disk stops it
-#   reader  turns the client's lines, and the end of its stream, into events
-#   tickers two for main, each an event every second, half a second apart, and one for the worker:
-#           nobody reads events with a time-out, because busybox drops the bytes of a line that the
-#           time-out cuts, and that line could be the kill
-#   worker  scans /proc, which may block for ever; kills by itself when main is gone or hangs
+# The resident guard. Its six processes monitor each other, because any of them can hang:
+#   main     reads events from a FIFO, answers the client and kills known cgroups. After arming it uses only
+#            builtins, so a full process table or a hung disk cannot stop it.
+#   reader   turns client lines and end of input into events.
+#   tickers  send one event a second: two to main, half a second apart, and one to the worker. They replace read
+#            timeouts, because busybox drops a partly read line on timeout, and that line could be the kill.
+#   worker   scans /proc, which can block forever, and kills the load itself if main dies or hangs.
 
-# say TEXT: one line to the client. A dead channel must not matter.
+# say TEXT: send one line to the client, ignoring a dead channel.
 say() {
     echo "$1" 2>/dev/null
 }
 
-# watched PID: is our child alive? `kill -0` would say yes to a zombie, and dash reaps none while it
-# runs builtins only; a recycled pid has another parent.
+# watched PID: true if this child is alive. `kill -0` would accept a zombie, which dash does not reap while it runs only
+# builtins. A reused PID has a different parent.
 watched() {
-    kin "$1" && [ "$P_PPID" = "$MAIN" ] && case $P_STATE in Z | X | x) false ;; esac
+    read_parent "$1" && [ "$P_PPID" = "$MAIN" ] && case $P_STATE in Z | X | x) false ;; esac
 }
 
 reader() {
@@ -33,10 +32,10 @@ reader() {
     echo e >&8
 }
 
-# ticker FIRST_S FD: events for main (FD 8) or for the worker (FD 7), never for both: a main that
-# hangs lets its FIFO fill, and who blocks on that cannot wake the worker, whose kill it is then.
-# A ticker's end trips. It says so itself where it can (dash ends when it cannot fork `sleep`), and
-# at the other ticker's next event main sees that it is gone.
+# ticker FIRST_S FD: send ticks to main (FD 8) or the worker (FD 7). Never to both: a hung main fills its FIFO, and a
+# ticker blocked there could not wake the worker.
+# A ticker's exit trips the guard. It reports the exit if it can (dash exits if it cannot fork `sleep`). Otherwise main
+# notices at the other ticker's next event.
 ticker() {
     exec 3<&- >/dev/null
     write_only
@@ -55,8 +54,7 @@ start_worker() {
     WORKER=$!
 }
 
-# order WHAT SEQ [ORDERED [ASKED]]: give the worker a job. QUEUE holds "ID:WHAT:SEQ:ORDERED:ASKED"
-# in order.
+# order WHAT SEQ [ORDERED [ASKED]]: queue a job for the worker. QUEUE holds "ID:WHAT:SEQ:ORDERED:ASKED" entries.
 order() {
     JOBS=$((JOBS + 1))
     QUEUE="$QUEUE $JOBS:$1:$2:${3:-$NOW}:${4:-$NOW}"
@@ -70,8 +68,8 @@ fields() {
     Q_ORDERED=${fi_rest%%:*} Q_ASKED=${fi_rest#*:}
 }
 
-# answered ID: pass the worker's answer on. The worker may be jobs ahead: there are eight files in
-# turn, each is read once, and what does not end in its own number does not count.
+# answered ID: forward the worker's result. The worker may be several jobs ahead, so results rotate through eight files.
+# A file counts only if it ends with its job ID.
 answered() {
     # shellcheck disable=SC2086
     set -- "$1" $QUEUE
@@ -104,7 +102,7 @@ answered() {
                 an_state=${an_line#*state=}
                 an_state=${an_state%% *}
                 say "! proof $Q_SEQ ${an_line#* }"
-                # A later look by order is a later word on the kill, better or worse.
+                # A proof requested after the kill replaces the stored state, whether better or worse.
                 [ "$Q_WHAT" = prove ] && [ -n "$TRIPPED" ] && [ "$Q_ORDERED" -ge "$KILLED_AT" ] &&
                     put "$DIR/proof" "$an_state"
                 ;;
@@ -114,14 +112,14 @@ answered() {
     else
         no_answer answer-cut
     fi
-    [ "$Q_WHAT" != kill ] || again "$an_state"
-    # The next in line was waiting for this one.
+    [ "$Q_WHAT" != kill ] || retry_kill "$an_state"
+    # Restart the timeout of the next job, which was waiting for this one.
     # shellcheck disable=SC2086
     set -- $QUEUE
     [ "$#" -eq 0 ] || { fields "$1" && shift && QUEUE="$Q_ID:$Q_WHAT:$Q_SEQ:$Q_ORDERED:$NOW $*"; }
 }
 
-# no_answer WHY: what is not known is said to be not known.
+# no_answer WHY: report the result as unknown.
 no_answer() {
     case $Q_WHAT in
     watch) say "! watch $Q_SEQ processes=- cgroups=- comms=-" ;;
@@ -131,10 +129,9 @@ no_answer() {
     esac
 }
 
-# again STATE: the last word on the run stays on the host. As long as it was no proof, the kill goes on at
-# once, up to the report at 1 s after the order, and again at 5 s. At once only once an order: where no
-# answer can be written, each comes back immediately.
-again() {
+# retry_kill STATE: store the state on the host. Without proof, keep killing until the report at 1 s, and again at 5 s.
+# The immediate retry happens once per command, because it would spin if results cannot be written.
+retry_kill() {
     put "$DIR/proof" "$1"
     REPORT_AT='' REPORT_SEQ=$Q_SEQ REPORT_ORDERED=$Q_ORDERED
     case $1 in CLEAN | STOPPED) return 0 ;; esac
@@ -148,9 +145,8 @@ again() {
     fi
 }
 
-# overdue: no scan answer within 2 s. The stuck worker is left behind (SIGKILL reaches it when the
-# kernel lets it go) and a new one takes over, if the host can still fork. What was ordered less
-# than 2 s ago only waited behind it: that goes to the new worker, and keeps its own time.
+# overdue: replace the worker if a scan takes 2 s and the host can still fork. The stuck worker dies when the kernel
+# releases it. Jobs younger than 2 s move to the new worker with their original times.
 overdue() {
     # shellcheck disable=SC2086
     set -- $QUEUE
@@ -159,7 +155,7 @@ overdue() {
     [ $((NOW - Q_ASKED)) -ge 200 ] || return 0
     QUEUE='' WORKER_FLOOR=$JOBS
     watched "$WORKER" && { kill -9 "$WORKER"; } 2>/dev/null
-    melt "$DIR/frozen"
+    thaw_recorded "$DIR/frozen"
     WORKER=0
     if can_fork; then start_worker; fi
     for ov_entry in "$@"; do
@@ -168,12 +164,12 @@ overdue() {
             order "$Q_WHAT" "$Q_SEQ" "$Q_ORDERED" "$Q_ASKED"
         else
             no_answer no-scan-answer
-            [ "$Q_WHAT" != kill ] || again UNVERIFIED
+            [ "$Q_WHAT" != kill ] || retry_kill UNVERIFIED
         fi
     done
 }
 
-# execute SEQ REASON: the kill order. What is remembered dies before anything else is done.
+# execute SEQ REASON: handle the kill command. Known cgroups are killed before anything else.
 execute() {
     now
     ex_from=$NOW
@@ -189,7 +185,7 @@ execute() {
     NEXT_LATE=$((NOW + 500))
 }
 
-# trip REASON: the guard's own decision. The kill goes first, then the word.
+# trip REASON: kill on the guard's own decision, then report it.
 trip() {
     [ -z "$TRIPPED" ] || return 0
     TRIPPED=$1
@@ -197,9 +193,8 @@ trip() {
     say "! tripped $1"
 }
 
-# in_time: what no line of the client may undo, hence before any: a beat that comes after its time does
-# not undo the trip.
-in_time() {
+# check_timeouts: runs before each event is handled, so that a late heartbeat cannot prevent a trip.
+check_timeouts() {
     now
     [ -z "$TRIPPED" ] || return 0
     if [ "$NOW" -ge "$DEADLINE" ]; then
@@ -211,10 +206,9 @@ in_time() {
     fi
 }
 
-# watch_over: is everybody there who watches with us, and what else is due? Before any event but the
-# client's lines, which wait for nobody: each look at a process costs busybox 600 system calls, and an
-# order to kill stood behind five of them. After a line only when the ticks stay away.
-watch_over() {
+# check_watchers: check the other processes and run periodic work. Client lines come first, because each process check
+# costs busybox 600 system calls. After a client line, this runs only if ticks have stopped.
+check_watchers() {
     NEXT_LOOK=$((NOW + 60))
     put "$DIR/pulse" "$NOW ."
     overdue
@@ -223,7 +217,7 @@ watch_over() {
         if ! { watched "$TICKER_A" && watched "$TICKER_B" && watched "$TICKER_C"; }; then
             trip watcher
         elif ! watched "$READER" && [ "$EVENT" != e ]; then
-            # Perhaps its last word still waits in the FIFO: the end of the stream, most likely.
+            # Its last event, probably end of input, may still be in the FIFO.
             READER_GONE=$((READER_GONE + 1))
             [ "$READER_GONE" -lt 3 ] || trip eof
         elif [ "$WORKER" != 0 ] && ! watched "$WORKER"; then
@@ -258,18 +252,17 @@ end_children() {
     for en_pid in "$READER" "$TICKER_A" "$TICKER_B" "$TICKER_C" "$WORKER" "$ETCD_READER"; do
         watched "$en_pid" && { kill -9 "$en_pid"; } 2>/dev/null
     done
-    melt "$DIR/frozen"
+    thaw_recorded "$DIR/frozen"
 }
 
-# quit SEQ: the guard ends. After a kill the late loop takes its place until the deadline, because a
-# kubelet that comes back may start old load. A run that ended by itself was tidied up before, and its
-# tombstone with it.
+# quit SEQ: exit. After a kill, the late-start loop takes over until the deadline, because a returning kubelet may start
+# old load. After a normal end, cleanup has already removed the tombstone.
 quit() {
     trap - EXIT
     end_children
     if [ -e "$DIR/tombstone" ]; then
-        # First, or the loop would be born into our cgroup and stay there.
-        give_back
+        # Do this first, or the loop would inherit the guard's cgroup.
+        restore_priority
         STAY=''
         leave_late_loop
         say "$1 ok quit late_s=$LATE_S"
@@ -280,7 +273,7 @@ quit() {
     exit 0
 }
 
-# command LINE: one line of the client, while armed.
+# command_line LINE: handle one client command while armed.
 command_line() {
     # shellcheck disable=SC2086
     set -- $1
@@ -305,15 +298,15 @@ command_line() {
     esac
 }
 
-# gone: the channel is no more. Kill, and look for late-comers until the deadline, without it.
+# gone: the channel closed. Kill the load, and keep killing late-starting load until the deadline.
 gone() {
     GONE=yes
     exec 3<&- >/dev/null
     trip eof
 }
 
-# last_word: the shell ends without having been told to: a fork that failed, an error in here.
-last_word() {
+# on_guard_exit: kill the load if the shell exits unexpectedly, for example after a failed fork.
+on_guard_exit() {
     trap '' EXIT HUP PIPE INT TERM
     unfreeze
     QUICK=yes KILLED=''
@@ -327,9 +320,9 @@ last_word() {
 guard_loop() {
     while :; do
         IFS= read -r EVENT <&8
-        in_time
+        check_timeouts
         case $EVENT in c\ *) command_line "${EVENT#c }" ;; *) NEXT_LOOK=0 ;; esac
-        [ "$NOW" -lt "$NEXT_LOOK" ] || watch_over
+        [ "$NOW" -lt "$NEXT_LOOK" ] || check_watchers
         case $EVENT in
         r\ *) answered "${EVENT#r }" ;;
         x*) trip watcher ;;
@@ -355,7 +348,7 @@ guard_main() {
     trap '' HUP PIPE INT
     await_arm
     exec 2>/dev/null
-    trap last_word EXIT
+    trap on_guard_exit EXIT
     trap 'exit 1' TERM
     MAIN=$ME MAIN_START=$ME_START
     start_worker
@@ -374,11 +367,11 @@ guard_main() {
     fi
     exec 3<&-
     priority
-    # What has become of the time that this took counts for nobody's beat, nor for etcd's silence.
+    # Startup time does not count towards the heartbeat or etcd timeouts.
     now
     BEAT_AT=$NOW ETCD_AT=$NOW
     put "$DIR/pulse" "$NOW ."
-    # Not before: who is told "armed" may count on all of them.
+    # Reply only now that all processes are running.
     say "$ARM_SEQ ok arm $FACTS sched=$SCHED sshd=$SSHD$LIMIT_FACTS"
     guard_loop
 }

@@ -1,9 +1,9 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# The one-shot kill: RUN|all REASON [LEFT_S [UNSEEN...]]. Used cold by abort, by the host timer, and
-# from /run/stressor/<run>/kill.sh by somebody at the console: sh /run/stressor/<run>/kill.sh
+# The one-shot kill: RUN|all REASON [LEFT_S [UNSEEN...]]. Used by abort over a new SSH connection, by the host
+# timer, and from the console: sh /run/stressor/<run>/kill.sh
 
-# pass SEQ WHAT: the child's answer, as the protocol has it. -> PROOF, the last state
+# pass_on -> PROOF (the last state): print the child's result as protocol lines.
 pass_on() {
     PROOF=''
     { while IFS= read -r po_line; do
@@ -19,7 +19,7 @@ pass_on() {
     done <"$ANSWER"; } 2>/dev/null
 }
 
-# finished: has the child written its last line?
+# finished: true if the child has written its last line.
 finished() {
     { while IFS= read -r fd_line; do [ "$fd_line" = end ] && return 0; done <"$ANSWER"; } 2>/dev/null
     return 1
@@ -31,13 +31,13 @@ unverified() {
     echo "! proof 0 state=UNVERIFIED stopped=0 scans=0 took_ms=$(((NOW - ORDERED) * 10)) detail=$1"
 }
 
-# counted: what the child has killed, also one that was ended.
+# counted -> KILLED: the PIDs that the child killed, even if it was killed itself.
 counted() {
     line "$ANSWER.killed" && KILLED=$LINE
 }
 
-# attempt: one kill and proof in a child that may hang, for at most 2 s. Without a file for the
-# answer nothing is proven, but the kill is done.
+# attempt: kill and verify in a child, which may hang, for at most 2 s. Without a result file, the kill still runs but
+# proves nothing.
 attempt() {
     now
     at_until=$((NOW + 200)) at_out=$ANSWER at_why=no-scan-answer
@@ -65,16 +65,16 @@ attempt() {
         fi
         pause 0.05
     done
-    # Where no answer can be written, nobody waits for it: the kill may take its time.
+    # Without a result file, let the child finish the kill.
     if [ "$at_out" != /dev/null ]; then
         { kill -9 "$at_child"; } 2>/dev/null
-        melt "$ANSWER.frozen"
+        thaw_recorded "$ANSWER.frozen"
     fi
     counted
     unverified "$at_why"
 }
 
-# reports: now, and while there is no proof again at 1 s, up to which the kill goes on, and at 5 s.
+# reports: kill and report. Without proof, keep killing until a report at 1 s, and try again at 5 s.
 reports() {
     attempt
     for rp_at in 100 500; do
@@ -89,7 +89,7 @@ reports() {
     done
 }
 
-# claim_late UNTIL: there is one late loop a run. Of two that claim at the same moment the later stays.
+# claim_late UNTIL: allow one late-start loop per run. Of two simultaneous claims, the later one wins.
 claim_late() {
     alive_guard "$DIR/late.pid" && [ "$HOLDER" != "$ME" ] && return 1
     put "$DIR/late.until" "$1"
@@ -98,10 +98,9 @@ claim_late() {
     line "$DIR/late.pid" && [ "$LINE" = "$ME $ME_START" ]
 }
 
-# late_loop FOR: what turns up later dies too: every 5 s for so many centiseconds, or until the run's
-# folder is gone: then somebody has tidied up. A scan that is slow, as it is without a fork, makes the loop
-# rarer: at most a fifth of a core, and no wait above 20 s. Where the host lets us neither wait nor
-# fork the loop ends: it would only burn what is left.
+# late_loop FOR: kill late-starting load every 5 s for FOR centiseconds, or until cleanup removes the run's directory.
+# After a slow scan it waits longer, up to 20 s, to use at most a fifth of a core. It exits if it can neither sleep nor
+# fork, because it would only spin.
 late_loop() {
     trap '' HUP PIPE
     now
@@ -122,8 +121,8 @@ late_loop() {
     exit 0
 }
 
-# late_end -> UNTIL: until when late-comers of RUN shall die, by boot time: for STAY from now, and until
-# the run's own deadline where that is later. 0: nobody wants it (STAY is 0), or no time is known.
+# late_end -> UNTIL: the uptime until which late-starting load is killed: STAY from now, or the run's deadline if that
+# is later. 0 if STAY is 0 or no time is known.
 late_end() {
     now
     UNTIL=0
@@ -134,7 +133,7 @@ late_end() {
     [ "$LINE" -le "$NOW" ] || UNTIL=$LINE
 }
 
-# leave_late_loop -> LATE_S: for how many seconds a loop that was seen alive stays here; or none.
+# leave_late_loop -> LATE_S: the remaining seconds of a loop that is confirmed running, or "none".
 leave_late_loop() {
     LATE_S=none
     late_end
@@ -153,8 +152,7 @@ leave_late_loop() {
     [ "$LINE" -le "$NOW" ] || LATE_S=$(((LINE - NOW) / 100))
 }
 
-# start_late_loop SECONDS: in a session of its own, with nothing of the caller's open, so that ssh
-# returns.
+# start_late_loop SECONDS: start it in a new session with no inherited descriptors, so that ssh can return.
 start_late_loop() {
     # shellcheck disable=SC2086
     if command -v systemd-run >/dev/null 2>&1 && $LIMIT systemd-run --collect \
@@ -169,9 +167,9 @@ start_late_loop() {
     fi
 }
 
-# stay: leave what kills late-comers, where somebody wants it, and say for how long. Of all runs each
-# that was killed here has its own deadline: a loop for all of them would kill the next run.
-stay() {
+# start_late_killers: start the late-start loop if requested, and report its duration. For "all", each killed run gets a
+# separate loop and deadline, because a loop for all runs would kill the next run.
+start_late_killers() {
     [ "$STAY" != 0 ] || return 0
     if [ "$RUN" != all ] || [ -n "$STAY" ]; then
         leave_late_loop
@@ -193,10 +191,10 @@ stay() {
     echo "! late left_s=$LATE_S"
 }
 
-# kill_words: the forms that fit the console too: without words it is this folder's run. --killed
-# says what the shell before this one has killed and that it said hello. -> STAY, how long late-comers
-# are looked for afterwards, at least; empty: until the run's deadline, as this host knows it.
-kill_words() {
+# parse_kill_args -> STAY: the minimum time to kill late-starting load (empty: until the stored deadline). Without
+# arguments, the run is the script's directory name. --killed carries the PIDs over a re-exec and suppresses a second
+# hello.
+parse_kill_args() {
     LATE=no AGAIN=no
     if [ "${1:-}" = --killed ]; then
         AGAIN=yes KILLED=${2:-}
@@ -220,8 +218,8 @@ kill_words() {
     [ "$LEFT_S" = - ] || { centis "$LEFT_S" && STAY=$CENTIS; }
 }
 
-# kill_folder: state under /run; without it the kill goes on, and only the proof suffers. Where
-# nothing can be forked, arming has left all that is needed.
+# kill_folder: set up state under /run. Without it the kill still runs, but there is no proof. If the host cannot fork,
+# the files from arming are enough.
 kill_folder() {
     DIR=$BASE/$RUN ANSWER=$BASE/$RUN/cold.$ME ARMED=0
     if can_fork; then
@@ -237,8 +235,7 @@ kill_folder() {
         { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh"; } 2>/dev/null
 }
 
-# killed_before: had an earlier kill found load here? Its caller may have given up on it, where logging in
-# took too long, and what it did counts all the same.
+# killed_before: true if an earlier kill found load here, even if its caller timed out.
 killed_before() {
     kb_found=no
     set +f
@@ -249,7 +246,7 @@ killed_before() {
     [ $kb_found = yes ]
 }
 
-# never_armed: the run never had a guard here, and no load, so its name may be misspelt. Which runs have one?
+# never_armed: if the run never had a guard or load here, its name may be wrong. List the runs that have a guard.
 never_armed() {
     if [ "$RUN" = all ] || [ "$ARMED" != 0 ] || [ ! -d "$DIR" ] || killed_before; then return 0; fi
     na_guards=''
@@ -265,9 +262,9 @@ never_armed() {
     echo "! never-armed guards=${na_guards:--}"
 }
 
-kill_last_word() {
+on_kill_exit() {
     unfreeze
-    slow_down
+    unboost_cpu
     [ -n "$PROOF" ] || unverified kill-exit
     exit 4
 }
@@ -275,7 +272,7 @@ kill_last_word() {
 kill_main() {
     trap '' HUP PIPE
     KNOWN='' KILLED='' TALLY='' REPS='' FROZEN='' FROZEN_V2='' PROOF='' LIMIT='' DIR=''
-    kill_words "$@" || {
+    parse_kill_args "$@" || {
         echo "usage: kill.sh RUN|all [REASON [LEFT_S]]" >&2
         exit 2
     }
@@ -286,22 +283,22 @@ kill_main() {
     now
     ORDERED=$NOW
     [ $LATE$AGAIN != nono ] || echo "! hello kill $RUN boot=${now_u%% *}"
-    trap kill_last_word EXIT
-    # What earlier scans remembered dies before anything may fork or touch a disk.
+    trap on_kill_exit EXIT
+    # Kill known cgroups before anything forks or touches a disk.
     DIR=$BASE/$RUN
     known_read
     QUICK=yes
-    [ $LATE = yes ] || hurry no
+    [ $LATE = yes ] || boost_cpu no
     [ $LATE = yes ] || kill_known
     QUICK=no
-    # From a file (host timer, console) it was whatever sh is. Only now, because this reads the disk.
-    # An argument holds 128 KiB.
+    # Run from a file (host timer, console), the shell may be dash. Switch only now, because that reads the disk. One
+    # argument holds at most 128 KiB.
     # shellcheck disable=SC2086
     [ -n "$STRESSOR_TEXT" ] || [ $LATE = yes ] || [ "${#KILLED}" -gt 100000 ] ||
         better_shell "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
     if can_fork; then
         limit
-        [ $LATE = yes ] || hurry yes
+        [ $LATE = yes ] || boost_cpu yes
     fi
     [ $LATE = no ] || [ -d "$DIR" ] || exit 0
     kill_folder
@@ -311,12 +308,12 @@ kill_main() {
     fi
     put "$DIR/proof" ''
     store_unseen
-    if [ "$RUN" = all ]; then bury_all; else bury; fi
+    if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
     record ''
     reports
     record "$PROOF"
-    slow_down
-    stay
+    unboost_cpu
+    start_late_killers
     trap - EXIT
     if can_fork; then
         { rm -f -- "$ANSWER" "$ANSWER.frozen"; } 2>/dev/null
@@ -326,8 +323,7 @@ kill_main() {
     exit 4
 }
 
-# record STATE: the last word on every run that this kill is for, for whoever asks later whether it is
-# over. A tombstone is written before the kill and proves nothing.
+# record STATE: store the result for every targeted run. A tombstone is written before the kill and proves nothing.
 record() {
     put "$DIR/proof" "$1"
     [ "$RUN" = all ] || return 0
@@ -338,16 +334,16 @@ record() {
     set -f
 }
 
-# bury: the run is over here, and why it had been killed before is said: the caller knows only of now.
-bury() {
+# mark_killed: write the tombstone, and report the reason of any earlier kill.
+mark_killed() {
     tombstone "$REASON"
     line "$DIR/tombstone" || return 0
     token "$LINE"
     [ "$TOKEN" = "$REASON" ] || echo "! before $TOKEN"
 }
 
-# bury_all: every run that was armed here is over. What ended them is not said: they may be many.
-bury_all() {
+# mark_all_killed: write a tombstone for every run armed here. Earlier reasons are not reported.
+mark_all_killed() {
     bu_dir=$DIR
     tombstone "$REASON"
     set +f

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
-# Picks the shell for the text in $2, then becomes it. $1: auto, or the one shell to use. The guard
-# likes busybox (smallest, read -t, no retries of a failed fork), tried before it is trusted. The
-# kill must not need a fork to start, so it takes bash by name, else whatever sh is.
+# Execs a shell that runs the script in $2. $1 is `auto` or a shell name. The guard prefers busybox (small, has read -t,
+# does not retry a failed fork) after testing it. The kill must start without a fork, so it uses bash if installed, else
+# sh.
 unset BASH_ENV ENV
 want=$1 text=$2
 shift 2

@@ -1,5 +1,3 @@
-"""A run's trip limits as words of the guard's `arm` order (docs/guard-protocol.md)."""
-
 from collections.abc import Iterable, Iterator
 
 from stressor.metrics_url import find_url_problem
@@ -10,8 +8,10 @@ FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))
 
 
 def limit_words(limits: Iterable[TripLimit], etcd_metrics_url: str | None) -> tuple[str, ...]:
-    """The words for one host. A limit on etcd's fsyncs is for hosts with a readable URL, and
-    stands at the next bucket's bound: only above it an fsync was certainly slower."""
+    """Format the limits as `arm` arguments for one host.
+
+    The etcd fsync limit needs a usable metrics URL, and is rounded up to the next histogram bucket bound.
+    """
     return tuple(word for limit in limits for word in _words(limit, etcd_metrics_url))
 
 

@@ -1,11 +1,10 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# Limits of the host's own: stalls, flush times, etcd's fsyncs. The first two are looked at by main,
-# with builtins, from files of the kernel that touch no disk; etcd is asked by a child that may hang.
-# A limit is promised only when it could be read once, while arming; then its silence counts, too.
+# Host limits: PSI stalls, disk flush time and etcd fsync latency. Main reads the first two from /proc with builtins. A
+# child, which may hang, polls etcd. A limit is enabled only if it is readable during arming. After that, missing data
+# also trips the guard.
 
-# limit_split NAME=ABOVE:WINDOW_S[:URL] -> L_NAME L_ABOVE L_WINDOW (centiseconds) L_URL, or false when
-# it is no such word.
+# limit_split NAME=ABOVE:WINDOW_S[:URL] -> L_NAME L_ABOVE L_WINDOW (centiseconds) L_URL. False if invalid.
 limit_split() {
     case $1 in *=*:*) ;; *) return 1 ;; esac
     L_NAME=${1%%=*} L_URL='' ls_rest=${1#*=}
@@ -30,8 +29,8 @@ limit_split() {
     esac
 }
 
-# limit_words WORD...: are they all limits, and each once?
-limit_words() {
+# validate_limits ARG...: true if all are valid limits, without duplicates.
+validate_limits() {
     lw_seen=' '
     for lw_word in "$@"; do
         limit_split "$lw_word" || return 1
@@ -40,7 +39,7 @@ limit_words() {
     done
 }
 
-# psi_total NAME -> TOTAL, microseconds of stall since boot; false when the kernel says nothing.
+# psi_total NAME -> TOTAL: microseconds stalled since boot. False if unavailable.
 psi_total() {
     TOTAL='' pl_kind=${1##*_} pl_file=${1#psi_}
     pl_file=/proc/pressure/${pl_file%_*}
@@ -50,8 +49,8 @@ psi_total() {
     case $TOTAL in '' | *[!0-9]*) return 1 ;; esac
 }
 
-# psi_over -> OVER: the share of the last L_WINDOW in per cent, when it has reached L_ABOVE. SEEN
-# holds "NAME/NOW/TOTAL" of earlier looks, for each limit the oldest first, about eleven a window.
+# psi_over -> OVER: the stalled percentage of the last L_WINDOW, if it reached L_ABOVE. SEEN holds earlier
+# "NAME/NOW/TOTAL" samples, oldest first, about eleven per window and limit.
 psi_over() {
     psi_total "$L_NAME" || return 1
     po_others='' po_mine='' po_last=''
@@ -63,7 +62,7 @@ psi_over() {
         esac
         po_at=${po_entry#*/}
         po_at=${po_at%/*} po_last=${po_at%/*}
-        # Of those that are a window old the youngest stays: it begins the window.
+        # The newest sample that is at least a window old starts the window.
         if [ $((NOW - po_at)) -ge "$L_WINDOW" ]; then po_mine=$po_entry; else po_mine="$po_mine $po_entry"; fi
     done
     if [ -z "$po_last" ] || [ $((NOW - po_last)) -ge $((L_WINDOW / 10)) ]; then
@@ -77,12 +76,12 @@ psi_over() {
     OVER=$((po_us / (100 * po_at)))
 }
 
-# flushes -> FLUSHES: "DISK/COUNT/MS" of each disk that has finished any; FLUSH_WHY: why there are
-# none. The two columns are the 19th and 20th, since Linux 5.5 (admin-guide/iostats.rst).
+# flushes -> FLUSHES ("DISK/COUNT/MS" for each disk with completed flushes), FLUSH_WHY (why there are none). Reads
+# columns 19 and 20 of diskstats, added in Linux 5.5 (admin-guide/iostats.rst).
 flushes() {
     FLUSHES='' FLUSH_WHY=no-diskstats
     { while read -r lib_x lib_x fl_disk fl_rest; do
-        # What stands on another disk or in memory is not counted twice.
+        # Skip devices that are removable or backed by another disk or by memory.
         case $fl_disk in loop* | ram* | zram* | fd* | sr*) continue ;; esac
         # shellcheck disable=SC2086
         set -- $fl_rest
@@ -96,9 +95,8 @@ flushes() {
     [ -n "$FLUSHES" ]
 }
 
-# flush_over -> OVER: the mean time of the flushes of one disk that ended in the window, in ms, and the
-# disk, when it is above L_ABOVE. One flush is no mean. Windows follow each other; a disk that finishes
-# none is not known to be well, and stalls show it.
+# flush_over -> OVER ("MS:DISK"): a disk whose mean flush time in the window exceeds L_ABOVE ms. Needs at least two
+# flushes. Windows do not overlap. A disk that completes no flush is caught by the PSI limits.
 flush_over() {
     [ $((NOW - FLUSH_AT)) -ge "$L_WINDOW" ] || return 0
     fo_before="$FLUSHES "
@@ -110,15 +108,14 @@ flush_over() {
         fo_old=${fo_before#*"$fo_name"/}
         fo_old=${fo_old%% *}
         fo_n=$((${fo_n%/*} - ${fo_old%/*})) fo_ms=$((fo_ms - ${fo_old#*/}))
-        # The kernel's sum of milliseconds has 32 bits: after a turn the window is discarded.
+        # The kernel's millisecond counter has 32 bits. A window in which it wraps is discarded.
         [ "$fo_n" -ge 2 ] && [ "$fo_ms" -gt $((L_ABOVE * fo_n)) ] || continue
         OVER=$((fo_ms / fo_n)):$fo_name
         return 0
     done
 }
 
-# watch_limits: main's look, once a second, after the line that woke it. What was promised and cannot
-# be read three times in a row trips as well.
+# watch_limits: check the limits once a second. Three consecutive read failures also trip the guard.
 watch_limits() {
     [ -z "$TRIPPED" ] && [ -n "$LIMITS" ] && [ "$NOW" -ge "$NEXT_LIMITS" ] || return 0
     NEXT_LIMITS=$((NOW + 90)) wl_blind=''
@@ -136,8 +133,8 @@ watch_limits() {
     [ "$BLIND_LOOKS" -lt 3 ] || trip "$wl_blind:unread"
 }
 
-# etcd_tool -> ETCD_TOOL: the first that gives etcd's two counts; else ETCD_WHY says why there is none.
-# bash and grep cost least. Forks.
+# etcd_tool -> ETCD_TOOL: the first HTTP client that returns both counts, else ETCD_WHY. bash and grep are cheapest.
+# Forks.
 etcd_tool() {
     ETCD_TOOL='' ETCD_WHY=no-tool
     [ -n "$LIMIT" ] || { ETCD_WHY=no-timeout && return 1; }
@@ -150,8 +147,8 @@ etcd_tool() {
     return 1
 }
 
-# etcd_counts BUCKET COUNT: these two lines of etcd's metrics by ETCD_TOOL, within two seconds: a busy
-# host is slow to start programs. The page has thousands; who has seen two reads no more of it.
+# etcd_counts BUCKET COUNT: print these two metric lines and stop reading. The 2 s limit allows for slow process startup
+# on a busy host.
 etcd_counts() {
     et_limit='timeout -s KILL 2'
     case $ETCD_TOOL in
@@ -168,8 +165,8 @@ etcd_counts() {
     esac | grep -F -m 2 -e "$1" -e "$2"
 }
 
-# etcd_slow -> ETCD_SLOW: how many fsyncs of the write-ahead log took longer than L_ABOVE seconds, a
-# bound of its buckets, since etcd's start; false when it is not known. ETCD_SAID: what was found.
+# etcd_slow -> ETCD_SLOW: the number of WAL fsyncs slower than L_ABOVE (a bucket bound, in seconds) since etcd started.
+# False if unknown. ETCD_SAID holds the raw lines.
 etcd_slow() {
     et_name=etcd_disk_wal_fsync_duration_seconds
     ETCD_SAID=$(etcd_counts "${et_name}_bucket{le=\"$L_ABOVE\"} " "${et_name}_count " \
@@ -182,7 +179,7 @@ etcd_slow() {
     ETCD_SLOW=$((ETCD_SLOW - WHOLE))
 }
 
-# whole_number TEXT -> WHOLE: also of the form 1.234567e+06, as Go writes a million and more.
+# whole_number TEXT -> WHOLE. Accepts 1.234567e+06, which Go prints from one million up.
 whole_number() {
     WHOLE=$1
     case $1 in
@@ -199,9 +196,8 @@ whole_number() {
     case $WHOLE in '' | ???????????????????* | *[!0-9]*) return 1 ;; 0?*) return 1 ;; esac
 }
 
-# etcd_reader: a process of its own, every five seconds, for each look costs three programs (I10); the
-# counts add up, so none is missed. Events for main: "m REASON" trips, "o" says that etcd answered.
-# Only promised limits have one: its end trips, and so does its silence.
+# etcd_reader: poll etcd every 5 s, because each poll starts three programs (I10). The counts are cumulative, so no slow
+# fsync is missed. Sends main "m REASON" to trip and "o" if etcd answered. Its exit or silence also trips the guard.
 etcd_reader() {
     exec 3<&- 7<&- >/dev/null
     write_only
@@ -212,7 +208,7 @@ etcd_reader() {
     while same "/proc/$MAIN" "$MAIN_START" && [ ! -e "$DIR/tombstone" ]; do
         er_before=$ETCD_SLOW
         if can_fork && etcd_slow; then
-            # A smaller number is a new etcd.
+            # A lower count means that etcd restarted.
             [ "$ETCD_SLOW" -le "$er_before" ] || echo "m etcd_fsync:$((ETCD_SLOW - er_before))" >&8
             echo o >&8
         else
@@ -224,7 +220,7 @@ etcd_reader() {
     [ ! -e "$DIR/tombstone" ] || trap - EXIT
 }
 
-# etcd_due: is the promised reader there, and does etcd answer it? -> WHY
+# etcd_due -> WHY: true if the etcd reader died or etcd has been silent for too long.
 etcd_due() {
     [ -n "$ETCD_LIMIT" ] || return 1
     WHY=etcd_reader
@@ -233,9 +229,8 @@ etcd_due() {
     [ $((NOW - ETCD_AT)) -gt "$ETCD_SILENT" ]
 }
 
-# promise WORD...: each limit that can be read here and now -> LIMITS and LIMIT_FACTS, and the first
-# readings. Forks.
-promise() {
+# enable_limits ARG... -> LIMITS, LIMIT_FACTS: enable each limit that is readable now, and take first readings. Forks.
+enable_limits() {
     LIMITS='' LIMIT_FACTS='' SEEN='' FLUSHES='' FLUSH_AT=$NOW NEXT_LIMITS=0 BLIND_LOOKS=0 ETCD_LIMIT=''
     for pr_word in "$@"; do
         limit_split "$pr_word"

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# One text, three entries: the launcher names the first two; a file run by hand is the kill.
+# Entry points. The launcher sets $0 to one of the first two. Run as a file, the script is the one-shot kill.
 case $0 in
 stressor-guard)
     STRESSOR_SHELL=$1 STRESSOR_TEXT=$2

@@ -1,12 +1,11 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
-# Marks: which processes are load of the run RUN ("all": of any run). A mark counts only in a mount
-# namespace that is neither the host's nor the guard's own, or in a transient scope of the run.
+# Identifies the load processes of RUN ("all": any run) by their marks. A mark counts only in a mount namespace other
+# than the host's and the guard's, or in a transient scope of the run.
 
-# host_ns -> HOST_NS: a link into the host's mount namespace. PID 1's, or, where PID 1 has more
-# capabilities than we (then its links are unreadable even for root), that of kthreadd. False where
-# neither is to be had: then only the guard's own namespace is known to be no load's.
+# host_ns -> HOST_NS: a link to the host's mount namespace. Uses PID 1, or kthreadd if PID 1 has more capabilities
+# (which hides its links even from root). False if neither works: then only the guard's namespace is excluded.
 host_ns() {
     HOST_NS=/proc/1/ns/mnt
     [ -e "$HOST_NS" ] && return 0
@@ -16,22 +15,20 @@ host_ns() {
     return 1
 }
 
-# own_ns BASE: is it in a mount namespace of its own? True too where there is no namespace to see
-# (a zombie, a process late in its exit).
+# own_ns BASE: true if the process has a separate mount namespace, or none (a zombie or an exiting process).
 own_ns() {
     # shellcheck disable=SC3013
     ! [ "$1/ns/mnt" -ef "$HOST_NS" ] && ! [ "$1/ns/mnt" -ef /proc/self/ns/mnt ]
 }
 
-# named ID: is ID the run that is looked for?
+# named ID: true if ID is the targeted run.
 named() {
     [ "$1" = "$RUN" ] || { [ "$RUN" = all ] && run_id "$1"; }
 }
 
-# mount_mark ROOT POINT (fields 4 and 5 of mountinfo): is this the load's own mount of the emptyDir
-# volume stressor-<id>? The kubelet's mounts of the same volume (subPath, medium Memory) show in
-# every daemon that sees the host's mount tree, so a mount point inside the kubelet's folders is no
-# mark.
+# mount_mark ROOT POINT (mountinfo fields 4 and 5): true for the load's mount of the emptyDir volume stressor-<id>.
+# Mount points in the kubelet's directories (subPath, medium Memory) do not count, because every daemon that sees the
+# host's mounts has them.
 mount_mark() {
     case $2 in */volume-subpaths/* | *~empty-dir/*) return 1 ;; esac
     case $1 in *~empty-dir/stressor-*) ;; *) return 1 ;; esac
@@ -51,8 +48,8 @@ mountinfo_marked() {
     return $mi_found
 }
 
-# environ_marked BASE: 0 marked, 1 not, 2 unreadable or empty, 3 cannot tell: dash drops the NULs
-# between the entries, so a hit may be a piece of something else. May block on a stuck process.
+# environ_marked BASE: 0 marked, 1 not, 2 unreadable or empty, 3 ambiguous (dash drops the NUL separators, so a match
+# may be part of another entry). May block on a stuck process.
 environ_marked() {
     em_found=2 em_entry=''
     if [ "$READ_D" = yes ]; then
@@ -76,8 +73,8 @@ environ_marked() {
     return $em_found
 }
 
-# scope_named PATH: does it lie in a scope that can only be this run's? A run's identity may hold a
-# hyphen, so stressor-a-b.scope could be another run's: that one needs the environ mark as well.
+# scope_named PATH: true if it is in a scope that can only belong to this run. Run IDs may contain hyphens, so
+# stressor-a-b.scope is ambiguous and also needs the environ mark.
 scope_named() {
     [ "$RUN" != all ] || return 1
     case $1/ in
@@ -89,9 +86,8 @@ scope_named() {
     return 1
 }
 
-# of_load BASE: does it share a mount namespace with a process known to be marked (REPS, and first the
-# one that is NEAR, for there may be hundreds), or carry the mount mark itself? Builtins only; never
-# touches the process's memory.
+# of_load BASE: true if it has the mount mark or shares a mount namespace with a marked process. NEAR is tried first,
+# because REPS may hold hundreds. Builtins only, and never reads the process's memory.
 of_load() {
     [ -e "$1/ns/mnt" ] || return 1
     own_ns "$1" || return 1
@@ -102,8 +98,8 @@ of_load() {
     mountinfo_marked "$1" && REPS="$REPS $1"
 }
 
-# candidates -> CAND: bases that a mark could count on. A thread group whose leader has exited
-# reads as a zombie while its other threads go on writing: then the living threads are looked at.
+# candidates -> CAND: the /proc entries on which a mark would count. A process whose main thread exited looks like a
+# zombie while its other threads keep writing, so those threads are included.
 candidates() {
     CAND=''
     set +f
@@ -134,8 +130,8 @@ in_scope() {
     return $is_maybe
 }
 
-# take BASE -> TAKEN: note it as marked, with its start time; empty when it was, or is gone.
-take() {
+# add_marked BASE -> TAKEN: add it to MARKED with its start time. TAKEN is empty if it is already listed or gone.
+add_marked() {
     TAKEN=''
     case " $MARKED" in *" $1:"*) return 0 ;; esac
     pstat "$1" || return 0
@@ -146,23 +142,23 @@ take() {
     return 0
 }
 
-# strike_early: in a kill what was taken dies at once, and its cgroup with it: a look at a thousand
-# processes may take longer than the two seconds that a kill has, and then it killed nobody.
-strike_early() {
+# kill_early: during a kill, kill each process and its cgroup as soon as it is found. A scan of 1,000 processes can
+# exceed the 2 s limit, and would otherwise kill nothing.
+kill_early() {
     [ "${STRIKE_EARLY:-no}" = yes ] && [ -n "$TAKEN" ] || return 0
-    # Without a pause for each of what may be hundreds of pods.
+    # Skip the pause per cgroup, because there may be hundreds of pods.
     QUICK=yes
-    strike_one "$TAKEN"
+    kill_entry "$TAKEN"
     QUICK=no
     tally
 }
 
-# doubt BASE: in a namespace of its own, environ silent. mountinfo may clear it; so does a start
-# before the run was armed. A process caught in exec or exit looks like this for a moment.
-doubt() {
+# check_unreadable BASE: classify a process with a separate namespace and an unreadable environ, as seen briefly during
+# exec or exit. It is UNCLEAR unless mountinfo decides or it started before the run was armed.
+check_unreadable() {
     mountinfo_marked "$1"
     case $? in
-    0) take "$1" ;;
+    0) add_marked "$1" ;;
     2)
         pstat "$1" || return 0
         case $P_STATE in Z | X | x) return 0 ;; esac
@@ -172,18 +168,17 @@ doubt() {
     return 0
 }
 
-# root_mount BASE -> ROOT_MOUNT: the number of the mount that is its root, from the first line of its
-# mount table; false where that line is another's, as in a root that is a mere folder.
+# root_mount BASE -> ROOT_MOUNT: the ID of its root mount, from the first line of mountinfo. False if that line is not
+# the root, as in a chroot to a plain directory.
 root_mount() {
     ROOT_MOUNT='' rm_point=''
     { read -r ROOT_MOUNT lib_x lib_x lib_x rm_point lib_x <"$1/mountinfo"; } 2>/dev/null
     [ -n "$ROOT_MOUNT" ] && [ "$rm_point" = / ]
 }
 
-# cleared BASE: was the mount table of a process with the same mount namespace and the same root
-# read in this scan, and free of the mark? Then BASE's reads the same. Equal folders are not enough:
-# a bind mount of the root is the same folder and shows fewer mounts. Latest first: processes of one
-# container have neighbouring pids.
+# cleared BASE: true if this scan found no mark for a process with the same mount namespace and root mount. The same
+# root directory is not enough, because a bind mount of it shows fewer mounts. Newest first, because a container's
+# processes have neighbouring PIDs.
 cleared() {
     for cl_entry in $CLEARED; do
         cl_base=${cl_entry%:*}
@@ -194,8 +189,8 @@ cleared() {
     return 1
 }
 
-# mount_look BASE: mountinfo_marked, once for each namespace and root.
-mount_look() {
+# check_mounts_cached BASE: mountinfo_marked, once per namespace and root.
+check_mounts_cached() {
     cleared "$1" && return 1
     mountinfo_marked "$1"
     ml_found=$?
@@ -203,34 +198,33 @@ mount_look() {
     return $ml_found
 }
 
-# look_builtin: the scan without a fork. Slow, and it may block on a stuck process's environ.
-look_builtin() {
+# scan_with_builtins: scan without forking. Slow, and may block on a stuck process's environ.
+scan_with_builtins() {
     CLEARED=''
     set +f
     for lb_base in /proc/[0-9]*; do
         in_scope "$lb_base"
-        case $? in 0) take "$lb_base" ;; 3) CAND="$CAND $lb_base" ;; esac
+        case $? in 0) add_marked "$lb_base" ;; 3) CAND="$CAND $lb_base" ;; esac
     done
     set -f
     for lb_base in $CAND; do
-        mount_look "$lb_base" && take "$lb_base" && continue
+        check_mounts_cached "$lb_base" && add_marked "$lb_base" && continue
         environ_marked "$lb_base"
         case $? in
-        0) take "$lb_base" ;;
-        2) doubt "$lb_base" ;;
+        0) add_marked "$lb_base" ;;
+        2) check_unreadable "$lb_base" ;;
         3) pstat "$lb_base" && UNCLEAR="$UNCLEAR $lb_base:$P_START" ;;
         esac
     done
 }
 
-# hits FILE OPTION... PATTERN: HITS = what grep lists among CAND's FILEs. Exit codes prove nothing
-# (1 is "none", 2 is also "one of them vanished"): the canary, a file that must match, comes last
-# in the list, and without it in the answer the scan has failed. Without CAND there is nothing to ask.
+# hits FILE OPTION... PATTERN -> HITS: grep FILE of every entry in CAND. The exit code is useless, because a vanished
+# process also gives 2. Instead a canary file that must match comes last, and the scan fails without it.
 hits() {
     HITS='' hi_file=$1 hi_all=''
     [ -n "$CAND" ] || return 0
     shift
-    # One text: as positional parameters a thousand files took bash 0.9 s, and a scan has two.
+    # Build one string: as positional parameters, 1,000 files took bash 0.9 s of the scan's 2 s.
     for hi_base in $CAND; do hi_all="$hi_all $hi_base/$hi_file"; done
     # shellcheck disable=SC2086
     HITS=$($LIMIT grep "$@" -- $hi_all "$DIR/canary/$hi_file" </dev/null 2>/dev/null)
@@ -238,8 +232,8 @@ hits() {
     HITS=${HITS%"$DIR/canary/$hi_file"*}
 }
 
-# look_grep: a handful of forked greps over all candidates. False when they cannot be believed.
-look_grep() {
+# scan_with_grep: scan all candidates with a few greps. False if the result is unreliable.
+scan_with_grep() {
     lg_own=$CAND lg_scoped=''
     set +f
     for lg_base in /proc/[0-9]*; do lg_scoped="$lg_scoped $lg_base"; done
@@ -249,7 +243,7 @@ look_grep() {
     for lg_hit in $HITS; do
         in_scope "${lg_hit%/cgroup}"
         case $? in
-        0) take "${lg_hit%/cgroup}" && strike_early ;;
+        0) add_marked "${lg_hit%/cgroup}" && kill_early ;;
         3) lg_scoped="$lg_scoped ${lg_hit%/cgroup}" ;;
         esac
     done
@@ -265,12 +259,12 @@ look_grep() {
         lg_base=${lg_hit%%/mountinfo:*}
         # shellcheck disable=SC2086
         set -- ${lg_hit#*/mountinfo:}
-        case $lg_base in /proc/*) mount_mark "${4:-}" "${5:-}" && take "$lg_base" && strike_early ;; esac
+        case $lg_base in /proc/*) mount_mark "${4:-}" "${5:-}" && add_marked "$lg_base" && kill_early ;; esac
     done
     IFS=$lg_ifs
     CAND=$lg_own$lg_scoped
     hits environ -zlx "STRESSOR_RUN=$lg_id" || return 1
-    for lg_hit in $HITS; do take "${lg_hit%/environ}" && strike_early; done
+    for lg_hit in $HITS; do add_marked "${lg_hit%/environ}" && kill_early; done
     hits environ -l '' || return 1
     lg_spoke=$HITS
     for lg_base in $CAND; do
@@ -279,20 +273,20 @@ $lg_spoke" in
         *"
 $lg_base/environ
 "*) ;;
-        *) doubt "$lg_base" ;;
+        *) check_unreadable "$lg_base" ;;
         esac
     done
 }
 
-# scan -> MARKED, UNCLEAR ("BASE:START" each), HOW (grep|builtin). mountinfo first: reading it
-# cannot block on a stuck process, so what it finds is struck before environ is read.
+# scan -> MARKED, UNCLEAR ("BASE:START" each), HOW (grep|builtin). mountinfo cannot block on a stuck process, so its
+# matches are killed before environ is read.
 scan() {
     MARKED='' UNCLEAR='' REPS='' HOW=grep PLACES='' STRUCK=' '
     candidates
     sc_cand=$CAND
-    if ! can_fork || ! look_grep; then
+    if ! can_fork || ! scan_with_grep; then
         HOW=builtin CAND=$sc_cand UNCLEAR=''
-        look_builtin
+        scan_with_builtins
     fi
     # shellcheck disable=SC2086
     scan_pods $sc_cand
@@ -302,14 +296,14 @@ scan() {
         same "${sc_entry%:*}" "${sc_entry##*:}" || continue
         environ_marked "${sc_entry%:*}"
         case $? in
-        0) take "${sc_entry%:*}" ;;
-        2) doubt "${sc_entry%:*}" ;;
+        0) add_marked "${sc_entry%:*}" ;;
+        2) check_unreadable "${sc_entry%:*}" ;;
         3) UNCLEAR="$UNCLEAR $sc_entry" ;;
         esac
     done
 }
 
-# canary: files that every scan must find, beside the processes.
+# canary: create the files that every scan must match.
 canary() {
     ca_id=$RUN
     [ "$RUN" = all ] && ca_id=canary

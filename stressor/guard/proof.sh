@@ -1,11 +1,10 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
-# What a scan leads to: the kill order, the watch report, the proof of death. Runs in a child of
-# whoever talks to the outside, because a scan may block for ever.
+# Actions based on a scan: kill, watch report and proof. They run in a child, because a scan can block forever.
 
-# known_read: KNOWN ("KIND:DIR:BASE:START" each) from the run's folder, where scans note the cgroups
-# that held load and were its alone, each with a marked process of its time.
+# known_read -> KNOWN ("KIND:DIR:BASE:START" each): the load-only cgroups that earlier scans recorded, each with one
+# marked process.
 known_read() {
     KNOWN=''
     { while read -r kr_entry; do
@@ -14,18 +13,18 @@ known_read() {
     return 0
 }
 
-# remember ENTRY: at once, because whoever looks at hundreds of pods may be ended before he is through.
+# remember ENTRY: write it at once, because a scan of hundreds of pods may be killed before it finishes.
 remember() {
     KNOWN="$KNOWN $1"
     { printf '%s\n' "$1" >>"$DIR/known"; } 2>/dev/null
 }
 
-# near BASE -> NEAR: look at BASE first, if it is among those that are known to be marked.
-near() {
+# prefer_rep BASE -> NEAR: compare namespaces with BASE first, if it is a known marked process.
+prefer_rep() {
     case " $REPS " in *" $1 "*) NEAR=$1 ;; *) NEAR='' ;; esac
 }
 
-# learn: remember the cgroups of MARKED. -> CGROUPS, how many hold load now.
+# learn -> CGROUPS (how many contain load): record the cgroups of MARKED.
 learn() {
     CGROUPS=0 PLACES='' le_seen=' '
     for le_entry in $MARKED; do
@@ -33,8 +32,8 @@ learn() {
         case $le_seen in *" $CG "*) continue ;; esac
         le_seen="$le_seen$CG " CGROUPS=$((CGROUPS + 1))
         case "$KNOWN " in *":$CG:"*) continue ;; esac
-        near "${le_entry%:*}"
-        whole "$CG" && remember "$KIND:$CG:$le_entry"
+        prefer_rep "${le_entry%:*}"
+        is_load_only "$CG" && remember "$KIND:$CG:$le_entry"
     done
 }
 
@@ -46,12 +45,12 @@ split() {
     REP=/proc/${sp_rest##*:/proc/} CG=${sp_rest%:/proc/*}
 }
 
-# tally: a scan that hangs costs its shell, and must not cost the count of what that had killed.
+# tally: save KILLED, so that the count survives if a hung scan is killed.
 tally() {
     [ -z "$TALLY" ] || put "$TALLY" "$KILLED"
 }
 
-# kill_known: the order that needs no scan and no fork, over the cgroups that are remembered.
+# kill_known: kill the recorded cgroups, without a scan or a fork.
 kill_known() {
     REPS=''
     for kk_entry in $KNOWN; do
@@ -60,39 +59,38 @@ kill_known() {
     done
     for kk_entry in $KNOWN; do
         split "$kk_entry"
-        near "$REP"
+        prefer_rep "$REP"
         [ -d "$CG" ] && kill_cgroup "$KIND" "$CG"
     done
     tally
     return 0
 }
 
-# strike: kill what the scan found.
-strike() {
+# kill_marked: kill everything that the scan found.
+kill_marked() {
     PLACES='' STRUCK=' '
-    for st_entry in $MARKED; do strike_one "$st_entry"; done
+    for st_entry in $MARKED; do kill_entry "$st_entry"; done
     tally
 }
 
-# strike_one ENTRY: kill the cgroup of a marked process, each once (STRUCK), and the process by itself
-# where there is no cgroup to kill.
-strike_one() {
+# kill_entry ENTRY: kill a marked process and its cgroup. STRUCK ensures that each cgroup is killed once.
+kill_entry() {
     same "${1%:*}" "${1##*:}" || return 0
     if cgroup_of "${1%:*}"; then
         case $STRUCK in *" $CG "*) ;; *)
             STRUCK="$STRUCK$CG "
-            near "${1%:*}"
-            if whole "$CG"; then
+            prefer_rep "${1%:*}"
+            if is_load_only "$CG"; then
                 case "$KNOWN " in *":$CG:"*) ;; *) remember "$KIND:$CG:$1" ;; esac
             fi
             kill_cgroup "$KIND" "$CG" looked
             ;;
         esac
     fi
-    shoot_one "${1%:*}" "${1##*:}"
+    kill_if_same "${1%:*}" "${1##*:}"
 }
 
-# known_left -> LEFT: processes still in a remembered cgroup; BLIND=yes when a hierarchy is gone.
+# known_left -> LEFT: the processes still in a recorded cgroup. BLIND=yes if a hierarchy is gone.
 known_left() {
     LEFT='' BLIND=no
     for kl_entry in $KNOWN; do
@@ -102,14 +100,14 @@ known_left() {
         [ -d "$CG" ] || continue
         tree "$CG"
         for kl_pid in $PIDS; do
-            # A foreign process that moved in since is not load; one without a namespace is dying.
+            # A host process that moved in later is not load. One without a namespace is still exiting.
             [ -e "/proc/$kl_pid/ns/mnt" ] && ! scope_named "$CG" && ! own_ns "/proc/$kl_pid" && continue
             LEFT="$LEFT $kl_pid"
         done
     done
 }
 
-# describe BASE: one survivor line in SURVIVORS, unless it is gone.
+# describe BASE: print a survivor line, unless the process is gone.
 describe() {
     pstat "$1" || return 0
     case $P_STATE in Z | X | x) return 0 ;; esac
@@ -125,7 +123,7 @@ describe() {
         "$TOKEN" "$((de_age / 100))"
 }
 
-# describe_left PID: a process in a load cgroup; of a thread group without leader, its threads.
+# describe_left PID: describe a process in a load cgroup, or its threads if the main thread has exited.
 describe_left() {
     describe "/proc/$1"
     set +f
@@ -136,9 +134,8 @@ describe_left() {
     set -f
 }
 
-# prove KILL UNTIL: two whole-host scans at least 250 ms apart that find nothing, or what is left at
-# UNTIL, by boot time in centiseconds. KILL yes strikes at what each scan finds. -> QUIET yes|no, and
-# SCANNED, when the last scan began
+# prove KILL UNTIL -> QUIET (yes|no), SCANNED (start of the last scan): scan until two full scans at least 250 ms apart
+# find nothing, or until uptime UNTIL (centiseconds). With KILL=yes, kill what each scan finds.
 prove() {
     pr_quiet='' QUIET=no
     while :; do
@@ -150,7 +147,7 @@ prove() {
         if [ -z "$MARKED$UNCLEAR$LEFT" ] && [ "$BLIND" = no ]; then
             [ -n "$pr_quiet" ] && { QUIET=yes && return 0; }
             pr_quiet=$NOW
-            # One more than 25: the clock has whole centiseconds.
+            # 26, not 25, because the clock has centisecond resolution.
             while [ "$NOW" -lt $((pr_quiet + 26)) ]; do
                 pause 0.26
                 now
@@ -159,12 +156,12 @@ prove() {
         fi
         pr_quiet=''
         [ "$NOW" -ge "$2" ] && return 0
-        [ "$1" = yes ] && { kill_known && strike; }
+        [ "$1" = yes ] && { kill_known && kill_marked; }
         pause 0.05
     done
 }
 
-# is_root: whoever else looks sees nothing of others' processes, and nothing seen is no proof then.
+# is_root: other users cannot inspect all processes, so their empty scan is not proof.
 is_root() {
     while read -r ir_key lib_x ir_uid lib_x; do
         [ "$ir_key" != Uid: ] || break
@@ -209,7 +206,7 @@ report() {
         "$re_detail"
 }
 
-# watch_report: what runs now, and remember where.
+# watch_report: report the running load and record its cgroups.
 watch_report() {
     scan
     learn
@@ -227,16 +224,16 @@ watch_report() {
     printf 'watch processes=%s cgroups=%s comms=%s\n' "$wa_n" "$CGROUPS" "${wa_comms:--}"
 }
 
-# word_due ORDERED -> DUE: until when the kill that begins now goes on before it names what lives: to
-# 250 ms after the order, then to 1 s, later for 0.5 s.
-word_due() {
+# compute_report_due ORDERED -> DUE: when to stop killing and report survivors: 250 ms after the command, then 1 s after
+# it, and later 0.5 s from now.
+compute_report_due() {
     now
     DUE=$((NOW + 50))
     [ "$NOW" -ge $(($1 + 95)) ] || DUE=$(($1 + 100))
     [ "$NOW" -ge $(($1 + 20)) ] || DUE=$(($1 + 25))
 }
 
-# job WHAT ORDERED [ID]: the answer on stdout, its last line "end", with the ID if there is one.
+# job WHAT ORDERED [ID]: print the result, ending with the line "end" or "end ID".
 job() {
     jo_end="end${3:+ $3}"
     case $1 in
@@ -246,18 +243,18 @@ job() {
         prove no $((NOW + 30)) && report "$2"
         ;;
     kill)
-        word_due "$2"
+        compute_report_due "$2"
         STRIKE_EARLY=yes
         kill_known
         scan
-        strike
+        kill_marked
         pause 0.05
         prove yes "$DUE" && report "$2"
         ;;
     late)
         STRIKE_EARLY=yes
         scan
-        strike
+        kill_marked
         # shellcheck disable=SC2086
         set -- $KILLED
         printf 'late n=%s\n' "$#"

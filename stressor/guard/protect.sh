@@ -1,11 +1,10 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015 # "A and B, else C" is meant
-# What the guard does for itself and for the sshd process that carries its channel: the OOM killer
-# shall choose the load, and a saturated CPU shall not keep the order waiting. All while arming.
+# Protects the guard and its sshd session from the OOM killer and from CPU starvation. Applied during arming.
 
-# sshd_parents -> SSHDS, "PID:START" of the session's sshd processes above us. The last of them is the
-# listener, which is everybody's, unless it is the only one (then the listener is gone).
+# sshd_parents -> SSHDS: "PID:START" of this session's sshd ancestors. The topmost is the shared listener and is left
+# out, unless it is the only one (the listener has exited).
 sshd_parents() {
     SSHDS='' sp_pid=$ME sp_left=16 sp_chain=''
     while [ "$sp_left" -gt 0 ] && pstat "/proc/$sp_pid" && [ "$P_PPID" -gt 1 ]; do
@@ -25,7 +24,7 @@ sshd_parents() {
     [ -n "$SSHDS" ] || SSHDS=${1:-}
 }
 
-# self_protection -> OOM SSHD: ok or refused; sshd=none where we stand under none.
+# self_protection -> OOM, SSHD: ok or refused. SSHD is none if there is no sshd ancestor.
 self_protection() {
     OOM=refused SSHD=none
     sshd_parents
@@ -36,9 +35,9 @@ self_protection() {
     done
 }
 
-# priority -> SCHED: what lets our few instructions run before the load. A FIFO priority where the kill
-# is one write to cgroup.kill; never where it is the busy freezer loop, for that would starve those who
-# are to die (51 against 24 ms). Otherwise a cgroup with the top weight. Forks.
+# priority -> SCHED: let the guard run ahead of the load. Use SCHED_FIFO if the kill is one write to cgroup.kill. With
+# the freezer's busy loop that would starve the dying processes (51 ms against 24 ms), so use a cgroup with the maximum
+# CPU weight. Forks.
 priority() {
     SCHED='' WEIGHT_DIR='' MOVED=''
     if [ "$KILL_BY" = cgroup.kill ]; then
@@ -50,8 +49,8 @@ priority() {
     weight || SCHED=refused:$pr_why,$SCHED
 }
 
-# fifo: the lowest FIFO priority, reset on fork: no scan, and nothing else that sshd or main starts,
-# inherits it. busybox chrt cannot reset, so it is not used.
+# fifo: set the lowest SCHED_FIFO priority with reset-on-fork, so that scans and other children do not inherit it.
+# busybox chrt lacks that flag and is not used.
 fifo() {
     SCHED=no-chrt
     command -v chrt >/dev/null 2>&1 || return 1
@@ -67,8 +66,7 @@ fifo() {
     done
 }
 
-# cpu_cgroup -> WEIGHT_MNT WEIGHT_FILE WEIGHT_TOP: where weights are given. v2 has them below the root
-# only where somebody has switched the controller on.
+# cpu_cgroup -> WEIGHT_MNT WEIGHT_FILE WEIGHT_TOP. On v2, the cpu controller must be enabled below the root.
 cpu_cgroup() {
     if [ -n "$CPU_MNT" ]; then
         WEIGHT_MNT=$CPU_MNT WEIGHT_FILE=cpu.shares WEIGHT_TOP=262144
@@ -79,10 +77,9 @@ cpu_cgroup() {
     WEIGHT_MNT=$V2_MNT WEIGHT_FILE=cpu.weight WEIGHT_TOP=10000
 }
 
-# hurry FORK: into the cgroup with the top weight, for the time of a one-shot kill; FORK: no, where none
-# may be started yet. A login on a host whose CPU the load has taken gets next to none of it, and the
-# looks that a kill needs never end: at 64 to 1 nothing was dead after a minute. Its sshd stays where it is.
-hurry() {
+# boost_cpu FORK: move this shell, not its sshd, to the maximum-weight cgroup during a one-shot kill. FORK=no forbids
+# forking. On a saturated host a login gets almost no CPU: at 64 to 1, nothing was dead after a minute.
+boost_cpu() {
     [ -z "${HURRY:-}" ] && cpu_cgroup || return 0
     hu_dir=$WEIGHT_MNT/stressor-guard HURRY_TRIES=1
     if [ "$1" != no ] && [ ! -d "$hu_dir" ]; then
@@ -90,14 +87,14 @@ hurry() {
         put "$hu_dir/$WEIGHT_FILE" "$WEIGHT_TOP"
     fi
     weight_path "/proc/$ME"
-    # Another shell was here before, in this very process.
+    # The previous shell in this process already moved it.
     case $W_PATH in /stressor-guard) W_PATH=/ ;; esac
     put "$hu_dir/cgroup.procs" "$ME" && HURRY=$hu_dir HURRIED_FROM=$WEIGHT_MNT$W_PATH
 }
 
-# slow_down: back to where it was: what stays after the kill must not have the top weight for hours. The
-# cgroup goes, too: who made it waits for those that are still leaving, and a guard that lives there keeps it.
-slow_down() {
+# unboost_cpu: move back, so that the late-start loop does not keep the maximum weight for hours, and remove the cgroup.
+# Its creator waits for others to leave. A guard in it keeps it in place.
+unboost_cpu() {
     [ -n "${HURRY:-}" ] || return 0
     put "$HURRIED_FROM/cgroup.procs" "$ME" || put "$WEIGHT_MNT/cgroup.procs" "$ME"
     while [ "$HURRY_TRIES" -gt 0 ] && can_fork; do
@@ -108,8 +105,8 @@ slow_down() {
     HURRY=''
 }
 
-# weight: one cgroup a host, for one guard a host; on v1 for sshd as well. Not on v2: there it would
-# also leave the scope of its login, which then ends.
+# weight: move the guard to the host's maximum-weight cgroup. sshd moves only on v1: on v2 it would leave its login
+# scope, which would then end.
 weight() {
     SCHED=no-cpu-cgroup
     cpu_cgroup || return 1
@@ -125,14 +122,14 @@ weight() {
         weight_path "/proc/$we_pid"
         put "$WEIGHT_DIR/cgroup.procs" "$we_pid" || {
             SCHED=weight-refused
-            give_back
+            restore_priority
             return 1
         }
         [ "$we_entry" = "$we_pid:" ] || MOVED="$MOVED $we_entry:$W_PATH"
     done
 }
 
-# weight_path BASE -> W_PATH: its place in that hierarchy.
+# weight_path BASE -> W_PATH: its path in the CPU hierarchy.
 weight_path() {
     W_PATH=/
     { while IFS= read -r wp_line; do
@@ -144,8 +141,8 @@ weight_path() {
     return 0
 }
 
-# give_back: as it was before, at the end. Forks.
-give_back() {
+# restore_priority: undo `priority`. Forks.
+restore_priority() {
     if [ "${SCHED%%:*}" = fifo ] && can_fork; then
         for gb_entry in $SSHDS; do
             same "/proc/${gb_entry%%:*}" "${gb_entry##*:}" || continue
@@ -159,7 +156,7 @@ give_back() {
         same "/proc/$gb_pid" "${gb_rest%%:*}" || continue
         put "$WEIGHT_MNT${gb_rest#*:}/cgroup.procs" "$gb_pid" || put "$WEIGHT_MNT/cgroup.procs" "$gb_pid"
     done
-    # Those that were just killed may still be leaving; another guard's stay.
+    # Killed children may still be exiting. Another guard's processes keep the cgroup in place.
     gb_left=10
     while [ "$gb_left" -gt 0 ] && [ -d "$WEIGHT_DIR" ] && can_fork; do
         { rmdir "$WEIGHT_DIR"; } 2>/dev/null && break

@@ -1,8 +1,7 @@
-"""The guard's line protocol (docs/guard-protocol.md): pure parsing into frozen records.
+"""The guard's line protocol: parses replies and formats trip limits.
 
-Lines come from a shell on a host in trouble, through a login that may print anything. What does not
-fit a line's form exactly is Noise, and noise is never evidence (I5): no default stands in for a
-field that is missing.
+Lines come from an overloaded host, through a login shell that may print anything. A line that does not match exactly is
+Noise, which is never evidence (I5). Missing required fields get no defaults.
 """
 
 import math
@@ -23,13 +22,13 @@ _HELLO = re.compile(r"! hello kill (\S+) boot=\S+")
 _RUN = r"[a-z0-9][a-z0-9-]{0,62}"
 _NEVER = re.compile(rf"! never-armed guards=(-|{_RUN}(?:,{_RUN})*)")
 _SCANS = 2
-"""Fewer whole-host scans than this prove nothing (docs/guard-protocol.md)."""
+"""A proof needs at least this many full scans of the host."""
 _FACT = re.compile(r"([a-z0-9_]+)=(\S+)")
 
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """The guard did, or began, what was ordered. `facts` are words of the form key=value."""
+    """The guard executed or started a command. `facts` are key=value pairs."""
 
     sequence: int
     verb: str
@@ -38,7 +37,7 @@ class Ack:
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """The guard did not do what was ordered."""
+    """The guard rejected a command."""
 
     sequence: int
     verb: str
@@ -47,8 +46,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class GuardSample:
-    """An acknowledged `sample`: the host's boot time in seconds and stall totals in microseconds;
-    None where the kernel gave none."""
+    """The reply to `sample`: uptime in seconds and PSI stall totals in microseconds (None if unavailable)."""
 
     sequence: int
     boot_s: float
@@ -61,7 +59,7 @@ class GuardSample:
 
 @dataclass(frozen=True, slots=True)
 class WatchReport:
-    """A look for the run's load. None: the look itself gave no answer."""
+    """The result of a scan for the run's load. The counts are None if the scan failed."""
 
     sequence: int
     processes: int | None
@@ -71,7 +69,7 @@ class WatchReport:
 
 @dataclass(frozen=True, slots=True)
 class SurvivorLine:
-    """A marked process that outlived the kill; a proof line of the same sequence follows."""
+    """A marked process that survived the kill. A proof line with the same sequence number follows."""
 
     sequence: int
     survivor: Survivor
@@ -79,8 +77,7 @@ class SurvivorLine:
 
 @dataclass(frozen=True, slots=True)
 class ProofLine:
-    """What the guard can prove. `took_s` is from the order to this word, by the host's clock.
-    `uptime_s` is the host's uptime at its last scan; None if the line has none."""
+    """A kill result. `took_s` is measured on the host from the command. `uptime_s` is the time of the last scan."""
 
     sequence: int
     state: HostState
@@ -92,36 +89,35 @@ class ProofLine:
 
 @dataclass(frozen=True, slots=True)
 class Tripped:
-    """The guard killed on its own."""
+    """The guard killed the load without a command."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class LateComers:
-    """Load that turned up after the kill was killed too."""
+    """Processes that started after the kill were killed too."""
 
     processes: int
 
 
 @dataclass(frozen=True, slots=True)
 class Stays:
-    """What the one-shot kill leaves on the host kills late-comers for `left_s` more; 0: it left
-    nothing."""
+    """The host keeps killing late-starting load for `left_s` after a one-shot kill (0: not at all)."""
 
     left_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class Before:
-    """The run had been killed on this host before, first of all for that reason."""
+    """The run was already killed on this host. `reason` is that of the first kill."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Noise:
-    """Anything else."""
+    """An unrecognised line."""
 
     text: str
 
@@ -132,7 +128,7 @@ Message = (
 
 
 def parse(line: str) -> Message:
-    """One line of the guard or of the kill script. Never raises."""
+    """Parse one line from the guard or the kill script. Never raises."""
     if match := _ANSWER.fullmatch(line):
         return _answer(int(match[1]), match[2], match[3], match[4] or "") or Noise(line)
     if match := _REPORT.fullmatch(line):
@@ -149,9 +145,10 @@ def parse(line: str) -> Message:
 
 
 def proof_of(host: str, lines: Iterable[str], run: str | None = None) -> HostProof | None:
-    """The last word of the kill script's output; None when it gave no proof line at all, or when
-    it speaks of another run than `run`. The script answers for its one order, number 0: a line of
-    another number is somebody else's."""
+    """Return the last proof in the kill script's output, or None if there is none or it is for another run.
+
+    The script uses sequence number 0. Lines with other numbers are ignored.
+    """
     survivors: list[Survivor] = []
     proof, cause, late_s = None, "", None
     for line in lines:
@@ -174,15 +171,13 @@ def proof_of(host: str, lines: Iterable[str], run: str | None = None) -> HostPro
 
 
 def late_after_quit(ack: Ack) -> float | None:
-    """What a guard that was told to quit leaves on its host, as in `Stays`; None where there was no
-    kill, and nothing is needed."""
+    """Return how long the host keeps killing late-starting load after `quit`, or None if there was no kill."""
     word = _facts(" ".join(ack.facts)).get("late_s")
     return None if word is None else float(_count(word) or 0)
 
 
 def never_armed(lines: Iterable[str]) -> tuple[str, ...] | None:
-    """The runs that have a guard on a host where the killed one never had any, by the kill script's
-    word; None where it did not say that."""
+    """If the target run was never armed on the host, return the runs that have a guard there. Else return None."""
     match = next(filter(None, map(_NEVER.fullmatch, lines)), None)
     if match is None:
         return None
@@ -190,18 +185,17 @@ def never_armed(lines: Iterable[str]) -> tuple[str, ...] | None:
 
 
 def host_proof(host: str, line: ProofLine, survivors: tuple[Survivor, ...]) -> HostProof:
-    """A proof line and the survivors named before it, as the model has them. A host that names
-    survivors beside good news contradicts itself: that is no proof."""
+    """Build a HostProof from a proof line and the survivors listed before it."""
     proof = HostProof(host, line.state, line.stopped, survivors, line.took_s, line.detail)
     proof = replace(proof, uptime_s=line.uptime_s)
     return _contradicted(proof, survivors) if survivors else proof
 
 
 def _contradicted(proof: HostProof, survivors: tuple[Survivor, ...]) -> HostProof:
-    """`proof` beside `survivors`, which are named before it or after it: no good news."""
+    """Downgrade a clean proof to UNVERIFIED, because the host also reported survivors."""
     if proof.state not in PROVEN:
         return proof
-    detail = f"{proof.state} beside {len(survivors)} survivors"
+    detail = f"{proof.state} reported with {len(survivors)} survivors"
     return replace(proof, state=HostState.UNVERIFIED, survivors=survivors, detail=detail)
 
 

@@ -1,8 +1,8 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# What the resident guard says of its host once a second: stall totals and load, by builtins.
+# The guard's per-second sample: PSI stall totals and load average, read with builtins.
 
-# psi KEY FILE -> PSI: "psi_KEY_some_us=N psi_KEY_full_us=N", "-" where the kernel says nothing.
+# psi KEY FILE -> PSI: "psi_KEY_some_us=N psi_KEY_full_us=N", with "-" for a missing value.
 psi() {
     ps_some=- ps_full=-
     { while read -r ps_kind lib_x lib_x lib_x ps_total; do

@@ -1,7 +1,7 @@
-"""The guard's shell text, composed from package data into an argv for one channel or one command.
+"""Assembles the guard's shell script and the commands that run it.
 
-The text travels as one argument, because a channel's stdin belongs to the protocol, and because a
-host under abort should not have to read a file that somebody put there earlier.
+The script is passed as one argument, because stdin carries the protocol and an abort must not depend on a file
+installed earlier.
 """
 
 import re
@@ -20,7 +20,7 @@ _PIECES = (
 
 
 class Shell(StrEnum):
-    """Which shell runs the guard. AUTO takes the best that the host has."""
+    """The shell that runs the guard. AUTO picks the best one on the host."""
 
     AUTO = "auto"
     BUSYBOX = "busybox"
@@ -39,8 +39,7 @@ def _without_comments(text: str) -> str:
 
 @cache
 def script_text(state_dir: str = STATE_DIR) -> str:
-    """The whole script, comments stripped. `state_dir` is the folder on the host that holds the
-    runs' state; it must be an absolute path of plain characters (ValueError otherwise)."""
+    """Return the script without comments. Raises ValueError unless `state_dir` is a plain absolute path."""
     plain = state_dir.replace("/", "").replace("-", "").replace("_", "").replace(".", "")
     if not (state_dir.startswith("/") and plain.isascii() and plain.isalnum()):
         raise ValueError(f"not a plain absolute path: {state_dir!r}")
@@ -54,7 +53,7 @@ def _launcher() -> str:
 
 
 def guard_argv(shell: Shell = Shell.AUTO, *, state_dir: str = STATE_DIR) -> tuple[str, ...]:
-    """The resident guard: give it to `Remote.open_channel`; the protocol is on stdin and stdout."""
+    """Build the command for the resident guard, which speaks the protocol on stdin and stdout."""
     return ("sh", "-c", _launcher(), "stressor-guard", shell.value, script_text(state_dir))
 
 
@@ -64,8 +63,10 @@ def is_pod_uid(text: str) -> bool:
 
 
 def build_unseen_args(pod_uids: Sequence[str], unverified_s: float) -> tuple[str, ...]:
-    """Arguments to append to `kill_argv`: pods to kill by UID, and for how long a clean scan is no
-    proof. The host applies both to every later scan of the run."""
+    """Build extra kill arguments: pods to kill by UID, and how long a clean scan does not count as proof.
+
+    The host applies both to every later scan for the run.
+    """
     hold = (f"unverified={unverified_s:.2f}",) if unverified_s > 0 else ()
     return (*(f"pod={uid}" for uid in pod_uids), *hold)
 
@@ -78,11 +79,10 @@ def kill_argv(
     shell: Shell = Shell.AUTO,
     state_dir: str = STATE_DIR,
 ) -> tuple[str, ...]:
-    """The one-shot kill of `run` ("all": of every run) on a host where no guard answers.
+    """Build the command for a one-shot kill of `run` ("all": every run).
 
-    `left_s` is how long late-comers are looked for afterwards at least, by a detached loop; None:
-    until the run's deadline as the host knows it, 0: not at all. Exits 0 for CLEAN or STOPPED, 4
-    otherwise, 2 on misuse; its words are in docs/guard-protocol.md.
+    A detached loop then kills late-starting load for at least `left_s` (None: until the deadline stored on the host; 0:
+    no loop). The command exits 0 for CLEAN or STOPPED, 2 for a usage error, else 4.
     """
     text = script_text(state_dir)
     head = ("sh", "-c", _launcher(), "stressor-kill", shell.value, text)

@@ -1,8 +1,7 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# Load that the marks do not cover. A run reports it with a cold kill, and the run's folder keeps it for
-# every later scan: `pods` lists pod UIDs, and `unverified` is the boot time until which a clean scan is
-# no proof. Builtins only.
+# Load that the marks do not cover. A run reports it in a one-shot kill, and the run's directory keeps it for later
+# scans: `pods` lists pod UIDs, and `unverified` is the uptime until which a clean scan is not proof. Builtins only.
 
 # parse_unseen ARG... -> POD_UIDS, UNVERIFIED_FOR (centiseconds). An invalid argument never stops the
 # kill: it sets BAD_UNSEEN, and the host is then not called clean.
@@ -50,19 +49,19 @@ read_pods() {
     done
 }
 
-# scan_pods BASE...: take the processes whose cgroup is named after a stored pod. The kubelet writes the
-# UID with hyphens (cgroupfs driver) or with underscores (systemd driver).
+# scan_pods BASE...: mark the processes whose cgroup is named after a stored pod. The kubelet writes the UID with
+# hyphens (cgroupfs driver) or underscores (systemd driver).
 scan_pods() {
     read_pods
     [ -n "$PODS" ] || return 0
     for sc_pod_base in "$@"; do
         paths "$sc_pod_base" || continue
-        is_stored_pod "$IN_ALL" && take "$sc_pod_base" && strike_early
+        is_stored_pod "$IN_ALL" && add_marked "$sc_pod_base" && kill_early
     done
 }
 
-# is_stored_pod PATHS: does any part of these cgroup paths name a UID of PODS? A node that is itself a
-# container has other parts that begin with "pod" above those of its own pods.
+# is_stored_pod PATHS: true if any component of these cgroup paths names a UID in PODS. A node that is itself a
+# container has other "pod" components above those of its pods.
 is_stored_pod() {
     ip_rest=$1
     while :; do
@@ -75,7 +74,7 @@ is_stored_pod() {
     done
 }
 
-# has_unseen_load: may load live here that no scan finds? A file that cannot be read says yes.
+# has_unseen_load: true if load that scans cannot find may be running, or if the file is unreadable.
 has_unseen_load() {
     [ "${BAD_UNSEEN:-no}" = no ] || return 0
     list_run_files unverified

@@ -1,50 +1,49 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# The resident guard's worker: whatever may block, and the kill in main's place.
+# The guard's worker: runs everything that can block, and kills the load if main cannot.
 
-# write_only: from now on hold the events' FIFO for writing only. Main alone reads it: when main is
-# gone, whoever waits for room in there gets EPIPE and is free.
+# write_only: reopen the event FIFO for writing only. Main is then its only reader, so blocked writers get EPIPE if main
+# dies.
 write_only() {
     exec 8>/proc/self/fd/8
 }
 
-# tell ID: main's event for an answer. A main that hangs may have let its FIFO fill: a child writes,
-# so that nobody waits but the child. There is one at a time; the next one says again what the last
-# had not said, and main ignores what it hears twice.
-tell() {
-    if telling; then
+# notify_main ID: send main a result event from a child, because a hung main may have a full FIFO. There is one child at
+# a time. The next one resends any unsent IDs, and main ignores duplicates.
+notify_main() {
+    if is_notifying; then
         { kill -9 "$wo_teller"; } 2>/dev/null
         wo_untold="$wo_untold $1"
     else
-        # It is over: this does not wait, it frees the shell's memory of it.
+        # The child has exited, so this only frees the shell's job entry.
         [ -z "$wo_teller" ] || wait "$wo_teller"
         wo_untold=$1
     fi
     wo_teller=''
     if can_fork; then
-        { trap - EXIT && tell_all; } &
+        { trap - EXIT && write_notifications; } &
         wo_teller=$!
     else
-        tell_all
+        write_notifications
     fi
 }
 
-tell_all() {
+write_notifications() {
     for te_id in $wo_untold; do echo "r $te_id" >&8; done
 }
 
-# telling: is the child still at it?
-telling() {
+# is_notifying: true if the child is still writing.
+is_notifying() {
     [ -n "$wo_teller" ] && pstat "/proc/$wo_teller" && [ "$P_PPID" = "$ME" ] &&
         case $P_STATE in Z | X | x) false ;; esac
 }
 
 worker_end() {
     unfreeze
-    telling && { kill -9 "$wo_teller"; } 2>/dev/null
+    is_notifying && { kill -9 "$wo_teller"; } 2>/dev/null
 }
 
-# The worker: jobs from its FIFO; answers into the run's folder, then an event for main.
+# worker: read jobs from the FIFO, write results to the run's directory, and notify main.
 worker() {
     exec 3<&- >/dev/null
     write_only
@@ -55,8 +54,8 @@ worker() {
     wo_alone=no
     while :; do
         wo_line=''
-        # Alone it waits for nobody's word: the tickers end with main.
-        if [ "$wo_alone" = yes ]; then alone; else read -r wo_line <&7; fi
+        # Without main there are no ticks, so do not block on the FIFO.
+        if [ "$wo_alone" = yes ]; then wait_without_main; else read -r wo_line <&7; fi
         case $wo_line in
         job\ *)
             # shellcheck disable=SC2086
@@ -65,16 +64,16 @@ worker() {
             KILLED='' TALLY=''
             [ "$3" = kill ] && TALLY=$DIR/killed && line "$TALLY" && KILLED=$LINE
             { job "$3" "$4" "$2" >"$DIR/answer.$(($2 % 8))"; } 2>/dev/null
-            tell "$2"
+            notify_main "$2"
             ;;
         esac
         worker_watch
     done
 }
 
-# alone: wait a moment. A shell that cannot even do that hands over to the late loop of kill.sh, in
-# a shell that can, and ends where there is none: it never spins.
-alone() {
+# wait_without_main: sleep briefly. A shell that cannot sleep execs the late-start loop in one that can, or exits. It
+# never spins.
+wait_without_main() {
     if can_wait; then
         pause 0.5
         return 0
@@ -85,10 +84,9 @@ alone() {
     exit 4
 }
 
-# pulse -> LINE: when main was last awake. A reader that meets the writer half-way sees the beginning
-# of a number, which would look like an old pulse: without its full stop it counts as one of now. A shell
-# that reads byte by byte may also get the head of one number and the tail of the next, ten seconds or
-# more before either: so an old pulse counts only when it is read twice.
+# pulse -> LINE: when main was last active. A partly written value lacks the final dot and counts as current. A
+# byte-wise shell can also mix two values into one that looks 10 s or more old, so an old value counts only if it is
+# read twice.
 pulse() {
     line "$DIR/pulse"
     case $LINE in *[0-9]\ .) LINE=${LINE% .} ;; *) LINE=$NOW ;; esac
@@ -99,8 +97,8 @@ pulse() {
     if [ "$LINE" = "$pu_old ." ]; then LINE=$pu_old; else LINE=$NOW; fi
 }
 
-# worker_watch: is main there, and awake? A main that hangs (a channel that takes no more bytes, a
-# SIGSTOP) can neither see its deadline nor a tombstone.
+# worker_watch: take over if main has died or hangs (blocked channel, SIGSTOP) and so cannot see its deadline or a
+# tombstone.
 worker_watch() {
     now
     if [ "$wo_alone" = no ]; then
@@ -110,10 +108,10 @@ worker_watch() {
         put "$DIR/proof" ''
         tombstone watcher
     fi
-    # Until the deadline, as main would; a main that comes back finds the tombstone.
+    # Keep killing until the deadline. If main resumes, it finds the tombstone.
     if [ "$NOW" -ge "$wo_next" ]; then
         KILLED=''
-        # As if ordered before: nobody waits for a first word.
+        # Backdate the command, because no caller waits for an early report.
         job kill $((NOW - 25)) >/dev/null 2>&1
         now
         wo_next=$((NOW + 500))

@@ -1,8 +1,7 @@
-"""The seam to hosts: a few verbs, every call with a deadline, every outcome a value.
+"""The interface to remote hosts, with its outcomes, errors and line framing.
 
-Three backends (paramiko, the system's OpenSSH, local) and `testing.FakeRemote` pass one contract
-suite (tests/contract). An outcome is data and not an exception, because "unreachable" is what an
-abort has to count and report, not what should unwind it.
+Every call has a deadline. Failures are returned as values, because an abort must count and report unreachable hosts.
+The paramiko, OpenSSH, local and fake backends pass the same suite in tests/contract.
 """
 
 from collections.abc import Sequence
@@ -16,7 +15,7 @@ LOOPBACK = "127.0.0.1"
 
 
 class UnreachableReason(StrEnum):
-    """Why no command could be run: each needs another remedy."""
+    """Why a command could not be run. Each reason has a different remedy."""
 
     REFUSED = "refused"
     NO_ROUTE = "no_route"
@@ -32,8 +31,10 @@ class UnreachableReason(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Completed:
-    """The command ran to its end. `returncode` is negative for a signal where that is known.
-    `noise_bytes`: what the login wrote before the command began; it is not in `stdout`."""
+    """A command that finished.
+
+    `returncode` is negative for a signal, if known. `noise_bytes` counts login output that was removed from `stdout`.
+    """
 
     returncode: int
     stdout: bytes
@@ -44,7 +45,7 @@ class Completed:
 
 @dataclass(frozen=True, slots=True)
 class Unreachable:
-    """The host could not be talked to; nothing is known about what runs there."""
+    """The host could not be reached, so its state is unknown."""
 
     host: str
     reason: UnreachableReason
@@ -53,7 +54,7 @@ class Unreachable:
 
 @dataclass(frozen=True, slots=True)
 class TimedOut:
-    """The deadline passed after the command was sent: it may have run, and may run still."""
+    """The deadline passed after the command was sent. It may have run, or may still be running."""
 
     host: str
     after_s: float
@@ -64,14 +65,13 @@ Outcome = Completed | Unreachable | TimedOut
 
 
 class Channel(Protocol):
-    """A resident remote process spoken to in lines of text, without blocking.
+    """A non-blocking, line-based connection to a long-running remote process.
 
-    A send that succeeded proves nothing: with a frozen peer it succeeds for minutes. Only an
-    acknowledged line counts.
+    `send` can succeed for minutes with a frozen peer. Only an acknowledgement shows that a line arrived.
     """
 
     def fileno(self) -> int:
-        """A descriptor that selects readable when `receive` has something to say."""
+        """Return a descriptor that is readable when `receive` has data."""
         ...
 
     def send(self, line: str) -> None:
@@ -79,8 +79,7 @@ class Channel(Protocol):
         ...
 
     def receive(self) -> tuple[str, ...]:
-        """The complete lines that arrived so far, perhaps none. Raises ChannelClosed at EOF,
-        after the last complete line was handed out."""
+        """Return the complete lines received so far. Raises ChannelClosed at EOF, after the last line."""
         ...
 
     def close(self) -> None:
@@ -89,7 +88,7 @@ class Channel(Protocol):
 
 
 class Stream(Protocol):
-    """A byte stream to a port on the host's loopback, with the socket verbs http.client needs."""
+    """A byte stream to a port on the host, with the socket methods that http.client needs."""
 
     def settimeout(self, timeout: float | None) -> None: ...
 
@@ -101,11 +100,10 @@ class Stream(Protocol):
 
 
 class Remote(Protocol):
-    """One host. Thread-safe for `run`, `put`, `get`, `forward` side by side.
+    """A connection to one host. `run`, `put`, `get` and `forward` may be called concurrently.
 
-    `argv` is never a shell string; where the transport needs one (ssh does), it is quoted in the
-    backend, once. With `host.become`, commands run under `sudo -n --`. `deadline_s` bounds the
-    whole call on this side, connecting included, and is enforced by this side's clock.
+    `argv` is never a shell string; the backend quotes it. With `host.become`, commands run under `sudo -n --`.
+    `deadline_s` covers the whole call, including connecting, and is enforced locally.
     """
 
     @property
@@ -116,20 +114,19 @@ class Remote(Protocol):
         ...
 
     def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> Outcome:
-        """Write `data` to `path` with `mode`, through a temporary name beside it."""
+        """Write `data` to `path` atomically, with `mode`."""
         ...
 
     def get(self, path: str, *, deadline_s: float) -> Outcome:
-        """The file's bytes in `stdout`; returncode ≠ 0 with the reason in stderr otherwise."""
+        """Return the file's content in `stdout`, or a non-zero return code with the error in `stderr`."""
         ...
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
-        """Start `argv` on a connection of its own and speak to its stdin and stdout in lines."""
+        """Start `argv` on a dedicated connection and exchange lines over its stdin and stdout."""
         ...
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
-        """A stream from the host to `port` of one of its own addresses (direct-tcpip). FORBIDDEN
-        when sshd says no."""
+        """Open a direct-tcpip stream to `port` on one of the host's addresses. FORBIDDEN if sshd refuses."""
         ...
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Child processes under a deadline, and resident ones spoken to in lines."""
+"""Child processes with a deadline, and line-based channels to long-running ones."""
 
 import contextlib
 import os
@@ -15,8 +15,8 @@ from stressor.remote.command import BEGIN, Output
 from stressor.remote.deadline import Deadline
 from stressor.remote.lines import LineBuffer, encode_line, require_room
 
-# Whoever starts a program waits until a disk has given it. With vfork(2), Python before 3.11.4
-# (Debian 12 has 3.11.2) keeps all other threads waiting as well; with fork(2) only the caller.
+# exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads. With
+# fork(2), only the caller blocks.
 subprocess._USE_VFORK = False  # type: ignore[misc]  # documented as a switch
 
 Child = subprocess.Popen[bytes]
@@ -28,7 +28,7 @@ _REAP_S = 0.05
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """What a child left: `returncode` None means that it was killed at the deadline."""
+    """The output of a child. `returncode` is None if it was killed at the deadline."""
 
     returncode: int | None
     stdout: bytes
@@ -36,8 +36,7 @@ class Ended:
 
 
 def start(argv: Sequence[str]) -> Child:
-    """A child in a session of its own (a Ctrl-C at the terminal is not meant for it), its pipes
-    set non-blocking. Raises OSError when it cannot be started."""
+    """Start a child with non-blocking pipes, in a new session so that Ctrl-C does not reach it. Raises OSError."""
     pipe = subprocess.PIPE
     child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0)
     for end in _pipes(child):
@@ -46,7 +45,7 @@ def start(argv: Sequence[str]) -> Child:
 
 
 def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> Ended:
-    """Run a child to its end; at the deadline its process group is killed. Raises OSError."""
+    """Run a child to completion, or kill its process group at the deadline. Raises OSError."""
     child = start(argv)
     try:
         pump = _Pump(child, stdin)
@@ -58,8 +57,7 @@ def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> Ended:
 
 
 def end(child: Child) -> None:
-    """Kill the child's process group if it lives, close its pipes, never wait for it: a process
-    that sits in the kernel ends when it can, and a daemon thread collects it then."""
+    """Close the child's pipes and kill its process group, without waiting for a process stuck in the kernel."""
     for pipe in _pipes(child):
         pipe.close()
     if child.poll() is not None:
@@ -96,7 +94,7 @@ def _exited(child: Child, deadline: Deadline) -> bool:
 
 
 class _Pump:
-    """Feeds stdin and drains both outputs side by side, so that no full pipe stops the child."""
+    """Writes stdin and reads both outputs concurrently, so that a full pipe cannot block the child."""
 
     def __init__(self, child: Child, stdin: bytes) -> None:
         self.out, self.err = Output.empty(), Output.empty()
@@ -108,7 +106,7 @@ class _Pump:
         self._selector.register(self._stdin, selectors.EVENT_WRITE, None)
 
     def run(self, deadline: Deadline) -> bool:
-        """True when both outputs ended before the deadline."""
+        """Return True if both outputs closed before the deadline."""
         with self._selector:
             while self._selector.get_map():
                 for key, _ in self._selector.select(deadline.remaining_s()):
@@ -141,7 +139,7 @@ class _Pump:
 
 
 def read_some(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
-    """What a non-blocking descriptor has now: None = nothing, b"" = end."""
+    """Read from a non-blocking descriptor. Return None if there is no data yet, or b"" at EOF."""
     try:
         return os.read(fd, size)
     except BlockingIOError:
@@ -151,7 +149,7 @@ def read_some(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
 
 
 class PipeChannel:
-    """A resident child spoken to in lines over its pipes."""
+    """A Channel over the pipes of a child process."""
 
     def __init__(self, child: Child, *, kill: bool) -> None:
         self._child, self._kill = child, kill
@@ -161,7 +159,6 @@ class PipeChannel:
         self._closed = False
 
     def fileno(self) -> int:
-        """The child's stdout."""
         return self._stdout
 
     def send(self, line: str) -> None:
@@ -175,7 +172,7 @@ class PipeChannel:
             self._flush()
 
     def receive(self) -> tuple[str, ...]:
-        """The complete lines so far. Raises ChannelClosed at EOF."""
+        """Return the complete lines received so far. Raises ChannelClosed at EOF."""
         with self._lock:
             self._require_open()
             self._flush_quietly()
@@ -183,7 +180,7 @@ class PipeChannel:
             return self._read_lines()
 
     def close(self) -> None:
-        """Close the pipes; a transport's child is killed, a local process sees its stdin end."""
+        """Close the pipes. An ssh child is also killed, whereas a local process only sees EOF."""
         with self._lock:
             if self._closed:
                 return
@@ -206,7 +203,7 @@ class PipeChannel:
 
     def _require_open(self) -> None:
         if self._closed:
-            raise ChannelClosed("the channel was closed here")
+            raise ChannelClosed("the channel was closed locally")
 
     def _flush(self) -> None:
         try:
@@ -218,7 +215,7 @@ class PipeChannel:
             raise ChannelClosed("the peer closed the channel" + self._last_words()) from error
 
     def _flush_quietly(self) -> None:
-        # What the peer said before it went is worth more than that it went: reading says so next.
+        # Deliver the peer's remaining output first. The next read reports the closure.
         with contextlib.suppress(ChannelClosed):
             self._flush()
 
@@ -233,7 +230,7 @@ class PipeChannel:
 
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """How a resident child started: whether BEGIN came, what stderr said, whether it ended."""
+    """Whether a long-running child printed BEGIN, its stderr so far, and whether it exited."""
 
     begun: bool
     stderr: bytes
@@ -241,8 +238,7 @@ class Begun:
 
 
 def await_begin(child: Child, deadline: Deadline) -> Begun:
-    """Read a fresh child until BEGIN, its end or the deadline. Nothing behind BEGIN is read, so
-    that the channel's descriptor is readable for what is there."""
+    """Read until BEGIN, exit or the deadline. Later data stays unread, so that the descriptor remains readable."""
     _, stdout, stderr = _three(child)
     out, err = Output.empty(), Output.empty()
     with selectors.DefaultSelector() as selector:
@@ -265,7 +261,7 @@ def _read_ready(selector: selectors.BaseSelector, timeout_s: float) -> None:
 
 
 def wait_until(holds: Callable[[], bool], deadline: Deadline, pause: Callable[[], object]) -> bool:
-    """Whether `holds` came true before the deadline; `pause` is called between looks."""
+    """Poll `condition`, calling `pause` in between. Return False if the deadline passes first."""
     while not holds():
         if deadline.passed():
             return False

@@ -1,9 +1,7 @@
-"""The one place where an argv becomes the command string that ssh needs, and how it is read back.
+"""Converts an argv to an SSH command string, and the session's output back to an outcome.
 
-Every command is started by a constant script that prints BEGIN on both outputs and then becomes
-the command. What came before BEGIN is noise of the login shell's start-up files or of sudo; what
-comes after it is the command's own, byte for byte. No BEGIN means that the command never started,
-in whatever language sudo said so.
+A fixed wrapper prints BEGIN on stdout and stderr and then execs the command. Output before BEGIN comes from shell
+startup files or sudo and is discarded. A missing BEGIN shows that the command never started, whatever the locale.
 """
 
 import shlex
@@ -16,7 +14,7 @@ from stressor.remote.base import Completed, Outcome, UnreachableReason
 from stressor.remote.fault import Fault
 
 OUTPUT_LIMIT_BYTES = 8 * 1024 * 1024
-"""What is kept of each output stream. The rest is read and dropped, so that the command ends."""
+"""Limit per output stream. Further output is read and discarded so that the command can finish."""
 
 BEGIN = b"stressor-begin\n"
 BEGIN_SCRIPT = "printf 'stressor-begin\\n'; printf 'stressor-begin\\n' >&2; exec \"$@\""
@@ -37,21 +35,19 @@ chmod -- "$2" "$temp" && mv -f -- "$temp" "$1"
 
 
 def put_argv(path: str, *, mode: int, size: int) -> tuple[str, ...]:
-    """A command that writes its stdin to `path` with `mode`, by way of a new file beside it.
+    """Build a command that writes stdin to `path` atomically, with `mode`.
 
-    It compares the size first: a connection that broke half-way ends stdin like a whole file does,
-    and must not leave half a script in place of a whole one.
+    It checks the size, because a dropped connection looks like a normal end of input.
     """
     return ("sh", "-c", _PUT_SCRIPT, "sh", path, format(mode, "o"), str(size))
 
 
 def get_argv(path: str) -> tuple[str, ...]:
-    """A command that prints the file."""
     return ("cat", "--", path)
 
 
 class FilesByRun(ABC):
-    """`put` and `get` of a Remote, by way of its `run`."""
+    """Implements `put` and `get` in terms of `run`."""
 
     @abstractmethod
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
@@ -68,32 +64,32 @@ class FilesByRun(ABC):
 
 
 def elevated(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
-    """`argv`, under sudo without a prompt where the host asks for that."""
+    """Prefix `argv` with non-interactive sudo if the host requires it."""
     if not argv:
-        raise ValueError("an empty argv names no command")
+        raise ValueError("argv must not be empty")
     return ("sudo", "-n", "--", *argv) if host.become else tuple(argv)
 
 
 def begun(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
-    """`argv` behind the script that marks where its own output begins."""
+    """Wrap `argv` in the script that prints BEGIN."""
     if not argv:
-        raise ValueError("an empty argv names no command")
+        raise ValueError("argv must not be empty")
     return elevated(host, ("sh", "-c", BEGIN_SCRIPT, "sh", *argv))
 
 
 def command_line(host: Host, argv: Sequence[str]) -> str:
-    """The string for the remote login shell: quoted here and nowhere else."""
+    """Return the quoted string for the remote login shell."""
     return shlex.join(begun(host, argv))
 
 
 def own_output(raw: bytes) -> bytes | None:
-    """What follows BEGIN, up to the limit, or None when the command never began."""
+    """Return the output after BEGIN, up to the limit, or None if the command never started."""
     _, mark, own = raw.partition(BEGIN)
     return own[:OUTPUT_LIMIT_BYTES] if mark else None
 
 
 def completed(host: Host, returncode: int, out: bytes, err: bytes, took_s: float) -> Outcome:
-    """The outcome of a session that ended by itself."""
+    """Build the outcome of a session that exited."""
     own = own_output(out)
     if own is None:
         return not_begun(host, returncode, err).at(host)
@@ -103,36 +99,34 @@ def completed(host: Host, returncode: int, out: bytes, err: bytes, took_s: float
 
 
 def not_begun(host: Host, returncode: int, err: bytes) -> Fault:
-    """Why a session ended before the command began: sudo, else the login shell."""
+    """Explain why a session exited before the command started: sudo, or else the login shell."""
     said = last_line(err)
     if host.become:
-        return Fault(UnreachableReason.SUDO, said or f"sudo -n ended with {returncode}")
-    what = f"the login shell ended with {returncode} before the command began"
+        return Fault(UnreachableReason.SUDO, said or f"sudo -n exited {returncode}")
+    what = f"the login shell exited {returncode} before the command started"
     return Fault(UnreachableReason.PROTOCOL, f"{what}: {said}" if said else what)
 
 
 def last_line(text: bytes) -> str:
-    """The last line that says something, for a message of one line."""
+    """Return the last non-empty line."""
     lines = [line.strip() for line in text.decode("utf-8", "replace").splitlines()]
     return next((line for line in reversed(lines) if line), "")
 
 
 @dataclass(slots=True)
 class Output:
-    """One bounded output stream of a command, as it comes in."""
+    """A size-limited buffer for one output stream."""
 
     kept: bytearray
 
     @classmethod
     def empty(cls) -> "Output":
-        """A stream on which nothing has arrived."""
         return cls(bytearray())
 
     def add(self, data: bytes) -> None:
-        """Keep what fits below the limit (the login shell's noise has its own allowance)."""
+        """Append as much as fits. Login shell output has a separate allowance."""
         room = OUTPUT_LIMIT_BYTES + _NOISE_LIMIT_BYTES - len(self.kept)
         self.kept += data[:room]
 
     def raw(self) -> bytes:
-        """Everything kept."""
         return bytes(self.kept)

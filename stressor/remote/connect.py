@@ -1,7 +1,7 @@
-"""From a host of the inventory to the backend that reaches it.
+"""Selects the backend for a host, with an optional fallback from paramiko to OpenSSH.
 
-Backends are imported when they are asked for: paramiko costs a fifth of a second that
-`stressor abort --help` does not have. `preload` imports them all, before anything is armed (I6).
+Backends are imported on demand, because importing paramiko takes 0.2 s. `preload_abort_modules` imports them all before
+any guard is armed (I6).
 """
 
 import importlib
@@ -21,10 +21,7 @@ _ABORT_MODULES = (
 
 
 def connect(host: Host, *, route: int = 0) -> Remote:
-    """The host's backend on its route number `route`. Nothing is sent before the first call.
-
-    Raises IndexError when the host has no such route.
-    """
+    """Return the backend for the host's route with index `route`. It connects on first use. Raises IndexError."""
     match host.transport:
         case Transport.LOCAL:
             from stressor.remote.local import LocalRemote
@@ -43,7 +40,7 @@ def connect(host: Host, *, route: int = 0) -> Remote:
 
 
 def connect_any(host: Host, *, route: int = 0) -> Remote:
-    """As `connect`, and where paramiko cannot log in, OpenSSH in its place (remote.fallback)."""
+    """Like `connect`, but use OpenSSH if paramiko cannot log in."""
     if host.transport is not Transport.PARAMIKO:
         return connect(host, route=route)
     from stressor.remote.fallback import FallbackRemote
@@ -54,6 +51,6 @@ def connect_any(host: Host, *, route: int = 0) -> Remote:
 
 
 def preload() -> None:
-    """Import everything that a later call on any backend may need."""
+    """Import every module that a backend may need later."""
     for name in _ABORT_MODULES:
         importlib.import_module(name)

@@ -1,8 +1,5 @@
-"""OpenSSH in place of paramiko where paramiko cannot log in, for whoever does not care which it is.
-
-A run's kills and guards choose their way themselves (engine.reach) and say which; everything else
-that talks to a host goes through here, so that one odd cipher does not end a test.
-"""
+"""Kills and guards choose and record their transport in `ssh.routing`. All other callers use this fallback, so that one
+unsupported cipher does not end a test."""
 
 import threading
 from collections.abc import Callable, Sequence
@@ -23,19 +20,18 @@ from stressor.remote.deadline import Deadline
 from stressor.remote.gate import Gated, at_once
 
 FALLS_BACK = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
-"""What OpenSSH may do better than paramiko: keys of other types (hardware keys), ciphers and key
-exchanges that paramiko does not know, trouble with the banner (which paramiko calls lost)."""
+"""Failures that OpenSSH may avoid: hardware keys, ciphers or key exchanges that paramiko lacks, and banner errors
+(which paramiko reports as a lost connection)."""
 
 
 _SETTLED_BY = ("true",)
 
 
 class FallbackRemote(FilesByRun, Gated):
-    """`first`, or `second` where `first` cannot log in and `second` can. Which one is settled by
-    `true`, before anything is asked of the host: a command is never run twice. Where `true` is what
-    was asked for first (to time a login), its answer is that one.
+    """Uses `first`, or `second` if only that one can log in.
 
-    Two refused logins are enough: where both fail, `first` stays.
+    The choice is made by running `true`, so a real command never runs twice. If the first command is `true` (to time a
+    login), that result is reused. If both logins are refused, `first` is kept, to avoid more failed logins.
     """
 
     def __init__(self, host: Host, first: Remote, second: Callable[[], Remote]) -> None:

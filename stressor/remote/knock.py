@@ -1,8 +1,4 @@
-"""Is anybody there? One TCP connection and sshd's first line, without a handshake.
-
-Dead hosts are told from living ones at no cost: whoever speaks is worth the processor time of a
-handshake, and whoever does not holds nobody else up.
-"""
+"""Checks for an SSH banner over TCP, which finds dead hosts without the CPU cost of a handshake."""
 
 import errno
 import socket
@@ -14,13 +10,12 @@ from stressor.remote.fault import hops
 
 BANNER = b"SSH-"
 _LIMIT_BYTES = 8192
-"""sshd may say other lines first (RFC 4253, section 4.2), but not for ever."""
+"""sshd may send other lines before the banner (RFC 4253, section 4.2)."""
 _NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
 
 
 def knock(route: Route, deadline_s: float) -> UnreachableReason | None:
-    """None when the first machine on the route speaks SSH within `deadline_s`, else why it does
-    not seem to. What lies behind a jump host is not asked."""
+    """Return None if the route's first hop sends an SSH banner within `deadline_s`, else the failure reason."""
     first, end_s = hops(route)[0], time.monotonic() + deadline_s
     try:
         with socket.create_connection((first.address, first.port), timeout=deadline_s) as stream:

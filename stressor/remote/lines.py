@@ -1,25 +1,23 @@
-"""Bytes to lines and back, for resident channels."""
-
 from stressor.errors import ChannelClosed
 
 UNSENT_LIMIT_BYTES = 64 * 1024
-"""What a channel holds for a peer that does not read, before it counts as gone."""
+"""A peer with more unread data than this is considered gone."""
 
 LINE_LIMIT_BYTES = 1024 * 1024
-"""A line longer than this is no line of any protocol of ours."""
+"""Longer than any valid protocol line."""
 
 
 def encode_line(line: str) -> bytes:
-    """The line with its end. Raises ValueError when it holds a line end already."""
+    """Append a newline and encode. Raises ValueError if `line` contains a line break."""
     if "\n" in line or "\r" in line:
-        raise ValueError("a line must not contain a line end")
+        raise ValueError("a line must not contain a line break")
     return line.encode() + b"\n"
 
 
 def require_room(unsent: int, more: int) -> None:
-    """Raise ChannelClosed when `more` bytes do not fit behind `unsent` ones."""
+    """Raise ChannelClosed if `more` bytes would overflow the send buffer."""
     if unsent + more > UNSENT_LIMIT_BYTES:
-        raise ChannelClosed(f"the peer has not read {unsent} bytes; {more} more do not fit")
+        raise ChannelClosed(f"send buffer full: {unsent} unread + {more} new bytes (limit {UNSENT_LIMIT_BYTES})")
 
 
 class LineBuffer:
@@ -29,8 +27,8 @@ class LineBuffer:
         self._rest = b""
 
     def feed(self, data: bytes) -> tuple[str, ...]:
-        """The lines that `data` completed. Raises ChannelClosed on an endless line."""
+        """Return the lines completed by `data`. Raises ChannelClosed if a line exceeds the limit."""
         *lines, self._rest = (self._rest + data).split(b"\n")
         if len(self._rest) > LINE_LIMIT_BYTES:
-            raise ChannelClosed(f"a line above {LINE_LIMIT_BYTES} bytes without an end")
+            raise ChannelClosed(f"line exceeds {LINE_LIMIT_BYTES} bytes")
         return tuple(line.decode("utf-8", "replace").removesuffix("\r") for line in lines)

@@ -1,4 +1,4 @@
-"""The machine that stressor itself runs on, behind the same seam as the others."""
+"""The Remote backend for the local machine."""
 
 import socket
 from collections.abc import Sequence
@@ -20,8 +20,7 @@ from stressor.remote.streams import SocketStream
 
 
 class LocalRemote(FilesByRun):
-    """Commands as children of this process. On a time-out the child's process group is killed;
-    `close` has nothing to do."""
+    """Runs commands as child processes, and kills the process group on timeout."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -31,7 +30,7 @@ class LocalRemote(FilesByRun):
         return self._host
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
-        """See Remote.run. A missing program is returncode 127, as a shell has it."""
+        """See Remote.run. A missing program gives return code 127, as in a shell."""
         deadline = Deadline.after(deadline_s)
         try:
             ended = run_child(begun(self._host, argv), stdin, deadline)
@@ -67,8 +66,7 @@ class LocalRemote(FilesByRun):
             return self._unreachable(UnreachableReason.REFUSED, f"port {port}: {error.strerror}")
         return SocketStream(raw, lambda: None)
 
-    def close(self) -> None:
-        """Nothing is kept open."""
+    def close(self) -> None: ...
 
     def _unstartable(self, error: OSError) -> Unreachable:
         reason = UnreachableReason.SUDO if self._host.become else UnreachableReason.PROTOCOL

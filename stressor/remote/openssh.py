@@ -1,8 +1,7 @@
-"""Hosts by way of the system's OpenSSH client.
+"""The Remote backend that uses the system's OpenSSH client.
 
-One master connection a host carries `run`, `put`, `get` and `forward` as sessions of a multiplexed
-connection; it has ServerAlive on it, because a multiplexed client waits for a frozen peer without
-end when its master does not notice (measured). A resident channel has an `ssh` of its own.
+One ControlMaster connection per host carries `run`, `put`, `get` and `forward`. It uses ServerAlive, because a
+multiplexed client otherwise waits forever for a frozen peer. Each long-running channel has a separate `ssh` process.
 """
 
 import contextlib
@@ -70,26 +69,25 @@ exec 3<&0 </dev/null
 { read -r word <&3 || { rm -rf -- "$folder"; kill -KILL 0; }; } &
 exec "$@" 3<&-
 """
-"""Becomes the master, and leaves somebody beside it who waits for our word. An end without one is
-the end of our process, whatever ended it: then the connection ends, too, and leaves no folder."""
+"""Execs the master and leaves a watcher on stdin. If stdin closes without a line, stressor has died, and the watcher
+removes the directory and kills the connection."""
 
 _MEMORY = "/dev/shm"
 _SSH_FAILED = 255
 _LOOK_S = 0.005
 _SETTLE_S = 0.2
 _SESSIONS = 8
-"""Sessions side by side on one connection; sshd's MaxSessions is 10 by default (sshd_config(5))."""
+"""Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 
 
 def in_memory() -> str | None:
-    """Where temporary files need no disk, for /tmp may lie on one that hangs. None where there is
-    no such place, or TMPDIR names another."""
+    """Return /dev/shm if it is usable and TMPDIR is unset, because /tmp may be on a hung disk."""
     usable = "TMPDIR" not in os.environ and os.access(_MEMORY, os.W_OK | os.X_OK)
     return _MEMORY if usable else None
 
 
 class Folder:
-    """The temporary folder of one route: config, known_hosts, control socket, logs."""
+    """The temporary directory of one route: config, known_hosts, control socket and logs."""
 
     def __init__(self, route: Route) -> None:
         chain = hops(route)
@@ -104,13 +102,12 @@ class Folder:
             self._write(prints_name(index), "".join(f"{one}\n" for one in trust.prints))
 
     def log(self) -> Path:
-        """A new, empty file for the messages of one ssh."""
+        """Create an empty log file for one ssh process."""
         descriptor, name = tempfile.mkstemp(prefix="log-", dir=self.path)
         os.close(descriptor)
         return Path(name)
 
     def remove(self) -> None:
-        """Delete it."""
         shutil.rmtree(self.path, ignore_errors=True)
 
     def _write(self, name: str, text: str) -> None:
@@ -120,28 +117,27 @@ class Folder:
 
 
 class Master:
-    """The connection that carries the sessions of one host."""
+    """The ControlMaster process of one host."""
 
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
-        self.socket = Path(tempfile.mktemp(prefix="mux-", dir=folder.path))  # noqa: S306 (ours alone)
+        self.socket = Path(tempfile.mktemp(prefix="mux-", dir=folder.path))  # noqa: S306 (private directory)
         self.log = folder.log()
         self.child = _spawn_master(folder, self.socket, self.log)
 
     def alive(self) -> bool:
-        """Whether the connection is there, as far as ssh has noticed."""
         return self.child.poll() is None
 
     def up(self, deadline: Deadline) -> None:
-        """Wait until it carries sessions. Raises Fault."""
+        """Wait until the master accepts sessions. Raises SshError."""
         wait_until(lambda: self.socket.exists() or not self.alive(), deadline, _look_again)
         if not self.alive():
             raise _honest(fault_or_protocol(self.log.read_text(errors="replace")))
         if not self.socket.exists():
-            raise Fault(UnreachableReason.SILENT, "no login within the deadline")
+            raise Fault(UnreachableReason.SILENT, "login timed out")
 
     def close(self) -> None:
-        """End it without waiting for the peer."""
+        """Terminate the master without waiting for the peer."""
         if self.child.stdin is not None and not self.child.stdin.closed:
             with contextlib.suppress(OSError):
                 self.child.stdin.write(b"closed\n")
@@ -149,7 +145,7 @@ class Master:
 
 
 class OpenSshRemote(FilesByRun, Gated):
-    """A host behind `ssh`. Threads may call side by side."""
+    """A Remote that runs `ssh`. Thread-safe."""
 
     def __init__(self, host: Host, route: Route) -> None:
         self._host, self._route = host, route
@@ -164,7 +160,7 @@ class OpenSshRemote(FilesByRun, Gated):
         return self._host
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
-        """See Remote.run. A command that a signal ended has returncode 255, as ssh says it."""
+        """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
         deadline = Deadline.after(deadline_s)
         command = command_line(self._host, argv)
         try:
@@ -233,7 +229,7 @@ class OpenSshRemote(FilesByRun, Gated):
             raise self._why_not(child, first, text)
         if authenticated(text, self._route.address):
             return TimedOut(self._host.name, deadline.took_s())
-        raise Fault(UnreachableReason.SILENT, "no login within the deadline")
+        raise Fault(UnreachableReason.SILENT, "login timed out")
 
     def _why_not(self, child: Child, first: Begun, log: str) -> Fault:
         if child.returncode != _SSH_FAILED:
@@ -246,8 +242,7 @@ class OpenSshRemote(FilesByRun, Gated):
         argv = [*_ssh(folder, log, master.socket, "-v", "-W", target)]
         ours, child = _spawn_forward(argv)
         stream = SocketStream(ours, lambda: _release(child, log))
-        # The master answers its client once the host has opened or refused the port, and only
-        # `-v` makes the client say so.
+        # The master replies once the host has opened or refused the port. The client logs that only with `-v`.
         opened = wait_until(lambda: _says_opened(log) or child.poll() is not None, deadline, _look_again)
         if _says_opened(log):
             return stream
@@ -355,8 +350,7 @@ def _needs_ssh(work: Callable[[], T]) -> T:
 
 
 def _require_connection(master: Master, log: str) -> None:
-    """Raise Fault when status 255 was ssh's own: it says so, or its master is about to be gone
-    (the client of a master that lost its peer ends without a word)."""
+    """Raise SshError if exit status 255 came from ssh: it logged an error, or its master exits shortly after."""
     fault = fault_in(log)
     if fault is not None:
         raise _honest(fault)
@@ -381,8 +375,8 @@ def _refused_forward(target: str, log: bytes) -> Fault:
 
 
 def _honest(fault: Fault) -> Fault:
-    # Hosts without any trusted key are refused before ssh starts: where ssh finds none for the
-    # type that was shown, the host shows another key than the trusted one.
+    # Hosts without a trusted key are refused before ssh starts. So if ssh finds no key of the presented type, the key
+    # has changed.
     if fault.reason is UnreachableReason.KEY_UNKNOWN:
         return Fault(UnreachableReason.KEY_CHANGED, fault.detail)
     return fault

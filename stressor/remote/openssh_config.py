@@ -1,8 +1,7 @@
-"""The generated ssh_config of one route: nothing of the user's or the machine's own is read.
+"""Generates the ssh_config and known_hosts files of one route. User and system configuration is not read.
 
-ssh_config(5) gives the meaning of each option. No name look-ups, no prompt, no agent, no other key
-than the route's; host keys are checked against a generated known_hosts under an alias a hop, so
-that hashed names and ports play no part.
+DNS, prompts, the agent and other keys are disabled. Each hop has a host key alias, so hashed names and ports do not
+matter.
 """
 
 import re
@@ -25,20 +24,19 @@ KEX_ALGORITHMS = (
     "diffie-hellman-group16-sha512",
     "diffie-hellman-group14-sha256",
 )
-"""Fast ones first, and no post-quantum hybrid: OpenSSH 9.2's default, sntrup761x25519, took 118 ms
-of client CPU where curve25519 took 16 (measured; at 200 hosts a cold fan-out took 14 s, not 4)."""
+"""Fast algorithms first. OpenSSH 9.2's default, sntrup761x25519, took 118 ms of client CPU against 16 ms for
+curve25519, so connecting to 200 hosts took 14 s instead of 4 s."""
 
 CONNECT_TIMEOUT_S = 20
-"""As long as arming has. Whoever waits for an `ssh` kills it at a deadline of his own; this one is
-for children whose parent has ended meanwhile, and whom a silent sshd would keep for ever: also for
-those that `ssh` starts itself to get past a jump host, and that read nothing but the config."""
+"""Equal to the arming deadline. Callers enforce their own deadlines. This one ends orphaned ssh processes, including
+those that ssh starts for jump hosts."""
 
 _FIRST = f"""\
 Host *
   KexAlgorithms ^{",".join(KEX_ALGORITHMS)}
 """
-"""The fast exchanges first, and after them all others that this ssh knows: a host that does nothing
-but a post-quantum one is not out of reach (ssh_config(5), `^`, OpenSSH 8.0 and later)."""
+"""Prefer the fast key exchanges but allow all others, for hosts that offer only post-quantum ones (`^`, OpenSSH
+8.0+)."""
 
 _OPTIONS: Mapping[str, str] = {
     "BatchMode": "yes",
@@ -73,26 +71,25 @@ _PLAIN = re.compile(r"[^\"\\\x00-\x1f\x7f]+")
 
 
 def alias(index: int, count: int) -> str:
-    """The name of a hop in the generated files; the last one is the host itself."""
+    """Return a hop's alias in the generated files. The last hop is the target."""
     return TARGET if index == count - 1 else f"stressor-hop-{index}"
 
 
 def config_text(hops: tuple[Route, ...], folder: Path) -> str:
-    """The ssh_config of a route. Raises Fault PROTOCOL for values that no config can hold."""
+    """Generate the route's ssh_config. Raises SshError (PROTOCOL) for a value that cannot be quoted."""
     known = f"  UserKnownHostsFile {_quoted(str(folder / 'known_hosts'))}\n"
     return _FIRST + open_config_text(hops) + known
 
 
 def open_config_text(hops: tuple[Route, ...]) -> str:
-    """As `config_text`, but for its last line, which names the known_hosts file: for a config that
-    is written where nobody knows yet in which folder it will lie."""
+    """Generate the ssh_config without the known_hosts path, for use when the directory is not yet known."""
     common = "".join(f"  {name} {value}\n" for name, value in _OPTIONS.items())
     blocks = [_block(hops, index) for index in range(len(hops))]
     return "".join(blocks) + "Host *\n" + common
 
 
 def known_hosts_text(trusts: tuple[Trust, ...]) -> str:
-    """The known_hosts file that vouches for each hop under its alias."""
+    """Generate a known_hosts file that lists each hop under its alias."""
     lines: list[str] = []
     for index, trust in enumerate(trusts):
         name = alias(index, len(trusts))
@@ -109,13 +106,11 @@ exit 0
 
 
 def prints_name(index: int) -> str:
-    """The file of the fingerprints of a hop, in the route's folder."""
     return f"prints-{index}"
 
 
 def prints_text(trusts: tuple[Trust, ...], folder: Path) -> str:
-    """Blocks for the hops that are trusted by fingerprint: ssh asks KNOWN_SCRIPT about their keys
-    (ssh_config(5), KnownHostsCommand; OpenSSH 8.5 and later)."""
+    """Generate KnownHostsCommand blocks (OpenSSH 8.5 or later) for the hops that are pinned by fingerprint."""
     lines: list[str] = []
     for index, trust in enumerate(trusts):
         if trust.prints:

@@ -1,4 +1,4 @@
-"""What OpenSSH's own log lines mean. It has no other words for why it gave up."""
+"""OpenSSH reports why it failed only in its log, so the log is classified by pattern."""
 
 import re
 
@@ -31,12 +31,11 @@ _NARRATION = re.compile(r"debug\d:|OpenSSH_|Authenticated to|Transferred:|Bytes 
 
 
 def authenticated(log: str, address: str) -> bool:
-    """Whether the log says that the login to this address succeeded."""
     return f"Authenticated to {address} " in log
 
 
 def fault_in(log: str) -> Fault | None:
-    """The first meaning in order of the table, with the line that says it; None without one."""
+    """Return the error for the first pattern that matches a log line, or None."""
     lines = [line.strip() for line in log.splitlines() if not _NARRATION.match(line)]
     for pattern, reason in _MEANINGS:
         said = next((line for line in lines if pattern.search(line)), None)
@@ -46,7 +45,7 @@ def fault_in(log: str) -> Fault | None:
 
 
 def fault_or_protocol(log: str) -> Fault:
-    """As `fault_in`, PROTOCOL with the last line for what nobody has seen before."""
+    """Like `find_log_error`, but default to PROTOCOL with the last line."""
     lines = [line.strip() for line in log.splitlines() if not _NARRATION.match(line)]
-    said = next((line for line in reversed(lines) if line), "ssh ended and did not say why")
+    said = next((line for line in reversed(lines) if line), "ssh exited without an error message")
     return fault_in(log) or Fault(Reason.PROTOCOL, said)

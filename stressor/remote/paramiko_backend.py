@@ -1,7 +1,6 @@
-"""Hosts by way of paramiko: one connection a host, a connection more for each resident channel.
+"""The Remote backend that uses paramiko: one shared connection per host, plus one per long-running channel.
 
-Calls share the connection, and none of them loses it for the others: one that gets no answer takes
-it out of use, and it is closed when the last call on it is over.
+A call that times out retires the shared connection, which closes once the other calls on it have finished.
 """
 
 import contextlib
@@ -39,13 +38,13 @@ from stressor.remote.trust import Trust, required_trust
 T = TypeVar("T")
 
 _SESSIONS = 8
-"""Sessions side by side on one connection; sshd's MaxSessions is 10 by default (sshd_config(5))."""
+"""Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 
 _RETRIED = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
 
 
 class _Secrets:
-    """What logging in needs from disk, read once: keys, and which host keys to trust."""
+    """The private keys and trusted host keys of a route, read from disk once."""
 
     def __init__(self, route: Route) -> None:
         chain = hops(route)
@@ -55,7 +54,7 @@ class _Secrets:
 
 
 class ParamikoRemote(FilesByRun, Gated):
-    """A host behind paramiko. Threads may call side by side."""
+    """A Remote that uses paramiko. Thread-safe."""
 
     def __init__(self, host: Host, route: Route) -> None:
         self._host, self._route = host, route
@@ -72,7 +71,7 @@ class ParamikoRemote(FilesByRun, Gated):
         return self._host
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
-        """See Remote.run. A command that a signal ended has returncode 255, as ssh says it."""
+        """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
         command, deadline = command_line(self._host, argv), Deadline.after(deadline_s)
         seat = Seat()
         attempt = Attempt(lambda: self._run(command, stdin, deadline, seat))
@@ -111,7 +110,7 @@ class ParamikoRemote(FilesByRun, Gated):
             return TimedOut(self._host.name, deadline.took_s())
 
     def close(self) -> None:
-        """Close the connection, whoever is on it; the next call makes a new one."""
+        """Close the connection even if it is in use. The next call reconnects."""
         with self._state:
             links, self._link, self._retired = [*self._retired, self._link], None, []
         for link in links:
@@ -119,8 +118,7 @@ class ParamikoRemote(FilesByRun, Gated):
                 link.close()
 
     def _abandon(self, seat: Seat) -> None:
-        """Somebody stands in a wait that paramiko does not bound. Only closing the connection gets
-        them out: at once when they are alone on it, else after those who are not stuck."""
+        """Retire the connection of a call stuck in paramiko. Closing it, once other calls finish, frees the thread."""
         link = seat.link
         if link is not None:
             self._drop(link)
@@ -177,8 +175,11 @@ class ParamikoRemote(FilesByRun, Gated):
     def _opened(
         self, open_: Callable[[Link, float], paramiko.Channel], deadline: Deadline, seat: Seat
     ) -> paramiko.Channel:
-        """A channel of the shared connection. An old connection that is gone, or does not answer
-        in half of the time, is replaced once: nothing has been asked of the host by then."""
+        """Open a channel on the shared connection.
+
+        A reused connection that is dead, or silent for half of the remaining time, is replaced once. No command has
+        been sent at that point.
+        """
         link, fresh = self._linked(deadline, seat)
         remaining_s = deadline.remaining_s()
         try:
@@ -219,8 +220,7 @@ class ParamikoRemote(FilesByRun, Gated):
         return link
 
     def _drop(self, link: Link) -> None:
-        """No new call on it. That a session does not begin in time says nothing of those that run:
-        the host may be busy, or this machine."""
+        """Stop using the connection for new calls. Running sessions continue, because the host may only be busy."""
         with self._state:
             if self._link is link:
                 self._link = None

@@ -1,4 +1,4 @@
-"""Sessions of a paramiko connection: commands, resident channels, streams."""
+"""Commands, long-running channels and streams on a paramiko connection."""
 
 import contextlib
 import socket
@@ -29,7 +29,7 @@ Broken = (paramiko.SSHException, EOFError, OSError)
 
 @dataclass(frozen=True, slots=True)
 class Gathered:
-    """What a session said. `returncode` None: the deadline came first."""
+    """The output of a session. `returncode` is None on timeout."""
 
     returncode: int | None
     stdout: bytes
@@ -37,7 +37,7 @@ class Gathered:
 
 
 class Session:
-    """One command on a session channel, fed and drained until its end or the deadline."""
+    """Runs one command on a session channel until it exits or the deadline passes."""
 
     def __init__(self, channel: paramiko.Channel, deadline: Deadline) -> None:
         self._channel, self._deadline = channel, deadline
@@ -47,8 +47,7 @@ class Session:
         channel.in_stderr_buffer.set_event(self._news)
 
     def execute(self, command: str) -> None:
-        """Send the command and wait for sshd's word that it was started; paramiko sets no bound to
-        that wait. Raises Fault."""
+        """Send the command and wait for sshd to start it. paramiko has no timeout for this. Raises SshError."""
         transport = self._channel.get_transport()
         try:
             self._channel.exec_command(command)
@@ -59,17 +58,19 @@ class Session:
             raise Fault(reason, f"sshd did not start the command: {said}") from error
 
     def finish(self, stdin: bytes) -> Gathered:
-        """Feed stdin, drain both outputs, wait for the exit status. Raises Fault LOST."""
+        """Write stdin, read both outputs and wait for the exit status. Raises SshError (LOST)."""
         try:
             self._exchange(memoryview(stdin))
             returncode = self._returncode()
         except Broken as error:
-            raise Fault(UnreachableReason.LOST, f"the session broke: {error}") from error
+            raise Fault(UnreachableReason.LOST, f"the session failed: {error}") from error
         return Gathered(returncode, self.out.raw(), self.err.raw())
 
     def begins(self) -> bool:
-        """Read until BEGIN; False when the session ended or the deadline came before it. Nothing
-        behind BEGIN is read, so that the channel's descriptor is readable for what is there."""
+        """Read up to BEGIN. Return False if the session ends or times out first.
+
+        Later data stays unread, so that the channel's descriptor remains readable.
+        """
         while not self._deadline.passed():
             self._news.take()
             ended = self._ended()
@@ -80,7 +81,7 @@ class Session:
         return self._begun()
 
     def returncode(self) -> int | None:
-        """The exit status, waited for until the deadline. Raises Fault LOST."""
+        """Wait until the deadline for the exit status. Raises SshError (LOST)."""
         return self._returncode()
 
     def _exchange(self, unsent: memoryview) -> None:
@@ -101,7 +102,7 @@ class Session:
                 self._channel.shutdown_write()
             return unsent
         if self._channel.send_ready():
-            # A command that has ended takes no more input, and that is no failure of it.
+            # It is not an error if the command exits without reading its input.
             with contextlib.suppress(socket.timeout):
                 unsent = unsent[self._send(unsent[:_CHUNK_BYTES]) :]
         if not unsent:
@@ -142,8 +143,8 @@ class Session:
         return status if status >= 0 else self._without_status()
 
     def _without_status(self) -> int:
-        # sshd closes a session without a status when a signal ended the command. A connection that
-        # broke looks the same for the moment that paramiko needs to notice.
+        # sshd sends no status if a signal killed the command. A broken connection looks the same until paramiko notices
+        # it.
         transport = self._channel.get_transport()
         transport.join(_SETTLE_S)
         if not transport.is_active():
@@ -152,10 +153,10 @@ class Session:
 
 
 class ParamikoChannel:
-    """A resident remote process on a connection of its own.
+    """A Channel on a dedicated connection.
 
-    A write can block in paramiko although the window is open (full socket, key renewal), so a
-    thread does the writing and `send` only hands over.
+    A paramiko write can block even with an open window (full socket, rekeying), so `send` hands data to a writer
+    thread.
     """
 
     def __init__(self, link: Link, channel: paramiko.Channel) -> None:
@@ -170,7 +171,6 @@ class ParamikoChannel:
         threading.Thread(target=self._write, name="stressor-channel", daemon=True).start()
 
     def fileno(self) -> int:
-        """Readable when the peer said something."""
         return self._readable.fileno()
 
     def send(self, line: str) -> None:
@@ -185,12 +185,12 @@ class ParamikoChannel:
             self._news.notify()
 
     def receive(self) -> tuple[str, ...]:
-        """The complete lines so far. Raises ChannelClosed at EOF."""
+        """Return the complete lines received so far. Raises ChannelClosed at EOF."""
         self._require_open()
         try:
             return self._receive()
         except Broken as error:
-            raise ChannelClosed(f"the channel broke: {error}") from error
+            raise ChannelClosed(f"the channel failed: {error}") from error
 
     def close(self) -> None:
         """Close the connection without waiting."""
@@ -218,7 +218,7 @@ class ParamikoChannel:
 
     def _require_open(self) -> None:
         if self._closed:
-            raise ChannelClosed("the channel was closed here")
+            raise ChannelClosed("the channel was closed locally")
 
     def _last_words(self) -> str:
         words = self._tail.decode("utf-8", "replace").strip().splitlines()
@@ -241,22 +241,18 @@ class ParamikoChannel:
 
 
 class ParamikoStream:
-    """A direct-tcpip channel as a Stream. Raises TimeoutError, RemoteError. `closed` is called when
-    it is closed, each time."""
+    """A Stream over a direct-tcpip channel. Raises TimeoutError or RemoteError. Every `close` calls `on_close`."""
 
     def __init__(self, channel: paramiko.Channel, closed: Callable[[], None]) -> None:
         self._channel, self._when_closed = channel, closed
 
     def settimeout(self, timeout: float | None) -> None:
-        """Seconds that one call may wait."""
         self._channel.settimeout(timeout)
 
     def sendall(self, data: bytes) -> None:
-        """Send everything."""
         self._mapped(lambda: self._channel.sendall(data))
 
     def recv(self, size: int) -> bytes:
-        """Up to `size` bytes, b"" at the end."""
         data: bytes = self._mapped(lambda: self._channel.recv(size))
         if not data and not self._channel.get_transport().is_active():
             raise RemoteError("the connection was lost")
@@ -274,4 +270,4 @@ class ParamikoStream:
         except TimeoutError:
             raise
         except Broken as error:
-            raise RemoteError(f"the stream broke: {error}") from error
+            raise RemoteError(f"the stream failed: {error}") from error

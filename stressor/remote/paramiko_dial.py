@@ -1,7 +1,7 @@
-"""One paramiko connection: dialled hop by hop, each hop's key checked before any login.
+"""A paramiko connection, built hop by hop with each host key verified before login.
 
-Every wait in here is bounded by the deadline, apart from those that paramiko leaves no bound for
-(a write into a full socket); the caller abandons those and closes the connection.
+Every wait is bounded by the deadline, except where paramiko has no timeout (a write to a full socket). The caller
+abandons such calls and closes the connection.
 """
 
 import contextlib
@@ -23,8 +23,7 @@ from stressor.remote.fault import Fault, hops
 from stressor.remote.paramiko_order import in_order
 from stressor.remote.trust import HostKey, Trust
 
-# Without a handler of its own, paramiko's log would go to stderr, traceback and all: every failure
-# arrives here as an exception anyway.
+# Without a handler, paramiko logs tracebacks to stderr. Every failure also arrives as an exception.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 _NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
@@ -32,8 +31,8 @@ _ADMINISTRATIVELY_PROHIBITED, _CONNECT_FAILED = 1, 2  # RFC 4254, section 5.1
 _ARMED_WINDOW_BYTES = 256 * 1024 * 1024
 _POLL_S = 0.05
 _RESTING_POLL_S = 5.0
-"""paramiko's thread looks ten times a second whether it is to end: with 200 armed guards 7 % of a
-core for nothing. What arrives wakes it at once, and so does `Link.close`."""
+"""paramiko's thread polls ten times a second, which costs 7 % of a core with 200 guards. Incoming data and `close`
+still wake it immediately."""
 _RSA_NAMES = ("rsa-sha2-512", "rsa-sha2-256")
 
 _PRINT_KINDS = (
@@ -43,13 +42,13 @@ _PRINT_KINDS = (
     "ecdsa-sha2-nistp384",
     "ecdsa-sha2-nistp521",
 )
-"""The types of host keys, as often as they are met: an ed25519 fingerprint costs no second try."""
+"""Host key types, most common first, so that an ed25519 fingerprint needs one handshake."""
 
 Keys = Mapping[str, paramiko.PKey]
 
 
 class Link:
-    """The transports from here to the host, outermost first. Closing never waits for a peer."""
+    """The chain of transports to a host, outermost first. Closing never waits for a peer."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -64,40 +63,39 @@ class Link:
         return self._transports[-1]
 
     def alive(self) -> bool:
-        """Whether the connection is there, as far as paramiko has noticed: it does not notice a
-        silent peer (paramiko issues #503, #918)."""
+        """Return whether paramiko considers every hop active. It does not detect a silent peer (issues #503, #918)."""
         return not self._closed and all(hop.is_active() for hop in self._transports)
 
     def add(self, transport: paramiko.Transport) -> None:
-        """Own one more hop. Raises Fault when the link was closed meanwhile."""
+        """Take ownership of another hop. Raises SshError if the connection was closed in the meantime."""
         with self._lock:
             self._transports.append(transport)
             closed = self._closed
         if closed:
             transport.close()
-            raise Fault(UnreachableReason.SILENT, "given up at the deadline")
+            raise Fault(UnreachableReason.SILENT, "connection timed out")
 
     def drop(self) -> None:
-        """Close the last hop alone, to dial it again."""
+        """Close only the last hop, so that it can be retried."""
         with self._lock:
             transport = self._transports.pop()
         transport.close()
 
     def close(self) -> None:
-        """Close every hop; whoever waits on one of them is released."""
+        """Close every hop, which wakes any blocked threads."""
         with self._lock:
             self._closed = True
             hops_ = list(reversed(self._transports))
         for transport in hops_:
             with contextlib.suppress(Exception):
-                # Its thread may rest in there, and until then the peer would not hear of it.
+                # Wake the transport thread, which may be in a long poll, and notify the peer now.
                 transport.sock.shutdown(socket.SHUT_RDWR)
             with contextlib.suppress(Exception):
                 transport.close()
                 transport.sock.close()  # which close() leaves open before the handshake
 
     def retire(self) -> None:
-        """Close it as soon as nobody sits on it."""
+        """Close the connection once it has no leases."""
         with self._lock:
             self._retired = True
             empty = not self._seats
@@ -105,7 +103,7 @@ class Link:
             self.close()
 
     def seat(self, who: "Seat", *, taken: bool) -> None:
-        """Somebody comes or goes; going twice is going once."""
+        """Add or remove a lease. Idempotent."""
         with self._lock:
             (self._seats.add if taken else self._seats.discard)(who)
             over = self._retired and not self._seats
@@ -113,25 +111,26 @@ class Link:
             self.close()
 
     def rest(self) -> None:
-        """From now on there is mostly silence."""
+        """Poll less often, for a connection that is mostly idle."""
         for transport in self._transports:
             transport.sock.settimeout(_RESTING_POLL_S)
 
     def session(self, timeout_s: float, *, armed: bool = False) -> paramiko.Channel:
-        """A session channel. `armed`: with a receive window so wide that reading practically never
-        has to write (each window adjustment could block behind a peer that does not read)."""
+        """Open a session channel.
+
+        `armed` sets a very large receive window, because a window adjustment could block on a peer that does not read.
+        """
         window = _ARMED_WINDOW_BYTES if armed else None
         return self._open("session", None, window, timeout_s)
 
     def direct(self, address: str, port: int, timeout_s: float) -> paramiko.Channel:
-        """A byte stream from the host to `address`:`port`."""
+        """Open a direct-tcpip channel from the host to `address`:`port`."""
         return self._open("direct-tcpip", (address, port), None, timeout_s)
 
     def _open(self, kind: str, to: tuple[str, int] | None, window: int | None, timeout_s: float) -> paramiko.Channel:
-        # One at a time: paramiko keeps the reason of a refusal on the transport, and two openers
-        # would take each other's.
+        # paramiko stores the refusal reason on the transport, so concurrent opens would mix them up.
         if not self._opening.acquire(timeout=timeout_s):
-            raise Fault(UnreachableReason.SILENT, "the connection does not open sessions")
+            raise Fault(UnreachableReason.SILENT, "timed out waiting to open a session")
         try:
             source = ("127.0.0.1", 0) if to else None
             channel = self.top.open_channel(kind, dest_addr=to, src_addr=source, window_size=window, timeout=timeout_s)
@@ -143,25 +142,25 @@ class Link:
 
 
 class Seat:
-    """One call's place on a connection that others use as well."""
+    """One call's use of a shared connection."""
 
     def __init__(self) -> None:
         self.link: Link | None = None
 
     def take(self, link: Link) -> None:
-        """Sit on `link`, and no longer where one sat before."""
+        """Lease `connection`, releasing any previous one."""
         self.leave()
         self.link = link
         link.seat(self, taken=True)
 
     def leave(self) -> None:
-        """Safe to repeat."""
+        """Release the lease. Idempotent."""
         if self.link is not None:
             self.link.seat(self, taken=False)
 
 
 def dial(route: Route, link: Link, trusts: Sequence[Trust], keys: Keys, deadline: Deadline) -> None:
-    """Fill `link` with a connection to the route's end. Raises Fault; then `link` is closed."""
+    """Connect and log in to every hop of `route`. On failure, close `connection` and raise SshError."""
     try:
         for hop, trust in zip(hops(route), trusts, strict=True):
             _verified(hop, trust, link, deadline)
@@ -172,7 +171,7 @@ def dial(route: Route, link: Link, trusts: Sequence[Trust], keys: Keys, deadline
 
 
 def load_keys(route: Route) -> Keys:
-    """The private keys of every hop, by path. Raises Fault AUTH for a missing or unusable one."""
+    """Load the private key of every hop, by path. Raises SshError (AUTH) if one is missing or unusable."""
     return {hop.key_path: _load_key(hop) for hop in hops(route) if hop.key_path is not None}
 
 
@@ -182,7 +181,7 @@ def _load_key(hop: Route) -> paramiko.PKey:
         userfile.check_regular_file(os.path.expanduser(hop.key_path))
         return paramiko.PKey.from_path(hop.key_path)
     except (paramiko.PasswordRequiredException, TypeError) as error:  # TypeError: cryptography
-        detail = f"{hop.key_path} has a passphrase, and nobody is asked for one here"
+        detail = f"{hop.key_path} has a passphrase, and stressor never prompts for one"
         raise Fault(UnreachableReason.AUTH, detail) from error
     except (
         OSError,
@@ -210,9 +209,11 @@ def _transport(hop: Route, link: Link, deadline: Deadline) -> paramiko.Transport
 
 
 class _Tunnel:
-    """A stream through a jump host, with the socket verbs that paramiko uses. Its thread closes the
-    stream when a hop is gone; on a channel whose own transport is gone already, that raises, and
-    the thread would write a traceback into the screen of an abort."""
+    """A socket-like wrapper for a channel through a jump host.
+
+    It suppresses the error from closing a channel whose transport is gone, which paramiko's thread would print as a
+    traceback during an abort.
+    """
 
     def __init__(self, channel: paramiko.Channel) -> None:
         self._channel = channel
@@ -221,7 +222,7 @@ class _Tunnel:
 
     @property
     def _closed(self) -> bool:
-        """What paramiko asks a socket when it closes a connection (Transport.stop_thread)."""
+        """Read by paramiko's Transport.stop_thread."""
         return self._channel.closed
 
     def close(self) -> None:
@@ -250,8 +251,7 @@ def _connect_fault(hop: Route, error: OSError) -> Fault:
 
 
 def _verified(hop: Route, trust: Trust, link: Link, deadline: Deadline) -> None:
-    """Add a hop whose key is trusted. Who knows a fingerprint does not know of which of the host's
-    keys it is, and a host shows one key a handshake: so each type is asked for in turn."""
+    """Add a hop and verify its key. A fingerprint does not reveal the key type, so each type is tried in turn."""
     kinds = _PRINT_KINDS if trust.prints else (None,)
     changed: Fault | None = None
     for kind in kinds:
@@ -259,7 +259,7 @@ def _verified(hop: Route, trust: Trust, link: Link, deadline: Deadline) -> None:
         try:
             return _handshake(link.top, hop, trust, kind, deadline)
         except Fault as fault:
-            # That it has no key of the last type says less than that it has shown another one.
+            # A mismatched key is a more useful error than a missing key type.
             changed = fault if fault.reason is UnreachableReason.KEY_CHANGED else changed
             another = fault.reason in (UnreachableReason.KEY_CHANGED, UnreachableReason.PROTOCOL)
             if not another:
@@ -267,7 +267,7 @@ def _verified(hop: Route, trust: Trust, link: Link, deadline: Deadline) -> None:
             if kind == kinds[-1]:
                 raise changed or fault from fault
             link.drop()
-    raise AssertionError("there is a type to ask for")
+    raise AssertionError("no host key type was tried")
 
 
 def _handshake(transport: paramiko.Transport, hop: Route, trust: Trust, kind: str | None, deadline: Deadline) -> None:
@@ -284,7 +284,7 @@ def _handshake(transport: paramiko.Transport, hop: Route, trust: Trust, kind: st
 
 
 def _prefer(transport: paramiko.Transport, trust: Trust, only: str | None) -> None:
-    # The host shows one of its keys, and by our preference: the trusted type has to come first.
+    # The host presents the first key type that we offer, so the trusted type must come first.
     options = transport.get_security_options()
     kinds = [key.kind for key in trust.keys] if only is None else [only]
     first = [name for kind in kinds for name in (_RSA_NAMES if kind == "ssh-rsa" else (kind,))]
@@ -301,8 +301,8 @@ def _handshake_fault(error: BaseException | None, hop: Route, deadline: Deadline
         return Fault(UnreachableReason.PROTOCOL, f"{hop.address}: {said}")
     if deadline.passed():
         return Fault(UnreachableReason.SILENT, f"{hop.address} did not finish the handshake")
-    # Mostly MaxStartups: sshd drops connections above it without a word (paramiko issue #664).
-    return Fault(UnreachableReason.LOST, f"{hop.address} hung up during the handshake: {said}")
+    # Usually MaxStartups: sshd silently drops connections above it (paramiko issue #664).
+    return Fault(UnreachableReason.LOST, f"{hop.address} closed the connection during the handshake: {said}")
 
 
 def _log_in(transport: paramiko.Transport, hop: Route, keys: Keys, deadline: Deadline) -> None:
@@ -315,22 +315,22 @@ def _log_in(transport: paramiko.Transport, hop: Route, keys: Keys, deadline: Dea
     except (paramiko.SSHException, EOFError, OSError) as error:
         raise _auth_fault(error, who, transport, deadline) from error
     if more:
-        raise Fault(UnreachableReason.AUTH, f"{who}: the key alone is not enough ({more})")
+        raise Fault(UnreachableReason.AUTH, f"{who}: further authentication is required ({more})")
 
 
 def _auth_fault(error: Exception, who: str, transport: paramiko.Transport, deadline: Deadline) -> Fault:
     if deadline.passed():
-        return Fault(UnreachableReason.SILENT, f"{who}: no answer to the login")
+        return Fault(UnreachableReason.SILENT, f"{who}: login timed out")
     if not transport.is_active() and not isinstance(error, paramiko.BadAuthenticationType):
-        return Fault(UnreachableReason.LOST, f"{who}: hung up during the login: {error}")
+        return Fault(UnreachableReason.LOST, f"{who}: connection closed during login: {error}")
     return Fault(UnreachableReason.AUTH, f"{who}: {error}")
 
 
 def _opening_fault(error: Exception, kind: str) -> Fault:
     if isinstance(error, paramiko.ChannelException):
         if error.code == _CONNECT_FAILED and kind == "direct-tcpip":
-            return Fault(UnreachableReason.REFUSED, f"the host cannot connect there: {error.text}")
-        return Fault(UnreachableReason.FORBIDDEN, f"sshd refuses a {kind}: {error.text}")
+            return Fault(UnreachableReason.REFUSED, f"the host cannot connect to the target: {error.text}")
+        return Fault(UnreachableReason.FORBIDDEN, f"sshd refused a {kind} channel: {error.text}")
     if "Timeout opening" in str(error):
-        return Fault(UnreachableReason.SILENT, f"no answer to a new {kind}")
+        return Fault(UnreachableReason.SILENT, f"timed out opening a {kind} channel")
     return Fault(UnreachableReason.LOST, f"connection lost: {error or type(error).__name__}")

@@ -1,20 +1,15 @@
-"""Events for paramiko's buffers, in place of the pipe behind its `Channel.fileno`.
-
-That pipe is shared by a channel's two buffers without a lock (paramiko 5.1, pipe.py, OrPipe): by
-the code, output on one while the other is being emptied can leave it unreadable with data waiting,
-and a lost wake-up would be a lost acknowledgement. It also costs two descriptors a channel, and
-closing it can race with a write to a number that somebody else has got by then.
-"""
+"""An event replaces the pipe behind paramiko's `Channel.fileno`. Both buffers of a channel share that pipe without a
+lock (paramiko 5.1, OrPipe), so a wake-up, and with it an acknowledgement, could be lost. The pipe also costs two
+descriptors, and closing it can race with a write to a reused descriptor number."""
 
 import threading
 
 
 class News(threading.Event):
-    """Set whenever a buffer gets something; only the reader takes it back, before it looks."""
+    """Set when either buffer receives data. Only the reader resets it, before it reads."""
 
     def clear(self) -> None:
-        """Buffers call this when they are empty; it must not undo the other buffer's set."""
+        """Do nothing: an emptied buffer must not undo the other buffer's notification."""
 
     def take(self) -> None:
-        """Forget what was told so far."""
         super().clear()

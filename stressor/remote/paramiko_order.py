@@ -1,11 +1,6 @@
-"""Nothing is sent on a channel after its close.
-
-paramiko builds a message under the channel's lock and sends it after letting go of that. Meanwhile
-its own thread may hear that the command has ended, and send the close. sshd has forgotten the
-channel by then, and ends the whole connection for the end of input that arrives late ("ieof packet
-referred to nonexistent channel", OpenSSH channels.c): every other session on it is lost. On a busy
-machine it came to that once in 30 short commands; or the number is another session's by then.
-"""
+"""paramiko builds a message under the channel lock but sends it after releasing the lock, so its own thread can send
+the close first. sshd then drops the whole connection ("ieof packet referred to nonexistent channel", channels.c), or
+applies the message to a session that reused the number. On a busy machine this hit one short command in 30."""
 
 import threading
 from typing import TYPE_CHECKING, Any
@@ -18,8 +13,10 @@ if TYPE_CHECKING:
 
 
 class Orderly:
-    """Stands for the transport towards one channel: its messages go out one by one, and none after
-    the close. Its lock is held for no longer than the transport holds its own for a message."""
+    """A per-channel transport proxy that serialises messages and drops any sent after the close.
+
+    Its lock is held no longer than the transport's own send lock.
+    """
 
     def __init__(self, transport: paramiko.Transport) -> None:
         self._transport = transport
@@ -30,7 +27,7 @@ class Orderly:
         return getattr(self._transport, name)
 
     def _send_user_message(self, message: "Message") -> None:
-        """What a Channel calls for everything that it sends."""
+        """Called by paramiko.Channel for every message."""
         with self._sending:
             if self._closed:
                 return
@@ -39,6 +36,6 @@ class Orderly:
 
 
 def in_order(channel: paramiko.Channel) -> paramiko.Channel:
-    """The same channel, from before its first message on."""
+    """Install the proxy. Call this before the channel's first message."""
     channel.transport = Orderly(channel.get_transport())  # type: ignore[assignment]
     return channel

@@ -1,5 +1,3 @@
-"""Byte streams with the errors of this house."""
-
 import socket
 from collections.abc import Callable
 
@@ -7,7 +5,7 @@ from stressor.errors import ChannelClosed, RemoteError
 
 
 class SocketStream:
-    """A socket as a Stream. Raises TimeoutError past the time-out, RemoteError when it breaks."""
+    """A Stream over a socket. Raises TimeoutError on timeout and RemoteError on other failures."""
 
     def __init__(self, raw: socket.socket, release: Callable[[], object]) -> None:
         self._raw = raw
@@ -15,11 +13,9 @@ class SocketStream:
         self._closed = False
 
     def settimeout(self, timeout: float | None) -> None:
-        """Seconds that one call may wait."""
         self._raw.settimeout(timeout)
 
     def sendall(self, data: bytes) -> None:
-        """Send everything."""
         try:
             self._raw.sendall(data)
         except TimeoutError:
@@ -28,7 +24,6 @@ class SocketStream:
             raise self._broken(error) from error
 
     def recv(self, size: int) -> bytes:
-        """Up to `size` bytes, b"" at the end."""
         try:
             return self._raw.recv(size)
         except TimeoutError:
@@ -37,7 +32,7 @@ class SocketStream:
             raise self._broken(error) from error
 
     def close(self) -> None:
-        """Close, and release what carried the stream."""
+        """Close the socket and release the underlying transport."""
         if not self._closed:
             self._closed = True
             self._raw.close()
@@ -45,5 +40,5 @@ class SocketStream:
 
     def _broken(self, error: OSError) -> RemoteError:
         if self._closed:
-            return ChannelClosed("the stream was closed here")
-        return RemoteError(f"the stream broke: {error.strerror or error}")
+            return ChannelClosed("the stream was closed locally")
+        return RemoteError(f"the stream failed: {error.strerror or error}")

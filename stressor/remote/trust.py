@@ -1,12 +1,9 @@
-"""Which host keys a route trusts: pinned in the route, or vouched for by a known_hosts file.
+"""Host key verification against a pinned key or a known_hosts file.
 
-A pin is a public key (`ssh-ed25519 AAAA…`), or one or more fingerprints (`SHA256:…`, as
-`ssh-keygen -l` prints them): enough to recognise a key that is shown, and short enough to be read
-out over the telephone.
+A pin is a public key (`ssh-ed25519 AAAA…`) or one or more fingerprints (`SHA256:…`, as printed by `ssh-keygen -l`).
 
-The format is that of sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT": plain and `[host]:port` names, lists,
-`*` and `?`, negation, hashed names, `@revoked`. `@cert-authority` lines are ignored: a certificate
-authority is not a host key, and neither backend checks host certificates here.
+known_hosts is parsed as in sshd(8): plain and `[host]:port` names, lists, `*` and `?`, negation, hashed names and
+`@revoked`. `@cert-authority` lines are not trusted, because neither backend verifies host certificates.
 """
 
 import base64
@@ -37,15 +34,14 @@ class HostKey:
     blob: str
 
     def fingerprint(self) -> str:
-        """As `ssh-keygen -l` prints it."""
+        """Return the fingerprint in the format of `ssh-keygen -l`."""
         digest = hashlib.sha256(base64.b64decode(self.blob)).digest()
         return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
 
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """The keys that a host may show, those that it must not, and fingerprints of keys that it may
-    show, where nobody knows the keys themselves."""
+    """The accepted and revoked keys of a host, and accepted fingerprints for which the key is not known."""
 
     keys: tuple[HostKey, ...]
     revoked: tuple[HostKey, ...] = ()
@@ -55,35 +51,31 @@ class Trust:
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
-        """Of everything that is trusted, for somebody who is to compare or to type them."""
+        """The fingerprints of all trusted keys."""
         return (*(key.fingerprint() for key in self.keys), *self.prints)
 
     def check(self, shown: HostKey, address: str) -> None:
-        """Raise Fault KEY_CHANGED unless `shown` is trusted.
-
-        A key of another type than the trusted one counts as changed: the host had the choice.
-        """
+        """Raise SshError (KEY_CHANGED) unless `presented` is trusted. A key of another type counts as changed."""
         print_ = f"{shown.kind} {shown.fingerprint()}"
         if shown in self.revoked:
-            raise Fault(UnreachableReason.KEY_CHANGED, f"{address} shows the revoked {print_}")
+            raise Fault(UnreachableReason.KEY_CHANGED, f"{address} presented revoked key {print_}")
         if shown not in self.keys and shown.fingerprint() not in self.prints:
-            raise Fault(UnreachableReason.KEY_CHANGED, f"{address} shows {print_}, not its own")
+            raise Fault(UnreachableReason.KEY_CHANGED, f"{address} presented untrusted key {print_}")
 
 
 def unknown(address: str, *, only_authority: bool = False) -> Fault:
-    """No key of the host is known. `only_authority`: known_hosts has only a CA for it."""
+    """Build the error for a host without a known key. `only_authority`: known_hosts has only a CA for it."""
     if only_authority:
         reason = "host certificates (@cert-authority) are not supported"
-        return Fault(UnreachableReason.KEY_UNKNOWN, f"{reason}: pin the host_key of {address}")
-    detail = f"nothing vouches for the key of {address}: pin host_key or name known_hosts"
+        return Fault(UnreachableReason.KEY_UNKNOWN, f"{reason}: set stressor_host_key for {address}")
+    detail = f"unknown host key for {address}: set stressor_host_key or stressor_known_hosts"
     return Fault(UnreachableReason.KEY_UNKNOWN, detail)
 
 
 def trust_of(route: Route) -> Trust:
-    """The trust of one hop: the pinned key alone where there is one, else its known_hosts file.
+    """Return a hop's trusted keys: the pin if there is one, else the known_hosts entries.
 
-    Raises Fault PROTOCOL for a pin that is neither key nor fingerprint, KEY_UNKNOWN for a file
-    that cannot be read.
+    Raises SshError: PROTOCOL for an invalid pin, KEY_UNKNOWN for an unreadable file.
     """
     if route.host_key is not None:
         return pinned(route.host_key)
@@ -99,8 +91,7 @@ def trust_of(route: Route) -> Trust:
 
 
 def required_trust(route: Route) -> Trust:
-    """As `trust_of`; raises Fault KEY_UNKNOWN when there is none, so that a host without it is not
-    even dialled."""
+    """Like `load_trusted_keys`, but raise SshError (KEY_UNKNOWN) if there are none."""
     trust = trust_of(route)
     if not trust.fingerprints:
         raise unknown(route.address, only_authority=trust.has_authority)
@@ -108,7 +99,7 @@ def required_trust(route: Route) -> Trust:
 
 
 def parse_known_hosts(text: str, address: str, port: int) -> Trust:
-    """What a known_hosts file says of the host at this address and port."""
+    """Return the known_hosts entries for this address and port."""
     name = address if port == 22 else f"[{address}]:{port}"
     lines = [line.split() for line in text.splitlines() if not line.lstrip().startswith("#")]
     revoked = [_key(words[2:]) for words in lines if words[:1] == ["@revoked"] and words[3:] and _names(words[1], name)]
@@ -118,20 +109,19 @@ def parse_known_hosts(text: str, address: str, port: int) -> Trust:
 
 
 def pinned(text: str) -> Trust:
-    """The trust of a pin. Raises Fault PROTOCOL when it is neither key nor fingerprints."""
+    """Parse a pinned key or fingerprints. Raises SshError (PROTOCOL) if `text` is neither."""
     words = text.split()
     if words and all(_FINGERPRINT.fullmatch(word) for word in words):
         return Trust((), prints=tuple(words))
     key = _key(words)
     if key is None or words[0].startswith("SHA256:"):
-        detail = "the pinned host_key is neither `type base64` nor SHA256:…"
+        detail = "the pinned host key is neither `type base64` nor SHA256:…"
         raise Fault(UnreachableReason.PROTOCOL, detail)
     return Trust((key,))
 
 
 def fingerprints(route: Route) -> tuple[str, ...]:
-    """What is known of the keys of the route's last hop, without revoked ones: it is printed for
-    somebody to type. Empty when nothing vouches for the host."""
+    """Return the trusted, unrevoked fingerprints of the route's last hop, if any."""
     try:
         trust = trust_of(route)
     except Fault:

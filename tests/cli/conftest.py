@@ -1,4 +1,4 @@
-"""What tests of several verbs stand on."""
+"""Fixtures shared by the command-line tests."""
 
 from pathlib import Path
 

@@ -1,5 +1,7 @@
-"""`python first_output.py VERB ...`: stressor on what it takes for a terminal, ended at its first
-word. Prints the seconds of CPU up to there, and the modules that were loaded."""
+"""`python first_output.py COMMAND ...`: run stressor on a fake terminal and exit at its first output.
+
+Prints the CPU seconds used until then, and the loaded modules.
+"""
 
 import io
 import os

@@ -1,5 +1,4 @@
-"""The 3 a.m. contract of `stressor abort`, as it is typed: terminals, disks and runs that are stuck
-cost nothing, and the verdict comes all the same."""
+"""`stressor abort` reaches its verdict despite a stuck terminal, disk or run process."""
 
 import contextlib
 import fcntl
@@ -35,7 +34,7 @@ from tests.disks import hanging_program
 from tests.sshd import Sshd, running_sshd
 
 RUN = "t0000000"
-"""A run that nobody has: aborts of these tests look for its load and for no other."""
+"""An unused run ID, so that these aborts cannot touch other load."""
 DEAD_END = Host("node1", (Route("127.0.0.1", 1),))
 ABORT = (sys.executable, "-m", "stressor", "abort")
 LONG_S = 45.0
@@ -71,7 +70,7 @@ def state(tmp_path: Path) -> Path:
     return tmp_path
 
 
-# --- screens and disks that take nothing
+# Blocked terminals and disks
 
 
 def fill(descriptor: int) -> None:
@@ -87,7 +86,7 @@ def fill(descriptor: int) -> None:
 
 @contextlib.contextmanager
 def stuck(kind: str) -> Iterator[int]:
-    """A descriptor that takes nothing any more, and the one that nobody reads."""
+    """Yield a full descriptor that is never read."""
     reader, writer = os.pipe() if kind == "pipe" else pty.openpty()
     try:
         fill(writer)
@@ -110,7 +109,7 @@ def test_a_screen_that_takes_nothing_holds_nothing_up(state: Path, kind: str, ou
 
 @pytest.mark.slow
 def test_a_dropped_phone_session_stops_no_abort(state: Path) -> None:
-    """Its terminal goes away in the middle: SIGHUP, and EIO from then on."""
+    """The terminal disappears mid-abort: SIGHUP, then EIO."""
     ours, theirs = pty.openpty()
     words = ("setsid", "--ctty", *ABORT, "--budget", "4")
     with subprocess.Popen(words, env=env(state), stdin=theirs, stdout=theirs, stderr=theirs) as process:
@@ -160,16 +159,16 @@ def test_a_disk_that_hangs_is_not_waited_for() -> None:
 
 
 def test_a_disk_that_does_not_give_the_interpreter_holds_nothing_up(state: Path) -> None:
-    """The API is cleaned by a child, which has to be started."""
+    """Jobs are suspended by a child process, whose start hangs here."""
     with hanging_program(state / "python") as python:
         done = run_as(python, "-m", "stressor", "abort", "--budget", "1", state=state)
     assert done.returncode == 4, done.stderr
     assert float(done.stdout.splitlines()[-1].split()[2]) < 15.0
-    assert "api    still being asked to suspend the jobs (20 s at most)" in done.stdout
+    assert "api    still suspending jobs in the background (up to 20 s)" in done.stdout
 
 
 def test_a_slow_reader_of_a_non_blocking_pipe_gets_all_of_it() -> None:
-    """As the terminal is that another program has left so, or a pipe of an event loop."""
+    """Another program or an event loop may leave the descriptor non-blocking."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     text = "x" * 300_000 + "\n"
@@ -188,7 +187,7 @@ def test_complaint_25_ctrl_c_gives_the_verdict_of_now(state: Path) -> None:
     with subprocess.Popen((*ABORT, "--budget", "60"), env=env(state), stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         for line in process.stdout:
-            if "trying again" in line:
+            if "retrying" in line:
                 process.send_signal(signal.SIGINT)
                 break
         rest = process.stdout.read()
@@ -197,12 +196,12 @@ def test_complaint_25_ctrl_c_gives_the_verdict_of_now(state: Path) -> None:
     assert rest.splitlines()[-1].startswith("exit 4 ")
 
 
-# --- the run's own process
+# The run's process
 
 
 @contextlib.contextmanager
 def playing_run(state: Path) -> Iterator[Control]:
-    """This process is the run, as far as an abort can see."""
+    """Act as the run's process."""
     control = Control(RUN, ManualClock(), queue.SimpleQueue())
     assert control.listen(socket_path(state / "runs" / RUN / "journal.jsonl")) is None
     try:
@@ -212,7 +211,7 @@ def playing_run(state: Path) -> Iterator[Control]:
 
 
 def at_s(said: str, text: str) -> float:
-    """When a line that contains `text` was said, in seconds from the start."""
+    """Return the timestamp of the line that contains `text`."""
     (line,) = (line for line in said.splitlines() if text in line)
     return float(line.split("s ", 1)[0])
 
@@ -226,8 +225,8 @@ def test_a_frozen_run_delays_the_cold_kill_by_its_head_start_only(state: Path) -
         frozen.listen(1)
         done = run(*ABORT, "--budget", "3", state=state)
     assert done.returncode == 4
-    # Generous: a busy machine is late. Who waits for the run's word, waits for the whole budget.
-    assert 0.4 < at_s(done.stdout, "new logins to all 1 hosts") < 2.5
+    # The limit allows for a busy machine. Waiting for the run would take the whole budget.
+    assert 0.4 < at_s(done.stdout, "new SSH connections to 1 hosts") < 2.5
 
 
 @pytest.mark.slow
@@ -237,8 +236,8 @@ def test_a_dead_runs_socket_costs_nothing(state: Path) -> None:
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
     done = run(*ABORT, "--budget", "1", state=state)
-    gone = at_s(done.stdout, "the run's process: Connection refused")
-    assert at_s(done.stdout, "new logins to all") < gone + 0.4
+    gone = at_s(done.stdout, "run process: Connection refused")
+    assert at_s(done.stdout, "new SSH connections to") < gone + 0.4
 
 
 @pytest.mark.slow
@@ -258,11 +257,11 @@ def test_a_guards_proof_stands_where_no_login_comes_through_and_says_so(state: P
     assert order.detail.endswith(": paged at 3")
     assert process.returncode == 0, said
     assert "STOPPED     guard: 5 killed" in said
-    assert "UNREACHABLE" in said, "no login of our own was tried"
+    assert "UNREACHABLE" in said, "no direct login was tried"
     assert "STOPPED  5 processes; all 1 hosts proven clean" in said
 
 
-# --- what is typed
+# Command line
 
 
 def test_print_commands_shows_what_to_paste_and_does_nothing(tmp_path: Path) -> None:
@@ -279,7 +278,7 @@ def test_print_commands_shows_what_to_paste_and_does_nothing(tmp_path: Path) -> 
     assert "StrictHostKeyChecking=yes" in lines[1]
     assert lines[2:] == [
         "# node1",
-        "#   127.0.0.1: nothing vouches for the key of 127.0.0.1: pin host_key or name known_hosts",
+        "#   127.0.0.1: unknown host key for 127.0.0.1: set stressor_host_key or stressor_known_hosts",
     ]
     assert not (tmp_path / "aborts").exists()
 
@@ -287,8 +286,7 @@ def test_print_commands_shows_what_to_paste_and_does_nothing(tmp_path: Path) -> 
 @pytest.mark.slow
 @pytest.mark.serial
 def test_the_first_line_comes_about_as_soon_as_the_help(state: Path) -> None:
-    """150 ms on a quiet machine, as `--help`; here their ratio is compared, best of five each, in
-    turns: whoever else is busy meanwhile keeps up both."""
+    """Compares the best of five alternating runs, so that machine load affects both equally."""
     pairs = [(_timed(state, "--help"), _timed(state, "--budget", "1")) for _ in range(5)]
     help_s, first_s = (min(column) for column in zip(*pairs, strict=True))
     assert first_s < 1.5 * help_s
@@ -353,8 +351,7 @@ def test_what_the_guard_stopped_is_counted_beside_our_own_proof(tmp_path: Path, 
 
 @pytest.mark.ssh
 def test_a_pasted_command_reaches_the_host_and_verifies_it(tmp_path: Path, sshd: Sshd) -> None:
-    """Also by a jump host: here the same sshd. No run of this name ever left its kill script, and
-    the host's sh says so."""
+    """Also through a jump host. The run does not exist, so the host's sh reports a missing kill script."""
     jumped = sshd.route(jumps=(sshd.route(),))
     publish(tmp_path, Host("loop", (sshd.route(), jumped)))
     run_name = f"t{os.urandom(4).hex()}"

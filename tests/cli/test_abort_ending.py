@@ -1,4 +1,4 @@
-"""The end of an abort in words: what each verdict means, and when what passes, fits a phone."""
+"""The summary that ends an abort."""
 
 from dataclasses import replace
 
@@ -53,24 +53,24 @@ def test_what_to_type_comes_last() -> None:
 
 def test_complaint_33_unreachable_says_when_the_dead_man_and_the_deadline_pass() -> None:
     said = lines(outcome("work-1"))
-    assert "    dead-man expected by 14:13:26Z (in 6 s)" in said
-    assert "    deadline of its load 14:14:34Z (in 74 s)" in said
+    assert "    guard should stop the load by 14:13:26Z (in 6 s)" in said
+    assert "    load deadline 14:14:34Z (in 74 s)" in said
 
 
 def test_i4_no_time_is_made_up_for_a_host_of_no_known_run() -> None:
     said = lines(outcome("work-1", backstops={}, late_unix_s={}))
     assert not any("Z (" in line for line in said)
-    assert "    no run is known there: no time by which its load ends" in said
-    assert "late     no host says that a killer stays there" in said
+    assert "    no known run on this host, so no known deadline" in said
+    assert "late     no host confirmed that it will kill later load" in said
 
 
 def test_survivors_in_d_say_what_that_means_and_that_no_backstop_helps() -> None:
     said = lines(outcome("mgmt-2"))
-    assert "  mgmt-2       SURVIVORS: 2 outlived the kill, 1 in D" in said
+    assert "  mgmt-2       SURVIVORS: 2 survived the kill, 1 in D" in said
     assert "    4711 fio state D in blk_mq_get_tag" in said
     assert "    12 stress-ng state R" in said
-    assert any("storage does not answer" in line for line in said)
-    assert any("no deadline can end it" in line and "14:14:34Z" in line for line in said)
+    assert any("blocked on storage" in line for line in said)
+    assert any("deadline cannot end it" in line and "14:14:34Z" in line for line in said)
 
 
 def test_survivors_that_do_not_wait_for_storage_are_not_explained_by_it() -> None:
@@ -79,7 +79,7 @@ def test_survivors_that_do_not_wait_for_storage_are_not_explained_by_it() -> Non
 
 
 def test_key_changed_says_that_nothing_was_sent() -> None:
-    assert "    fingerprint at its console; nothing was sent there" in lines(outcome("work-3"))
+    assert "    fingerprint on its console; no command was sent" in lines(outcome("work-3"))
 
 
 @pytest.mark.parametrize("name", [name for name in STATES if name != "mgmt-1"])
@@ -101,8 +101,8 @@ def test_i5_a_run_that_nobody_knows_is_not_called_clean() -> None:
     one = outcome(proofs={"mgmt-1": never}, unknown="rx")
     said = lines(one)
     assert one.code is ExitCode.USAGE
-    assert "UNKNOWN  no host here ever had a guard or load of run rx" in said
-    assert "         runs with a guard here: ra, rb" in said
+    assert "UNKNOWN  no host ever had a guard or load for run rx" in said
+    assert "         runs with a guard on these hosts: ra, rb" in said
     assert said[-1] == "NEXT     abort"
     assert not any("CLEAN" in line for line in said)
     assert outcome("mgmt-1", "work-1", unknown="rx").code is ExitCode.UNVERIFIED_HOSTS
@@ -118,24 +118,23 @@ def test_a_run_is_known_by_one_guard_or_by_its_load() -> None:
 
 
 def test_why_the_load_had_been_killed_before_is_said() -> None:
-    """Or an abort after the run's process has vanished would say "nothing to stop", and no more."""
+    """Otherwise an abort after the run's process died would only report that nothing was running."""
     clean = STATES["mgmt-1"]
     causes = ("eof", "eof", "beat", "", "aborted_elsewhere")
     proofs = {str(n): replace(clean, cause=cause) for n, cause in enumerate(causes)}
     said = lines(outcome(proofs=proofs))
     assert [line for line in said if line.startswith("before")] == [
-        "before   killed already on 2 hosts: eof",
-        "before   killed already on 1 hosts: beat",
+        "before   already killed on 2 hosts: eof",
+        "before   already killed on 1 hosts: beat",
     ]
 
 
 def test_until_when_a_killer_stays_is_what_the_hosts_have_said() -> None:
-    """The earliest of their times holds for all that are counted."""
     late = {"mgmt-1": NOW + 75.0, "mgmt-2": NOW + 74.0, "work-2": NOW - 1.0}
     said = lines(outcome(*STATES, late_unix_s=late))
-    assert "late     killer on 2 of 5 hosts until 14:14:34Z (in 74 s)" in said
+    assert "late     load is killed on 2 of 5 hosts until 14:14:34Z (in 74 s)" in said
     over = outcome("mgmt-1", late_unix_s={"mgmt-1": NOW - 1.0})
-    assert "late     no killer stays behind" in lines(over)
+    assert "late     load that starts later will not be killed" in lines(over)
 
 
 def test_times_of_day_say_how_far_away_they_are() -> None:

@@ -1,4 +1,4 @@
-"""`stressor abort --host`: from a machine without any file, and to no host that nobody knows."""
+"""`stressor abort --host`: works without any file, and always verifies host keys."""
 
 import json
 import os
@@ -45,9 +45,9 @@ def test_a_public_key_is_as_good_as_its_fingerprint(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"hosts": ("node1",)}, "no IP address"),
-        ({"jumps": ("gate.example:22",)}, "no IP address"),
-        ({"jumps": ("10.0.0.9:x",)}, "no port"),
+        ({"hosts": ("node1",)}, "not an IP address"),
+        ({"jumps": ("gate.example:22",)}, "not an IP address"),
+        ({"jumps": ("10.0.0.9:x",)}, "not a valid port"),
         ({"host_keys": ("SHA256:x",)}, "neither"),
         ({"host_keys": ()}, "--host-key SHA256:FINGERPRINT"),
         ({"key": None}, "--key KEY"),
@@ -92,12 +92,12 @@ def test_the_ready_command_keeps_what_was_typed() -> None:
 
 
 def bare(*words: str) -> subprocess.CompletedProcess[str]:
-    """An abort without home, state or anything else in the environment."""
+    """Run abort without HOME or a state directory."""
     return alone("-m", "stressor", "abort", *words)
 
 
 def alone(*words: str) -> subprocess.CompletedProcess[str]:
-    """Python, with nothing but the way to this source tree."""
+    """Run Python with only PYTHONPATH set."""
     return subprocess.run(
         (sys.executable, "-B", *words),
         env={"PYTHONPATH": os.environ.get("PYTHONPATH", "")},
@@ -120,14 +120,14 @@ def test_without_a_fingerprint_it_ends_with_the_ready_command() -> None:
 def test_options_without_a_host_are_a_mistake(words: tuple[str, ...]) -> None:
     done = bare(*words)
     assert done.returncode == 2
-    assert "go with --host" in done.stderr
+    assert "require --host" in done.stderr
 
 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("--cluster", "lab"), "--cluster goes without --host"),
-        (("--run", "r1;id"), "no name of a run"),
+        (("--cluster", "lab"), "--cluster and --host"),
+        (("--run", "r1;id"), "invalid run ID"),
         (("--port", "70000"), "1<=x<=65535"),
         (("--key", "/none"), "--key KEY"),
     ],
@@ -139,18 +139,18 @@ def test_what_could_only_fail_later_is_said_at_once(words: tuple[str, ...], said
 
 
 def test_a_host_that_does_not_answer_is_named_in_full_with_the_next_step(tmp_path: Path) -> None:
-    """Two addresses of fifteen characters that differ in their last one; nobody listens there."""
+    """The two addresses differ only in their last character, and both refuse connections."""
     make_key(tmp_path / "k")
     hosts = ("127.100.100.101", "127.100.100.102")
     words = [word for host in hosts for word in ("--host", host)]
     done = bare(*words, "--port", "1", "--key", str(tmp_path / "k"), "--host-key", PRINT, "--budget", "3")
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
-    assert lines[0] == "ABORT  all runs  2 hosts by hand"
+    assert lines[0] == "ABORT  all runs  2 hosts from --host"
     for host in hosts:
         assert any(host in line and "UNREACHABLE" in line for line in lines)
         assert f"       {host} port 1 refused the connection" in lines
-    assert "NEXT     the same command again        (safe to repeat)" in lines
+    assert "NEXT     run the same command again        (safe to repeat)" in lines
     assert max(map(len, lines)) <= 64
 
 
@@ -176,7 +176,7 @@ print(json.dumps({"code": code, "seen": seen, "modules": sorted(sys.modules)}))
 
 @pytest.fixture
 def known_run() -> Iterator[str]:
-    """A run that has no load, and that this machine once had a guard of, as far as it can tell."""
+    """A run without load that appears to have been armed on this machine."""
     run = f"t{os.urandom(4).hex()}"
     folder = Path("/run/stressor") / run
     folder.mkdir(parents=True, mode=0o700)
@@ -190,7 +190,7 @@ def test_a_host_is_proven_clean_from_a_machine_without_any_file(tmp_path: Path, 
     with running_sshd(tmp_path / "sshd") as sshd:
         own = hosts_of(Asked(("127.0.0.1",), key="/k", host_keys=(sshd.host_key,)), {})
         words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
-        # Not "all": a neighbour on this machine may have load of its own.
+        # Not "all": other tests on this machine may have load.
         of = ("--run", known_run)
         good = bare(*words, *of, "--host-key", str(own[0].routes[0].host_key))
         bad = bare(*words, *of, "--host-key", PRINT, "--budget", "10")
@@ -199,14 +199,14 @@ def test_a_host_is_proven_clean_from_a_machine_without_any_file(tmp_path: Path, 
     assert good.stdout.splitlines()[-1].startswith("exit 0")
     assert bad.returncode == 4
     assert "KEY_CHANGED" in bad.stdout
-    assert ", not its own" in " ".join(bad.stdout.split())
+    assert "presented untrusted key" in " ".join(bad.stdout.split())
     assert max(map(len, bad.stdout.splitlines())) <= 64
 
 
 @pytest.mark.ssh
 @pytest.mark.ci
 def test_i6_an_abort_by_hand_writes_no_file_starts_no_process_and_asks_no_name(tmp_path: Path, known_run: str) -> None:
-    """Audited from within: nothing is opened for writing, so that a read-only disk is enough."""
+    """An audit hook shows that nothing is opened for writing, so a read-only disk is enough."""
     with running_sshd(tmp_path / "sshd") as sshd:
         words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
         done = alone("-c", WATCHED, *words, "--host-key", sshd.host_key, "--run", known_run)

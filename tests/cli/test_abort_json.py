@@ -1,4 +1,4 @@
-"""`stressor abort -o json`: stdout is one object, people read stderr, and no stream stops it."""
+"""`stressor abort -o json`: one object on stdout, progress on stderr, and broken streams are tolerated."""
 
 import json
 import os
@@ -123,5 +123,5 @@ def test_a_proven_abort_says_pass_and_what_comes_next(tmp_path: Path) -> None:
     said = json.loads(misspelt.stdout)
     assert (misspelt.returncode, said["verdict"], said["exit_code"]) == (2, "unknown", 2)
     assert said["next_command"].startswith("stressor abort --cluster loop")
-    assert "UNKNOWN  no host here ever had a guard or load of" in misspelt.stderr
+    assert "UNKNOWN  no host ever had a guard or load for" in misspelt.stderr
     assert "CLEAN  " not in misspelt.stderr.replace("CLEAN       no load found", "")

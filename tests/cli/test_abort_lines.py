@@ -1,4 +1,4 @@
-"""What an abort says while it goes on, and that docs/abort.md shows it as it is."""
+"""Abort progress output, and that docs/abort.md matches it."""
 
 from pathlib import Path
 
@@ -49,8 +49,6 @@ END = Outcome(
 
 
 class Still(Screen):
-    """A screen whose time is told by the test."""
-
     at_s = 0.0
 
     def now_s(self) -> float:
@@ -87,7 +85,7 @@ def test_the_same_word_of_a_host_is_said_once_and_at_its_end(
 
 def test_a_run_that_is_gone_says_why(capfd: pytest.CaptureFixture[str]) -> None:
     lines = said(capfd, (0.0, Gone("Connection refused")), ending=False)
-    assert lines == ["  0.0s the run's process: Connection refused"]
+    assert lines == ["  0.0s run process: Connection refused"]
 
 
 class Api:

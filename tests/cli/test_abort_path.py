@@ -1,4 +1,4 @@
-"""I6: what `stressor abort` is made of, before and after a real abort against a loopback host."""
+"""I6: `stressor abort` has few imports and needs no local disk."""
 
 import json
 import sys
@@ -50,9 +50,7 @@ def test_i6_a_real_abort_imports_nothing_heavy(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.serial
 def test_abort_help_answers_at_once(tmp_path: Path) -> None:
-    """Within 150 ms on a machine that is at rest. That is about twice what Python needs there to
-    import click, and so it is on a busy one: the ratio is compared, of the middle ones of five, in
-    time of the CPU, for others may have it meanwhile."""
+    """The target is 150 ms when idle, about twice the import of click. Compares median CPU time of five runs."""
     ask = (sys.executable, "-m", "stressor", "abort", "--help")
     least = (sys.executable, "-c", "import click")
     pairs = [(_cpu_s(ask, tmp_path), _cpu_s(least, tmp_path)) for _ in range(5)]
@@ -74,7 +72,7 @@ def test_abort_without_a_lifeline_says_what_to_do(tmp_path: Path) -> None:
 
 
 def test_complaint_16_an_abort_without_a_name_is_of_every_run(tmp_path: Path) -> None:
-    """The host is a closed port: what is asked of it counts here."""
+    """The host is a closed port, so only the header is checked."""
     host = Host("n1", (Route("127.0.0.1", 1),))
     end_unix_s = time.time() + 600.0
     runs = tuple(RunEntry(r, 1.0, end_unix_s, "", "ns", None, ("n1",)) for r in ("r1", "r2"))
@@ -88,7 +86,7 @@ def test_i5_an_abort_that_asks_nobody_proves_nothing(tmp_path: Path) -> None:
     lifeline.write(tmp_path, Lifeline("a", 1.0, ()))
     done = run(sys.executable, "-m", "stressor", "abort", state=tmp_path)
     assert done.returncode == 2
-    assert "names no host" in done.stderr
+    assert "lists no hosts" in done.stderr
     assert "CLEAN" not in done.stdout
 
 
@@ -102,7 +100,6 @@ def test_several_clusters_get_a_ready_line_each(tmp_path: Path) -> None:
 
 
 def test_ten_mistakes_are_ten_lines_and_exit_2(tmp_path: Path) -> None:
-    """The whole command line on a phase file with ten different mistakes."""
     phases = Path(__file__).parent / "ten-mistakes.yaml"
     inventory = Path(__file__).parent / "inventory.yaml"
     words = ("run", str(phases), "--inventory", str(inventory))
@@ -118,8 +115,7 @@ def test_ten_mistakes_are_ten_lines_and_exit_2(tmp_path: Path) -> None:
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("transport", [Transport.PARAMIKO, Transport.OPENSSH])
 def test_an_abort_needs_no_disk_of_this_machine(transport: Transport) -> None:
-    """State folder and /tmp hang: it kills, and ends with its exit code. A thread of its own in a
-    write there would keep the process for ever."""
+    """The state directory and /tmp hang. A thread writing there would keep the process from exiting."""
     with (
         TemporaryDirectory(dir="/var/tmp") as name,
         running_sshd(Path(name) / "sshd") as sshd,

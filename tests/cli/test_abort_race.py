@@ -1,5 +1,4 @@
-"""Both ways of an abort at once, with sweeps and runs made of lines: who goes cold when, and whose
-word counts."""
+"""The race between the run's guards and new SSH connections: ordering, and which proof wins."""
 
 import threading
 from collections.abc import Iterator
@@ -28,7 +27,7 @@ def stopped(host: str, count: int = 5) -> HostProof:
 
 @dataclass
 class Sweeping:
-    """Gives these lines; `orders` are the hosts it was sent to, in order."""
+    """Yields `lines` and records the order of the hosts in `orders`."""
 
     lines: tuple[Line, ...] = ()
     hold: threading.Event | None = None
@@ -51,7 +50,7 @@ def again(proof: HostProof) -> Line:
 
 
 class Jumping:
-    """A clock that is past every limit after some looks at it: nothing in a test waits."""
+    """Jumps past every deadline after `reads` calls, so that tests never wait."""
 
     def __init__(self, looks: int) -> None:
         self.looks = looks
@@ -104,7 +103,6 @@ def test_hosts_without_acknowledgement_are_gone_to_first_and_the_others_as_well(
 
 
 def test_a_lying_run_that_acknowledges_everything_delays_nothing() -> None:
-    """It says that all guards kill, proves nothing and stays: each host is gone to all the same."""
     cold, stay = Sweeping(ALL_CLEAN), threading.Event()
 
     def lie(hear: Hear) -> None:
@@ -121,7 +119,7 @@ def test_a_lying_run_that_acknowledges_everything_delays_nothing() -> None:
 
 
 def test_a_frozen_run_costs_the_head_start_and_no_more() -> None:
-    """The run takes the order and never says a word: time is what ends the wait for it."""
+    """The run accepts the request and never replies."""
     stay = threading.Event()
     at_s = iter([0.0, 0.1, HEAD_START_S + 0.001])
     cold = Sweeping(ALL_CLEAN)
@@ -218,7 +216,7 @@ def test_what_the_guard_killed_before_we_came_is_counted() -> None:
 
 def test_without_a_thread_to_spare_the_cold_kill_goes_all_the_same() -> None:
     sweep = Sweeping(tuple(last(clean(host.name)) for host in HOSTS))
-    race = Race(sweep, (lambda _hear: pytest.fail("somebody was asked"),), lambda: 0.0, 60.0)
+    race = Race(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
     with no_threads():
         told = list(race.run(HOSTS))
     assert [line for line in told if isinstance(line, Line)] == list(sweep.lines)

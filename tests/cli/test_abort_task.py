@@ -1,4 +1,4 @@
-"""What an abort is to stop: one run where that is certain, else every run, each to its end."""
+"""Target selection: one run if that is unambiguous, else all runs."""
 
 import subprocess
 import time
@@ -47,7 +47,7 @@ def test_a_run_of_another_machine_is_not_suspended_or_closed_from_here() -> None
 
 
 def test_the_jobs_of_each_run_are_suspended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The latest ones: what many dead processes have left is no reason to start many more."""
+    """Many stale runs must not start many child processes."""
     begun = list[str]()
 
     def start(run: str) -> "subprocess.Popen[bytes]":
@@ -71,6 +71,5 @@ def test_the_jobs_of_each_run_are_suspended(monkeypatch: pytest.MonkeyPatch) -> 
 def test_late_comers_are_killed_until_the_deadline_whatever_the_clock_says(
     now_unix_s: float, left_s: float | None
 ) -> None:
-    """A machine whose clock has stopped begins at 1970. The kill script takes eight digits of
-    seconds, and does nothing at all when it is given more."""
+    """A stopped clock restarts at 1970, and the kill script rejects durations above eight digits."""
     assert task(CURRENT).left_s(now_unix_s) == left_s

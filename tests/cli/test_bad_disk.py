@@ -1,5 +1,4 @@
-"""The state folder on a real file system that is full, or read-only: the verb says which file and
-why, what was kept is still there, and no half of anything is left."""
+"""With a full or read-only state directory, errors name the file, old data survives and no partial file is left."""
 
 import errno
 import os

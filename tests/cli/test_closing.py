@@ -1,4 +1,4 @@
-"""A run is noted as over by a child; whoever asked for it never waits for a disk."""
+"""A child process marks runs as ended, so the caller never waits for a disk."""
 
 import fcntl
 import time
@@ -38,7 +38,7 @@ def test_what_cannot_be_written_is_said(tmp_path: Path) -> None:
 
 
 def test_a_file_that_somebody_holds_is_not_waited_for(tmp_path: Path) -> None:
-    """Stands for a disk that hangs: the child is stuck, this process is not."""
+    """The lock simulates a hung disk: only the child blocks."""
     path = recorded(tmp_path)
     with path_of(tmp_path, "lab").with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -49,10 +49,10 @@ def test_a_file_that_somebody_holds_is_not_waited_for(tmp_path: Path) -> None:
 
 
 def test_an_interpreter_that_the_disk_does_not_give_is_not_waited_for(tmp_path: Path) -> None:
-    """`run` calls this last: its exit code is what somebody waits for."""
+    """`run` calls this last, so a hang would delay its exit code."""
     recorded(tmp_path)
     code = "from pathlib import Path; import sys, time; import stressor.cli.closing as c;"
-    code += "began = time.monotonic(); said = c.close_aside(Path(sys.argv[1]), 'lab', 'r1');"
+    code += "began = time.monotonic(); said = c.mark_runs_ended(Path(sys.argv[1]), 'lab', 'r1');"
     code += "print(said, time.monotonic() - began < 10)"
     with hanging_program(tmp_path / "python") as python:
         done = run_as(python, "-c", code, str(tmp_path), state=tmp_path)

@@ -1,4 +1,4 @@
-"""`stressor abort` and fencing: a ready line by default, done only when asked, never a proof."""
+"""`stressor abort` prints fence commands by default, runs them only with --fence, and never treats them as proof."""
 
 import json
 import os
@@ -56,7 +56,7 @@ def test_only_hosts_that_may_be_fenced_get_a_line() -> None:
     proofs[1] = replace(proofs[1], state=HostState.SURVIVORS)
     said = list[str]()
     say_ready(Fencing.NO, hosts, {p.host: p for p in proofs}, said.append)
-    assert said == ["FENCE    cuts power, the last resort; nothing of it was run:", "cut n1"]
+    assert said == ["FENCE    last resort, not run: these commands cut the power", "cut n1"]
     assert last_resort(Fencing.NO, hosts, {p.host: p for p in proofs}, pytest.fail) == {p.host: p for p in proofs}
 
 
@@ -77,7 +77,7 @@ def test_a_quorum_is_fenced_only_by_its_own_option(tmp_path: Path, asked: Fencin
     last_resort(asked, hosts, proofs, said.append)
     cut = {path.name for path in tmp_path.iterdir()}
     assert cut == ({"w1"} if asked is Fencing.YES else {"n0", "n1", "w1"})
-    kept = "FENCE    not 2 of etcd's hosts: its quorum would go" in said
+    kept = "FENCE    2 etcd hosts skipped: quorum would be lost" in said
     assert kept is (asked is Fencing.YES)
     assert all(len(line) <= WIDTH for line in said if not line.startswith("       "))
     ready = list[str]()
@@ -100,8 +100,7 @@ def test_who_was_not_heard_yet_keeps_its_power_and_has_its_line(tmp_path: Path) 
 
 
 def aborted(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    """A real abort of one host where nobody listens, with a fence command that leaves a mark, and
-    of a bystander like it."""
+    """Abort on an unreachable worker and bystander, whose fence commands each create a file."""
     make_key(folder / "k")
     dead = Route("127.0.0.1", free_port(), "root", str(folder / "k"), "SHA256:" + "A" * 43)
     hosts = tuple(
@@ -124,7 +123,7 @@ def test_complaint_36_an_abort_prints_the_fence_command_and_runs_nothing(tmp_pat
     done = aborted(tmp_path)
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
-    at = lines.index("FENCE    cuts power, the last resort; nothing of it was run:")
+    at = lines.index("FENCE    last resort, not run: these commands cut the power")
     joined = "\n".join(lines[at + 1 :]).replace("\\\n", "").splitlines()
     assert shlex.split(joined[0]) == ["touch", str(tmp_path / "n1")]
     assert joined[1].startswith("NEXT")
@@ -142,12 +141,11 @@ def test_i5_an_abort_that_fenced_still_ends_with_4(tmp_path: Path) -> None:
     assert hosts["n1"]["detail"].startswith("fenced, not proven")
     assert not hosts["n1"]["proven"]
     assert hosts["near"]["state"] == "UNREACHABLE"
-    assert "nothing of it was run" not in done.stderr, "a fenced host gets no line a second time"
+    assert "last resort, not run" not in done.stderr, "a fenced host gets no line a second time"
 
 
 def test_who_leaves_early_cuts_no_power(tmp_path: Path) -> None:
-    """Ctrl-C asks for the verdict of now: a host that has not answered yet does not stay
-    unreachable, it is on its way."""
+    """After Ctrl-C, a host that has not answered yet may still be killing its load."""
     make_key(tmp_path / "k")
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
@@ -164,10 +162,10 @@ def test_who_leaves_early_cuts_no_power(tmp_path: Path) -> None:
         ) as process:
             assert process.stdout is not None
             for line in process.stdout:
-                if "new logins" in line:
+                if "new SSH connections" in line:
                     process.send_signal(signal.SIGINT)
                     break
             rest = process.stdout.read()
             assert process.wait(50) == 4
     assert not (tmp_path / "n1").exists()
-    assert "FENCE    cuts power, the last resort; nothing of it was run:" in rest
+    assert "FENCE    last resort, not run: these commands cut the power" in rest

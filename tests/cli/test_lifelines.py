@@ -1,4 +1,4 @@
-"""Which cluster an abort goes to: the one that knows the run, or the only one with load."""
+"""Selection of the cluster that an abort targets."""
 
 import sys
 from dataclasses import replace
@@ -52,7 +52,7 @@ def test_a_run_that_no_file_knows_is_sought_nowhere_by_guess(tmp_path: Path) -> 
     known(tmp_path, "a", OPEN)
     known(tmp_path, "b")
     question, *lines = refused(tmp_path, "rx")
-    assert question == "no file here knows the run rx. which cluster? One of:"
+    assert question == "run rx is not in any lifeline file. Choose a cluster:"
     assert lines == [f"  stressor abort --cluster {name} --run rx" for name in "ab"]
 
 
@@ -69,7 +69,7 @@ def test_a_damaged_file_keeps_no_other_cluster_from_its_abort(tmp_path: Path) ->
 
 
 def test_i4_a_damaged_file_is_not_taken_for_a_cluster_without_load(tmp_path: Path) -> None:
-    """The other one has nothing open: the run that somebody means may be in the damaged file."""
+    """The other cluster has no open run, so the intended run may be in the damaged file."""
     damage(tmp_path, "a")
     known(tmp_path, "b", CLOSED)
     _, *lines = refused(tmp_path)
@@ -97,7 +97,7 @@ def test_a_run_that_nobody_closed_counts_until_its_deadline(tmp_path: Path) -> N
 
 
 def test_a_clock_that_jumped_makes_the_choice_wider_and_never_another_one(tmp_path: Path) -> None:
-    """By a clock that is a day ahead the current run is over and an earlier, longer one is not."""
+    """With the clock a day ahead, the current run looks expired and an earlier, longer one does not."""
     longer = replace(STALE, deadline_unix_s=NOW + 9e5)
     known(tmp_path, "a", longer)
     known(tmp_path, "b", OPEN)
@@ -124,5 +124,5 @@ def test_an_abort_names_the_cluster_that_it_could_not_ask(tmp_path: Path) -> Non
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
     assert lines[0] == "ABORT  run ra  cluster b"
-    assert "WARNING  not asked, its lifeline file is damaged: a" in lines
-    assert "         if it is that one: stressor abort --cluster a" in lines
+    assert "WARNING  cluster skipped, lifeline file damaged: a" in lines
+    assert "         to try it: stressor abort --cluster a" in lines

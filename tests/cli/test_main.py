@@ -1,4 +1,4 @@
-"""What every verb finds when it begins."""
+"""Process setup shared by all commands."""
 
 import json
 import sys
@@ -20,7 +20,7 @@ except SystemExit:
 
 @pytest.mark.parametrize("hard", [4096, 300])
 def test_a_process_may_open_as_many_files_as_the_system_lets_it(tmp_path: Path, hard: int) -> None:
-    """200 armed hosts of OpenSSH take 600."""
+    """200 hosts armed over OpenSSH need 600 descriptors."""
     script = f'ulimit -Sn 256 && ulimit -Hn {hard} && exec "$@"'
     words = ("bash", "-c", script, "bash", sys.executable, "-c", LIMITS)
     done = run(*words, state=tmp_path)

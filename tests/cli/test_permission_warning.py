@@ -1,4 +1,4 @@
-"""A lifeline file that others may change chooses where an abort logs in: both verbs say so."""
+"""`abort` and `run` warn if other users can change the lifeline file."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""`stressor plan` and `stressor run PLAN` as an operator starts them, and what they touch."""
+"""`stressor plan` and `stressor run PLAN` as subprocesses, and their side effects."""
 
 import json
 import subprocess
@@ -22,11 +22,11 @@ sys.addaudithook(watch)
 from stressor.main import main
 main(sys.argv[1:])
 """
-"""The verb in a process that tells of each socket and each child, whoever opens it."""
+"""Runs the command and reports every socket and child process."""
 
 
 class Desk:
-    """An operator's folder; each call is a process of its own."""
+    """An operator's directory. Each call starts a new process."""
 
     def __init__(self, path: Path, server: str = "http://127.0.0.1:1") -> None:
         self.path, self.plan = path, path / "plan.json"
@@ -78,7 +78,7 @@ def test_complaint_49_a_plan_opens_no_socket_and_starts_no_child(desk: Desk) -> 
     assert done.returncode == 0, done.stderr
     assert "TOUCHED" not in done.stderr
     assert json.loads(done.stdout)["api_was_asked"] is False
-    # The same watch sees the sockets of a plan that may open some.
+    # The audit hook does detect sockets when the plan may open them.
     assert "TOUCHED socket.__new__" in desk.planned("--dry-run=server").stderr
 
 
@@ -91,7 +91,7 @@ def test_the_plan_file_is_written_whole_and_named(desk: Desk) -> None:
     assert desk.plan.stat().st_mode & 0o777 == 0o600
     again = desk.planned("--out", str(desk.plan))
     assert again.returncode == 2
-    assert "exists already" in again.stderr
+    assert "already exists" in again.stderr
     assert desk.planned("--out", str(desk.plan), "--force").returncode == 0
 
 

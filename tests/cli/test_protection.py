@@ -1,4 +1,4 @@
-"""`protected: true`: what would change the cluster is refused before anybody is asked anything."""
+"""`protected: true` refuses every command that would change the cluster, before any connection."""
 
 import sys
 from pathlib import Path
@@ -37,7 +37,7 @@ ELSEWHERE = {
     *("exit-codes", "exporter", "history", "lab", "man", "manifests", "profile diff"),
     *("profile show", "profile since", "psi relabel", "report", "status", "watch"),
 }
-"""With all their verbs: they reach no cluster of an inventory."""
+"""These commands and their subcommands never contact an inventory's cluster."""
 
 
 @pytest.fixture
@@ -81,12 +81,12 @@ def test_i11_plan_reports_protection_and_writes_no_plan_file(output, capsys) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["abort", "diagnose", "recover"])
+@pytest.mark.parametrize("command", ["stressor.cli.abort", "stressor.cli.diagnose", "stressor.cli.recover"])
 def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) -> None:
     """They take their hosts from the lifeline file, or pass the inventory to Ansible unread."""
-    script = f"import sys, stressor.cli.{command}, stressor.cli.by_ansible; print(*sys.modules)"
+    script = f"import sys, {command}, stressor.cli.by_ansible; print(*sys.modules)"
     modules = run(sys.executable, "-c", script, state=tmp_path).stdout.split()
-    assert f"stressor.cli.{command}" in modules
+    assert command in modules
     assert not {"stressor.config.inventory", "stressor.config.inventory_outline"} & set(modules)
 
 

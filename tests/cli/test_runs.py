@@ -1,4 +1,4 @@
-"""Which journal a verb reads: the named run's, or that of the run that was written to last."""
+"""Journal selection: the named run, else the most recently written one."""
 
 import json
 import os
@@ -39,4 +39,4 @@ def test_an_unknown_run_is_told_which_there_are(tmp_path: Path) -> None:
     _journal(tmp_path, "a", 1e9)
     unknown = _report("b", state=tmp_path)
     assert unknown.returncode == 2
-    assert f"no run `b` in {tmp_path / 'runs'}; there are: a" in unknown.stderr
+    assert f"no run `b` in {tmp_path / 'runs'}; known runs: a" in unknown.stderr

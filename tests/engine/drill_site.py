@@ -1,4 +1,4 @@
-"""A host of a drill made of values: its sleeps live and die by what the fake of it does."""
+"""A fake host for drills, with simulated canary processes."""
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Leaping:
-    """A clock that goes on by itself, as whoever waits for a channel needs it, and can leap."""
+    """A real-time clock that tests can also advance."""
 
     def __init__(self, epoch_s: float = 1_800_000_000.0) -> None:
         self._began_s, self._leapt_s, self._epoch_s = time.monotonic(), 0.0, epoch_s
@@ -40,7 +40,7 @@ class Leaping:
 
 
 class InOrder(Crew):
-    """Does one thing after the other: a clock that is moved by hand has one hand."""
+    """Runs work sequentially, because the fake clock is shared."""
 
     def stream(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
         for item in items:
@@ -49,9 +49,11 @@ class InOrder(Crew):
 
 @dataclass(slots=True)
 class DrillSite:
-    """What works on the host. `broken` are the backstops that do nothing; `timer` is the guard's
-    word for its host timer, `refusal` why it does not arm. `looks` overrides what a look says.
-    A sleep is alive until something kills it, at a moment of `clock`."""
+    """A fake host. A canary lives until a mechanism kills it at a time on `clock`.
+
+    `broken` lists the backstops that do nothing. `timer` is the host timer state that the guard reports, and `refusal`
+    is why it does not arm. `status_override` replaces the canary status.
+    """
 
     broken: frozenset[str] = frozenset()
     timer: str = "ok"
@@ -81,11 +83,11 @@ class DrillSite:
         return ColdKiller(self.connect)
 
     def alive(self, run: str) -> int:
-        """How many sleeps of `run` live."""
+        """Count the live canaries of `run`."""
         return sum(self.clock.at_s < self.dies_at_s[pid] for pid in self.sleeps.get(run, ()))
 
     def kill(self, run: str, after_s: float = 0.0) -> int:
-        """All sleeps of `run` die then; how many processes that are."""
+        """Kill the canaries of `run` after `after_s`, and return the process count."""
         alive = self.alive(run)
         for pid in self.sleeps.get(run, ()):
             self.dies_at_s[pid] = min(self.clock.at_s + after_s, self.dies_at_s[pid])
@@ -95,7 +97,7 @@ class DrillSite:
         self.clock.advance(span_s)
 
     def hung_up(self, run: str) -> None:
-        """The channel of this run's guard has ended."""
+        """Simulate the loss of the guard's channel."""
         if "dead-man" not in self.broken and run not in self.ended_guards:
             self.kill(run, 0.5)
 
@@ -163,7 +165,7 @@ class DrillSite:
 
 
 class _Guarded(FakeRemote):
-    """A remote whose site notices when a guard's channel is closed."""
+    """A remote that reports closed guard channels to its host."""
 
     def __init__(self, site: DrillSite, machine: FakeHost) -> None:
         super().__init__(machine)

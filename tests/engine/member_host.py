@@ -1,5 +1,4 @@
-"""A member's host that is this machine, with programs of a test before its own: no systemd is asked
-for a scope."""
+"""Uses this machine as an etcd member's host, with fake programs first on PATH and no systemd."""
 
 import os
 import subprocess
@@ -10,11 +9,11 @@ from stressor.remote.base import Completed
 from stressor.testing.remote import Command
 
 OTHER_WORDS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'
-"""What runs the words behind its options, as systemd-run does."""
+"""Skips its options and execs the rest, like systemd-run."""
 
 
 def program(folder: Path, name: str, body: str) -> Path:
-    """A shell script that notes its words in NAME.words before it does anything."""
+    """Write a shell script that logs its arguments to NAME.words and then runs `body`."""
     path = folder / name
     path.write_text(f'#!/bin/sh\necho "$@" >>{folder}/{name}.words\n{body}\n')
     path.chmod(0o755)
@@ -22,11 +21,11 @@ def program(folder: Path, name: str, body: str) -> Path:
 
 
 def locally(folder: Path, took_s: float | None = None) -> Command:
-    """Runs what is asked of the host. `took_s`: how long it is said to have taken."""
+    """Return a Command that runs locally. `took_s` overrides the reported duration."""
     path = f"{folder}:{os.environ['PATH']}"
 
     def run(argv: tuple[str, ...], stdin: bytes) -> Completed:
-        # Scripts of `framing` set a PATH of their own.
+        # Framed scripts set PATH themselves.
         words = [word.replace(" PATH=", f" PATH={folder}:", 1) for word in argv]
         env, began_s = {"PATH": path, "ETCDCTL_ENDPOINTS": "other"}, time.monotonic()
         done = subprocess.run(words, input=stdin, capture_output=True, env=env, timeout=100, check=False)

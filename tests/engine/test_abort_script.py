@@ -1,5 +1,4 @@
-"""The script for machines without Python: well-formed whatever the inventory holds, honest about
-what it was told, and the same kill."""
+"""The standalone abort script: valid for any inventory, and as strict about proof as `stressor abort`."""
 
 import itertools
 import os
@@ -32,7 +31,7 @@ HOSTILE = "$(touch /tmp/pwned)`id`'\"\\;|&"
 
 
 def text(*hosts: Host) -> str:
-    """The script, but for its pause before it tries again."""
+    """Build the script without its retry delay."""
     return script_text(Lifeline("lab", 1.0, hosts)).replace("pause_s=2", "pause_s=0")
 
 
@@ -52,7 +51,7 @@ def run(
 
 
 def answered(folder: Path, said: str, *, using: list[str], hosts: tuple[Host, ...] = (PLAIN,)) -> tuple[int, list[str]]:
-    """The script where `ssh` is a program of ours: what it says of hosts that answer like this."""
+    """Run the script with a fake `ssh` whose body is `ssh_body`."""
     program = folder / "bin" / "ssh"
     program.parent.mkdir()
     program.write_text(f"#!/bin/sh\n{said}\n")
@@ -93,7 +92,6 @@ def test_what_is_known_of_the_host_keys_is_a_ready_command() -> None:
 
 
 def test_a_ready_command_goes_the_whole_way_or_is_not_printed(tmp_path: Path) -> None:
-    """Each key that is met on the way is named, and each has to be known."""
     other = make_key(tmp_path / "k")
     far = replace(JUMP, address="fd00::1", key_path="/keys/id", host_key=other)
     route = replace(PLAIN.routes[0], jumps=(JUMP, replace(far, key_path="/keys/jump")))
@@ -117,12 +115,12 @@ def test_a_revoked_key_is_not_printed_for_somebody_to_type(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("shell", shells(), ids=lambda words: str(words[0]))
 def test_hosts_that_cannot_be_reached_are_said_and_are_no_success(tmp_path: Path, shell: list[str]) -> None:
-    """Nobody listens on port 1 of the loopback; node3 has no known host key and is not dialled."""
+    """Port 1 is closed, and node3 has no known host key."""
     closed = replace(PLAIN, routes=(Route("127.0.0.1", 1, "root", None, KEY),))
     code, lines = run(text(closed, NOBODY), tmp_path, using=shell)
     assert code == 4
     assert any(re.match(r"  node1 +UNREACHABLE .*refused", line) for line in lines), lines
-    assert any(re.match(r"  node3 +UNREACHABLE .*pin host_key", line) for line in lines), lines
+    assert any(re.match(r"  node3 +UNREACHABLE .*set stressor_host_key", line) for line in lines), lines
     assert lines[-2].startswith("NOT PROVEN  2 of 2 hosts")
     assert all(len(line) <= 64 for line in lines)
 
@@ -139,18 +137,18 @@ SURVIVOR = "echo '! survivor 0 pid=7 comm=fio state=D wchan=- age_s=3'"
     [
         (PROOF.format("CLEAN", 0), 0, "CLEAN no load found"),
         (f"{SURVIVOR}\n{PROOF.format('SURVIVORS', 1)}\n{PROOF.format('STOPPED', 2)}", 0, "STOPPED"),
-        (f"{SURVIVOR}\n{PROOF.format('STOPPED', 2)}", 4, "UNVERIFIED look at it"),
-        (f"{SURVIVOR}\n{PROOF.format('SURVIVORS', 0)}", 4, "SURVIVORS 1 left, 1 in D: no storage"),
-        (f"{RUNNING}\n{PROOF.format('SURVIVORS', 0)}", 4, "SURVIVORS 1 outlived the kill"),
-        (PROOF.format("UNVERIFIED", 0), 4, "UNVERIFIED look at it: load may live there"),
+        (f"{SURVIVOR}\n{PROOF.format('STOPPED', 2)}", 4, "UNVERIFIED load may be running"),
+        (f"{SURVIVOR}\n{PROOF.format('SURVIVORS', 0)}", 4, "SURVIVORS 1 left, 1 blocked on I/O (D)"),
+        (f"{RUNNING}\n{PROOF.format('SURVIVORS', 0)}", 4, "SURVIVORS 1 survived the kill"),
+        (PROOF.format("UNVERIFIED", 0), 4, "UNVERIFIED load may be running; check host"),
         (PROOF.format("FINE", 2), 4, "UNVERIFIED no proof, exit 0"),
         ("exit 3", 4, "UNVERIFIED no proof, exit 3"),
-        ("kill -9 $$", 4, "UNVERIFIED no proof; killed, or after 20 s"),
+        ("kill -9 $$", 4, "UNVERIFIED no proof; killed or 20 s timeout"),
         ("echo 'ssh: port 22: refused' >&2; exit 255", 4, "UNREACHABLE refused"),
-        (f"echo '{CHANGED}' >&2; exit 255", 4, "KEY_CHANGED another host key; nothing was sent"),
+        (f"echo '{CHANGED}' >&2; exit 255", 4, "KEY_CHANGED host key changed; no command sent"),
         ("printf 'evil: \\033[2Jgone\\n' >&2; exit 255", 4, "UNREACHABLE ?[2Jgone"),
         (PROOF.format("STOPPED", "1\x1b[31m"), 4, "UNVERIFIED no proof, exit 0"),
-        (f"{PROOF.format('CLEAN', 0)}\n{SURVIVOR}", 4, "UNVERIFIED look at it"),
+        (f"{PROOF.format('CLEAN', 0)}\n{SURVIVOR}", 4, "UNVERIFIED load may be running"),
     ],
 )
 def test_i5_only_a_whole_proof_is_success(tmp_path: Path, shell: list[str], said: str, code: int, line: str) -> None:
@@ -192,8 +190,7 @@ NO_PROOF = (
 
 @pytest.mark.parametrize("shell", shells(), ids=lambda words: str(words[0]))
 def test_i5_the_script_believes_what_stressor_believes(tmp_path: Path, shell: list[str]) -> None:
-    """Up to three of a host's words in each order, and each malformed one alone, before and after a
-    good one: the same state by the script as by `engine.abort.judge`."""
+    """Covers every sequence of up to three valid lines, and each malformed line alone and beside a valid one."""
     said = [*itertools.chain(*(itertools.product(WORDS, repeat=n) for n in (1, 2, 3)))]
     said += [words for bad in NO_PROOF for words in ((bad,), (bad, WORDS[0]), (WORDS[0], bad))]
     for number, words in enumerate(said):
@@ -219,7 +216,7 @@ def test_i5_the_script_believes_what_stressor_believes(tmp_path: Path, shell: li
 
 
 def test_a_host_that_was_reached_and_was_silent_is_not_called_unreachable(tmp_path: Path) -> None:
-    """Also when its last route then refuses: the kill may have happened there."""
+    """This holds even if its last route refuses, because the kill may have run."""
     route = PLAIN.routes[0]
     twice = replace(PLAIN, routes=(route, replace(route, port=23)))
     said = 'grep -q "Port 23" "$2" && exit 255; exit 1'
@@ -228,7 +225,6 @@ def test_a_host_that_was_reached_and_was_silent_is_not_called_unreachable(tmp_pa
 
 
 def test_names_that_look_alike_on_the_screen_are_told_apart(tmp_path: Path) -> None:
-    """Or one host's proof could be read as another's."""
     hosts = (replace(PLAIN, name="\u00e91"), replace(PLAIN, name="\u00f61"), PLAIN)
     _, lines = answered(tmp_path, PROOF.format("CLEAN", 0), using=["sh"], hosts=hosts)
     assert sorted(line.split()[0] for line in lines[1:4]) == ["?1#1", "?1#2", "node1"]
@@ -243,7 +239,7 @@ def test_many_hosts_without_proof_fit_on_the_screen(tmp_path: Path) -> None:
 
 def test_no_host_at_all_is_no_success(tmp_path: Path) -> None:
     code, lines = run(text(), tmp_path, using=["sh"])
-    assert (code, lines[-1]) == (4, "NOTHING  no host is named here: nothing is known")
+    assert (code, lines[-1]) == (4, "NOTHING  this script lists no hosts, so nothing was stopped")
 
 
 @pytest.mark.parametrize("words", [["r1;id"], ["R1"], ["r1", "1s"], ["r1", "-1"]])
@@ -252,7 +248,7 @@ def test_words_that_are_no_run_are_refused(tmp_path: Path, words: list[str]) -> 
 
 
 def test_data_never_becomes_shell(tmp_path: Path) -> None:
-    """Names and users that a shell would run; a line break cannot be put into a config at all."""
+    """Names and users with shell syntax. A line break cannot be written to an ssh_config at all."""
     marker = tmp_path / "pwned"
     evil = HOSTILE.replace("/tmp/pwned", str(marker))
     hosts = (
@@ -297,7 +293,7 @@ def test_a_host_with_another_key_is_not_asked(tmp_path: Path) -> None:
         host = Host("loop", (sshd.route(host_key=make_key(tmp_path / "other")),))
         code, lines = run(text(host), tmp_path, "t0000000", "0", using=["sh"])
     assert code == 4
-    assert lines[1].split() == "loop KEY_CHANGED another host key; nothing was sent".split()
+    assert lines[1].split() == "loop KEY_CHANGED host key changed; no command sent".split()
 
 
 def test_another_route_to_a_host_with_another_key_is_not_believed_more(tmp_path: Path) -> None:
@@ -319,7 +315,7 @@ def test_for_how_long_a_killer_stays_is_what_the_hosts_say(tmp_path: Path) -> No
         f'grep -q "Port {port}$" "$2" && {LATE.format(said)}\n' for port, said in enumerate(routes.values(), 1)
     )
     _, lines = answered(tmp_path, f"{proof}\n{cases}exit 0", using=["sh"], hosts=hosts)
-    assert lines[-2] == "late     killer on 2 of 4 hosts for 597 s"
+    assert lines[-2] == "late     load is killed on 2 of 4 hosts for 597 s"
 
 
 def test_without_a_hosts_word_no_killer_is_said_to_stay(tmp_path: Path) -> None:
@@ -328,7 +324,7 @@ def test_without_a_hosts_word_no_killer_is_said_to_stay(tmp_path: Path) -> None:
 
 
 def bare(folder: Path, *more: str) -> dict[str, str]:
-    """The environment of a machine that has what the script says it needs, and no Python."""
+    """Return an environment with only the script's required tools, and no Python."""
     folder.mkdir()
     for name in ("sh", "dash", "mktemp", "rm", "sleep", "tr", *more):
         found = shutil.which(name)
@@ -369,7 +365,7 @@ def test_a_machine_without_python_reaches_a_real_host(tmp_path: Path) -> None:
     [
         (PROOF.format("UNVERIFIED", 0), PROOF.format("CLEAN", 0), "CLEAN no load found"),
         ("exit 3", PROOF.format("STOPPED", 2), "STOPPED 2 processes killed"),
-        (PROOF.format("UNVERIFIED", 0), "exit 255", "UNVERIFIED look at it"),
+        (PROOF.format("UNVERIFIED", 0), "exit 255", "UNVERIFIED load may be running"),
         (f"{SURVIVOR}; {PROOF.format('SURVIVORS', 0)}", "exit 255", "SURVIVORS"),
         (PROOF.format("CLEAN", 0), "exit 255", "CLEAN no load found"),
         (f"echo '{CHANGED}' >&2; exit 255", PROOF.format("CLEAN", 0), "KEY_CHANGED"),
@@ -379,7 +375,7 @@ def test_a_machine_without_python_reaches_a_real_host(tmp_path: Path) -> None:
 def test_a_host_that_was_reached_without_proof_is_tried_once_more(
     tmp_path: Path, shell: list[str], first: str, second: str, line: str
 ) -> None:
-    """And keeps the word that it gave, when the second try brings none."""
+    """The first state is kept if the retry gets no answer."""
     mark = tmp_path / "tried"
     said = f"if [ ! -e '{mark}' ]; then : >'{mark}'; {first}; else {second}; fi"
     _, lines = answered(tmp_path, said, using=shell)

@@ -1,4 +1,4 @@
-"""Killing through new connections: outcomes to evidence, routes in order, one budget."""
+"""Kills over new SSH connections: proofs, route order and the budget."""
 
 import threading
 from collections.abc import Sequence
@@ -110,10 +110,10 @@ def test_i1_a_login_as_root_on_one_route_is_a_rehearsed_abort() -> None:
 @pytest.mark.parametrize(
     ("outcome", "why"),
     [
-        (Completed(0, b"1000\n", b"", 0.1), "not root there: 1000"),
-        (Completed(0, b"", b"", 0.1), "not root there: no answer"),
-        (Completed(127, b"0\n", b"", 0.1), "id ended with 127"),
-        (TimedOut("n1", 8.0), "no login within 8 s"),
+        (Completed(0, b"1000\n", b"", 0.1), "not root, UID is 1000"),
+        (Completed(0, b"", b"", 0.1), "not root, UID is unknown"),
+        (Completed(127, b"0\n", b"", 0.1), "`id -u` exited 127"),
+        (TimedOut("n1", 8.0), "login timed out after 8 s"),
         (Unreachable("n1", Why.SUDO, "a password is required"), "sudo: a password is required"),
     ],
 )
@@ -129,7 +129,7 @@ def silent(why: Why = Why.SILENT) -> Unreachable:
 
 
 def tried(*answers: Outcome, routes: int = 1) -> tuple[HostState, tuple[Why, ...], bool, str]:
-    """What the answers of a host's routes, one after the other, amount to."""
+    """Summarize one outcome per route."""
     ways = own_ways(host(routes=max(routes, len(answers))))
     killed = concluded(host(), list(zip(ways, answers, strict=False)))
     return killed.proof.state, killed.reasons, killed.final, killed.proof.detail
@@ -153,8 +153,8 @@ def test_who_got_in_knows_more_than_who_did_not(answers: Sequence[Outcome], stat
 
 def test_a_proof_says_that_another_route_shows_another_key() -> None:
     _, _, _, detail = tried(silent(Why.KEY_CHANGED), Completed(0, CLEAN, b"", 0.1))
-    assert "by route 2, 127.0.0.2" in detail
-    assert "route 1 shows another host key" in detail
+    assert "via route 2, 127.0.0.2" in detail
+    assert "route 1 has a changed host key" in detail
 
 
 def test_a_frozen_route_does_not_eat_the_time_of_the_next() -> None:
@@ -175,7 +175,7 @@ def test_a_frozen_route_does_not_eat_the_time_of_the_next() -> None:
     finally:
         thawed.set()
     assert (proof.state, proof.stopped) == (HostState.STOPPED, 3)
-    assert proof.detail.endswith("by route 2, 127.0.0.2")
+    assert proof.detail.endswith("via route 2, 127.0.0.2")
 
 
 def test_a_changed_key_on_one_route_leaves_the_others() -> None:
@@ -189,7 +189,7 @@ def test_a_changed_key_on_one_route_leaves_the_others() -> None:
 
 
 class Paramikoless:
-    """A host that paramiko cannot log in to, and OpenSSH can; what was dialled, in order."""
+    """A host that only OpenSSH can log in to. Records each connection."""
 
     def __init__(self, why: Why, answer: Outcome, target: Host | None = None) -> None:
         self.host = target or host()
@@ -208,7 +208,7 @@ def test_openssh_does_what_paramiko_cannot(why: Why) -> None:
     odd = Paramikoless(why, Completed(0, STOPPED, b"", 0.1))
     proof = ColdKiller(odd.connect).kill(odd.host, "r1", "test", 0.0)
     assert proof.state is HostState.STOPPED
-    assert proof.detail.endswith("by openssh")
+    assert proof.detail.endswith("using openssh")
     assert odd.dialled == [(Transport.PARAMIKO, 0), (Transport.OPENSSH, 0)]
 
 
@@ -272,7 +272,7 @@ NEAR, FAR = host("near"), Host("far", (Route("127.0.0.7", host_key="ssh-ed25519 
 
 
 class Partition:
-    """`far` answers only over `near`; `why`: what its own route says."""
+    """`far` is reachable only through `near`. Its direct route fails with `reason`."""
 
     def __init__(self, why: Why, over: Outcome) -> None:
         self.why, self.over = why, over
@@ -289,7 +289,7 @@ class Partition:
 
     def swept(self, budget_s: float = 6.0) -> list[Line]:
         clock, killer = ManualClock(), ColdKiller(self.connect)
-        # As after an arming: here no time passes in which the other host could answer first.
+        # Seed the cache as arming would, because the fake clock gives `near` no time to answer first.
         killer.dialling.reach.worked(Way(NEAR, NEAR, 0))
         sweep = Sweep(killer, clock.now_s, clock.advance, budget_s, lambda: 0.0)
         return list(sweep.run((NEAR, FAR), "r1", "test", 0.0))
@@ -304,7 +304,7 @@ def test_an_abort_goes_around_by_another_host_that_answered() -> None:
     cut = Partition(Why.NO_ROUTE, Completed(0, STOPPED, b"", 0.1))
     line = last_of(cut.swept(), "far")
     assert line.proof.state is HostState.STOPPED
-    assert line.proof.detail.endswith("by a detour over near")
+    assert line.proof.detail.endswith("via jump host near")
     route = cut.detours[0]
     assert (route.address, route.host_key) == ("127.0.0.7", "ssh-ed25519 FAR")
     assert [jump.address for jump in route.jumps] == ["127.0.0.1"]
@@ -352,7 +352,7 @@ def test_a_sweep_waits_for_threads_and_leaves_out_no_host() -> None:
         looks = iter((0.0, 1.0))
 
         def now_s() -> float:
-            """The second look at the clock finds a machine that has threads again."""
+            """Make threads available again after the second call."""
             at_s = next(looks, None)
             if at_s is None:
                 stack.close()

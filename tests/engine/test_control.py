@@ -1,5 +1,4 @@
-"""The control socket: an order by a local caller reaches the decider, guards' answers reach the
-caller, and neither a frozen, dead nor foreign process at the other end costs anything."""
+"""The control socket relays abort requests and guard replies, and tolerates a frozen, dead or foreign peer."""
 
 import contextlib
 import json
@@ -33,7 +32,7 @@ DEAD = HostProof("node1", HostState.STOPPED, 5, (), 0.4)
 
 
 class Ear:
-    """Hears a run from a thread of its own."""
+    """Sends an abort request from a thread and queues the replies."""
 
     def __init__(self, path: Path, *, run: str = "r1", limit_s: float = WAIT_S) -> None:
         self.words: queue.SimpleQueue[Word] = queue.SimpleQueue()
@@ -58,7 +57,7 @@ def run(tmp_path: Path, clock: ManualClock) -> Iterator[Control]:
 
 
 def happen(run: Control, *events: ev.Event) -> None:
-    """As the loop shows them, one after the other."""
+    """Pass events to the control server as the run loop would."""
     watch = run.watched(lambda _state, _event, _effects: None)
     for event in events:
         watch(STATE, event, ())
@@ -93,7 +92,7 @@ def test_acknowledgements_and_proofs_are_passed_on_as_they_happen(
 def test_i5_a_proof_ordered_before_the_request_is_not_passed_on(
     run: Control, tmp_path: Path, clock: ManualClock
 ) -> None:
-    """It says nothing of what the caller wants dead; nor does one that no word of the host made."""
+    """Neither is a proof that did not come from the host."""
     clock.advance(10.0)
     ear = Ear(tmp_path / "control.sock")
     assert ear.next() == Accepted()
@@ -140,7 +139,7 @@ def test_only_its_owner_may_write_to_it(run: Control, tmp_path: Path) -> None:
 
 
 def test_a_deep_state_folder_is_no_obstacle(tmp_path: Path, clock: ManualClock) -> None:
-    """sockaddr_un has 108 bytes; a home in a test farm has more."""
+    """sockaddr_un holds only 108 bytes."""
     deep = tmp_path / ("d" * 100) / ("e" * 100)
     deep.mkdir(parents=True)
     made = Control("r1", clock, queue.SimpleQueue())
@@ -193,7 +192,7 @@ def test_a_caller_that_reads_nothing_does_not_hold_the_decider(run: Control, tmp
         happen(run, *(ev.GuardAcknowledged(1.0, "h" * 200, "kill", 0.1) for _ in range(20_000)))
 
 
-# --- the caller's end: whatever listens there
+# The client, against arbitrary servers
 
 
 def listening(path: Path) -> socket.socket:
@@ -210,20 +209,20 @@ def test_nobody_at_the_path_is_said_at_once(tmp_path: Path) -> None:
 
 
 def test_a_frozen_run_is_given_up(tmp_path: Path) -> None:
-    """Its socket takes the connection and the request, and nobody reads them."""
+    """The socket accepts the request, but it is never read."""
     with listening(tmp_path / "control.sock"):
         assert isinstance(Ear(tmp_path / "control.sock", limit_s=0.05).next(), Gone)
 
 
 def answering(path: Path, said: bytes) -> list[Word]:
-    """What a caller makes of a run that says this."""
+    """Return the client's messages when the server replies with `payload`."""
     heard: list[Word] = []
     with listening(path) as server:
         caller = threading.Thread(target=ask, args=(path, "r1", REQUEST, WAIT_S, heard.append))
         caller.start()
         with server.accept()[0] as connection:
             connection.recv(65536)
-            # Who has heard enough hangs up, perhaps before all is said.
+            # The client may disconnect before reading everything.
             with contextlib.suppress(BrokenPipeError):
                 connection.sendall(said)
         caller.join(WAIT_S)
@@ -235,7 +234,7 @@ HELLO = b'{"run": "r1"}\n'
 
 @pytest.mark.parametrize("said", [b"", b"\n", b'{"run": "r2"}\n', b"{}\n", b"[1]\n", b"\xff\n"])
 def test_another_run_or_none_is_not_listened_to(tmp_path: Path, said: bytes) -> None:
-    assert answering(tmp_path / "c", said) == [Gone("it is another run, or none")]
+    assert answering(tmp_path / "c", said) == [Gone("socket does not belong to this run")]
 
 
 GOOD = {"host": "n", "state": "CLEAN", "stopped": 0, "took_s": 0.5, "survivors": []}
@@ -259,7 +258,7 @@ STUCK = {"pid": 7, "comm": "fio", "state": "D", "wchan": "w", "age_s": 3.0}
 )
 def test_i5_what_is_no_whole_proof_of_a_host_is_none(tmp_path: Path, change: dict[str, object]) -> None:
     said = HELLO + json.dumps({"proof": {**GOOD, **change}}).encode() + b"\n"
-    assert answering(tmp_path / "c", said) == [Accepted(), Gone("it says what nobody knows")]
+    assert answering(tmp_path / "c", said) == [Accepted(), Gone("unrecognised reply")]
     whole = HELLO + json.dumps({"proof": GOOD}).encode() + b"\n"
     proof = HostProof("n", HostState.CLEAN, 0, (), 0.5)
     assert answering(tmp_path / "d", whole)[:2] == [Accepted(), Proven(proof)]
@@ -267,7 +266,7 @@ def test_i5_what_is_no_whole_proof_of_a_host_is_none(tmp_path: Path, change: dic
 
 def test_a_line_without_an_end_is_given_up(tmp_path: Path) -> None:
     long = HELLO + b"x" * (control.LINE_LIMIT_BYTES + 70_000)
-    assert answering(tmp_path / "c", long)[-1] == Gone("a line without an end")
+    assert answering(tmp_path / "c", long)[-1] == Gone(f"line exceeds {control.LINE_LIMIT_BYTES} bytes")
 
 
 STRANGER = """\
@@ -281,15 +280,15 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
+@pytest.mark.skipif(os.geteuid() != 0, reason="changing the UID requires root")
 def test_a_process_of_somebody_else_is_not_asked(tmp_path: Path) -> None:
-    """The uid is the kernel's word: that of the process when it called listen."""
+    """SO_PEERCRED reports the UID at the time of listen()."""
     path = tmp_path / "c"
     argv = (sys.executable, "-c", STRANGER, str(path))
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as stranger:
         assert stranger.stdout is not None
         assert stranger.stdout.readline() == b"listening\n"
-        assert Ear(path).next() == Gone("its socket belongs to somebody else")
+        assert Ear(path).next() == Gone("socket is owned by another user")
         stranger.communicate()
 
 

@@ -1,4 +1,4 @@
-"""When is dialled: how many at once, when the next way begins, when another try."""
+"""Handshake limits, route staggering and retry delays."""
 
 import queue
 import threading
@@ -51,8 +51,7 @@ def test_the_next_try_waits_as_its_reason_asks(reasons: list[Why], attempt: int,
 
 @pytest.mark.parametrize("refused", range(1, 7))
 def test_refused_logins_are_forgotten_before_the_next_try(refused: int) -> None:
-    """What sshd has counted falls by a second each second, and is 0 again: one route by both
-    transports never adds up to what shuts an address out."""
+    """sshd's penalty decays by one second per second. One route over both transports stays below the block limit."""
     left_s = refused * PENALTY_S - retry_after_s([Why.AUTH] * refused, 1, 0.0)
     assert left_s <= 0.0
     assert 2 * PENALTY_S < SHUT_OUT_S
@@ -79,7 +78,7 @@ def frozen_clock() -> float:
 
 
 def held(stack: ExitStack, turns: Handshakes, routes: Iterator[Route]) -> int:
-    """How many of `routes` get a turn while nobody gives one back."""
+    """Count how many of `routes` get a slot while none is released."""
     count = 0
     for route in routes:
         try:
@@ -137,7 +136,7 @@ WAIT_S = 60.0
 
 
 class Ways:
-    """Three ways whose answers a test gives by hand; what was begun, and what was heard."""
+    """Three routes whose results the test supplies."""
 
     def __init__(self) -> None:
         self.begun: queue.SimpleQueue[int] = queue.SimpleQueue()
@@ -153,7 +152,7 @@ class Ways:
         try:
             return self.answers[way.route].get(timeout=WAIT_S)
         except queue.Empty:
-            # The race is over long ago, and so may be the test.
+            # The race, and possibly the test, has already ended.
             return "silence"
 
     def decides(self, way: Way, answer: str) -> bool:
@@ -255,7 +254,7 @@ def test_who_has_queued_has_a_turn_when_the_host_s_time_begins() -> None:
                 assert held(stack, turns, behind()) == 0
             assert held(stack, turns, behind()) == 1
         with pytest.raises(TimeoutError), lane.turn(at, 0.0):
-            pytest.fail("there was one turn, and it is over")
+            pytest.fail("the reserved slot was already used")
 
 
 def test_a_turn_that_no_handshake_used_is_given_back() -> None:
@@ -287,8 +286,8 @@ def test_who_waits_for_a_turn_is_not_given_up() -> None:
 def test_a_turn_that_comes_after_the_answer_is_given_back() -> None:
     turns = Handshakes(frozen_clock)
     lane = Lane(turns, lambda: False)
-    with pytest.raises(TimeoutError, match="another way"), lane.turn(Route("10.0.0.1"), 1.0):
-        pytest.fail("nobody wants this handshake")
+    with pytest.raises(TimeoutError, match="another route"), lane.turn(Route("10.0.0.1"), 1.0):
+        pytest.fail("the handshake is no longer needed")
     with ExitStack() as stack:
         assert held(stack, turns, behind()) == HANDSHAKES
 

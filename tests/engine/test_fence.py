@@ -1,4 +1,4 @@
-"""The last resort: who may be fenced, and that a fence command is bounded and proves nothing."""
+"""Which hosts may be fenced. A fence command is time-limited and is never proof."""
 
 import os
 import sys
@@ -102,7 +102,7 @@ def test_a_fence_command_that_hangs_is_ended_with_all_that_it_started(tmp_path: 
     pids = tmp_path / "pids"
     argv = ("sh", "-c", f"sleep 600 & echo $! $$ >{pids}; wait")
     failed = fence(host(fence=argv), proof(HostState.UNREACHABLE), 1.0)
-    assert "no end within 1 s" in failed.detail
+    assert "timed out after 1 s" in failed.detail
     for pid in pids.read_text().split():
         assert _gone(int(pid))
 
@@ -179,7 +179,7 @@ def test_a_fence_command_that_a_disk_does_not_give_is_not_waited_for(tmp_path: P
     assert time.monotonic() - began_s < 20.0
     assert fenced["n1"].detail.startswith("fenced, not proven")
     assert fenced["n2"].state is HostState.UNREACHABLE
-    assert fenced["n2"].detail.startswith("fence failed, not started within 3 s, and it may run later")
+    assert fenced["n2"].detail.startswith("fence failed, not started within 3 s; it may still run")
 
 
 @pytest.mark.parametrize(
@@ -216,7 +216,7 @@ def test_a_rehearsal_that_hangs_is_bounded() -> None:
 
 def test_an_etcd_host_is_fenced_only_if_it_may_carry_load():
     unreachable = proof(HostState.UNREACHABLE)
-    assert "carries no load" in str(why_not(host(roles=frozenset({Role.ETCD})), unreachable))
+    assert "runs no stressor load" in str(why_not(host(roles=frozenset({Role.ETCD})), unreachable))
     assert why_not(host(roles=WORKER | {Role.ETCD}), unreachable) is None
 
 

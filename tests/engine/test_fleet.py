@@ -1,4 +1,4 @@
-"""Arming a fleet: what is tried before a guard is opened."""
+"""The guard pool: route verification, arming, replies and shutdown."""
 
 import queue
 from collections.abc import Iterator, Sequence
@@ -28,7 +28,7 @@ HOST = Host("n1", (Route("127.0.0.1"),))
 
 
 def armed(rehearsal: str | None) -> tuple[ev.Event, FakeHost]:
-    """The fleet's answer for a host whose guard never speaks, and the host."""
+    """Arm a host whose guard never replies. Return the first event and the host."""
     events: EventQueue = queue.SimpleQueue()
     machine = FakeHost(HOST)
     fleet = Fleet(
@@ -46,7 +46,7 @@ def armed(rehearsal: str | None) -> tuple[ev.Event, FakeHost]:
 def test_i1_no_guard_is_armed_where_the_abort_route_failed_its_rehearsal() -> None:
     event, machine = armed("auth: no key fits")
     assert isinstance(event, ev.GuardRefused)
-    assert event.reason == "abort could not get there: auth: no key fits"
+    assert event.reason == "abort route check failed: auth: no key fits"
     assert machine.calls == []
 
 
@@ -61,18 +61,18 @@ TWO_WAYS = Host("n1", (Route("127.0.0.1"), Route("127.0.0.2")))
 
 
 def guard(line: str) -> tuple[str, ...]:
-    """A guard that does whatever it is told."""
+    """A guard that acknowledges every command."""
     number, verb, *_ = line.split()
     return (f"{number} ok {verb} timer=ok",)
 
 
 def answering(one: Host, outcome: Outcome) -> FakeHost:
-    """A host where a rehearsal gives `outcome`, and a guard can be started."""
+    """A host that answers `id -u` with `outcome` and can start a guard."""
     return FakeHost(one, commands={("id", "-u"): outcome}, channels={("guard",): guard})
 
 
 class Machine:
-    """A host whose answer hangs on how it is dialled: by which transport, at which address."""
+    """A host that accepts only certain transports and addresses."""
 
     def __init__(self, *works: tuple[Transport, str]) -> None:
         self.works = works
@@ -91,7 +91,7 @@ class Machine:
 
 @contextmanager
 def started(machine: Machine) -> Iterator[tuple[Fleet, ColdKiller, EventQueue]]:
-    """A fleet and the killer that rehearses for it, as a run puts them together."""
+    """Start a pool and its killer, wired as in a run."""
     events: EventQueue = queue.SimpleQueue()
     killer = ColdKiller(machine.connect)
     fleet = Fleet(
@@ -131,8 +131,7 @@ def test_a_host_is_armed_by_the_first_way_that_works_and_says_which(
 
 
 def test_no_order_overtakes_the_arming() -> None:
-    """Beats go to all members while others are still being armed. A guard refuses one that comes
-    before its `arm`, and that refusal ends the run: seen with 200 hosts."""
+    """A guard rejects a heartbeat before `arm`, which ends the run. This happened with 200 hosts."""
     beats = list[Thread]()
 
     class Beaten(dict[str, Member]):
@@ -154,11 +153,11 @@ def test_a_host_that_is_reached_after_the_others_were_told_to_quit_is_not_armed(
     with started(Machine((Transport.PARAMIKO, "127.0.0.1"))) as (fleet, _, events):
         fleet.quit()
         fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
-        assert events.get(timeout=30.0) == ev.GuardRefused(0.0, "n1", "the run has ended meanwhile")
+        assert events.get(timeout=30.0) == ev.GuardRefused(0.0, "n1", "the run ended during arming")
 
 
 def boasting(line: str) -> tuple[str, ...]:
-    """A guard that proves what nobody has ordered yet, each time it is spoken to."""
+    """A guard that also sends a proof for the next, unsent command."""
     number = int(line.split()[0])
     proof = "state=CLEAN stopped=0 scans=2 took_ms=1 detail=grep"
     return (*guard(line), f"! proof {number + 1} {proof}", f"! proof {number} {proof}")
@@ -194,7 +193,7 @@ def test_i5_a_proof_of_an_order_that_nobody_gave_is_no_evidence() -> None:
 
 
 def test_i1_the_guard_goes_by_the_way_that_its_abort_was_rehearsed_by() -> None:
-    """Both routes work for a guard; the rehearsal got through by the second one, by OpenSSH."""
+    """Both routes work for the guard, but verification succeeded over the second one with OpenSSH."""
     machine = Machine((Transport.OPENSSH, "127.0.0.2"))
     with started(machine) as (fleet, killer, events):
         assert killer.rehearse(TWO_WAYS) is None
@@ -206,7 +205,7 @@ def test_i1_the_guard_goes_by_the_way_that_its_abort_was_rehearsed_by() -> None:
 
 
 def opened(machine: FakeHost, dialling: Dialling) -> str:
-    """Why no channel could be opened; fails when one was."""
+    """Return why the channel could not be opened."""
     found = Opener(lambda _: FakeRemote(machine), dialling, ("guard",)).open(machine.host, 60.0)
     assert isinstance(found, str)
     return found
@@ -229,7 +228,7 @@ def test_a_lost_connection_is_opened_again_with_jitter_and_not_for_ever() -> Non
 def test_what_another_try_cannot_better_is_told_at_once() -> None:
     dialling = Dialling(pause=lambda _: pytest.fail("there was a second try"))
     assert opened(FakeHost(HOST), dialling).startswith("protocol: ")
-    assert opened(FakeHost(HOST, fault=FakeFault.FROZEN), dialling).startswith("no guard within")
+    assert opened(FakeHost(HOST, fault=FakeFault.FROZEN), dialling).startswith("the guard did not start")
     assert opened(FakeHost(replace(HOST, routes=())), dialling) == "no route"
 
 
@@ -259,11 +258,11 @@ def test_a_host_that_no_thread_is_left_for_is_refused() -> None:
     with no_threads():
         event, _ = armed(None)
     assert isinstance(event, ev.GuardRefused)
-    assert event.reason == "this machine has no thread left"
+    assert event.reason == "cannot start a thread on this machine"
 
 
 class Watched(FakeRemote):
-    """Says when it is closed; its channel opens when `may_open` is set."""
+    """Records `close`, and opens its channel only when `may_open` is set."""
 
     def __init__(self, machine: FakeHost) -> None:
         super().__init__(machine)
@@ -280,7 +279,7 @@ class Watched(FakeRemote):
 
 @contextmanager
 def watched() -> Iterator[tuple[Fleet, Watched, FakeHost]]:
-    """A fleet that is arming its host."""
+    """Yield a pool that is in the middle of arming its host."""
     machine = answering(HOST, Completed(0, b"", b"", 0.0))
     remote, events = Watched(machine), EventQueue()
     fleet = Fleet("r1", ManualClock(), events, lambda _: remote, lambda _: None, ("guard",))
@@ -322,11 +321,11 @@ def test_i1_a_reader_that_fails_is_a_guard_lost_and_not_silence(
         machine.opened[0].say("2 ok beat")
         event = fleet.events.get(timeout=30.0)
     assert isinstance(event, ev.GuardLost)
-    assert event.reason == "nobody reads its channel: ZeroDivisionError: division by zero"
+    assert event.reason == "guard reader thread failed: ZeroDivisionError: division by zero"
 
 
 def test_no_guard_is_armed_for_a_run_that_has_ended_meanwhile() -> None:
-    """Another host refused while the login to this one was on its way."""
+    """Another host refused while this login was in progress."""
     with watched() as (fleet, remote, machine):
         fleet.close()
         remote.may_open.set()
@@ -335,7 +334,7 @@ def test_no_guard_is_armed_for_a_run_that_has_ended_meanwhile() -> None:
 
 
 def test_i1_an_answer_to_an_earlier_beat_is_no_round_trip() -> None:
-    """It was on its way when the host froze."""
+    """The reply was in transit when the host froze."""
     with watched() as (fleet, remote, machine):
         remote.may_open.set()
         assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
@@ -368,7 +367,7 @@ def advance(fleet: Fleet, span_s: float) -> None:
 
 
 class Leaving(dict[int, tuple[str, float]]):
-    """While somebody looks at these orders, the reader hears that another guard has quit."""
+    """Removes another guard from the pool while these commands are being read."""
 
     def __init__(self, members: dict[str, Member]) -> None:
         super().__init__()
@@ -392,7 +391,7 @@ def test_guards_that_quit_while_others_are_waited_for_do_no_harm() -> None:
 
 
 def test_limits_go_out_with_the_order_to_arm() -> None:
-    """etcd's only to a host whose metrics are known; what the host can hold comes back as facts."""
+    """The etcd limit goes only to hosts with a metrics URL. The reply lists what each host can enforce."""
     events: EventQueue = queue.SimpleQueue()
     way = (Route("127.0.0.1"),)
     hosts = (Host("n1", way, etcd_metrics_url="http://127.0.0.1:2381/metrics"), Host("n2", way))

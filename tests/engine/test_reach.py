@@ -1,4 +1,4 @@
-"""Which ways lead to a host: the order of its routes, OpenSSH for paramiko, and detours."""
+"""Route order, the OpenSSH fallback and detours."""
 
 from dataclasses import replace
 
@@ -89,7 +89,7 @@ def test_a_detour_leads_over_the_whole_way_of_another_host_and_keeps_the_pin() -
     assert end.host_key == "ssh-ed25519 far"
     assert end.jumps == (GATE, replace(NEAR.routes[0], jumps=()))
     assert way.host.routes[:-1] == target.routes
-    assert (way.over, way.note()) == ("n2", "by a detour over n2")
+    assert (way.over, way.note()) == ("n2", "via jump host n2")
 
 
 @pytest.mark.parametrize(
@@ -135,15 +135,15 @@ def test_a_host_that_only_openssh_reached_is_passed_by_openssh() -> None:
     ("way", "note", "facts"),
     [
         (plain(TWO), "", ("transport=paramiko", "route=1")),
-        (plain(TWO, 1), "by route 2, 10.9.0.1", ("transport=paramiko", "route=2")),
+        (plain(TWO, 1), "via route 2, 10.9.0.1", ("transport=paramiko", "route=2")),
         (
             by_openssh(plain(TWO)),
-            "by openssh",
+            "using openssh",
             ("transport=openssh", "route=1", "fell-back=auth"),
         ),
         (
             by_openssh(plain(TWO, 1)),
-            "by route 2, 10.9.0.1, by openssh",
+            "via route 2, 10.9.0.1, using openssh",
             ("transport=openssh", "route=2", "fell-back=auth"),
         ),
     ],

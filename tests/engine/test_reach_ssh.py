@@ -1,7 +1,6 @@
-"""Reaching hosts over real sshds of which some are frozen, odd, or cut off.
+"""Routing over real sshd servers that are frozen, unusual or cut off.
 
-What runs on the hosts is a stand-in for guard and kill script that proves whatever it is told: what
-is tried here is how one gets there.
+The guard and kill script are stubs that always report a clean host.
 """
 
 import contextlib
@@ -48,7 +47,7 @@ GUARD = ("sh", "-c", GUARD_SCRIPT)
 
 
 def stand_in(argv: Sequence[str]) -> tuple[str, ...]:
-    """What is run in place of the kill script; a rehearsal stays what it is."""
+    """Replace the kill script with a stub, and leave `id -u` unchanged."""
     return tuple(argv) if argv[0] == "id" else KILL
 
 
@@ -75,7 +74,7 @@ def transport(request: pytest.FixtureRequest) -> Transport:
 
 @contextlib.contextmanager
 def fleet_of(folder: Path, transport: Transport) -> Iterator[tuple[list[Host], list[Sshd]]]:
-    """Healthy hosts on addresses of one sshd, then hosts with an sshd each, to be frozen."""
+    """Start healthy hosts that share one sshd, and hosts to be frozen with one sshd each."""
     addresses = [f"127.0.7.{at + 1}" for at in range(HEALTHY)]
     with ExitStack() as stack:
         options = (*(f"ListenAddress {one}" for one in addresses), "SetEnv SHLVL=1")
@@ -86,7 +85,7 @@ def fleet_of(folder: Path, transport: Transport) -> Iterator[tuple[list[Host], l
         ways = [*routes, *(one.route() for one in ill)]
         role = frozenset({Role.WORKER})
         hosts = [Host(n, (way,), role, transport=transport) for n, way in zip(names, ways, strict=True)]
-        # Frozen hosts stand first: nobody may wait behind them.
+        # Frozen hosts come first, so that any waiting behind them shows.
         yield [*hosts[HEALTHY:], *hosts[:HEALTHY]], ill
 
 
@@ -98,13 +97,12 @@ def sweep(hosts: Sequence[Host], budget_s: float) -> Iterator[Line]:
 
 @pytest.mark.serial
 def test_two_frozen_hosts_add_nothing_to_a_cold_sweep(tmp_path: Path, transport: Transport) -> None:
-    """Every healthy host is proven before the first word about a frozen one, and about as soon as
-    without them."""
+    """All healthy hosts are proven before any frozen one reports, and about as fast as without them."""
     with fleet_of(tmp_path, transport) as (hosts, ill), ExitStack() as stack:
         alone_s = max(line.at_s for line in sweep(hosts[FROZEN:], WAIT_S))
         for sshd in ill:
             stack.enter_context(sshd.frozen(whole=True))
-        # The frozen ones say their first word when the kill's deadline is over.
+        # Frozen hosts report only at the kill deadline.
         lines = list(islice(sweep(hosts, WAIT_S), HEALTHY))
     assert {line.proof.host for line in lines} == {f"well{at}" for at in range(HEALTHY)}
     assert {line.proof.state for line in lines} <= PROVEN
@@ -136,7 +134,7 @@ def armed(hosts: Sequence[Host]) -> Iterator[tuple[Fleet, EventQueue]]:
 
 
 def proofs(fleet: Fleet, events: EventQueue, count: int) -> tuple[list[str], float]:
-    """Who proved something after a kill order, the first `count`; and how long that took."""
+    """Send a kill. Return the first `count` hosts with a proof, and the time taken."""
     began_s, found = time.monotonic(), list[str]()
     fleet.order("kill test")
     while len(found) < count:
@@ -168,7 +166,7 @@ def test_a_frozen_first_route_costs_less_than_its_deadline(tmp_path: Path, trans
             proof = ColdKiller(reached).kill(host, "rtest", "test", 0.0)
             took_s = time.monotonic() - began_s
     assert proof.state is HostState.CLEAN
-    assert proof.detail.endswith("by route 2, 127.0.0.1")
+    assert proof.detail.endswith("via route 2, 127.0.0.1")
     assert took_s < KILL_DEADLINE_S
 
 
@@ -224,7 +222,7 @@ def test_a_host_that_is_cut_off_is_reached_over_one_that_answered(tmp_path: Path
         hosts = (Host("near", (near.route(),), transport=transport), cut_off(far, transport))
         line = last_words(sweep(hosts, 30.0))["far"]
     assert line.proof.state is HostState.CLEAN
-    assert line.proof.detail.endswith("by a detour over near")
+    assert line.proof.detail.endswith("via jump host near")
 
 
 @pytest.mark.parametrize(
@@ -253,7 +251,7 @@ def test_a_detour_proves_nothing_where_it_does_not_lead_to_the_pinned_host(
 
 
 def test_many_hosts_behind_one_jump_host_with_defaults_are_all_reached(tmp_path: Path, transport: Transport) -> None:
-    """sshd's own MaxStartups there, which drops newcomers from 10 on."""
+    """The jump host has the default MaxStartups, which drops connections above 10."""
     count = 24
     addresses = [f"127.0.8.{at + 1}" for at in range(14)]
     options = (*(f"ListenAddress {one}" for one in addresses), "SetEnv SHLVL=1")
@@ -272,7 +270,7 @@ def test_many_hosts_behind_one_jump_host_with_defaults_are_all_reached(tmp_path:
 
 
 def squatting(sshd: Sshd) -> socket.socket:
-    """A connection that sshd took, and that never logs in."""
+    """Open a connection that sshd accepts, and never log in."""
     while True:
         squatter = socket.create_connection(("127.0.0.1", sshd.port))
         if squatter.recv(64).startswith(b"SSH-"):
@@ -281,7 +279,7 @@ def squatting(sshd: Sshd) -> socket.socket:
 
 
 def test_arming_tries_again_when_sshd_drops_newcomers(tmp_path: Path, transport: Transport) -> None:
-    """Somebody who does not log in holds the only place of an sshd, until the first pause."""
+    """An idle connection holds sshd's only startup slot until the first retry delay."""
     with (
         running_sshd(tmp_path / "full", "MaxStartups 1:100:1") as sshd,
         squatting(sshd) as squatter,

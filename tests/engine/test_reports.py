@@ -1,4 +1,4 @@
-"""From a guard's lines to events."""
+"""Conversion of guard lines to controller events."""
 
 from stressor.core import events as ev
 from stressor.engine.reports import Asked, Reports
@@ -14,7 +14,7 @@ def told(*lines: tuple[str, Asked]) -> list[ev.Event]:
 def test_arming_is_acknowledged_or_refused() -> None:
     assert told(("1 ok arm cgroup=v1 timer=ok", ("arm", 9.0))) == [ev.GuardArmed(10.0, "n1", ("cgroup=v1", "timer=ok"))]
     assert told(("1 err arm held r2 ann@ops:7", ("arm", 9.0))) == [
-        ev.GuardRefused(10.0, "n1", "run r2 of ann@ops:7 holds it; stressor abort --run r2", "r2")
+        ev.GuardRefused(10.0, "n1", "locked by run r2 of ann@ops:7; stressor abort --run r2", "r2")
     ]
 
 

@@ -1,4 +1,4 @@
-"""A client of the guard for tests: sends lines, waits for lines, with bounds on every wait."""
+"""A guard client for tests, with a timeout on every wait."""
 
 import inspect
 import os
@@ -20,7 +20,7 @@ BOUND = ("timeout", "-s", "KILL", "60")
 
 
 class GuardClient:
-    """One guard process and what it said."""
+    """A guard process and its output."""
 
     def __init__(
         self,
@@ -46,14 +46,14 @@ class GuardClient:
         self.process.stdin.flush()
 
     def hang_up(self) -> None:
-        """Close both ends, as a channel does that breaks."""
+        """Close both pipes, like a broken channel."""
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         self.process.stdin.close()
         self.process.stdout.close()
 
     def wait_for(self, start: str, *, within_s: float = 8.0) -> str:
-        """The next line that starts with `start`; everything on the way is kept in `said`."""
+        """Return the next line that starts with `start`. All lines read are kept in `lines`."""
         until = time.monotonic() + within_s
         while (left := until - time.monotonic()) > 0:
             line = self._next(left)
@@ -94,8 +94,10 @@ class GuardClient:
         return self.verdict(sequence)
 
     def verdict(self, sequence: int, *, last_s: float = 5.0) -> ProofLine:
-        """Of a kill: the first proof, or its word after `last_s`. There are words after 250 ms, 1 s
-        and 5 s: on a starved machine, who is named may still be dying."""
+        """Return the first clean proof of a kill, or the report after `last_s`.
+
+        Reports come at 250 ms, 1 s and 5 s. On a starved machine, early survivors may still be exiting.
+        """
         proof = self.proof(sequence)
         while proof.state not in PROVEN and proof.took_s < last_s:
             proof = self.proof(sequence)
@@ -141,7 +143,7 @@ def _session(entry: Path) -> int:
 
 
 def end_late_loops(state: Path) -> None:
-    """End what kills below `state` have left there for late-comers."""
+    """Kill the late-start loops recorded under `state`."""
     for file in state.glob("*/late.pid"):
         pid, _, start = file.read_text().strip().partition(" ")
         with suppress(FileNotFoundError, ProcessLookupError):
@@ -151,8 +153,7 @@ def end_late_loops(state: Path) -> None:
 
 @contextmanager
 def guard(state: Path, shell: Shell, *, into: Path | None = None, login: Sequence[str] = ()) -> Iterator[GuardClient]:
-    """A guard that is ended by pid, with all its helpers and what it left behind, whatever the test
-    does. `login` is a command that becomes it, as a login shell does."""
+    """Start a guard, and kill it with all its helpers afterwards. `login` is a wrapper command that execs it."""
     client = GuardClient(state, shell, into=into, login=login)
     try:
         yield client
@@ -162,8 +163,7 @@ def guard(state: Path, shell: Shell, *, into: Path | None = None, login: Sequenc
 
 
 def at_once(*shells: Shell) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """A test of `state` and `shell` under several shells at the same time, each with a state folder
-    of its own: for tests that mostly wait."""
+    """Run a test under several shells concurrently, each with a separate state directory."""
     chosen = shells or (Shell.DASH, Shell.BUSYBOX, Shell.BASH)
 
     def decorate(test: Callable[..., None]) -> Callable[..., None]:
@@ -187,7 +187,7 @@ def at_once(*shells: Shell) -> Callable[[Callable[..., None]], Callable[..., Non
 def cold_kill(
     state: Path, run: str, shell: Shell, *, left_s: float | None = 0, unseen: tuple[str, ...] = ()
 ) -> tuple[int, list[str], float]:
-    """The one-shot kill: exit code, lines, seconds until it returned with its output closed."""
+    """Run the one-shot kill. Return its exit code, lines and seconds until its output closed."""
     argv = (*kill_argv(run, "test", left_s, shell=shell, state_dir=str(state)), *unseen)
     start = time.monotonic()
     done = subprocess.run([*BOUND, *argv], capture_output=True, timeout=30, check=False)

@@ -1,4 +1,4 @@
-"""Fixtures of the guard's tests: each shell that hosts have, and a state folder of one's own."""
+"""Guard test fixtures: the supported shells and a private state directory."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -17,7 +17,7 @@ def shell(request: pytest.FixtureRequest) -> Shell:
 
 @pytest.fixture
 def state(tmp_path: Path) -> Path:
-    """Never the host's own /run/stressor: an armed host would refuse, or be buried."""
+    """Never the real /run/stressor, where a test could collide with an armed guard."""
     return tmp_path / "state"
 
 

@@ -1,4 +1,4 @@
-"""A disk of one's own, for load that waits for one."""
+"""A loop-mounted disk that tests can freeze."""
 
 import shutil
 import subprocess

@@ -1,4 +1,4 @@
-"""Layouts of control groups, read from layouts.yaml and put on a played host."""
+"""cgroup layouts from layouts.yaml, applied to a sandbox host."""
 
 import hashlib
 import uuid
@@ -13,7 +13,7 @@ from stressor.guard.script import Shell
 from tests.guard.played import PlayedHost, Process, View
 
 LOAD = "fio"
-"""What the load, its neighbours and the look-alikes are all called, with the same command line."""
+"""The name shared by the load, its neighbours and the look-alikes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Layout:
     shells: str = "one"
 
     def plays(self) -> tuple[Shell, ...]:
-        """The shells to try it under: all, or one that the name picks and keeps."""
+        """Return all shells, or one chosen by a hash of the name."""
         every = (Shell.DASH, Shell.BUSYBOX, Shell.BASH)
         if self.shells == "all":
             return every
@@ -44,7 +44,7 @@ class Layout:
 
 
 def layouts() -> tuple[Layout, ...]:
-    """All of them; an unknown key is a TypeError."""
+    """Load all layouts. An unknown key raises TypeError."""
     text = Path(__file__).with_name("layouts.yaml").read_text(encoding="utf-8")
     return tuple(_layout(entry) for entry in yaml.safe_load(text))
 
@@ -60,14 +60,14 @@ def _layout(entry: dict[str, Any]) -> Layout:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """The load of one run on a played host, and what lives in its pod without being load."""
+    """One run's load on a sandbox host, and the other processes in its pod."""
 
     run: str
     volume: Path
     processes: tuple[Process, ...]
     neighbours: Mapping[str, Process]
     cgroups: frozenset[str]
-    """As the guard remembers them, "v1:/sys/fs/…"; empty when they must not be killed whole."""
+    """In the guard's format, "v1:/sys/fs/…". Empty if they must not be killed as a whole."""
     twin: Path | None
 
 

@@ -1,9 +1,7 @@
-"""A played host: process table, mounts and control groups of its own, on real kernel objects.
+"""A sandbox host with separate PID, mount and cgroup namespaces.
 
-PID 1 of the host is ours, its root cgroups are directories below this process's own, and only the
-hierarchies of its view are mounted. So the guard sees paths as they read on such a host, with v1
-alone, with v2 alone, or with both. One thing cannot be played: /proc/PID/cgroup goes on naming the
-hierarchies that are not mounted, each with the path "/".
+Its root cgroups are below this process's, and only the hierarchies of its view are mounted, so the guard sees v1, v2 or
+hybrid paths. One difference remains: /proc/PID/cgroup still lists unmounted hierarchies, with the path "/".
 """
 
 import os
@@ -28,7 +26,7 @@ BASES = Path("/sys/fs/cgroup")
 
 
 class View(StrEnum):
-    """Which hierarchies the played host has mounted."""
+    """The cgroup hierarchies that the sandbox mounts."""
 
     V1 = "v1"
     V2 = "v2"
@@ -43,7 +41,7 @@ HIERARCHIES = {
     View.HYBRID: (*V1, "unified"),
     View.NONE: (*V1, "unified"),
 }
-"""Those in which the layout's directories exist; in the last view they do, and nobody sees them."""
+"""The hierarchies in which layout directories exist. With NONE they exist but are not mounted."""
 
 HOST = """
 mount -t proc proc /proc
@@ -83,8 +81,7 @@ wait
 
 @dataclass(frozen=True, slots=True)
 class LastWord:
-    """The first report of an order that is proof, or the last one there is. A starved machine may
-    give no answer in time at first: then it was not `at_once`."""
+    """The first clean report of a command, or else its last. A starved machine may need more than one."""
 
     proof: ProofLine
     at_once: bool
@@ -99,8 +96,7 @@ def last_word(client: GuardClient, sequence: int, until: frozenset[HostState] = 
 
 
 def looked(client: GuardClient) -> WatchReport:
-    """What the guard sees when told to look; asked again while a starved machine gives no answer in
-    time."""
+    """Request a watch report, and retry while a starved machine's scan times out."""
     for sequence in range(20, 28):
         client.ask(f"{sequence} watch")
         report = parse(client.wait_for(f"! watch {sequence} "))
@@ -112,14 +108,14 @@ def looked(client: GuardClient) -> WatchReport:
 
 @dataclass(slots=True)
 class Process:
-    """A process of the played host, under its outer pid."""
+    """A process in the sandbox. `pid` is its PID outside."""
 
     door: subprocess.Popen[bytes]
     pid: int
 
     @property
     def inner(self) -> int:
-        """Its pid as the played host has it; 0 when it is gone."""
+        """Its PID inside the sandbox, or 0 if it is gone."""
         try:
             text = Path(f"/proc/{self.pid}/status").read_text()
         except (FileNotFoundError, ProcessLookupError):
@@ -143,7 +139,7 @@ class Process:
 
 @dataclass(slots=True)
 class PlayedHost:
-    """A running one. `roots` are its root cgroups as this process sees them."""
+    """A running sandbox. `roots` are its root cgroups, as seen from outside."""
 
     view: View
     init: int
@@ -158,12 +154,12 @@ class PlayedHost:
         return made
 
     def inside(self, hierarchy: str, path: str) -> str:
-        """The same directory as the played host names it."""
+        """Return the cgroup's path inside the sandbox."""
         mount = BASES if self.view is View.V2 else BASES / hierarchy
         return str(mount / path)
 
     def argv(self, command: Sequence[str], *, at: int = 0) -> list[str]:
-        """`command` with the namespaces of the host, or with those of the process `at`."""
+        """Wrap `command` to run in the namespaces of the sandbox, or of `target_pid`."""
         into = ["nsenter", f"--target={at or self.init}", "--mount", "--pid", "--cgroup"]
         return [*into, *command]
 
@@ -182,9 +178,10 @@ class PlayedHost:
         join: int = 0,
         as_pid: int = 0,
     ) -> Process:
-        """A process called `comm` in the cgroups `at`, with what marks it is given; in the mount
-        namespace of the process `join`, where one is named; with the number `as_pid` on the host,
-        if that is free and nobody is quicker."""
+        """Start a process called `comm` in the given cgroups, with the given marks.
+
+        `join` shares that process's mount namespace. `as_pid` requests that PID, if it is free.
+        """
         command = ["sh", "-c", PROCESS, "sh", str(volume or ""), self._binary(comm)]
         if own_namespace and not join:
             command = ["unshare", "--mount", "--propagation", "private", *command]
@@ -193,7 +190,7 @@ class PlayedHost:
         variables = {"PATH": os.environ["PATH"], **(env or {})}
         door = subprocess.Popen(self.argv(command, at=join), env=variables, start_new_session=True, cwd="/")
         self.doors.append(door)
-        assert _soon(lambda: bool(_children(door.pid))), f"no way in for {comm}"
+        assert _soon(lambda: bool(_children(door.pid))), f"could not start {comm}"
         started = Process(door, self._behind(door, deep=bool(as_pid)))
         wanted = f"{self._binary(comm)}\x0050\x00"
         assert _soon(lambda: cmdline(started.pid) == wanted), f"no {comm}"
@@ -201,7 +198,7 @@ class PlayedHost:
         return started
 
     def start_as(self, number: int, comm: str, at: Mapping[str, str]) -> Process:
-        """A process with the pid `number` on the host: tried again when somebody was quicker."""
+        """Start a process with PID `number` in the sandbox, and retry if another process takes it."""
         for _ in range(20):
             started = self.start(comm, at, as_pid=number)
             if started.inner == number:
@@ -210,7 +207,7 @@ class PlayedHost:
         raise AssertionError(f"pid {number} was not to be had")
 
     def start_outside(self, at: Mapping[str, str]) -> Process:
-        """A process that the host's process table does not show, in its cgroups `at`."""
+        """Start a process in the sandbox's cgroups but outside its PID namespace."""
         door = subprocess.Popen(["sleep", "50"], start_new_session=True)
         self.doors.append(door)
         outsider = Process(door, door.pid)
@@ -225,12 +222,12 @@ class PlayedHost:
         return _children(pid)[0]
 
     def move(self, process: Process, at: Mapping[str, str]) -> None:
-        """From outside, so that `process` alone is there, and not the door that it came through."""
+        """Move only `process`, not its launcher."""
         for hierarchy, path in at.items():
             (self.directory(hierarchy, path) / "cgroup.procs").write_text(str(process.pid))
 
     def _binary(self, comm: str) -> str:
-        # A link, no copy: what another thread forks while a copy is written keeps it "text busy".
+        # A copy could be "text busy" if another thread forks while it is being written.
         binary = self.scratch / "bin" / comm
         if not binary.exists():
             binary.symlink_to("/bin/sleep")
@@ -248,7 +245,7 @@ class PlayedHost:
 
     @contextmanager
     def cold(self, state: Path, run: str, shell: Shell, login: str) -> Iterator[GuardClient]:
-        """The real one-shot kill, still under way."""
+        """Start the real one-shot kill without waiting for it."""
         argv = kill_argv(run, "test", 0, shell=shell, state_dir=str(state))
         client = PlayedGuard(state, self._login(login, argv))
         try:
@@ -271,7 +268,7 @@ class PlayedHost:
 
 
 class PlayedGuard(GuardClient):
-    """A guard started by a command line of its own."""
+    """A guard started with an arbitrary command line."""
 
     def __init__(self, state: Path, argv: Sequence[str]) -> None:
         self.state = state
@@ -281,9 +278,10 @@ class PlayedGuard(GuardClient):
 
 
 def undisturbed(play: Callable[[], T]) -> T:
-    """What `play` returns or raises, played again when the machine's other users spoilt it: a kill
-    of all runs outside reaches played hosts too. Their own kills reach nothing outside, so load
-    outside that died is the proof."""
+    """Run `scenario`, and repeat it if another test's kill of all runs disturbed it.
+
+    A kill outside reaches into sandboxes but not the reverse, so a dead canary outside shows a disturbance.
+    """
     for _ in range(5):
         run = fresh_run()
         with tree(env_run=run, volume_run=run, count=1) as witness:
@@ -295,9 +293,9 @@ def undisturbed(play: Callable[[], T]) -> T:
             if witness.pids == before:
                 break
     else:
-        raise AssertionError("somebody on this machine kills all runs again and again")
+        raise AssertionError("another process on this machine keeps killing all runs")
     if problem is not None or return_value is None:
-        raise problem or AssertionError("nothing was played")
+        raise problem or AssertionError("the scenario returned nothing")
     return return_value
 
 
@@ -315,7 +313,7 @@ def _children(pid: int) -> list[int]:
 
 @contextmanager
 def played_host(view: View) -> Iterator[PlayedHost]:
-    """A host with `view`, ended with all that runs on it; bounded by a minute whatever happens."""
+    """Start a sandbox host. It is killed with all its processes afterwards, or after a minute."""
     with ExitStack() as stack:
         scratch = Path(tempfile.mkdtemp(prefix="guardtest-"))
         stack.callback(shutil.rmtree, scratch, ignore_errors=True)
@@ -332,7 +330,7 @@ def played_host(view: View) -> Iterator[PlayedHost]:
             start_new_session=True,
         )
         stack.callback(_close, door)
-        assert _soon((scratch / "up").exists), "the played host did not start"
+        assert _soon((scratch / "up").exists), "the sandbox host did not start"
         (unshare,) = _children(door.pid)
         (init,) = _children(unshare)
         played = PlayedHost(view, init, scratch, roots)

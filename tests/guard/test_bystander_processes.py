@@ -1,6 +1,6 @@
-"""Who must survive a kill: everybody who looks like the load, stands beside it, or has its number.
+"""A kill must spare processes that resemble the load, run beside it or reuse its PID.
 
-Each test kills for real, with a resident guard and with the one-shot kill, on a played host.
+Each test runs the real guard or one-shot kill on a sandbox host.
 """
 
 from collections.abc import Iterator, Mapping
@@ -39,8 +39,6 @@ def _names(*names: str) -> tuple[str, ...]:
 
 
 class Way(StrEnum):
-    """Which kill."""
-
     GUARD = "guard"
     FORKLESS = "forkless"
     """The guard, on a host that lets it fork no more after arming."""
@@ -48,7 +46,7 @@ class Way(StrEnum):
 
 
 def kill(host: PlayedHost, way: Way, state: Path, run: str, shell: Shell) -> LastWord:
-    """Kill `run`: by the guard after it has looked for load, or cold."""
+    """Kill `run` with the guard, after a watch, or with the one-shot kill."""
     if way is Way.COLD:
         return host.cold_kill(state, run, shell, LOGIN)[1]
     with host.guard(state, shell, LOGIN) as client:
@@ -64,7 +62,7 @@ def kill(host: PlayedHost, way: Way, state: Path, run: str, shell: Shell) -> Las
 
 
 class Cast:
-    """The played host's processes, each in a container cgroup of its own."""
+    """The sandbox's processes, each in a separate container cgroup."""
 
     def __init__(self, host: PlayedHost, folder: Path) -> None:
         self._host, self._folder = host, folder
@@ -103,8 +101,6 @@ class Cast:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """What a kill on a crowded host came to."""
-
     state: HostState
     load_lives: bool
     dead: frozenset[str]
@@ -112,7 +108,7 @@ class Ended:
 
 
 def crowd(cast: Cast, run: str) -> None:
-    """Everybody who is not the load of `run`, as "group/who"."""
+    """Start every process that is not load of `run`, named "group/name"."""
     for put in (other_runs, look_alikes, other_tenants, pod_mates):
         put(cast, run)
 
@@ -200,7 +196,7 @@ PLAYS = {
 
 @pytest.fixture(scope="module")
 def crowds(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mapping[str, Future[Ended]]]:
-    """All plays at the same time: they mostly wait."""
+    """Run all scenarios concurrently, because they mostly wait."""
     folder = tmp_path_factory.mktemp("crowds")
     with ThreadPoolExecutor(len(PLAYS)) as pool:
         yield {
@@ -215,7 +211,7 @@ def ended(request: pytest.FixtureRequest, crowds: Mapping[str, Future[Ended]]) -
 
 
 def survives(ended: Ended, group: str, count: int) -> None:
-    """The load is dead with proof, and of `group` all `count` live."""
+    """Assert that the load is proven dead and all `count` processes of `group` are alive."""
     assert (ended.state in PROVEN, ended.load_lives) == (True, False)
     assert sum(who.startswith(f"{group}/") for who in ended.there) == count
     assert not {who for who in ended.dead if who.startswith(f"{group}/")}
@@ -244,8 +240,7 @@ def test_i7_the_load_pods_other_containers_survive(ended: Ended) -> None:
 @at_once()
 @pytest.mark.ci
 def test_i7_a_watched_pod_without_any_mark_survives(state: Path, shell: Shell) -> None:
-    """A pod in the load's place that carries nothing is not load, whatever a watch expects: the
-    guard says that it sees none, and kills none."""
+    """An unmarked pod is not load, even where load is expected."""
 
     def play() -> tuple[HostState, list[str], int | None]:
         run, folder = fresh_run(), state / fresh_run()
@@ -265,8 +260,7 @@ def test_i7_a_watched_pod_without_any_mark_survives(state: Path, shell: Shell) -
 @at_once()
 @pytest.mark.ci
 def test_i7_a_recycled_pid_in_a_remembered_cgroup_survives(state: Path, shell: Shell, view: View) -> None:
-    """The load ended by itself; its number and its cgroup are somebody else's now. He is spared,
-    and the cgroup is not called empty."""
+    """The load exited and another process reuses its PID and cgroup. It survives, and the host is not clean."""
 
     def play() -> tuple[bool, bool, HostState, bool]:
         run, folder = fresh_run(), state / fresh_run()

@@ -1,4 +1,4 @@
-"""A guard takes orders from its own channel, and offers no other."""
+"""A guard accepts commands only on its channel."""
 
 import os
 import stat
@@ -25,7 +25,7 @@ def session(leader: int) -> list[int]:
 
 
 def descriptors(pids: list[int]) -> dict[str, str]:
-    """Where each leads, by its path in /proc."""
+    """Map each descriptor's /proc path to its target."""
     found = {}
     for pid in pids:
         with suppress(FileNotFoundError, ProcessLookupError):
@@ -41,7 +41,7 @@ def test_another_user_of_the_host_has_no_way_to_it(state: Path, shell: Shell) ->
         held = descriptors(session(client.process.pid))
         pipes = [path for path, to in held.items() if to.startswith(("pipe:", str(state)))]
         assert any(held[path].endswith("/events") for path in pipes), held
-        # Its stderr is the test's own, whatever that is.
+        # The guard inherits the test's stderr, which may be a socket.
         told = os.readlink("/proc/self/fd/2")
         assert [to for to in held.values() if to.startswith("socket:") and to != told] == []
         modes = {}

@@ -1,5 +1,4 @@
-"""What the kills of other tools were told off for (docs/complaints.md), tried with ours on real
-processes. Each test bears the number of its complaint; more of them stand beside their subject."""
+"""Known failures of other tools' kill mechanisms, tested on real processes. The numbers refer to docs/complaints.md."""
 
 import os
 import shlex
@@ -59,7 +58,7 @@ def test_complaint_03_a_kill_without_a_name_is_no_success(state: Path, shell: Sh
 
 
 def test_complaint_04_load_is_found_when_all_that_was_known_of_it_is_gone(state: Path, shell: Shell) -> None:
-    """The guard dies before it can do anything, and its notes with it."""
+    """The guard dies before it can act, and its state is deleted."""
     run = fresh_run()
     with tree(env_run=run, volume_run=run) as load:
         with guard(state, shell) as client:
@@ -106,8 +105,7 @@ def test_complaint_08_each_kind_of_load_ends_by_itself_and_by_a_kill(state: Path
 def test_complaint_09_a_kill_is_over_when_its_load_is_gone_and_not_when_it_was_sent(
     state: Path,
 ) -> None:
-    """Somebody has frozen what is above the load: SIGKILL arrives, and cannot act until the thaw.
-    One order is enough."""
+    """The parent cgroup is frozen, so SIGKILL takes effect only after the thaw. One command is enough."""
     run = fresh_run()
     with cgroup(FREEZER) as group:
         (group / "inner").mkdir()
@@ -136,8 +134,7 @@ exec setpriv --reuid 65534 --regid 65534 --clear-groups "$@"
 
 @pytest.mark.parametrize("writable", [False, True])
 def test_complaint_10_a_kill_by_somebody_who_is_not_root_is_no_success(tmp_path: Path, *, writable: bool) -> None:
-    """He sees none of the load's processes, and may not end one. The folder of the runs is root's
-    on every host; where it is not, he is no wiser."""
+    """A non-root user can neither see nor kill the load, even with a writable state directory."""
     state, run = Path("/dev/shm") / fresh_run() if writable else tmp_path / "state", fresh_run()
     if writable:
         state.mkdir()
@@ -153,8 +150,7 @@ def test_complaint_10_a_kill_by_somebody_who_is_not_root_is_no_success(tmp_path:
 
 
 def after_the_end_of(state: Path, *names: str) -> tuple[LastWord, tuple[str, ...]]:
-    """On a played RKE2 host, end the named daemons, see that the load lives on, and abort: the last
-    word on it, and who else is gone."""
+    """On an RKE2 layout, kill the named daemons, then the load. Return the report and any other dead processes."""
     (layout,) = (one for one in layouts() if one.name == "rke2-systemd-v2")
     run, folder = fresh_run(), state / fresh_run()
     with played_host(layout.view) as host:

@@ -1,4 +1,4 @@
-"""Load that waits for a disk which does not answer: never called dead before it is."""
+"""Load blocked on a hung disk is never reported dead before it exits."""
 
 import subprocess
 from pathlib import Path
@@ -20,8 +20,10 @@ pytestmark = pytest.mark.slow
 def test_i5_what_waits_for_a_dead_disk_is_a_survivor_until_the_disk_answers_complaint_19(
     state: Path, shell: Shell
 ) -> None:
-    """stress-ng's disk writers, whose titles have overwritten their environment: only their mounts
-    show whose they are. Under busybox the report at 5 s is awaited, too."""
+    """stress-ng's disk workers overwrite their environment, so only the mount mark identifies them.
+
+    Under busybox the report at 5 s is checked too.
+    """
     run = fresh_run()
     with small_disk() as (mount, base):
         script = f"exec stress-ng --hdd 2 --hdd-bytes 4m --temp-path {mount} --timeout 50 >{base}/log 2>&1"

@@ -1,4 +1,4 @@
-"""The load image's entry point: never late, never beyond its end, stdout for the tool alone."""
+"""The load image's entry point refuses a late start, enforces the deadline and leaves stdout to the tool."""
 
 import subprocess
 import time

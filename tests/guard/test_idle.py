@@ -1,4 +1,4 @@
-"""What the guard and the late loop cost while nothing happens, also where nothing can be forked."""
+"""Idle CPU cost of the guard and the late-start loop, including when they cannot fork."""
 
 import os
 import signal
@@ -27,7 +27,7 @@ def cpu_s(pids: list[int], *, with_children: bool = False) -> float:
 
 
 def no_more_forks(group: Path) -> None:
-    """Nor later, when some in the group have ended."""
+    """The limit also holds after processes in the group exit."""
     (group / "pids.max").write_text("1")
 
 
@@ -98,7 +98,7 @@ def test_a_worker_alone_that_cannot_fork_kills_and_does_not_spin(state: Path, sh
 @pytest.mark.serial
 @pytest.mark.ci
 def test_i10_an_idle_guard_costs_at_most_a_hundredth_of_a_core(state: Path) -> None:
-    """The shell that AUTO takes; beat and sample once a second, as a run does."""
+    """Uses the AUTO shell, with a heartbeat and a sample each second as in a run."""
     run = fresh_run()
     with guard(state, Shell.AUTO) as client:
         client.arm(run)
@@ -114,8 +114,7 @@ def test_i10_an_idle_guard_costs_at_most_a_hundredth_of_a_core(state: Path) -> N
 
 @pytest.mark.serial
 def test_a_line_of_the_client_waits_for_no_look_at_the_watchers(state: Path, shell: Shell) -> None:
-    """0.05 to 0.1 ms of main's CPU a line; with the looks it was 1 to 1.6 ms, and an order to kill
-    stood behind them."""
+    """A line costs main 0.05 to 0.1 ms of CPU. With the watcher checks it cost 1 to 1.6 ms and delayed kills."""
     run, lines = fresh_run(), 400
     with guard(state, shell) as client:
         client.arm(run)

@@ -1,4 +1,4 @@
-"""What is killed, what is left alone, and what the proof says, on real processes."""
+"""Which real processes a kill ends or spares, and the resulting proof."""
 
 import os
 import shlex
@@ -135,8 +135,7 @@ def test_i7_everybody_else_is_left_alone(state: Path, shell: Shell) -> None:
 
 @pytest.mark.ci
 def test_i7_a_daemon_that_sees_the_kubelets_own_mounts_is_no_load(state: Path, shell: Shell) -> None:
-    """node-exporter and CSI plugins mount the host's tree: subPath mounts and volumes of medium
-    Memory show in theirs, without being theirs."""
+    """node-exporter and CSI plugins mount the host's tree, and so see subPath and Memory volumes."""
     run = fresh_run()
     script = f"""
       kubelet=$SCRATCH/kubelet
@@ -221,17 +220,16 @@ def test_nested_cgroups_die_with_their_parent(state: Path, shell: Shell) -> None
 
 
 def test_a_recycled_pid_is_not_shot() -> None:
-    """`shoot_one` with another start time than the process has: the unit that all kills of single
-    processes go through."""
+    """Every kill of a single process goes through `kill_if_same`, which compares start times."""
     library = script_text().rpartition("case $0 in\nstressor-guard)")[0]
     sleeper = subprocess.Popen(["timeout", "60", "sleep", "50"])
     start = Path(f"/proc/{sleeper.pid}/stat").read_text().rpartition(") ")[2].split()[19]
     try:
         for shell in (["dash"], ["busybox", "ash"], ["bash"]):
-            call = f"{library}\nKILLED=; shoot_one /proc/{sleeper.pid} {int(start) - 1}"
+            call = f"{library}\nKILLED=; kill_if_same /proc/{sleeper.pid} {int(start) - 1}"
             subprocess.run([*shell, "-c", call], check=False, timeout=10)
             assert alive(sleeper.pid)
-        call = f"{library}\nKILLED=; shoot_one /proc/{sleeper.pid} {start}"
+        call = f"{library}\nKILLED=; kill_if_same /proc/{sleeper.pid} {start}"
         subprocess.run(["dash", "-c", call], check=False, timeout=10)
         assert sleeper.wait(timeout=5) == -9
     finally:
@@ -294,7 +292,7 @@ for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline; echo; done | grep '^sleep 5'
 
 
 def test_complaint_16_all_means_every_run_and_nothing_that_is_no_run(state: Path, shell: Shell) -> None:
-    """In a process namespace of its own: on a shared machine `all` would reach others' load."""
+    """Runs in a PID namespace, because `all` would also kill the load of other tests."""
     argv = kill_argv("all", "test", 0, shell=shell, state_dir=str(state))
     inside = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", ALL_RUNS]
     done = subprocess.run(["timeout", "40", *inside, "sh", *argv], capture_output=True, text=True, check=False)
@@ -327,8 +325,7 @@ def test_kill_sh_at_the_console_needs_no_words(state: Path, shell: Shell) -> Non
 
 
 def test_the_host_timers_kill_by_sh_needs_no_fork_to_tell_load_from_others(state: Path) -> None:
-    """dash cannot: it kills what is remembered and goes on as a better shell, and what both have
-    killed is counted. No guard is left that could help."""
+    """dash kills the recorded cgroups and then execs a better shell. Both counts are added. No guard is running."""
     run = fresh_run()
     with (
         cgroup(FREEZER) as frozen,

@@ -1,5 +1,4 @@
-"""What a kill leaves on the host for whoever asks later: its last word, no better than its proof. A
-tombstone is there before the kill, and says nothing of it."""
+"""The result that a kill stores on the host. A tombstone is written before the kill and is not proof."""
 
 import os
 import signal
@@ -18,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 def last_word(state: Path, run: str) -> str | None:
-    """Of the kills of `run`; None where there was none."""
+    """Return the stored kill result of `run`, or None."""
     path = state / run / "proof"
     return path.read_text().strip() if path.exists() else None
 
@@ -44,7 +43,7 @@ pause() {
     if [ -n "$TALLY" ] && [ ! -e "$BASE/hung" ]; then : >"$BASE/hung" && sleep 10; fi
     sleep "$1"
 }"""
-"""After its kill the child that scans hangs, the first time."""
+"""Makes the scanning child hang once, after its kill."""
 
 
 def test_what_a_hung_child_had_killed_is_counted(state: Path, shell: Shell) -> None:
@@ -64,7 +63,7 @@ def test_what_a_hung_child_had_killed_is_counted(state: Path, shell: Shell) -> N
 
 @pytest.mark.ci
 def test_i5_a_kill_without_proof_leaves_none_and_takes_an_older_one_back(state: Path) -> None:
-    """Without a believable grep, dash cannot tell whose mark another run's process carries."""
+    """Without a reliable grep, dash cannot tell which run a marked process belongs to."""
     run = fresh_run()
     assert cold_kill(state, run, Shell.DASH)[0] == 0
     assert last_word(state, run) == "CLEAN"
@@ -98,7 +97,7 @@ def test_i5_a_guard_leaves_the_last_of_its_words(state: Path, shell: Shell) -> N
 
 
 def test_the_first_cause_stays_and_later_kills_say_it(state: Path, shell: Shell) -> None:
-    """The run's process vanishes, hours later somebody aborts: why the load died is known still."""
+    """An abort long after the run's process died still reports why the load was killed."""
     run = fresh_run()
     with guard(state, shell) as client:
         client.arm(run)
@@ -132,7 +131,7 @@ def test_late_comers_take_the_proof_back(state: Path) -> None:
 
 
 def test_a_kill_of_all_runs_speaks_for_each_that_is_over(state: Path, shell: Shell) -> None:
-    """In a process namespace of its own: on a shared machine `all` would reach others' load."""
+    """Runs in a PID namespace, because `all` would also kill the load of other tests."""
     for run, file in (("a-1", "guard.pid"), ("b-2", "tombstone"), ("c-3", "kill.sh")):
         (state / run).mkdir(parents=True)
         (state / run / file).write_text("1 1\n")

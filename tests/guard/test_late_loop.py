@@ -1,5 +1,4 @@
-"""What stays on a host after a kill: a loop that ends load which starts late, until the run's
-deadline. It is said for how long, and only when it was seen alive."""
+"""After a kill, a loop kills late-starting load until the deadline. It is reported only if it is running."""
 
 import shutil
 import subprocess
@@ -30,7 +29,7 @@ def deadline_in(folder: Path, seconds: float) -> None:
 
 @at_once()
 def test_a_guard_that_quits_after_a_kill_leaves_the_loop_until_its_deadline(state: Path, shell: Shell) -> None:
-    """So it is when a run stops itself: a kubelet that comes back later starts nothing for long."""
+    """This covers a kubelet that comes back after a run stopped itself."""
     run = fresh_run()
     with guard(state, shell) as client:
         client.arm(run, left_s=90)
@@ -39,7 +38,7 @@ def test_a_guard_that_quits_after_a_kill_leaves_the_loop_until_its_deadline(stat
         assert word == "3 ok quit late_s"
         assert 40 <= int(left_s) <= 90
         assert client.process.wait(timeout=5) == 0
-        # Dash waits by `sleep 1`, which nobody has to end.
+        # dash leaves a `sleep 1`, which exits by itself.
         assert eventually(lambda: client.children() == [], within_s=3)
         with tree(env_run=run, count=1) as late:
             assert eventually(lambda: late.pids == [], within_s=30)
@@ -92,8 +91,7 @@ def test_a_loop_that_could_not_be_started_is_not_said_to_stay(state: Path, shell
 
 
 def test_of_all_runs_each_has_a_loop_of_its_own(state: Path, shell: Shell) -> None:
-    """One loop for all would kill the next run. In a process namespace of its own: on a shared
-    machine `all` would reach others' load."""
+    """A shared loop would kill the next run. Runs in a PID namespace to protect other tests from `all`."""
     for run, far_s in (("a-1", 50.0), ("b-2", 40.0), ("c-3", -5.0)):
         deadline_in(state / run, far_s)
         (state / run / "guard.pid").touch()

@@ -1,8 +1,6 @@
-"""Layouts of control groups (layouts.yaml), played with real cgroups and real processes: the right
-ones die, everybody else lives, and nothing is called clean while load is alive.
+"""For each layout in layouts.yaml, only the load dies and the host is never clean while load runs.
 
-On each played host two runs have load. The first is killed by the one-shot kill, then the second by
-a resident guard: so each run's load is also the other's bystander.
+Each sandbox has two runs. The one-shot kill ends the first and a guard the second, so each is the other's bystander.
 """
 
 from collections.abc import Iterator, Mapping
@@ -31,16 +29,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.serial]
 
 CASES = {f"{layout.name}-{shell}": (layout, shell) for layout in layouts() for shell in layout.plays()}
 AT_ONCE = 4
-"""Plays mostly wait for the guard's clocks."""
+"""Scenarios mostly wait for the guard's timers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Killed:
-    """What became of one run's load, and of everybody else."""
-
     load: tuple[bool, ...]
     others: tuple[str, ...]
-    """Who died of those that should live."""
+    """The processes that died but should have survived."""
     word: LastWord
     remembered: frozenset[str]
     expected: frozenset[str]
@@ -48,7 +44,7 @@ class Killed:
 
 @dataclass(frozen=True, slots=True)
 class Before:
-    """The guard's word while the load was alive, and what was there."""
+    """The guard's report while the load was alive, and the actual PIDs."""
 
     processes: int | None
     state: HostState
@@ -59,8 +55,6 @@ class Before:
 
 @dataclass(frozen=True, slots=True)
 class Played:
-    """A whole play: the one-shot kill of the first run, the guard's of the second."""
-
     cold_exit: int
     cold: Killed
     before: Before
@@ -97,15 +91,14 @@ class Play:
 
 
 def _look_into(host: PlayedHost, *loads: Load) -> None:
-    """An operator mounts the volumes on the host, to see what is in there: now every process of
-    the host's mount namespace shows them. When all containers run, for these would inherit it."""
+    """Mount the volumes on the host, as an operator might. Call it last, or containers would inherit the mounts."""
     for load in loads:
         if load.volume.exists():
             host.inside_run(["mount", "--bind", str(load.volume), "/mnt"])
 
 
 def _before(client: GuardClient, load: Load) -> Before:
-    """Asked again while a starved machine gives no answer in time; that is not an answer."""
+    """Retries while a starved machine's scan times out."""
     processes, proof, sequence = looked(client).processes, None, 2
     while (proof is None or proof.state is HostState.UNVERIFIED) and sequence < 10:
         sequence += 1
@@ -142,8 +135,7 @@ def _killed(load: Load, others: Mapping[str, Process], word: LastWord, state: Pa
 def plays(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[dict[str, Future[Played]]]:
-    """Play all selected cases concurrently. The module is `serial` because each xdist worker would
-    play all of them again."""
+    """Run all selected cases concurrently. The module is `serial`, or each xdist worker would repeat them."""
     chosen = {item.name for item in request.session.items if item.path == request.path}
     folder = tmp_path_factory.mktemp("plays")
     with ThreadPoolExecutor(AT_ONCE) as pool:
@@ -175,8 +167,7 @@ def test_complaint_31_the_load_dies_and_everybody_else_lives(plays: dict[str, Fu
 
 @pytest.mark.parametrize("case", CASES)
 def test_what_is_killed_whole_is_the_loads_own_cgroup(plays: dict[str, Future[Played]], case: str) -> None:
-    """As the guard's memory has it. The one-shot kill remembers as it kills: a cgroup that died
-    with its parent is not seen any more."""
+    """The one-shot kill records cgroups as it goes, so it misses those that died with their parent."""
     played = plays[case].result()
     assert played.guard.remembered == played.guard.expected
     assert played.cold.remembered <= played.cold.expected

@@ -1,5 +1,4 @@
-"""Hosts that acknowledge a kill while their load lives: no proof says otherwise, and no claim that
-contradicts itself is believed."""
+"""A host that acknowledges a kill while its load survives, or contradicts itself, is never proven clean."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -30,8 +29,8 @@ POD = "kubepods/burstable/pod1"
 SAID = PROVEN | {HostState.SURVIVORS}
 
 MAIN = "\ncase $0 in\nstressor-guard)"
-HARMLESS = '\nkill_cgroup() { :; }\nshoot() { KILLED="$KILLED $*"; }'
-"""A kill that counts and does not kill: what a kernel that ignores it would look like."""
+HARMLESS = '\nkill_cgroup() { :; }\nkill_pids() { KILLED="$KILLED $*"; }'
+"""A kill that only counts, as if the kernel ignored it."""
 
 
 def harmless(argv: tuple[str, ...]) -> list[str]:
@@ -45,7 +44,7 @@ def harmless(argv: tuple[str, ...]) -> list[str]:
 def spared(
     state: Path, path: str, argv: Callable[[str, Path], tuple[str, ...]]
 ) -> Iterator[tuple[GuardClient, Process, str]]:
-    """A played host with load, and a guard or a one-shot kill there that does nothing to it."""
+    """Start load in a sandbox, and a guard or one-shot kill that cannot kill it."""
     run, folder = fresh_run(), state / fresh_run()
     with played_host(View.V2) as host:
         # At the root there is no cgroup to remember: only the scans can see it.
@@ -103,8 +102,7 @@ def test_i5_a_one_shot_kill_that_does_nothing_says_survivors(state: Path, shell:
 @at_once()
 @pytest.mark.ci
 def test_i5_load_that_was_frozen_from_above_is_no_dead_load(state: Path, shell: Shell) -> None:
-    """On v1 a task that is frozen ignores SIGKILL, and the freeze of the pod's cgroup is not ours
-    to undo. Thawed, the load is gone and the next word is proof."""
+    """On v1 a frozen task ignores SIGKILL, and the guard must not thaw the pod's cgroup."""
 
     def play() -> bool:
         run, folder = fresh_run(), state / fresh_run()
@@ -135,7 +133,7 @@ def test_i5_load_that_was_frozen_from_above_is_no_dead_load(state: Path, shell: 
 @at_once()
 @pytest.mark.ci
 def test_i5_hierarchies_that_vanish_are_no_clean_host(state: Path, shell: Shell) -> None:
-    """Whether the remembered cgroups are empty cannot be seen any more: that is not emptiness."""
+    """A recorded cgroup that cannot be read does not count as empty."""
 
     def play() -> bool:
         run, folder = fresh_run(), state / fresh_run()

@@ -1,7 +1,6 @@
-"""A real guard and the load that is no pod: it sees it, ends it, and lets no other begin.
+"""A real guard detects and kills load outside pods, and prevents it from restarting.
 
-There is no systemd here to make the scope by whose name the guard knows it on a host, so the load
-runs in a mount namespace of its own, where its mark counts as well.
+There is no systemd to create the scope, so the load runs in a separate mount namespace instead.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""Hosts with hundreds of pods and processes: a look at them takes longer than a kill may."""
+"""Hosts with so many processes that a scan exceeds the kill's time limit."""
 
 import subprocess
 from pathlib import Path
@@ -19,7 +19,7 @@ def processes(group: Path) -> int:
 
 @pytest.mark.parametrize("shell", [Shell.BASH, Shell.DASH], ids=str)
 def test_a_thousand_processes_die_though_nobody_can_look_at_them_all_in_time(state: Path, shell: Shell) -> None:
-    """Whoever has two seconds begins with what he has found, and looks at the rest later."""
+    """The kill starts with what it has found within its 2 s."""
     run = fresh_run()
     with cgroup(FREEZER) as group, tree(env_run=run, volume_run=run, cgroups=[group], script=MANY):
         assert eventually(lambda: processes(group) > 1000, within_s=30)
@@ -28,13 +28,13 @@ def test_a_thousand_processes_die_though_nobody_can_look_at_them_all_in_time(sta
 
 
 def test_a_kill_that_is_cut_off_leaves_nothing_frozen(state: Path) -> None:
-    """A frozen process cannot die, nor can its pod: somebody has to thaw it."""
+    """A frozen process cannot exit, and neither can its pod."""
     run = fresh_run()
     argv = list(kill_argv(run, "test", 0, shell=Shell.BASH, state_dir=str(state)))
     # As on a host so busy that the two seconds end between freeze and SIGKILL.
     last = "case $0 in\nstressor-guard)"
     assert argv[5].count(last) == 1
-    argv[5] = argv[5].replace(last, f'shoot() {{ [ -z "$FROZEN" ] || pause 30; }}\n{last}')
+    argv[5] = argv[5].replace(last, f'kill_pids() {{ [ -z "$FROZEN" ] || pause 30; }}\n{last}')
     with (
         cgroup(FREEZER) as group,
         tree(env_run=run, volume_run=run, cgroups=[group]) as load,

@@ -1,4 +1,4 @@
-"""A run that never had a guard on a host: its name may be misspelt, and the host says so."""
+"""A host reports when the requested run never had a guard there, because the name may be wrong."""
 
 from pathlib import Path
 
@@ -28,7 +28,7 @@ def test_i4_only_the_whole_line_says_it(line: str, runs: tuple[str, ...] | None)
 
 
 def test_a_name_that_was_never_armed_is_told_from_a_run(state: Path, shell: Shell) -> None:
-    """However often it is killed: a misspelt run must not read like one that is over."""
+    """Repeated kills must not make a misspelt run look like a finished one."""
     run = fresh_run()
     with guard(state, shell) as client:
         client.arm(run)
@@ -41,7 +41,7 @@ def test_a_name_that_was_never_armed_is_told_from_a_run(state: Path, shell: Shel
 
 
 def test_a_run_whose_load_was_killed_here_is_no_misspelt_one(state: Path, shell: Shell) -> None:
-    """Also where that was a cold kill whose caller had no patience, and no guard was ever there."""
+    """This holds even if no guard was ever armed and the earlier caller timed out."""
     run = fresh_run()
     with tree(env_run=run, count=1):
         assert cold_kill(state, run, shell)[0] == 0

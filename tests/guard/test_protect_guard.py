@@ -1,4 +1,4 @@
-"""What the guard does for itself and its sshd, so that a saturated host hears the order."""
+"""The guard raises its priority and that of its sshd, so that a saturated host still receives commands."""
 
 import os
 import select
@@ -71,8 +71,7 @@ JOINED = 'echo $$ >"$0"/cgroup.procs; exec "$@"'
 
 @needs_v1
 def test_a_cold_kill_is_not_starved_by_the_load_that_it_ends(state: Path, shell: Shell) -> None:
-    """Load that outweighs the login 64 to 1: without a weight of its own the kill's looks end
-    too early, one after the other, and nothing dies for a minute."""
+    """With load that outweighs the login 64 to 1, an unboosted kill's scans time out for a minute."""
     run = fresh_run()
     argv = kill_argv(run, "test", 0, shell=shell, state_dir=str(state))
     with (
@@ -101,8 +100,7 @@ echo "$SCHED"
 
 @contextmanager
 def sleeping() -> Iterator[str]:
-    """A process at the root of the CPU cgroups: a kernel with groups of real-time tasks refuses
-    FIFO below it, and nobody knows which cgroup the tests were started in."""
+    """Start a process in the root CPU cgroup. With RT group scheduling, SCHED_FIFO is refused in child cgroups."""
     with subprocess.Popen(["sleep", "30"]) as process:
         try:
             if (CPU_V1 / "cgroup.procs").exists():
@@ -130,7 +128,7 @@ def test_where_the_kill_is_one_write_the_guard_is_fifo_and_no_child_of_it(
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize("how", ["freezer", "process"])
 def test_a_busy_kill_is_never_fifo(shell: tuple[str, ...], how: str) -> None:
-    """It would starve those who are to die."""
+    """It would starve the dying processes."""
     with sleeping() as main:
         said = functions(PRIORITY, shell, how, main, main)
         assert said == "refused:busy-kill,no-cpu-cgroup\n"

@@ -1,4 +1,4 @@
-"""What the guard says, read back: garbage never raises and never reads as proof."""
+"""Parsing of guard lines. Garbage never raises and never counts as proof."""
 
 import pytest
 from hypothesis import given

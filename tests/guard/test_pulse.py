@@ -18,7 +18,7 @@ echo $((NOW - LINE))
 @pytest.mark.parametrize(
     ("first", "then", "age_cs"),
     [
-        # Four digits of 4172960, and the rest of 4173005: it stopped two of 16 runs on the lab.
+        # A torn read of 4172960 and 4173005. This stopped 2 of 16 runs on the lab.
         ("4172005 .", "4173005 .", 0),
         ("4172", "4173005 .", 0),
         ("4172005 .", "4172005 .", 1005),

@@ -1,4 +1,4 @@
-"""What the shells read of the kernel's files: a byte-wise reader must get the whole line."""
+"""Every shell, including those that read byte by byte, reads kernel files correctly."""
 
 import subprocess
 from pathlib import Path
@@ -15,7 +15,7 @@ STEADY = ("/proc/PID/mounts", "/proc/PID/cgroup", "/proc/PID/mountinfo", "/proc/
 
 
 def functions(words: str, shell: tuple[str, ...], *arguments: str) -> str:
-    """Run `words` with the guard's functions defined and nothing started."""
+    """Run `script` with the guard's functions defined, without starting the guard."""
     body, _, _ = script_text("/nowhere").rpartition("case $0 in")
     argv = ["timeout", "20", *shell, "-c", f"{body}\n{words}", "functions", *arguments]
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
@@ -26,7 +26,7 @@ def functions(words: str, shell: tuple[str, ...], *arguments: str) -> str:
 def test_a_first_line_is_read_whole(shell: tuple[str, ...], name: str) -> None:
     with subprocess.Popen(["sleep", "20"]) as sleeper:
         path = name.replace("PID", str(sleeper.pid))
-        # Before it sleeps, each look at it says something else.
+        # Its stat line changes until it sleeps.
         assert eventually(lambda: state_of(sleeper.pid) == "S", within_s=START_S)
         said = functions('line "$1"; printf "%s\\n" "$LINE"', shell, path)
         expected = Path(path).read_text().splitlines()[0]
@@ -57,7 +57,7 @@ def test_a_mount_table_seen_from_another_root_clears_nobody(shell: tuple[str, ..
     with tree(volume_run=run, script=script) as load:
         assert eventually(lambda: len(sleepers(load.pids)) == 2)
         inside, outside = sleepers(load.pids)["51"], sleepers(load.pids)["50"]
-        words = 'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; host_ns; look_builtin; echo $MARKED'
+        words = 'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; host_ns; scan_with_builtins; echo $MARKED'
         said = functions(words, shell, run, f"/proc/{inside}", f"/proc/{outside}")
         assert f"/proc/{outside}:" in said
         assert f"/proc/{inside}:" not in said
@@ -84,8 +84,7 @@ QUEUED = "1:prove:21:0:0 2:watch:22:0:0 3:kill:23:0:0 4:prove:24:0:0"
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.ci
 def test_i4_each_answer_goes_to_its_own_order(shell: tuple[str, ...], tmp_path: Path) -> None:
-    """Four jobs are done before main looks: the second's file has another's answer by now, and the
-    last is cut."""
+    """Four jobs finish before main reads. The second file is already overwritten, and the last is truncated."""
     for number, text in PILED.items():
         (tmp_path / f"answer.{number}").write_text(f"{text}\n")
     words = 'DIR=$1 QUEUE=$2 NOW=50 TRIPPED=""; for i in 1 1 9 2 3 4; do answered $i; done'

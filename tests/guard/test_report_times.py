@@ -1,4 +1,4 @@
-"""When a kill says what it has found, by a clock that only the guard's own steps move."""
+"""When a kill reports, measured with a fake clock."""
 
 from pathlib import Path
 
@@ -37,7 +37,7 @@ def test_what_still_lives_is_said_at_250_ms_and_at_1_s(
     least_ms: int,
     most_ms: int,
 ) -> None:
-    """Centiseconds after the order at which the look begins, and at which the load is gone."""
+    """`began` and `dies` are the centiseconds after the command at which the scan starts and the load exits."""
     said = functions(f"{CLOCK}\nDIES={dies}; job kill 0", shell, str(tmp_path), str(began))
     facts = dict(word.split("=") for word in said.splitlines()[-2].split()[1:])
     assert facts["state"] == state
@@ -52,7 +52,7 @@ def test_what_still_lives_is_said_at_250_ms_and_at_1_s(
 def test_after_the_first_word_the_kill_goes_on_at_once(
     shell: tuple[str, ...], tmp_path: Path, now: int, then: list[str]
 ) -> None:
-    """Or who dies at 300 ms would be proven dead a second later only."""
+    """Otherwise load that dies at 300 ms would be proven dead only a second later."""
     (tmp_path / "answer.1").write_text("proof state=SURVIVORS stopped=0\nend 1\n")
     words = (
         f"order() {{ echo order $*; }}; DIR=$1 QUEUE=1:kill:9:0:0 NOW={now} TRIPPED=x KILLED_AT=0; "

@@ -1,4 +1,4 @@
-"""Load behind an I/O limit: SIGKILL waits for what is outstanding, so the limit goes first."""
+"""SIGKILL waits for outstanding I/O, so I/O limits are removed first."""
 
 import os
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 BLKIO = Path("/sys/fs/cgroup/blkio")
 LIMIT_BPS = 131072
 OUTSTANDING_S = 64
-"""What is written at once takes so long behind the limit: longer than any bound in here."""
+"""How long the write takes under the limit. Longer than any timeout here."""
 
 
 @contextmanager
@@ -70,7 +70,7 @@ IO_MAX = """\
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 def test_every_limit_of_io_max_is_lifted(shell: tuple[str, ...], tmp_path: Path) -> None:
-    """What would be written is noted: a plain file, unlike io.max, is cut by the first write."""
+    """`put` is stubbed, because a regular file, unlike io.max, would be truncated by the first write."""
     for name in ("pod", "pod/container"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "io.max").write_text(IO_MAX)

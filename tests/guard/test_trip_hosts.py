@@ -1,5 +1,4 @@
-"""Hosts that try to make a guard trip, or not trip, when it should not: hardened profiles, what an
-earlier guard left, and no room for a process."""
+"""Host conditions that could cause or hide a trip: hardened profiles, a dead guard's worker, no free PIDs."""
 
 import os
 import signal
@@ -21,8 +20,7 @@ HARDENED = 'export TMOUT=1 BASH_ENV=$0 ENV=$0; readonly TMOUT; exec "$@"'
 
 @at_once()
 def test_a_login_that_exports_tmout_read_only_is_no_end_of_the_channel(state: Path, shell: Shell) -> None:
-    """bash's read would take TMOUT for its own time-out and report an end of file. That it is read
-    only does not survive an exec, and the profile that makes it so is not read again."""
+    """bash's read would treat TMOUT as a timeout and report EOF. The readonly flag does not survive exec."""
     profile = state / "profile"
     state.mkdir(parents=True)
     profile.write_text("readonly TMOUT=1\nexport TMOUT\n")
@@ -60,7 +58,7 @@ os.execvp(words[0], words)
 
 @at_once()
 def test_a_host_may_take_its_time_to_arm(state: Path, shell: Shell) -> None:
-    """Its worker runs by then, and must not take a main that is not yet done for one that hangs."""
+    """The worker is already running, and must not mistake a slow main for a hung one."""
     with guard(state, shell, login=("python3", "-c", SLOW)) as client:
         client.ask(f"1 arm {fresh_run()} 40 30", within_s=20)
         assert client.said[-1].startswith("1 ok arm ")
@@ -71,7 +69,7 @@ def test_a_host_may_take_its_time_to_arm(state: Path, shell: Shell) -> None:
 @at_once(Shell.BUSYBOX, Shell.BASH)
 @pytest.mark.ci
 def test_i4_a_promised_reader_that_can_no_longer_fork_trips(state: Path, shell: Shell) -> None:
-    """A host that full is not one to put load on. (dash's tickers trip before.)"""
+    """Under dash, the tickers would trip first."""
     with cgroup(PIDS) as group, etcd() as server, guard(state, shell, into=group) as client:
         limit = f"etcd_fsync=0.512:4:{server.url}"
         client.ask(f"1 arm {fresh_run()} 60 50 me {limit}", within_s=15)

@@ -1,5 +1,7 @@
-"""Limits that the guard holds its host to by itself: stalls, flush times, etcd's fsyncs. What could
-not be read while arming is refused in the answer; what was promised and falls silent trips."""
+"""The guard's PSI, flush and etcd fsync limits.
+
+A limit that is unreadable during arming is refused. One that becomes unreadable later trips.
+"""
 
 import os
 import signal
@@ -21,7 +23,7 @@ pytestmark = pytest.mark.slow
 LOOKS = """
 TRIPPED='' NOW=0 RUN=r DIR=/nowhere
 trip() { TRIPPED=$1; }
-promise "$1"
+enable_limits "$1"
 echo "facts$LIMIT_FACTS"
 shift
 while [ "$#" -ge 2 ] && [ -z "$TRIPPED" ]; do
@@ -35,8 +37,7 @@ echo "$TRIPPED at $NOW"
 
 
 def looks(shell: tuple[str, ...], word: str, *steps: str, before: str = "") -> list[str]:
-    """What the guard says of `word`, and the trip of looks at given centiseconds after given
-    words."""
+    """Enable the limit `arg`, then check it at each (centiseconds, shell code) step. Return the facts and the trip."""
     return functions(f"{before}\n{LOOKS}", shell, word, *steps).splitlines()
 
 
@@ -64,7 +65,6 @@ def test_a_stall_that_pauses_does_not_trip(shell: tuple[str, ...]) -> None:
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 def test_a_window_slides_over_an_earlier_calm(shell: tuple[str, ...]) -> None:
-    """A minute of calm before the stall does not dilute it."""
     totals = [0] * 60 + list(range(1_000_000, 20_000_000, 1_000_000))
     said = looks(shell, "psi_memory_full=60:10", *stalls(*totals), before=PSI)
     reason, _, at = said[-1].partition(" at ")
@@ -174,7 +174,7 @@ def test_a_limit_that_is_none_is_misuse(state: Path, shell: Shell, words: str) -
 
 
 class Etcd(ThreadingHTTPServer):
-    """The two counts of etcd's metrics that matter, among others."""
+    """Serves the etcd fsync histogram."""
 
     daemon_threads = True
     slow, text, asked = 3, "", 0
@@ -204,7 +204,7 @@ class Page(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_request(self, code: object = "-", size: object = "-") -> None:
-        """Silence."""
+        """Suppress request logging."""
 
 
 @contextmanager
@@ -258,7 +258,7 @@ def test_the_end_of_a_promised_reader_trips(state: Path, shell: Shell) -> None:
 @at_once()
 @pytest.mark.ci
 def test_i4_an_etcd_that_does_not_answer_is_not_promised(state: Path, shell: Shell, text: str | None, why: str) -> None:
-    """And nothing of it trips later."""
+    """It does not trip later either."""
     with etcd() as server:
         url, server.text = server.url, text or ""
         if text is None:

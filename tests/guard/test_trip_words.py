@@ -1,4 +1,4 @@
-"""A plan's limits as words of the guard's order, and a guard's reasons as words for people."""
+"""Formatting of trip limits for the guard, and of trip reasons for operators."""
 
 import pytest
 
@@ -35,11 +35,11 @@ def test_an_fsync_is_judged_at_a_bucket_that_is_certainly_slow(above: float, bou
     ("reason", "words"),
     [
         ("psi_io_full:97", "all tasks waited for I/O for 97 % of the time"),
-        ("psi_io_full:unread", "could not be read any more"),
-        ("flush:812:vda", "a flush took 812 ms in the mean, on vda"),
-        ("etcd_fsync:2", "2 of etcd's fsyncs took longer"),
+        ("psi_io_full:unread", "became unreadable"),
+        ("flush:812:vda", "mean flush time was 812 ms on vda"),
+        ("etcd_fsync:2", "2 etcd fsyncs took longer"),
         ("etcd_silent", "no longer gave its metrics"),
-        ("beat", "no beat came in time"),
+        ("beat", "heartbeat timed out"),
     ],
 )
 def test_a_reason_says_what_it_means(reason: str, words: str) -> None:

@@ -1,4 +1,4 @@
-"""What the guard does on its own: trips, refusals, watchers, and a host in trouble."""
+"""The guard's trips, refusals and watchers, including on an overloaded host."""
 
 import os
 import signal
@@ -88,7 +88,7 @@ def test_one_guard_a_host_and_a_dead_one_does_not_block(state: Path, shell: Shel
 def armed_load(
     state: Path, shell: Shell, *, left_s: float = 40, beat_s: float = 30
 ) -> Iterator[tuple[GuardClient, str, list[int]]]:
-    """An armed guard that has seen a marked tree; the tree's pids."""
+    """Yield an armed guard that has seen marked load, the run ID and the load's PIDs."""
     run = fresh_run()
     with (
         cgroup(FREEZER) as group,
@@ -141,11 +141,10 @@ def test_i2_the_end_of_the_channel_kills_complaint_42(state: Path, shell: Shell)
 
 
 def test_complaint_15_late_comers_die_whoever_looks_for_them(state: Path) -> None:
-    """A guard that was told to kill and reports them; one whose channel is gone and that ends at
-    its deadline; the late loop of a cold kill, which is one for a run."""
+    """Covers a guard after a kill, a guard without a channel, and the loop of a one-shot kill."""
     run = fresh_run()
     with (
-        armed_load(state / "told", Shell.AUTO) as (told, told_run, _),
+        armed_load(state / "killed", Shell.AUTO) as (told, told_run, _),
         armed_load(state / "gone", Shell.BUSYBOX, left_s=9) as (gone, gone_run, _),
     ):
         told.kill(3)
@@ -178,7 +177,7 @@ def test_i3_a_tombstone_from_elsewhere_trips(state: Path, shell: Shell) -> None:
 
 
 def helpers(run: str, state: Path) -> tuple[int, list[int]]:
-    """Main, and its children that are the guard's shell still."""
+    """Return main's PID and those of its helper shells."""
     main = int((state / run / "guard.pid").read_text().split()[0])
     others = Path(f"/proc/{main}/task/{main}/children").read_text().split()
     return main, [int(pid) for pid in others if "stressor-guard" in cmdline(int(pid))]
@@ -187,8 +186,7 @@ def helpers(run: str, state: Path) -> tuple[int, list[int]]:
 @pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX])
 @pytest.mark.ci
 def test_i2_a_helper_that_dies_is_a_trip(state: Path, shell: Shell) -> None:
-    """Worker, three tickers, reader: each of them, killed alone, stops the load. Five guards, for
-    they mostly wait."""
+    """Kills the worker, each ticker and the reader, in five concurrent guards."""
     with ExitStack() as stack:
         armed = [stack.enter_context(armed_load(state / str(which), shell)) for which in range(5)]
         for which, (_, run, _) in enumerate(armed):
@@ -215,7 +213,7 @@ def test_i2_load_dies_without_main(state: Path, shell: Shell, number: signal.Sig
 
 @pytest.mark.parametrize("shell", [Shell.BUSYBOX])
 def test_a_frozen_client_does_not_keep_the_load_alive(state: Path, shell: Shell) -> None:
-    """Nobody reads: main blocks on a full pipe and can no longer see its beat or deadline."""
+    """The client stops reading, so main blocks on a full pipe and cannot check its timeouts."""
     with armed_load(state, shell, beat_s=5) as (client, _, pids):
         assert client.process.stdin is not None
         os.set_blocking(client.process.stdin.fileno(), False)

@@ -1,4 +1,4 @@
-"""Main lost at the worst moments, and orders that wait behind a scan that hangs."""
+"""The guard when main dies or hangs, and when commands queue behind a hung scan."""
 
 import os
 import signal
@@ -36,15 +36,14 @@ def shells_below(pid: int) -> list[str]:
 @at_once()
 @pytest.mark.ci
 def test_i2_who_was_told_armed_may_lose_main_at_once(state: Path, shell: Shell) -> None:
-    """`ok arm` is said when all watchers run, and the worker goes on killing without main. Main
-    stopped, not dead, is the case below."""
+    """`ok arm` is sent only when all watchers run, and the worker keeps killing without main."""
     run = fresh_run()
     with guard(state, shell) as client, tree(env_run=run) as load:
         client.arm(run)
         os.kill(main_pid(client, run), signal.SIGKILL)
         assert eventually(lambda: not load.pids, within_s=8)
         assert (state / run / "tombstone").exists()
-        # Which may happen while it still starts.
+        # It may be killed while it is still starting.
         with tree(env_run=run, script="sleep 50") as late:
             assert eventually(lambda: not late.pids, within_s=8)
 
@@ -52,7 +51,7 @@ def test_i2_who_was_told_armed_may_lose_main_at_once(state: Path, shell: Shell) 
 @at_once()
 @pytest.mark.ci
 def test_i2_beats_do_not_stand_in_for_the_tickers(state: Path, shell: Shell) -> None:
-    """Main looks at its watchers when a ticker wakes it. Without both, lines of the client do."""
+    """Without its tickers, main checks its watchers on client lines."""
     run = fresh_run()
     with guard(state, shell) as client, tree(env_run=run, count=1) as load:
         client.arm(run)
@@ -71,7 +70,7 @@ def test_i2_beats_do_not_stand_in_for_the_tickers(state: Path, shell: Shell) -> 
 @pytest.mark.serial
 @pytest.mark.ci
 def test_i4_only_the_order_that_hangs_is_unanswered(state: Path, shell: Shell) -> None:
-    """A scan hangs for ever; an order given 1.4 s later has its own 2 s, and a new worker."""
+    """A command sent 1.4 s after a hung scan gets its full 2 s and a new worker."""
     run = fresh_run()
     with guard(state, shell) as client, tree(env_run=run, count=1) as load:
         client.arm(run)
@@ -108,7 +107,6 @@ def test_i4_every_order_is_answered_within_its_time_however_many_hang(state: Pat
 
 
 def fill(fifo: Path) -> None:
-    """Until not one byte more goes in, as a client does whose lines nobody reads."""
     room = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK)
     try:
         for size in (4096, 2):
@@ -122,8 +120,7 @@ def fill(fifo: Path) -> None:
 @at_once()
 @pytest.mark.ci
 def test_i2_a_worker_that_owes_answers_kills_though_main_hears_nothing(state: Path, shell: Shell) -> None:
-    """Main hangs, its events' FIFO is full: the answers wait in one child, not in the worker. The
-    orders are written as main writes them, because main is to hang before they are answered."""
+    """Results wait in one child, not in the worker. The test writes the jobs itself, because main must hang first."""
     run = fresh_run()
     with guard(state, shell) as client, tree(env_run=run, count=1) as load:
         client.arm(run, left_s=7)

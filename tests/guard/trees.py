@@ -1,7 +1,6 @@
-"""Real processes that carry the marks of a run, for tests on Linux as root.
+"""Real process trees with a run's marks, for tests on Linux as root.
 
-Everything started here is bounded by `timeout` and ended by pid. A tree lives in mount namespaces
-of its own, as a container does: `env` carries the first mark, `volume` the second.
+Every process runs under `timeout` and is killed by PID. Like a container, a tree has a separate mount namespace.
 """
 
 import os
@@ -37,12 +36,12 @@ def state_of(pid: int) -> str:
 
 
 def alive(pid: int) -> bool:
-    """Runs still: neither gone nor a zombie."""
+    """Return whether the process exists and is not a zombie."""
     return state_of(pid) not in ("", "Z", "X")
 
 
 def cmdline(pid: int) -> str:
-    """The words of a process, "" for a zombie and for none."""
+    """Return the command line, or "" for a zombie or a missing process."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -50,7 +49,7 @@ def cmdline(pid: int) -> str:
 
 
 def eventually(true: object, *, within_s: float = 5.0, every_s: float = 0.02) -> bool:
-    """Does the callable `true` become true within the time?"""
+    """Return whether `condition()` becomes true in time."""
     assert callable(true)
     until = time.monotonic() + within_s
     while time.monotonic() < until:
@@ -143,11 +142,11 @@ class Tree:
 
 SLEEPERS = "for i in $(seq {n}); do timeout 60 sleep 50 & done; wait"
 START_S = 20.0
-"""A busy machine may take its time for what a test begins with."""
+"""Startup allowance for a busy machine."""
 
 
 def _sleeping(tree: Tree) -> int:
-    """How many of its sleeps there are: once it is all of them, nobody comes and nobody goes."""
+    """Once all sleepers run, the tree's PIDs are stable."""
     return sum(cmdline(pid).startswith("sleep\0") for pid in tree.pids)
 
 
@@ -182,7 +181,7 @@ def tree(
     argv = ["timeout", BOUND_S, "sh", "-ec", "\n".join(lines)]
     if own_namespace:
         argv = ["unshare", "--mount", "--propagation", "private", *argv]
-    # Before all else: a leader that stayed behind would count for the cgroup that the tests run in.
+    # Join first, or the leader would count towards the tests' cgroup.
     joins = "".join(f"echo $$ > {group}/cgroup.procs; " for group in cgroups)
     argv = ["sh", "-ec", f'{joins}exec "$@"', "sh", *argv]
     process = subprocess.Popen(argv, env=variables, start_new_session=True, cwd="/")

@@ -1,5 +1,4 @@
-"""The lab as the acceptance tests use it: the product through its own command line, and an
-independent look at the hosts that shares no code with the guard."""
+"""The lab harness: runs stressor through its CLI, and scans hosts without using the guard's code."""
 
 import json
 import os
@@ -45,13 +44,12 @@ for pid in filter(str.isdigit, os.listdir("/proc")):
         found.append(f"{pid}:{comm}")
 print(" ".join(found))
 """
-"""Counts marked processes: python3 on the host, reading what the guard reads in its own way."""
+"""Lists marked processes, independently of the guard."""
 
 
 @dataclass(slots=True)
 class Bed:
-    """One lab that is up. `state` is where the product keeps its runs; None: where it does.
-    `under` is a command that starts it."""
+    """A running lab. `state` overrides the state directory, and `wrapper` prefixes every stressor command."""
 
     inventory_path: Path
     inventory: Inventory
@@ -100,9 +98,7 @@ class Bed:
         )
 
     def heal(self) -> None:
-        """Undo every fault, the spindle's delay among them, and wait until pods start again: though
-        all nodes are Ready, a kubelet whose API server was away looks for new ones only after a
-        while."""
+        """Undo all faults and wait until pods start again. A Ready kubelet can lag after an API outage."""
         if not places().breaks.exists():
             return
         healed = self.stressor("lab", "heal").stdout
@@ -136,8 +132,7 @@ class Bed:
         )
 
     def _in_time(self, *argv: str, stdin: str | None = None) -> str:
-        """As `kubectl`, for a cluster that has just been healed: its API may refuse a request while
-        etcd elects a leader or a server reads its roles. `argv` is what can be repeated."""
+        """Run an idempotent kubectl command with retries, because a recovering API may refuse requests."""
         told: list[str] = []
 
         def ask() -> str | None:
@@ -205,11 +200,10 @@ class Run:
     name: str = field(default="", init=False)
 
     def said(self) -> str:
-        """What it printed so far."""
         return self.log.read_text(errors="replace")
 
     def named(self) -> str | None:
-        """The run's name, once it has said it. Fails the test when it ended before that."""
+        """Return the run ID once it is printed. Fail if the run exits first."""
         ended = self.process.poll() is not None
         found = self._spoken_name()
         assert found is not None or not ended, f"the run never began:\n{self.said()}"
@@ -239,7 +233,7 @@ class Run:
             wait_for(partial(self._present, host), limit_s, self.said)
 
     def wait_loading(self, limit_s: float = 60.0) -> None:
-        """Wait until the run itself has seen its load on every node, and so do we."""
+        """Wait until both the run and the independent scan see load on every node."""
         wait_for(self._loading, limit_s, self.said)
         for host in self.nodes:
             assert self._present(host), f"the run saw load on {host}, and we do not"
@@ -271,7 +265,7 @@ class Run:
         return self.process.wait(limit_s)
 
     def make_sure(self) -> None:
-        """For finalisers: end it if it still runs, and clear what it left."""
+        """Kill the run if it is still running, and clean up after it."""
         if self.process.poll() is None:
             self.signal(signal.SIGCONT)
             self.signal(signal.SIGKILL)

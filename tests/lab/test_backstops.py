@@ -1,4 +1,4 @@
-"""A host's own backstops, each alone: no run, no API, one marked process on one node."""
+"""Each host backstop in isolation: no run, no API, and one marked process on one node."""
 
 import secrets
 import time
@@ -19,8 +19,7 @@ DEADLINE_S = 8.0
 
 @pytest.fixture
 def run(bed: Bed) -> Iterator[str]:
-    """A process with a run's mark in a mount namespace of its own. Each test has another run: a
-    guard whose channel has just ended kills what it finds of its own."""
+    """Start a marked process. Each test has a new run ID, because a disconnected guard keeps killing its run's load."""
     run = f"r{secrets.token_hex(4)}"
     words = ("unshare", "--mount", "sleep", "90")
     bed.ssh(NODE, "systemd-run", "--collect", "--unit=backstop", f"--setenv=STRESSOR_RUN={run}", *words)
@@ -35,7 +34,7 @@ def clear(bed: Bed, run: str) -> None:
 
 
 def arm(bed: Bed, run: str, deadline_s: float = DEADLINE_S) -> tuple[Channel, Remote]:
-    """A guard of `run` on NODE, armed for so long, without anybody who beats."""
+    """Arm a guard on NODE, and send it no heartbeats."""
     remote = connect(bed.inventory.host(NODE))
     channel = remote.open_channel(guard_argv(), deadline_s=15)
     assert not isinstance(channel, Unreachable | TimedOut), channel

@@ -1,5 +1,4 @@
-"""Two operators with a state folder each: the second is refused, told who holds the cluster, and
-can abort the other's run from where it is."""
+"""With two operators, the second is refused, sees who holds the cluster, and can abort that run."""
 
 import re
 from collections.abc import Callable
@@ -15,7 +14,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 def dead_api(bed: Bed, folder: Path) -> Path:
-    """The lab's inventory with an API that nobody answers for."""
     kubeconfig = folder / "kubeconfig"
     assert bed.inventory.kubeconfig_path is not None
     text = Path(bed.inventory.kubeconfig_path).read_text()

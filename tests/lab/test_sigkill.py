@@ -1,4 +1,4 @@
-"""SIGKILL of the run's process at any moment: the journal reads, nothing is left after cleaning."""
+"""After SIGKILL of the run at any time, the journal is readable and cleanup leaves nothing."""
 
 import json
 import os
@@ -53,7 +53,7 @@ def clear(bed: Bed, run: str) -> None:
 
 
 def reported(bed: Bed, run: Run) -> dict[str, object]:
-    """What the report says of a run that was killed. Fails where that is more than is known."""
+    """Summarize the report of a killed run. Fail if it claims more than is known."""
     report = bed.stressor("report", run.name, "-o", "json")
     assert report.returncode == 0, report.stderr
     folded, kinds = json.loads(report.stdout), run.kinds()
@@ -74,7 +74,7 @@ def test_sigkill_at_a_sampled_moment(bed: Bed, launch: Launch, moment_s: float) 
 
 
 def cleans_up(run: str) -> bool:
-    """Whether the child with which a run cleans up after itself lives: it outlives the run."""
+    """Return whether the run's cleanup child, which outlives it, is running."""
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(FileNotFoundError, ProcessLookupError):
             if f"\0cleanup\0--run\0{run}\0".encode() in path.read_bytes():
@@ -98,8 +98,7 @@ def unlock(bed: Bed, run: Run) -> None:
 
 
 def kill_upon(bed: Bed, launch: Launch, target: str | int) -> dict[str, object] | None:
-    """Run, SIGKILL as soon as the record is in the journal, clear; what was seen. Fails where
-    anything is left. None: the run ended without such a record."""
+    """Start a run, SIGKILL it when `target` is in the journal, and clean up. Return None if it never gets there."""
     run = launch("disk", hold="4s", deadline="60s", jobs=2)
     journal = journal_path(state_dir(os.environ), run.name)
     found = await_record(journal, target, lambda: run.process.poll() is None, 180.0)
@@ -131,7 +130,7 @@ def test_evidence_sigkill(bed: Bed, launch: Launch, record: Callable[[object], N
 
 
 def test_a_late_loop_that_is_tidied_in_the_middle_of_a_scan_leaves_no_unit(bed: Bed) -> None:
-    """This one scans without a rest, so that most of the tries meet a scan."""
+    """The loop is patched to scan continuously, so that most attempts hit a scan."""
     host, run = bed.inventory.host("node3"), "rlate01"
     restless = """\
 "$@" >/dev/null && systemctl stop stressor-late-rlate01.service && cd /run/stressor/rlate01 &&

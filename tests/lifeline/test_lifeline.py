@@ -1,4 +1,4 @@
-"""The lifeline file: everything an abort needs survives the way to disk, and damage is told."""
+"""The lifeline file round-trips everything that an abort needs, and damage is reported."""
 
 import fcntl
 import json
@@ -87,7 +87,7 @@ def test_who_may_change_the_file_is_judged_by_owner_and_mode(tmp_path: Path) -> 
     assert lifeline.permission_flaw(1000, 0o100600, 1000) is None
     for mode in (0o100640, 0o100602, 0o100606):
         assert lifeline.permission_flaw(1000, mode, 1000) == "is open to others: chmod 600 it"
-    assert lifeline.permission_flaw(1001, 0o100600, 1000) == "belongs to uid 1001: is it yours?"
+    assert lifeline.permission_flaw(1001, 0o100600, 1000) == "is owned by another user (uid 1001)"
     assert lifeline.permission_warning(tmp_path / "none.json") is None
     looped = tmp_path / "looped.json"
     looped.symlink_to(looped)
@@ -158,10 +158,10 @@ def test_fields_of_a_later_program_are_passed_over(tmp_path: Path) -> None:
 
 def test_no_name_gets_in_and_no_cluster_leaves_the_folder(tmp_path: Path) -> None:
     named = replace(FULL, hosts=(Host("n", (Route("n.example"),)),))
-    with pytest.raises(ConfigError, match=r"`n\.example` is no IP address"):
+    with pytest.raises(ConfigError, match=r"`n\.example` is not an IP address"):
         lifeline.write(tmp_path, named)
     for cluster in ("../x", "", "A", "a/b", ".a"):
-        with pytest.raises(ConfigError, match="no cluster name"):
+        with pytest.raises(ConfigError, match="not a valid cluster name"):
             lifeline.path_of(tmp_path, cluster)
 
 

@@ -1,4 +1,4 @@
-"""One suite for every backend: the machine behind it is this one, over real sshd or directly."""
+"""Fixtures that run one suite against every backend, with this machine as the host."""
 
 import contextlib
 import threading
@@ -32,7 +32,7 @@ def forbidding(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 @pytest.fixture
 def opened() -> Iterator[Callable[[Host], Remote]]:
-    """Connects, and closes what was connected."""
+    """Return a connect function whose connections are closed after the test."""
     with contextlib.ExitStack() as stack:
 
         def open_(host: Host) -> Remote:
@@ -67,7 +67,7 @@ def ssh_remote(request: pytest.FixtureRequest, sshd: Sshd, opened: Callable[[Hos
 
 @pytest.fixture
 def own_sshd(tmp_path: Path) -> Iterator[Sshd]:
-    """An sshd that a test may freeze or kill the sessions of."""
+    """An sshd whose sessions a test may freeze or kill."""
     with running_sshd(tmp_path / "own") as server:
         yield server
 
@@ -90,7 +90,7 @@ class _Page(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 class CountingServer(ThreadingHTTPServer):

@@ -1,4 +1,4 @@
-"""Resident channels, the same on every backend."""
+"""Long-running channels behave the same on every backend."""
 
 import os
 import select
@@ -41,7 +41,7 @@ def talk_on(peer: Channel) -> None:
 
 
 def flood(peer: Channel) -> None:
-    """Send 64 MiB to a peer that does not read; no send may take its time."""
+    """Send 64 MiB to a peer that does not read, and check that no send blocks."""
     for _ in range(8192):
         before_s = time.monotonic()
         peer.send("x" * 8191)
@@ -95,7 +95,7 @@ def test_nothing_goes_through_a_channel_that_was_closed_here(remote: Remote) -> 
 
 
 def test_the_process_sees_the_end_of_its_input_when_the_channel_closes(remote: Remote, tmp_path: Path) -> None:
-    """At once, and not when a thread that rests in the connection next wakes."""
+    """It must happen at once, not when the idle transport thread next polls."""
     seen = tmp_path / "eof"
     peer = channel(remote, ["sh", "-c", 'echo ready; cat; echo eof > "$1"', "sh", str(seen)])
     lines(peer, 1)
@@ -111,7 +111,7 @@ def test_the_process_sees_the_end_of_its_input_when_the_channel_closes(remote: R
 def test_a_line_end_inside_a_line_is_a_mistake_of_the_caller(remote: Remote) -> None:
     peer = channel(remote, ECHO)
     try:
-        with pytest.raises(ValueError, match="line end"):
+        with pytest.raises(ValueError, match="line break"):
             peer.send("one\ntwo")
     finally:
         peer.close()
@@ -122,7 +122,7 @@ def test_a_peer_that_does_not_read_blocks_nobody_and_is_gone_at_the_limit(remote
     peer = channel(remote, ["sh", "-c", "echo $$; exec sleep 60"])
     pid = int(lines(peer, 1)[0])
     try:
-        with pytest.raises(ChannelClosed, match="has not read"):
+        with pytest.raises(ChannelClosed, match="send buffer full"):
             flood(peer)
     finally:
         peer.close()

@@ -14,7 +14,7 @@ from stressor.remote.command import OUTPUT_LIMIT_BYTES
 
 DEADLINE_S = 15.0
 LATE_S = 10.0
-"""Who waits for a host that hangs, and not for his deadline, is back later than that."""
+"""A call that ignores its deadline on a hung host takes longer than this."""
 
 NASTY = (
     "", " ", "two words", "'", '"', "\\", "$HOME", "`id`", "$(id)", "*", "~", "!", "#", ";", "&",

@@ -1,4 +1,4 @@
-"""Work that never comes back is left behind, and what it brings too late is thrown away."""
+"""Stuck work is abandoned at its deadline, and a late result is discarded."""
 
 import threading
 import time

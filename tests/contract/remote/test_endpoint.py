@@ -1,4 +1,4 @@
-"""Servers on a host that want a certificate: through a forwarded stream, and by curl."""
+"""Mutual TLS endpoints on a host, reached through a forwarded stream or curl."""
 
 import contextlib
 import socket
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.ssh
 
 
 class _Echo(BaseHTTPRequestHandler):
-    """Answers with what it was asked; /slow takes its time."""
+    """Echoes the request. /slow delays its response."""
 
     protocol_version = "HTTP/1.1"
 
@@ -42,7 +42,7 @@ class _Echo(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 class _Server(ThreadingHTTPServer):
@@ -54,12 +54,12 @@ class _Server(ThreadingHTTPServer):
         self.leave = threading.Event()
 
     def handle_error(self, *_: object) -> None:
-        """Refused certificates are what is tested."""
+        """Ignore errors, because the tests provoke rejected certificates."""
 
 
 @pytest.fixture(scope="module")
 def papers(tmp_path_factory: pytest.TempPathFactory) -> tuple[Paper, Paper, Paper]:
-    """An authority, a client's certificate, and a server's that has ended yesterday."""
+    """A CA, a client certificate, and a server certificate that expired yesterday."""
     folder = tmp_path_factory.mktemp("papers")
     ca = authority(folder)
     return ca, issued(folder, "client", ca), issued(folder, "server", ca, days=-1)
@@ -67,7 +67,7 @@ def papers(tmp_path_factory: pytest.TempPathFactory) -> tuple[Paper, Paper, Pape
 
 @pytest.fixture
 def port(papers: tuple[Paper, Paper, Paper]) -> Iterator[int]:
-    """A server that wants a certificate of its clients, and shows one that has ended."""
+    """A server that requires a client certificate and presents an expired one."""
     ca, _, server = papers
     wanted = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     wanted.load_cert_chain(server.cert, server.key)
@@ -145,7 +145,7 @@ def test_curl_where_forwarding_is_forbidden(
     papers: tuple[Paper, Paper, Paper],
     tmp_path: Path,
 ) -> None:
-    """curl checks dates: this server needs a good certificate."""
+    """curl rejects expired certificates, so the second request uses plain HTTP."""
     remote = opened(forbidding.host(Transport.PARAMIKO))
     ended = ask(remote, at(port, papers), "/v3", b"{}", deadline_s=10)
     assert isinstance(ended, NoPage)
@@ -162,7 +162,7 @@ def test_curl_where_forwarding_is_forbidden(
 
 @pytest.mark.parametrize("address", ["127.0.0.2", "::1"])
 def test_a_server_that_listens_on_another_address_of_its_host(ssh_remote: Remote, address: str) -> None:
-    """etcd may listen on the host's own address only, and the host may have no curl."""
+    """etcd may listen only on the host's address, and the host may have no curl."""
     with _Server(address) as web:
         threading.Thread(target=web.serve_forever, args=(0.05,), daemon=True).start()
         for body in (None, b"{}"):

@@ -1,4 +1,4 @@
-"""Every way in which a host cannot be talked to has its own reason, in time, on both backends."""
+"""Each connection failure gets a distinct reason within the deadline, on both SSH backends."""
 
 import contextlib
 import shlex
@@ -31,7 +31,7 @@ def reason(outcome: object) -> UnreachableReason:
 
 
 def reasons(remote: Remote, deadline_s: float = DEADLINE_S) -> set[UnreachableReason]:
-    """What a command and a channel say; they must agree."""
+    """Return the failure reasons of a command and a channel."""
     ran = remote.run(["true"], deadline_s=deadline_s)
     return {reason(ran), reason(remote.open_channel(["cat"], deadline_s=deadline_s))}
 
@@ -43,7 +43,7 @@ def test_a_closed_port_is_refused(transport: Transport, sshd: Sshd, opened: Open
 
 @pytest.fixture
 def silent_port() -> Iterator[int]:
-    """Accepts, and says nothing."""
+    """A port that accepts connections and sends nothing."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield listener.getsockname()[1]
 
@@ -83,7 +83,7 @@ def printed(public: str) -> str:
 def test_a_fingerprint_is_enough_to_recognise_a_host_by(
     transport: Transport, opened: Open, tmp_path: Path, kind: str
 ) -> None:
-    """Whichever of the host's keys it is of, where the host has one alone."""
+    """It works for any key type, if the host has only that key."""
     argv = ["ssh-keygen", "-q", "-t", kind, "-N", "", "-f", str(tmp_path / "own")]
     subprocess.run(argv, check=True, timeout=30)
     own = printed((tmp_path / "own.pub").read_text())
@@ -97,7 +97,7 @@ def test_a_fingerprint_is_enough_to_recognise_a_host_by(
 def test_a_fingerprint_of_a_key_that_the_host_shows_last_is_found(
     opened: Open, sshd: Sshd, tmp_path: Path, behind: bool
 ) -> None:
-    """By paramiko, which asks for one type after the other; OpenSSH sees the first one only."""
+    """paramiko tries each key type in turn. OpenSSH sees only the first."""
     argv = ["ssh-keygen", "-q", "-t", "ecdsa", "-b", "521", "-N", "", "-f", str(tmp_path / "last")]
     subprocess.run(argv, check=True, timeout=30)
     own = printed((tmp_path / "last.pub").read_text())

@@ -1,4 +1,4 @@
-"""The fake keeps the contract as far as a host made of values can."""
+"""FakeRemote follows the Remote contract."""
 
 import select
 

@@ -1,4 +1,4 @@
-"""OpenSSH in paramiko's place: only where it helps, decided once, and nothing is run twice."""
+"""The OpenSSH fallback is used only where it can help, is chosen once, and never repeats a command."""
 
 from pathlib import Path
 
@@ -52,7 +52,7 @@ def test_what_works_is_asked_once_whether_it_does() -> None:
     remote = pair(first, second)
     assert [work(remote), work(remote)] == [OK, OK]
     assert first.calls == [("true",), ("work",), ("work",)]
-    # A connection that is lost later is lost, and not a reason to run something again elsewhere.
+    # A later connection loss must not repeat the command on the other backend.
     first.commands = {("work",): Unreachable("n1", Why.LOST, "gone")}
     assert isinstance(work(remote), Unreachable)
     assert second.calls == []
@@ -70,7 +70,7 @@ def test_where_both_fail_the_first_one_says_why_and_the_second_is_left_alone(why
 
 
 def test_a_first_true_is_run_once() -> None:
-    """Preflight times a login by it: twice would read like a slow one."""
+    """Preflight times a login with `true`. Running it twice would look like a slow login."""
     first = fake(OK)
     remote = pair(first, fake(OK))
     outcomes = [remote.run(["true"], deadline_s=DEADLINE_S) for _ in range(2)]

@@ -1,4 +1,4 @@
-"""Each backend takes its turn around the handshake, and nothing but the handshake."""
+"""Each backend holds a handshake slot during the handshake only."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -19,7 +19,7 @@ Open = Callable[[Host], Remote]
 
 @dataclass
 class Recorder:
-    """Gives a turn to everybody, or to nobody, and records what happens."""
+    """Grants every slot, or none if `full`, and records what happens."""
 
     full: bool = False
     said: list[str] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Who speaks at a port, told without a login."""
+"""The SSH banner probe."""
 
 import socket
 import threading
@@ -15,7 +15,7 @@ from tests.sshd import free_port
 
 @contextmanager
 def speaker(*pieces: bytes, hold: bool = False) -> Iterator[int]:
-    """A port that says these pieces to whoever comes, and hangs up unless it is to hold."""
+    """Send `pieces` to the first client, then close unless `hold` is set."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         over = threading.Event()
 

@@ -1,4 +1,4 @@
-"""Logins that need more than a plain key and sshd's defaults: what each backend can, and says."""
+"""Logins with certificates, hardware keys, unusual algorithms and stalling servers."""
 
 import base64
 import contextlib
@@ -58,7 +58,7 @@ def test_a_user_certificate_logs_in(transport: Transport, opened: Open, tmp_path
         outcome = asked(opened(sshd.host(transport, key_path=str(key))))
         assert isinstance(outcome, Completed), outcome
         assert outcome.stdout == b"in\n"
-        # The key alone is nothing there: it was the certificate.
+        # A plain key is rejected, so the certificate was what logged in.
         assert reason(asked(opened(sshd.host(transport)))) is UnreachableReason.AUTH
 
 
@@ -115,8 +115,7 @@ def text(*parts: bytes) -> bytes:
 
 
 def hardware_key(path: Path) -> Path:
-    """The file of a FIDO key, as ssh-keygen writes it (PROTOCOL.key and PROTOCOL.u2f of OpenSSH):
-    a handle, and no secret. There is no hardware to it."""
+    """Write a FIDO key handle as ssh-keygen does (OpenSSH PROTOCOL.key and PROTOCOL.u2f). It has no hardware."""
     kind, public, application = b"sk-ssh-ed25519@openssh.com", bytes(range(32)), b"ssh:"
     private = struct.pack(">II", 7, 7) + text(kind, public, application) + b"\x00"
     private += text(b"handle", b"", b"comment")
@@ -152,7 +151,7 @@ def test_a_host_that_wants_a_password_asks_nobody(transport: Transport, opened: 
 
 @contextlib.contextmanager
 def talking(words: Sequence[bytes], pause_s: float) -> Iterator[int]:
-    """Takes every connection, says `words` over and over with a pause between, and never more."""
+    """Accept every connection and repeat `chunks` forever, with a pause after each."""
     done = threading.Event()
 
     def talk(peer: socket.socket) -> None:
@@ -192,7 +191,7 @@ def talking(words: Sequence[bytes], pause_s: float) -> Iterator[int]:
 def test_an_sshd_that_stalls_is_given_up_at_the_deadline(
     transport: Transport, sshd: Sshd, opened: Open, words: list[bytes], pause_s: float
 ) -> None:
-    """As a socket-activated sshd does whose service does not start, or a tarpit."""
+    """Like a tarpit, or a socket-activated sshd whose service does not start."""
     with talking(words, pause_s) as port:
         remote = opened(sshd.host(transport, port=port))
         began_s = time.monotonic()
@@ -208,7 +207,7 @@ def test_an_sshd_that_stalls_is_given_up_at_the_deadline(
 
 @pytest.mark.parametrize("written", ["here", "for another machine"])
 def test_an_abandoned_ssh_ends_by_itself(sshd: Sshd, tmp_path: Path, written: str) -> None:
-    """Its parent may have ended, with a verdict, while it waits for a silent sshd."""
+    """Its parent may exit while it waits for a silent sshd."""
     route = sshd.route()
     abroad = written == "for another machine"
     text = open_config_text((route,)) if abroad else config_text((route,), tmp_path)
@@ -242,7 +241,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 
 
 def test_a_connection_ends_with_whoever_made_it(tmp_path: Path) -> None:
-    """An abort leaves ways behind that did not win, and a run may be killed: nobody closes them."""
+    """An abort abandons losing routes and a run may be killed, so nothing closes these connections."""
     # A control socket's path has 107 characters at most.
     with running_sshd(tmp_path / "sshd") as sshd, TemporaryDirectory(dir="/tmp") as folder:
         done = subprocess.run(

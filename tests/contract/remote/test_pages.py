@@ -1,4 +1,4 @@
-"""Streams to a host's loopback, and pages over them or without them."""
+"""HTTP requests to a host's loopback, over a forwarded stream or the host's tools."""
 
 from collections.abc import Callable
 from pathlib import Path

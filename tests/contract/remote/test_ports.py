@@ -1,4 +1,4 @@
-"""Ports for the servers of tests: one that is chosen and not yet used is not chosen again."""
+"""`free_port` never returns the same port twice."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""The way to a Prometheus, over real sockets on loopback."""
+"""The Prometheus client, over real loopback sockets."""
 
 import contextlib
 import socket
@@ -52,7 +52,7 @@ def test_an_answer_that_is_too_long_is_none() -> None:
 
 
 def test_who_trickles_is_given_up_on() -> None:
-    """Each byte comes in time, and the answer never does."""
+    """Each byte arrives in time, but the response never completes."""
     listener = socket.create_server(("127.0.0.1", 0))
 
     def trickle() -> None:

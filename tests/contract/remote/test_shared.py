@@ -1,4 +1,4 @@
-"""Calls that share a connection, and what the trouble of one is to the others."""
+"""A failing call must not affect other calls on the same connection."""
 
 import threading
 import time
@@ -21,13 +21,13 @@ Open = Callable[[Host], Remote]
 
 @pytest.fixture
 def bare_sshd(tmp_path: Path) -> Iterator[Sshd]:
-    """Its sessions begin at once, whatever this machine's root has in its profile."""
+    """An sshd with an empty HOME, so that root's profile cannot slow its sessions."""
     with running_sshd(tmp_path / "bare", f"SetEnv HOME={tmp_path}") as server:
         yield server
 
 
 class Waiting:
-    """A command that has begun, and ends when it is told to."""
+    """A command that runs until the test releases it."""
 
     def __init__(self, folder: Path) -> None:
         self._began, self._end = folder / "began", folder / "end"
@@ -46,7 +46,7 @@ class Waiting:
 def test_an_end_of_input_behind_the_end_of_its_command_ends_no_other_session(
     bare_sshd: Sshd, opened: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As on a machine that is so busy that the command is over before its input is."""
+    """Simulates a busy machine, on which the command exits before its EOF is sent."""
     send: Callable[..., None] = paramiko.Transport._send_user_message  # type: ignore[attr-defined]
     closed = threading.Event()
 
@@ -93,7 +93,7 @@ def test_a_host_that_stands_still_for_a_moment_loses_only_who_has_no_time(
 
 
 def connections(sshd: Sshd, wanted: int) -> int:
-    """How many there are, once there are as many as wanted."""
+    """Wait for `wanted` connections and return the actual number."""
     end_s = time.monotonic() + DEADLINE_S
     while (count := len(sshd.sessions())) != wanted and time.monotonic() < end_s:
         time.sleep(0.05)
