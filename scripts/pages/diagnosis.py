@@ -1,4 +1,4 @@
-"""docs/diagnosis-evidence.md, made from docs/evidence/diagnosis.json."""
+"""Generate docs/diagnosis-evidence.md from docs/evidence/diagnosis.json."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,22 +12,20 @@ HEAD = """\
 
 {provenance}
 This page is generated; do not edit. {played} of {of}
-runs were made, drawn from seed {seed}; a second call at the same commit resumes. {again} times
-the machine was too busy for any answer: that is neither right nor wrong, and the next call asks
-again.
+runs were made, from seed {seed}; a second call at the same commit resumes. {again} times
+the machine was too busy for any result. Such a run is inconclusive, and the next call repeats it.
 
-In each run `stressor diagnose` was started, as an operator does, against three real etcd members on
-one machine, under one to three kinds of load at the same time. Each member was asked as a host of
-its own. After each run all members served again without any help: so nobody was wedged, but for the
-one that was made so.
+Each run starts `stressor diagnose` against three real etcd members on one machine, under one to
+three kinds of load at once. Each member is queried as a separate host. After each run all members
+served again without intervention, so none was wedged except the one that was wedged on purpose.
 
-**{false} members were wrongly called wedged**, in any form ("not yet proven" counts as well), in
-{healthy} answered runs without a wedged member and {ill} with one.
+**{false} members were wrongly reported as wedged**, in any form (including "not yet proven"), in
+{healthy} conclusive runs without a wedged member and {ill} with one.
 """
 
 
 def render(document: Mapping[str, Any]) -> str:
-    """The page for an evidence document: what was said under each load, then the wedged members."""
+    """Render the page: the results per kind of load, then the runs with a wedged member."""
     runs = [one for one in document["figures"]["runs"] if one["problem"] is None]
     well = [one for one in runs if one["wedge"] is None]
     answered = [one for one in runs if one["answered"]]
@@ -50,10 +48,10 @@ def _under_load(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     columns = (
         "Load",
         "Runs",
-        "Members were called",
-        "Called wedged",
-        "Not answered",
-        "Took, median",
+        "Reported states",
+        "False positives",
+        "Inconclusive",
+        "Median time",
     )
     yield f"| {' | '.join(columns)} | Slowest |"
     yield "|---|---|---|---|---|---|---|"
@@ -75,8 +73,8 @@ def _row(name: str, runs: Sequence[Mapping[str, Any]]) -> str:
 def _wedged(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     yield "For contrast: one member wedged on purpose, under the same kinds of load on the others."
     yield ""
-    columns = ("How", "Runs", "Named as such", "Else it was called", "Others called wedged")
-    yield f"| {' | '.join(columns)} | Not answered |"
+    columns = ("Fault", "Runs", "Detected", "Otherwise reported as", "False positives")
+    yield f"| {' | '.join(columns)} | Inconclusive |"
     yield "|---|---|---|---|---|---|"
     for wedge in dict.fromkeys(one["wedge"] for one in runs):
         mine = [one for one in runs if one["wedge"] == wedge]
@@ -92,6 +90,6 @@ def _wedged(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 def _accused(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     wrong = [(one["run"], who) for one in runs for who in one["accused"]]
     if wrong:
-        yield from ("", "## Wrongly accused", "")
+        yield from ("", "## False positives", "")
     for run, who in wrong:
         yield f"- {run}: {who['host']} {who['state']}: {'; '.join(who['evidence'])[:300]}"

@@ -1,4 +1,4 @@
-"""docs/recovery-evidence.md, made from docs/evidence/recovery.json."""
+"""Generate docs/recovery-evidence.md from docs/evidence/recovery.json."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
@@ -12,21 +12,21 @@ HEAD = """\
 {provenance}
 This page is generated; do not edit.
 
-Each figure is from real recoveries on the [lab](lab.md): three nodes of Kubernetes, their quorum
-lost, then one `stressor recover --confirm`. The clock runs from that command to the first read that
-needs a quorum, asked from inside the nodes; *own* is the part until the last command on a host had
-ended: after that, etcd took its time. After each one a key written before was there, all members
-had the same data, and their folders were the same ones. *One by one* is the way of many playbooks:
-stop, end and start host by host. In field report 003 people needed 75 minutes.
+The times are from real recoveries on the [lab](lab.md): three Kubernetes nodes lose their quorum,
+and `stressor recover --confirm` runs once. The clock runs from that command to the first
+linearizable read from inside a node. *stressor's part* ends with the last command on a host; the
+rest is etcd's start-up. After each recovery, a key written before it was present, all members had
+the same data, and their data directories were unchanged. *Rolling restart* is what many playbooks
+do: stop, kill and start one host at a time. In the original outage, manual recovery took 75 minutes.
 
-| Kubernetes | Lost by | Rungs | Times | Quorum after, median | Slowest | Own | One by one |
+| Kubernetes | Fault | Levels | Runs | Median time to quorum | Slowest | stressor's part | Rolling restart |
 |---|---|---|---|---|---|---|---|
 """
 _NAMES = {"rke2": "RKE2 imitation"}
 
 
 def render(document: Mapping[str, Any]) -> str:
-    """The page for an evidence document."""
+    """Render the page for an evidence document."""
     seen = document["figures"]["recoveries"]
     head = HEAD.format(provenance=format_provenance("recovery", document))
     return head + "\n".join(_rows(seen)) + "\n"

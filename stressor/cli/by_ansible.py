@@ -1,5 +1,7 @@
-"""`--via ansible`, and what playbooks/etcd-diagnose.yml calls: the same diagnosis, of answers that
-Ansible has brought. Ansible and ansible-runner are children, never imported (I6)."""
+"""Entry points for `--via ansible` and for playbooks/etcd-diagnose.yml.
+
+Ansible and ansible-runner run as child processes and are never imported (I6).
+"""
 
 import os
 import sys
@@ -11,31 +13,31 @@ import click
 
 from stressor.cli.answers import read
 from stressor.cli.diagnose import conclude
-from stressor.core.diagnosis import diagnose as judge
+from stressor.core.diagnosis import diagnose as diagnose_facts
 from stressor.engine.played import Stagehand, command, members
 from stressor.errors import ConfigError
 from stressor.playbooks import RUNNER_PROGRAM, Playbooks, find_ansible
 
 
 def stagehand(inventory: str | None) -> Stagehand:
-    """Who plays the playbooks for `inventory`. Raises ConfigError with what is missing for it."""
+    """Create the playbook runner for `inventory`. Raises ConfigError if Ansible or the inventory is missing."""
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     if inventory is None or not Path(inventory).exists():
-        raise ConfigError(("--via ansible: name the inventory by --inventory",))
+        raise ConfigError(("--via ansible needs an existing inventory. Pass it with --inventory.",))
     if ansible is None or not (ansible.folder / RUNNER_PROGRAM).exists():
-        raise ConfigError(("--via ansible: pip install ansible-core ansible-runner",))
+        raise ConfigError(("--via ansible needs Ansible. Run: pip install ansible-core ansible-runner",))
     return Stagehand(Playbooks(ansible, Path(inventory)).play)
 
 
 def print_command(question: str, answers: str) -> NoReturn:
-    """Print what playbooks/etcd-diagnose.yml runs next on a host, and end. Raises ConfigError."""
+    """Print the next command that playbooks/etcd-diagnose.yml runs on a host, then exit. Raises ConfigError."""
     click.echo(read(answers, lambda text: command(question, text)))
     sys.exit(0)
 
 
 def diagnose(inventory: str | None, answers: str | None, output: str) -> NoReturn:
-    """Judge what a playbook has brought, and end; without `answers` play it. Raises ConfigError."""
+    """Diagnose from a playbook's answers file and exit. Without `answers`, run the playbook. Raises ConfigError."""
     began_s = time.monotonic()
     facts = stagehand(inventory).look() if answers is None else read(answers, lambda text: members(text, {}))
-    found = judge(facts, now_unix_s=time.time())
+    found = diagnose_facts(facts, now_unix_s=time.time())
     conclude(found, facts, None, output, time.monotonic() - began_s)

@@ -1,7 +1,6 @@
-"""`stressor diagnose`: what each member of the etcd is, and what to type next. Read-only.
+"""`stressor diagnose`: report the state of each etcd member and the next step. Read-only.
 
-On the emergency side (I6): the lifeline file, or hosts from the command line, and SSH; no API, no
-DNS, no prompt.
+An emergency command (I6): it uses the lifeline file or `--host`, and SSH. It needs no API server, DNS or prompt.
 """
 
 import os
@@ -27,32 +26,40 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Patients:
-    """Who is asked; `cluster` None: hosts by hand."""
+    """The hosts to diagnose. `cluster` is None if they were given with `--host`."""
 
     hosts: tuple[Host, ...]
     cluster: str | None
 
 
-@click.command()
-@click.option("--cluster", help="The cluster; needed only when several are known.")
-@click.option("--host", "names", multiple=True, metavar="NAME|IP", help="Only this one; without a file, too.")
-@click.option("--prove", is_flag=True, help="Take up to 60 s: may a silent member be ended?")
-@click.option("--user", default="root", show_default=True, help="Without a file: the user.")
-@click.option("--port", default=22, type=click.IntRange(1, 65535), help="Without a file: sshd's.")
-@click.option("--key", help="Without a file: the private key. Default: ~/.ssh/id_*.")
+@click.command("diagnose")
+@click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
+@click.option(
+    "--host",
+    "names",
+    multiple=True,
+    metavar="NAME|IP",
+    help="Diagnose only this host. An IP address works without a lifeline file. Repeatable.",
+)
+@click.option("--prove", is_flag=True, help="Observe for up to 60 s to confirm that an unresponsive member is wedged.")
+@click.option("--user", default="root", show_default=True, help="SSH user (with --host).")
+@click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host).")
+@click.option("--key", help="SSH private key file (with --host). Default: ~/.ssh/id_*.")
 @click.option(
     "--host-key",
     "host_keys",
     multiple=True,
     metavar="SHA256:...",
-    help="Without a file: each host must show one of these. Default: known_hosts.",
+    help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
 )
-@click.option("--sudo", is_flag=True, help="Without a file: become root by sudo -n.")
-@click.option("--data-dir", metavar="FOLDER", help="Without a file: which etcd, of several.")
-@click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="Who logs in.")
-@click.option("--inventory", envvar="STRESSOR_INVENTORY", help="With --via ansible.")
-@click.option("--command", metavar="QUESTION", help="What a playbook runs next, by --answers.")
-@click.option("--answers", metavar="FILE", help="Judge what a playbook has brought. -: stdin.")
+@click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host).")
+@click.option(
+    "--data-dir", metavar="DIR", help="Select the etcd by data directory if a host runs several (with --host)."
+)
+@click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="How to connect to the hosts.")
+@click.option("--inventory", envvar="STRESSOR_INVENTORY", help="Inventory file (with --via ansible).")
+@click.option("--command", metavar="QUESTION", help="For playbooks: print the command for QUESTION, given --answers.")
+@click.option("--answers", metavar="FILE", help="Diagnose from a playbook's output file. Use - for stdin.")
 @output_option
 def diagnose(
     cluster: str | None,
@@ -70,14 +77,20 @@ def diagnose(
     answers: str | None,
     output: str,
 ) -> None:
-    """Say what is wrong with each member of the etcd, over SSH alone. It changes nothing.
+    """Diagnose each etcd member over SSH. Read-only; the Kubernetes API is not used.
 
-    Exit 0: all are healthy. 7: some is sick. 6: not known. After 20 s it says what it has.
+    Reports what it has collected after at most 20 s. Exit codes: 0 all members are healthy, 7 a member
+    is unhealthy, 6 the state is unknown.
+
+    \b
+    Example:
+      stressor diagnose
+      stressor diagnose --host 10.0.0.11 --user ops --sudo
     """
     if via == "ansible" and (prove or names):
-        raise ConfigError(("--via ansible asks all members, and cannot --prove",))
+        raise ConfigError(("--via ansible always queries all members. Remove --host and --prove.",))
     if command is not None or answers is not None or via == "ansible":
-        # Here and not above: who logs in by himself has nothing to do with it.
+        # Imported late: a diagnosis over SSH does not need it.
         from stressor.cli import by_ansible
 
         if command is not None:
@@ -86,13 +99,13 @@ def diagnose(
     asked = Asked(names, user, port, key, host_keys, sudo, verb="diagnose")
     by_hand = data_dir is not None or asked != Asked(names, verb="diagnose")
     if by_hand and (cluster is not None or not names):
-        raise ConfigError(("--user, --port, --key, --host-key, --sudo, --data-dir go with --host",))
+        raise ConfigError(("--user, --port, --key, --host-key, --sudo and --data-dir need --host, without --cluster",))
     patients = _by_hand(asked, data_dir) if by_hand else _known(cluster, names, asked)
     count = len(patients.hosts)
     what = f"{count} host{'s' if count > 1 else ''} over SSH"
-    _say(f"DIAGNOSE  {patients.cluster or 'by hand'}  {what}")
+    _say(f"DIAGNOSE  {patients.cluster or '(--host)'}  {what}")
     _say(f"          read-only, up to {60 if prove else 20} s, API not used")
-    # Here and not above: --help does not pay for them.
+    # Imported late to keep --help fast.
     from stressor.cli.wiring_etcd import diagnoser
 
     began_s = time.monotonic()
@@ -107,8 +120,8 @@ def conclude(
     output: str,
     took_s: float,
 ) -> NoReturn:
-    """Say what was found, and end with its exit code."""
-    # Here and not above: --help does not pay for it.
+    """Print the diagnosis and exit with its exit code."""
+    # Imported late to keep --help fast.
     from stressor.report import diagnosis
 
     if output == "json":
@@ -116,12 +129,12 @@ def conclude(
     else:
         click.echo(diagnosis.text(found, facts, cluster), nl=False)
     sys.stdout.flush()
-    # Threads that wait for a host that hangs are daemons; the exit code is not theirs.
+    # Threads that wait for a hung host are daemons and do not delay the exit.
     raise SystemExit(int(diagnosis.exit_code(found)))
 
 
 def _known(cluster: str | None, names: tuple[str, ...], asked: Asked) -> Patients:
-    """The members by the lifeline file; hosts that it does not know are dialled as they are."""
+    """Select hosts from the lifeline file. If it has none of `names`, connect to them directly."""
     try:
         chosen = choose(state_dir(os.environ), cluster, None, time.time(), "diagnose")
     except ConfigError:
@@ -154,15 +167,14 @@ def _by_hand(asked: Asked, data_dir: str | None = None) -> Patients:
 
 
 def members_of(lifeline: Lifeline) -> tuple[Host, ...]:
-    """The hosts with a member of this cluster's etcd; other clusters' hosts are no members. Raises
-    ConfigError where there is none."""
+    """Return the hosts that run this cluster's etcd. Raises ConfigError if there are none."""
     members = etcd_hosts(lifeline.hosts)
     if not members:
-        line = f"the lifeline file of {lifeline.cluster} names no host of the control plane"
+        line = f"the lifeline file of {lifeline.cluster} lists no control-plane host. Name the hosts:"
         raise ConfigError((line, "  stressor diagnose --host IP"))
     return members
 
 
 def _say(line: str) -> None:
-    """Narration; stdout is for the answer."""
+    """Print a progress line to stderr; stdout carries the result."""
     print(line[:80], file=sys.stderr, flush=True)

@@ -1,7 +1,6 @@
-"""`stressor etcd`: how much room its db has, snapshots of it, compaction and defragmentation.
+"""`stressor etcd`: database status, snapshots, compaction and defragmentation.
 
-On the emergency side (I6): the lifeline file, or hosts from the command line, and SSH; no API, no
-DNS, no prompt.
+Emergency commands (I6): they use the lifeline file or `--host`, and SSH. They need no API server, DNS or prompt.
 """
 
 import sys
@@ -16,40 +15,49 @@ from stressor.cli.protection import refuse_protected
 from stressor.cli.recover import F, Site, site_of, typed
 from stressor.errors import ConfigError, ExitCode
 
-_CLUSTER = click.option("--cluster", help="The cluster; needed only when several are known.")
-_CONFIRM = click.option("--confirm", metavar="CLUSTER", help="Do it. Without this, only the plan is shown.")
+_CLUSTER = click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
+_CONFIRM = click.option(
+    "--confirm", metavar="CLUSTER", help="Apply the plan to this cluster. Without it, the plan is only shown."
+)
 
 
 def _aimed(command: F) -> F:
-    """With the options that say whose etcd it is."""
+    """Add the options that select the cluster and the output format."""
     return _CLUSTER(typed(output_option(command)))
 
 
 @click.group()
 def etcd() -> None:
-    """The room in etcd's db, over SSH alone: look at it, save it, make more of it."""
+    """Check, snapshot, compact or defragment etcd over SSH."""
 
 
 @etcd.command()
 @_aimed
 def status(output: str, **aim: Any) -> None:
-    """Size, use and quota of each member's db, its revision, and who leads. Changes nothing.
+    """Show each member's database size, usage, quota, revision and role. Read-only.
 
-    Exit codes as with diagnose.
+    The exit codes are those of `stressor diagnose`.
     """
-    # Here and not above: --help does not pay for it.
+    # Imported late to keep --help fast.
     from stressor.cli import etcd_flow as flow
 
     _end(flow.status(_site("etcd status", **aim), output == "json"))
 
 
 @etcd.command()
-@click.option("--out", type=click.Path(path_type=Path), help="Where to. Default: in the state folder.")
+@click.option(
+    "--out", type=click.Path(path_type=Path), help="Snapshot file to create. Default: in the state directory."
+)
 @_aimed
 def snapshot(out: Path | None, output: str, **aim: Any) -> None:
-    """Save a snapshot on this machine, taken from a follower, and prove that it is whole.
+    """Save an etcd snapshot on this machine and verify its checksum.
 
-    It holds every Secret of the cluster: only its owner may read it. Nothing is written over.
+    A follower is preferred as the source. The file contains every Secret of the cluster, so only its
+    owner can read it. An existing file is never overwritten.
+
+    \b
+    Example:
+      stressor etcd snapshot --out before-upgrade.db
     """
     from stressor.cli import etcd_flow as flow
 
@@ -60,7 +68,7 @@ def snapshot(out: Path | None, output: str, **aim: Any) -> None:
 @_CONFIRM
 @_aimed
 def compact(confirm: str | None, output: str, **aim: Any) -> None:
-    """Drop the history of all keys. API servers do that by themselves every 5 min."""
+    """Compact the history of all keys. API servers also do this every 5 minutes."""
     _chore("compact", confirm, output, aim)
 
 
@@ -68,9 +76,14 @@ def compact(confirm: str | None, output: str, **aim: Any) -> None:
 @_CONFIRM
 @_aimed
 def defrag(confirm: str | None, output: str, **aim: Any) -> None:
-    """Give free room in the db back: one member at a time, the leader last.
+    """Defragment the database to release free space, one member at a time and the leader last.
 
-    Each member answers nobody meanwhile. Refused unless all members are healthy.
+    A member serves no requests while it is defragmented. Refused unless all members are healthy.
+
+    \b
+    Example:
+      stressor etcd defrag                    # show the plan
+      stressor etcd defrag --confirm staging  # apply it
     """
     _chore("defrag", confirm, output, aim)
 
@@ -81,7 +94,7 @@ def _chore(verb: str, confirm: str | None, output: str, aim: dict[str, Any]) -> 
 
     site = _site(f"etcd {verb}", **aim)
     if confirm is not None and confirm != site.cluster:
-        raise ConfigError((f"--confirm {confirm}: the cluster is called {site.cluster}",))
+        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {site.cluster}",))
     if confirm is not None:
         refuse_protected(site.cluster, site.hosts)
     do = chores.show if confirm is None else chores.run
@@ -98,11 +111,11 @@ def _site(
     host_keys: tuple[str, ...],
     sudo: bool,
 ) -> Site:
-    """Whose etcd. Raises ConfigError, with the ready command."""
+    """Resolve the options to the etcd hosts. Raises ConfigError."""
     return site_of(cluster, Asked(names, user, port, key, host_keys, sudo, verb=verb))
 
 
 def _end(code: ExitCode) -> None:
     sys.stdout.flush()
-    # Threads that wait for a host that hangs are daemons; the exit code is not theirs.
+    # Threads that wait for a hung host are daemons and do not delay the exit.
     raise SystemExit(int(code))

@@ -1,6 +1,3 @@
-"""What `stressor etcd compact` and `stressor etcd defrag` do: show the plan, or perform it with a
-journal. Emergency side (I6)."""
-
 import json
 import os
 import sys
@@ -29,12 +26,12 @@ from stressor.report.etcd import confirming, head, plans_text, rooms, shown, wra
 from stressor.report.recovery import exit_code, next_command
 
 BUDGET_S = 3600.0
-"""For all members together; one has 120 s for its defragmentation."""
+"""Time limit for all members. One defragmentation may take 120 s."""
 
 
 def show(site: Site, chore: Chore, as_json: bool) -> ExitCode:
-    """The plans. Nothing is done."""
-    narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, only looking")
+    """Print the plans without applying them."""
+    narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, read-only")
     options = _options(site)
     found, facts = diagnoser(False).diagnose(site.hosts)
     decisions = outlook(chore, facts, found, options)
@@ -49,18 +46,20 @@ def show(site: Site, chore: Chore, as_json: bool) -> ExitCode:
 
 
 def run(site: Site, chore: Chore, as_json: bool) -> ExitCode:
-    """Do it, and say how it went. Raises LockHeld where a run is on, or other work on this etcd,
-    and JournalError, before anything is done."""
+    """Apply the operation and print the result.
+
+    Raises LockHeld if a run or other work on this etcd is active, and JournalError, before anything is changed.
+    """
     narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, API not used")
     options, state = _options(site), state_dir(os.environ)
     folder = Task(site.hosts, options, state, BUDGET_S, 0.0).folder
     alone = hold_alone(folder)
     try:
         refuse_held_hosts(site.hosts, connect_any)
-        # Not in that folder: a recovery goes on with what it finds there.
+        # Use a separate directory: a recovery would resume a journal that it finds in its own.
         kept = _kept(site, chore, options, state / "etcd" / folder.name)
     except KeyboardInterrupt:
-        narrate("stopped. A member that has begun goes on until it is done:")
+        narrate("interrupted. An operation that has started on a member will finish. Check with:")
         narrate("stressor etcd status")
         return ExitCode.INTERRUPTED
     finally:
@@ -79,7 +78,6 @@ def run(site: Site, chore: Chore, as_json: bool) -> ExitCode:
 
 
 def _following(decision: Decision, options: Options, chore: Chore) -> str:
-    """What to type next."""
     if isinstance(decision, Plan):
         return confirming(chore, options)
     return next_command(decision, options)
@@ -95,19 +93,19 @@ def _say_json(document: Mapping[str, object]) -> None:
 
 
 def ending_of(kept: Kept, hosts: Sequence[Host], chore: Chore) -> tuple[ExitCode, str]:
-    """One verdict for text, JSON and exit code: never better than what the hosts have said."""
+    """Return the exit code and the verdict, based only on steps that the hosts confirmed."""
     done = [one.plan.hosts[0] for one in kept.performed if one.whole]
     if isinstance(kept.decision, NotNeeded):
         return ExitCode.PASS, f"{kept.decision.why}: {', '.join(done)}"
     if not kept.performed:
         return ExitCode.REFUSED, "refused, nothing was done"
     left = [host.name for host in hosts if host.name not in done and chore is Chore.DEFRAG]
-    told = f"stopped half-way; done: {', '.join(done) or 'none'}"
+    told = f"stopped before completion; done: {', '.join(done) or 'none'}"
     return ExitCode.UNVERIFIED_HOSTS, told + (f"; not done: {', '.join(left)}" if left else "")
 
 
 def _text(kept: Kept) -> Iterator[str]:
-    """What came of each member, then why it ended."""
+    """Yield each member's size change, then the reasons for stopping."""
     sizes = zip(kept.facts, rooms(kept.before), rooms(kept.facts), strict=True)
     for own, before, after in sizes:
         if kept.performed and before.size is not None and after.size is not None:
@@ -143,7 +141,7 @@ def _options(site: Site) -> Options:
 
 
 def _held(hosts: Sequence[Host]) -> bool:
-    """Does a run's guard live on one of them?"""
+    """Return whether a run's guard is active on any of the hosts."""
     try:
         refuse_held_hosts(hosts, connect_any)
     except LockHeld:

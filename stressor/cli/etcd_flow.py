@@ -1,6 +1,3 @@
-"""What `stressor etcd status` and `stressor etcd snapshot` do once they know whose etcd it is.
-Emergency side (I6)."""
-
 import json
 import os
 import shutil
@@ -24,12 +21,11 @@ from stressor.report import diagnosis as diagnosed
 from stressor.report.etcd import head, status_json, status_text, wrapped
 
 TELL_S = 5.0
-"""Between two lines of progress."""
 
 
 def status(site: Site, as_json: bool) -> ExitCode:
-    """Ask all members, and say how their db is."""
-    narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, only looking")
+    """Diagnose all members and print the state of their databases."""
+    narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, read-only")
     found, facts = diagnoser(False).diagnose(site.hosts)
     say = status_json if as_json else status_text
     sys.stdout.write(say(found, facts, _known_as(site)))
@@ -37,7 +33,7 @@ def status(site: Site, as_json: bool) -> ExitCode:
 
 
 def snapshot(site: Site, out: Path | None, as_json: bool) -> ExitCode:
-    """Take one, and say where it is. Raises Refused and NoSnapshot."""
+    """Take a snapshot and print its path. Raises Refused and NoSnapshot."""
     if out is not None:
         refuse_taken(out)
     narrate(f"SNAPSHOT  {site.cluster}  {len(site.hosts)} hosts over SSH, API not used")
@@ -46,21 +42,21 @@ def snapshot(site: Site, out: Path | None, as_json: bool) -> ExitCode:
     if isinstance(own, Refusal):
         raise Refused("\n".join(("REFUSED: no member to take a snapshot from", *own.reasons)))
     if found.cluster is not ClusterState.HEALTHY:
-        narrate(f"NOTE      the cluster is {found.cluster}: newer writes may lie elsewhere")
+        narrate(f"NOTE      the cluster is {found.cluster}: other members may have newer writes")
     if site.loaded:
-        narrate("NOTE      a run may have load there: reading the whole db adds to it")
+        narrate("NOTE      a run may be loading the cluster; reading the whole db adds to that load")
     narrate(f"from      {own.host}")
     notes = folder_of(state_dir(os.environ), site.cluster)
     try:
         taken = _taken(site, own, out or _own_place(notes))
     except KeyboardInterrupt:
-        narrate("stopped: there is no snapshot")
+        narrate("interrupted: no snapshot was saved")
         return ExitCode.INTERRUPTED
     try:
         note(notes, taken)
     except OSError as error:
-        narrate(f"NOTE      preflight will not know of it: {notes}: {error.strerror}")
-    document = {**head("taken and proven", 0, "", _known_as(site)), **wire.to_dict(taken)}
+        narrate(f"NOTE      preflight will not find this snapshot: cannot write {notes}: {error.strerror}")
+    document = {**head("taken and verified", 0, "", _known_as(site)), **wire.to_dict(taken)}
     sys.stdout.write(f"{json.dumps(document, indent=2)}\n" if as_json else _text(taken))
     return ExitCode.PASS
 
@@ -81,32 +77,31 @@ def _own_place(folder: Path) -> Path:
 
 
 def _known_as(site: Site) -> str | None:
-    """The cluster's name on a command line; None for hosts that were typed."""
+    """Return the name for `--cluster`, or None if the hosts were given with `--host`."""
     return site.cluster if "--cluster" in site.aim else None
 
 
 def _text(taken: Snapshot) -> str:
-    by = "etcd's sum fits" if taken.keys is None else "etcd's sum fits, etcdutl has read it"
+    by = "checksum matches" if taken.keys is None else "checksum matches, etcdutl can read it"
     exact = "" if taken.keys is not None else " or later"
     keys = "" if taken.keys is None else f", {taken.keys} keys with their history"
     lines = [
         taken.path,
         *wrapped("    ", f"{taken.size_bytes} bytes, revision {taken.revision}{exact}{keys}"),
         *wrapped("    ", f"sha256 of the db: {taken.sha256}"),
-        *wrapped("VERDICT ", f"taken from {taken.host} and proven: {by}"),
-        *wrapped("        ", "it holds every Secret of the cluster: keep it as such"),
+        *wrapped("VERDICT ", f"taken from {taken.host} and verified: {by}"),
+        *wrapped("        ", "the file contains every Secret of the cluster: store it securely"),
     ]
     return "\n".join(lines) + "\n"
 
 
 @dataclass(slots=True)
 class Progress:
-    """A line now and then."""
+    """Prints download progress at most once per PROGRESS_INTERVAL_S."""
 
     _last_s: float = field(default_factory=time.monotonic)
 
     def tell(self, done: int, total: int) -> None:
-        """So many bytes have come."""
         if time.monotonic() - self._last_s >= TELL_S:
             self._last_s = time.monotonic()
             narrate(f"          {done / 2**20:.0f} of {total / 2**20:.0f} MiB")

@@ -1,7 +1,6 @@
-"""`stressor recover`: what would bring etcd's quorum back, and, once confirmed, doing it.
+"""`stressor recover`: plan the recovery of etcd's quorum, and apply the plan once confirmed.
 
-On the emergency side (I6): the lifeline file, or hosts from the command line, and SSH; no API, no
-DNS, no prompt.
+An emergency command (I6): it uses the lifeline file or `--host`, and SSH. It needs no API server, DNS or prompt.
 """
 
 import os
@@ -27,13 +26,15 @@ F = TypeVar("F", bound=Callable[..., Any])
 ABORT = (sys.executable, "-m", "stressor", "abort", "--cluster")
 SNAPSHOT = (sys.executable, "-m", "stressor", "etcd", "snapshot")
 BY_HAND = "by-hand"
-"""What a cluster is called that no lifeline file names."""
+"""The cluster name used for hosts that were given with `--host`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """Whom it is about: all members of one etcd. `aim` names them on a command line; `loaded`: a
-    run may have load there."""
+    """All members of one etcd cluster.
+
+    `cli_args` selects them on a command line. `may_have_load` is True if a run may be loading the cluster.
+    """
 
     cluster: str
     hosts: tuple[Host, ...]
@@ -42,54 +43,72 @@ class Site:
 
 
 _TYPED = (
-    click.option("--host", "names", multiple=True, metavar="IP", help="Without a lifeline file: each member."),
-    click.option("--user", default="root", show_default=True, help="With --host."),
-    click.option("--port", default=22, type=click.IntRange(1, 65535), help="With --host: sshd's."),
-    click.option("--key", help="With --host: the private key. Default: ~/.ssh/id_*."),
+    click.option(
+        "--host",
+        "names",
+        multiple=True,
+        metavar="IP",
+        help="etcd host, if there is no lifeline file. Repeat for each member.",
+    ),
+    click.option("--user", default="root", show_default=True, help="SSH user (with --host)."),
+    click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
+    click.option("--key", help="SSH private key file (with --host). Default: ~/.ssh/id_*."),
     click.option(
         "--host-key",
         "host_keys",
         multiple=True,
         metavar="SHA256:...",
-        help="With --host: each must show one of these. Default: known_hosts.",
+        help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
     ),
-    click.option("--sudo", is_flag=True, help="With --host: become root by sudo -n."),
+    click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
 )
 
 
 def typed(command: F) -> F:
-    """With the options that name members by hand."""
+    """Add `--host` and its SSH options to a command."""
     for option in reversed(_TYPED):
         command = option(command)
     return command
 
 
 @click.command()
-@click.option("--cluster", help="The cluster; needed only when several are known.")
-@click.option("--confirm", metavar="CLUSTER", help="Do it. Without this, only the plan is shown.")
+@click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
+@click.option(
+    "--confirm", metavar="CLUSTER", help="Apply the plan to this cluster. Without it, the plan is only shown."
+)
 @click.option(
     "--without",
     multiple=True,
     metavar="HOST",
-    help="Go on without this host or member (name, hex or decimal id); repeatable.",
+    help="Exclude this host or member (name, or hex or decimal id). Repeatable.",
 )
-@click.option("--yes", is_flag=True, help="Also what touches data: compact, defragment, replace a member.")
-@click.option("--accept", metavar="snapshot=WHY", help="Replace a member without a snapshot taken first.")
-@click.option("--majority-gone", is_flag=True, help="It is lost for good: with --confirm, show the restore.")
-@click.option("--prove", is_flag=True, help="Take 60 s a look: may a silent member be ended?")
+@click.option("--yes", is_flag=True, help="Allow steps that change data: compact, defragment, replace a member.")
+@click.option("--accept", metavar="snapshot=REASON", help="Replace a member without taking a snapshot first.")
+@click.option(
+    "--majority-gone",
+    is_flag=True,
+    help="Declare the majority permanently lost. With --confirm, print the restore procedure.",
+)
+@click.option("--prove", is_flag=True, help="Observe for up to 60 s per diagnosis to confirm that a member is wedged.")
 @click.option(
     "--hold",
     default=300.0,
     show_default=True,
     metavar="SECONDS",
-    help="Watch the quorum afterwards.",
+    help="How long to monitor the quorum after the recovery.",
 )
-@click.option("--budget", default=900.0, show_default=True, metavar="SECONDS", help="For all but the watch.")
+@click.option(
+    "--budget",
+    default=900.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time limit for the recovery, excluding --hold.",
+)
 @typed
-@click.option("--script", is_flag=True, help="Print what the steps run on the hosts, and end.")
-@click.option("--write-plan", metavar="FILE", help="For playbooks/etcd-recover.yml.")
-@click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="Who logs in.")
-@click.option("--inventory", envvar="STRESSOR_INVENTORY", help="With --via ansible.")
+@click.option("--script", is_flag=True, help="Print the shell script that runs on the hosts, and exit.")
+@click.option("--write-plan", metavar="FILE", help="Write the plan to FILE for playbooks/etcd-recover.yml.")
+@click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="How to connect to the hosts.")
+@click.option("--inventory", envvar="STRESSOR_INVENTORY", help="Inventory file (with --via ansible).")
 @output_option
 def recover(
     cluster: str | None,
@@ -113,12 +132,23 @@ def recover(
     inventory: str | None,
     output: str,
 ) -> None:
-    """Bring etcd's quorum back, over SSH alone. Shows the plan; --confirm CLUSTER does it.
+    """Recover etcd's quorum over SSH. Shows the plan; --confirm CLUSTER applies it.
 
-    Exit 0: healthy, or a plan was shown. 3: refused, nothing done. 4: the quorum is back, not every
-    member is well. 7: no quorum, or it did not last. 5: another recovery runs here. 124: time's up.
+    \b
+    Exit codes:
+      0    etcd is healthy, or a plan was shown
+      3    refused; nothing was changed
+      4    the quorum is back, but not every member is verified healthy
+      5    another recovery is running on this machine
+      7    no quorum, or it was lost again
+      124  --budget was exceeded
+
+    \b
+    Example:
+      stressor recover                    # show the plan
+      stressor recover --confirm staging  # apply it
     """
-    # Here and not above: --help does not pay for it.
+    # Imported late to keep --help fast.
     from stressor.cli import recover_flow as flow
 
     if script:
@@ -127,26 +157,26 @@ def recover(
     asked = Asked(names, user, port, key, host_keys, sudo, verb="recover")
     site = site_of(cluster, asked)
     if confirm is not None and write_plan is not None:
-        raise ConfigError(("--write-plan only writes it down; --confirm does it",))
+        raise ConfigError(("--write-plan saves the plan and --confirm applies it. Use only one of them.",))
     if confirm is not None and confirm != site.cluster:
-        raise ConfigError((f"--confirm {confirm}: the cluster is called {site.cluster}",))
+        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {site.cluster}",))
     if confirm is not None or write_plan is not None:
         refuse_protected(site.cluster, site.hosts)
     hands = None
     if via == "ansible":
         if prove or names:
-            raise ConfigError(("--via ansible knows hosts by the inventory, and cannot --prove",))
+            raise ConfigError(("--via ansible takes its hosts from the inventory. Remove --host and --prove.",))
         from stressor.cli.by_ansible import stagehand
 
         hands = stagehand(inventory)
-        # The next command is typed by who reaches the hosts in the same way.
+        # Suggested commands must reach the hosts by the same route.
         site = replace(site, aim=(*site.aim, "--via", "ansible", "--inventory", str(inventory)))
     options = Options(
         site.cluster,
         new_name(time.time(), os.urandom(3)),
         aim=site.aim,
         abort=(*ABORT, site.cluster) if site.loaded else (),
-        # Playbooks replace no member: the first stage is none for them.
+        # Playbooks cannot replace a member, because they cannot run the snapshot stage.
         snapshot=(*SNAPSHOT, *site.aim) if hands is None else (),
         no_snapshot=_accepted(accept, played=via == "ansible" or write_plan is not None),
         without=frozenset(without),
@@ -159,30 +189,28 @@ def recover(
     as_json = output == "json"
     code = flow.show(task, as_json) if confirm is None else flow.run(task, as_json)
     sys.stdout.flush()
-    # Threads that wait for a host that hangs are daemons; the exit code is not theirs.
+    # Threads that wait for a hung host are daemons and do not delay the exit.
     raise SystemExit(int(code))
 
 
 def _accepted(option: str | None, *, played: bool) -> str:
-    """Why there need be no snapshot; empty where nobody said so. `played`: playbooks do the steps.
-    Raises ConfigError."""
+    """Return the reason given with `--accept snapshot=REASON`, or an empty string. Raises ConfigError."""
     if option is not None and played:
-        raise ConfigError(("--accept: playbooks replace no member, stressor's own SSH does",))
+        raise ConfigError(("--accept cannot be used with playbooks: a member can only be replaced with --via ssh",))
     name, _, reason = (option or "").partition("=")
     if option is not None and (name != "snapshot" or not reason.strip()):
-        raise ConfigError((f"--accept {option}: write why: --accept 'snapshot=REASON'",))
+        raise ConfigError((f"--accept {option} is invalid. Give a reason: --accept 'snapshot=REASON'",))
     return reason.strip()
 
 
 def site_of(cluster: str | None, asked: Asked) -> Site:
-    """The members that were typed, else those of the lifeline file. Raises ConfigError."""
+    """Return the members given with `--host`, or else those in the lifeline file. Raises ConfigError."""
     return _by_hand(cluster, asked) if asked.hosts else _known(cluster, asked)
 
 
 def _by_hand(cluster: str | None, asked: Asked) -> Site:
-    """The members as they were typed. Raises ConfigError."""
     if cluster is not None:
-        raise ConfigError(("--cluster goes without --host: it names hosts, too",))
+        raise ConfigError(("--cluster and --host both select the hosts. Use only one of them.",))
     hosts = hosts_of(asked, os.environ)
     require_usable_keys(asked, hosts)
     return Site(BY_HAND, hosts, _typed(asked))
@@ -197,9 +225,8 @@ def _typed(asked: Asked) -> tuple[str, ...]:
 
 
 def _known(cluster: str | None, asked: Asked) -> Site:
-    """The members by the lifeline file. Raises ConfigError."""
     if asked != Asked((), verb=asked.verb):
-        raise ConfigError(("--user, --port, --key, --host-key, --sudo go with --host",))
+        raise ConfigError(("--user, --port, --key, --host-key and --sudo need --host",))
     chosen = choose(state_dir(os.environ), cluster, None, time.time(), asked.verb)
     warning = permission_warning(chosen.path)
     if warning is not None:
@@ -211,6 +238,5 @@ def _known(cluster: str | None, asked: Asked) -> Site:
 
 
 def new_name(unix_s: float, chance: bytes) -> str:
-    """What hosts know a recovery by. Two machines may begin one in the same second, when the same
-    alert starts it: then it is `chance` that tells them apart."""
+    """Return a recovery id. `random_bytes` separates recoveries that two machines start in the same second."""
     return f"r{unix_s:.0f}-{chance.hex()}"

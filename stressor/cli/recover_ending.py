@@ -1,5 +1,3 @@
-"""What `stressor recover` answers: one verdict for text, JSON and exit code. Emergency side."""
-
 import json
 import textwrap
 from collections.abc import Iterator, Sequence
@@ -23,35 +21,35 @@ _PROBLEMS = {Action.READY: "the API server is not ready", Action.START: "the uni
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """The verdict in a few words, and the exit code that goes with it (docs/exit-codes.md)."""
+    """A short verdict and its exit code (docs/exit-codes.md)."""
 
     code: ExitCode
     verdict: str
 
 
 def ending_of(climbed: Climbed, watched: Watched | None) -> Ending:
-    """What it came to. `watched` None: there was no quorum to watch, or nothing was done."""
+    """Return the verdict. `monitoring` is None if there was no quorum to monitor, or nothing was done."""
     did, serves = bool(climbed.performed), quorum(climbed.facts)
     if not climbed.in_time:
-        return Ending(ExitCode.BUDGET, "the time was up before it was done")
+        return Ending(ExitCode.BUDGET, "the time limit (--budget) was reached before the recovery finished")
     if watched is not None and watched.complaints:
-        return Ending(ExitCode.FAILED, f"it did not stay well: {watched.complaints[0]}")
+        return Ending(ExitCode.FAILED, f"etcd did not stay healthy: {watched.complaints[0]}")
     if watched is not None and watched.unseen_s:
-        told = f"it was back; for the last {watched.unseen_s:.0f} s nobody could be asked"
+        told = f"the quorum was back, but could not be verified for the last {watched.unseen_s:.0f} s"
         return Ending(ExitCode.UNVERIFIED_HOSTS, told)
     if isinstance(climbed.decision, NotNeeded):
         return _judge_control_plane(watched) if did else Ending(ExitCode.PASS, _HEALTHY)
     if not did:
         return Ending(ExitCode.REFUSED, "refused, nothing was done")
     if serves:
-        return Ending(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, not every member is well")
+        return Ending(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, but not every member is healthy")
     if serves is None:
-        return Ending(ExitCode.UNVERIFIED_HOSTS, "not known whether there is a quorum")
+        return Ending(ExitCode.UNVERIFIED_HOSTS, "the quorum state is unknown")
     return Ending(ExitCode.FAILED, "no quorum")
 
 
 def _judge_control_plane(watched: Watched | None) -> Ending:
-    """The verdict once etcd is healthy again. Plain "recovered" needs an API server's answer."""
+    """Return the verdict once etcd is healthy again. Plain "recovered" needs a ready API server."""
     if watched is None or not watched.servers:
         verdict = "etcd is recovered; these hosts run no API server, so none was checked"
         return Ending(ExitCode.PASS, verdict)
@@ -66,14 +64,14 @@ def _judge_control_plane(watched: Watched | None) -> Ending:
 
 
 def plan_as_text(decisions: Sequence[Decision], options: Options) -> str:
-    """A plan that was not performed; the verdict and the next command last."""
+    """Render a plan that was not applied, then the verdict and the next command."""
     lines = [text(decisions), *_wrapped("VERDICT  ", _shown(decisions[0]))]
     following = next_command(decisions[0], options)
     return "\n".join([*lines, *(_wrapped("next     ", following) if following else [])]) + "\n"
 
 
 def plan_as_json(decisions: Sequence[Decision], options: Options, found: Diagnosis) -> str:
-    """The same as one object; `text` is what a terminal shows."""
+    """Render a plan that was not applied as JSON. `text` holds the text output."""
     document = {
         **_head(_shown(decisions[0]), exit_code(decisions[0]), decisions[0], options),
         **_found(found),
@@ -94,22 +92,22 @@ def _shown(decision: Decision) -> str:
 
 
 def progress(stage: Stage, ended: Sequence[StepEnded]) -> Iterator[str]:
-    """What a stage came to, as it happens."""
+    """Render the progress lines of one stage."""
     rung = stage.steps[0].rung if stage.steps else "  "
-    done = [one.host or "here" for one in ended if one.state is StepState.DONE]
+    done = [one.host or "this machine" for one in ended if one.state is StepState.DONE]
     if done or not ended:
-        yield from _wrapped(f"{rung}  ", f"{stage.name}: {', '.join(done) or 'looked'}")
+        yield from _wrapped(f"{rung}  ", f"{stage.name}: {', '.join(done) or 'checked'}")
     for one in ended:
         if one.state is not StepState.DONE:
-            told = f"{one.host or 'here'}: {one.action} {one.state}: {one.detail}"
+            told = f"{one.host or 'this machine'}: {one.action} {one.state}: {one.detail}"
             yield from _wrapped(f"{rung}  ", told)
 
 
 def as_text(climbed: Climbed, watched: Watched | None, options: Options) -> str:
-    """What was done, what is left, the verdict and the next command last."""
+    """Render the applied plans, the remaining problems, the verdict and the next command."""
     lines = [line for one in climbed.performed for line in _performed(one)]
     if watched is not None:
-        lines.append(f"watched for {watched.held_s:.0f} s")
+        lines.append(f"monitored for {watched.held_s:.0f} s")
         lines += [part for told in watched.complaints for part in _wrapped("    ", told)]
         for one in watched.servers:
             subject = "API server" if one.action is Action.READY else "unit"
@@ -123,7 +121,7 @@ def as_text(climbed: Climbed, watched: Watched | None, options: Options) -> str:
 
 
 def _following(climbed: Climbed, watched: Watched | None, options: Options) -> str:
-    """What to type next: after a decision that leaves nothing to do, what the watch has left."""
+    """Return the next command from the last decision, or else from the monitoring result."""
     following = next_command(climbed.decision, options)
     if following or watched is None:
         return following
@@ -137,7 +135,7 @@ def _following(climbed: Climbed, watched: Watched | None, options: Options) -> s
 
 
 def as_json(climbed: Climbed, watched: Watched | None, options: Options) -> str:
-    """The same as one object; `text` is what a terminal shows."""
+    """Render the result as JSON. `text` holds the text output."""
     ending = ending_of(climbed, watched)
     document = {
         **_head(ending.verdict, ending.code, climbed.decision, options),
@@ -167,10 +165,10 @@ def _found(diagnosis: Diagnosis) -> dict[str, object]:
 
 
 def _performed(one: Performed) -> Iterator[str]:
-    yield f"{one.plan.rung}  {TITLES[one.plan.rung]}: {'done' if one.whole else 'not whole'}"
+    yield f"{one.plan.rung}  {TITLES[one.plan.rung]}: {'done' if one.whole else 'incomplete'}"
     for step in one.ended:
         if step.state is not StepState.DONE:
-            told = f"{step.host or 'here'}: {step.action} {step.state}: {step.detail}"
+            told = f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}"
             yield from _wrapped("    ", told)
 
 

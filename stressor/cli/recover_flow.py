@@ -1,5 +1,7 @@
-"""What `stressor recover` does once it knows whom it is about: shows the plan, or goes up the
-ladder, journaled, and watches whether the quorum stays. Emergency side (I6)."""
+"""Run `stressor recover`: show or apply the plan, monitor the quorum, and report the result (I6).
+
+Text, JSON and the exit code all come from one verdict.
+"""
 
 import contextlib
 import os
@@ -46,12 +48,11 @@ from stressor.model import Host
 from stressor.report.recovery import exit_code
 
 QUICK_S = 10.0
-"""For a look that may be acted upon: a login, and two readings of threads and counters that are 5 s
-apart. What is silent for longer is asked again before anybody says that nothing can be done."""
+"""Time limit for a quick diagnosis: a login, and two samples 5 s apart. A thorough one follows before any refusal."""
 
 
 class Hands(Protocol):
-    """Another way to the hosts than our own SSH (`engine.played`)."""
+    """An alternative to stressor's SSH for reaching the hosts, such as Ansible."""
 
     def look(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]: ...
 
@@ -60,9 +61,11 @@ class Hands(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """What was asked for. `state` is the folder of the lifeline files and journals; `budget_s` is
-    for all but the watch, which lasts `hold_s`. `hands`: playbooks go to the hosts, and not our own
-    SSH. `plan_path`: where a plan that is only shown goes, too."""
+    """The inputs of one `stressor recover` invocation.
+
+    `state` is the state directory. `budget_s` excludes the monitoring, which lasts `hold_s`. `transport` replaces SSH.
+    `plan_path` is the file for `--write-plan`.
+    """
 
     hosts: tuple[Host, ...]
     options: Options
@@ -75,8 +78,7 @@ class Task:
 
     @property
     def folder(self) -> Path:
-        """Where this cluster's recoveries are journaled. Clusters that were typed host by host have
-        one name, and nothing else in common."""
+        """The cluster's journal directory. `--host` clusters share one name, so a hash of the hosts is appended."""
         name = self.options.cluster
         if "--host" in self.options.aim:
             hosts = " ".join(sorted(host.name for host in self.hosts))
@@ -84,7 +86,7 @@ class Task:
         return self.state / "recover" / name
 
     def observe(self, thorough: bool) -> tuple[MemberFacts, ...]:
-        """All members, asked anew: within QUICK_S, or for as long as a diagnosis may take."""
+        """Collect facts from all members, within QUICK_DIAGNOSIS_S unless `thorough`."""
         if self.hands is not None:
             return self.hands.look(self.hosts)
         whole = diagnoser(self.prove)
@@ -93,13 +95,13 @@ class Task:
 
 
 def print_script() -> None:
-    """What the steps run, for somebody who does them by hand."""
+    """Print the recovery script, for running the steps manually."""
     sys.stdout.write(script().decode())
 
 
 def show(task: Task, json_wanted: bool) -> ExitCode:
-    """The plan, and what would follow if it changed nothing. Nothing is done."""
-    narrate(f"RECOVER   {task.options.cluster}  {len(task.hosts)} hosts, only looking")
+    """Print the plan and its fallbacks without applying them."""
+    narrate(f"RECOVER   {task.options.cluster}  {len(task.hosts)} hosts, read-only")
     facts = task.observe(True)
     found = diagnose(facts, now_unix_s=time.time())
     decisions = outlook(facts, found, task.options)
@@ -113,9 +115,8 @@ def show(task: Task, json_wanted: bool) -> ExitCode:
 
 
 def _write_plan(path: Path, decision: Decision) -> None:
-    """For playbooks/etcd-recover.yml. Nobody else may change what will be run as root. Raises
-    ConfigError where it cannot be written."""
-    # Here and not above: a recovery over SSH has nothing to do with playbooks.
+    """Write the plan for playbooks/etcd-recover.yml, with mode 0600 because it runs as root. Raises ConfigError."""
+    # Imported late: a recovery over SSH does not need it.
     from stressor.engine.played import VALID_S, plan_file
 
     try:
@@ -127,13 +128,13 @@ def _write_plan(path: Path, decision: Decision) -> None:
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     else:
-        narrate(f"plan file {path}, good for {VALID_S / 60:.0f} min")
+        narrate(f"plan file {path}, valid for {VALID_S / 60:.0f} min")
 
 
 def run(task: Task, json_wanted: bool) -> ExitCode:
-    """Recover, say how it went, and the exit code. Raises LockHeld before anything is done. This
-    machine's own disk stops nothing."""
-    # The terminal may go with the network that is being repaired.
+    """Run the recovery and print the result. Raises LockHeld before any change. A failing local disk does not
+    stop it."""
+    # The terminal may be lost with the network that is being repaired.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     narrate(f"RECOVER   {task.options.cluster}  {len(task.hosts)} hosts over SSH, API not used")
     disk = disk_answers(task.folder)
@@ -141,8 +142,8 @@ def run(task: Task, json_wanted: bool) -> ExitCode:
     try:
         climbed, watched = _recovered(task, disk)
     except KeyboardInterrupt:
-        narrate(f"stopped. Hosts start their units by themselves within {SAFETY_S:.0f} s;")
-        narrate("the same command looks at the members anew")
+        narrate(f"interrupted. Fail-safe timers restart any stopped units within {SAFETY_S:.0f} s.")
+        narrate("Run the same command to diagnose again and continue.")
         return ExitCode.INTERRUPTED
     finally:
         if alone is not None:
@@ -153,8 +154,7 @@ def run(task: Task, json_wanted: bool) -> ExitCode:
 
 
 def _alone(folder: Path) -> int | None:
-    """What keeps other recoveries on this machine away. None where its disk is full: those on the
-    hosts still take turns. Raises LockHeld."""
+    """Take the local recovery lock. Raises LockHeld. None if the disk is full; the hosts' leases still apply."""
     try:
         return hold_alone(folder)
     except JournalError:
@@ -164,8 +164,8 @@ def _alone(folder: Path) -> int | None:
 def _recovered(task: Task, disk: bool) -> tuple[Climbed, Watched | None]:
     left = left_behind(task.folder, time.time()) if disk else None
     if left is not None:
-        how = "goes on with" if left.plan is not None else "takes over from"
-        narrate(f"{how} recovery {left.recovery}, which was cut off")
+        how = "resuming" if left.plan is not None else "taking over from"
+        narrate(f"{how} interrupted recovery {left.recovery}")
         task = replace(task, options=replace(task.options, recovery=left.recovery))
     trail = _trail(task, disk)
     crew = _crew(task)
@@ -184,9 +184,8 @@ def _recovered(task: Task, disk: bool) -> tuple[Climbed, Watched | None]:
 
 
 def _trail(task: Task, disk: bool) -> Trail:
-    """The journal; where this machine's disk is full, or hangs, none: an etcd without a quorum does
-    not wait for that."""
-    trouble = "its disk gives no answer"
+    """Open the journal. If the local disk is full or hung, continue without one: etcd cannot wait for it."""
+    trouble = "the disk does not respond"
     if disk:
         try:
             return begin_trail(task.folder, task.options, "recover")
@@ -197,9 +196,9 @@ def _trail(task: Task, disk: bool) -> Trail:
 
 
 def _unjournaled(trouble: str) -> None:
-    narrate(f"WARNING   nothing is journaled on this machine: {trouble}")
-    narrate("          It goes on, and CANNOT BE RESUMED. If it is killed, hosts start their units")
-    narrate(f"          by themselves within {SAFETY_S:.0f} s; then type the same command again")
+    narrate(f"WARNING   cannot write the journal on this machine: {trouble}")
+    narrate("          The recovery continues but CANNOT BE RESUMED. If it is killed, hosts")
+    narrate(f"          restart their units within {SAFETY_S:.0f} s. Then run the same command again.")
 
 
 def _crew(task: Task) -> Workers:
@@ -208,7 +207,7 @@ def _crew(task: Task) -> Workers:
 
 
 def begin_trail(folder: Path, options: Options, verb: str) -> Trail:
-    """A journal in `folder` of what is about to be done. Raises JournalError."""
+    """Create a journal in `folder` and print its path. Raises JournalError."""
     began_s = time.monotonic()
     header = Header(
         run=options.recovery,
@@ -229,18 +228,18 @@ def begin_trail(folder: Path, options: Options, verb: str) -> Trail:
 
 
 def _watched(task: Task, climbed: Climbed, crew: Workers) -> Watched | None:
-    """Whether the quorum stays, and then whether the API servers of its hosts are ready."""
+    """Monitor the quorum, then check that the hosts' API servers are ready."""
     if not climbed.performed or not has_quorum(climbed.facts):
         return None
     before = climbed.before
     replaced = [one for one in climbed.performed if one.plan.rung is Rung.REPLACE]
     if replaced:
-        # From now on the member list has to stay as it is now.
+        # After a replacement, the new member list is the baseline.
         told = shortfalls(before, climbed.facts) if replaced[-1].whole else ()
         before = climbed.facts
         if told:
             return Watched(0.0, told)
-    narrate(f"the quorum is back; it is watched for {task.hold_s:.0f} s")
+    narrate(f"the quorum is back; monitoring it for {task.hold_s:.0f} s")
     history = [*climbed.before, *climbed.facts]
 
     def observe() -> tuple[MemberFacts, ...]:
@@ -259,12 +258,11 @@ def _watched(task: Task, climbed: Climbed, crew: Workers) -> Watched | None:
 
 
 def tell(stage: Stage, ended: Sequence[StepEnded]) -> None:
-    """Narrate what came of a stage."""
     for line in progress(stage, ended):
         narrate(line)
 
 
 def narrate(line: str) -> None:
-    """Narration; stdout is for the answer. A terminal that is gone stops nothing."""
+    """Print a progress line to stderr; stdout carries the result. A closed terminal is ignored."""
     with contextlib.suppress(OSError):
         print(line, file=sys.stderr, flush=True)

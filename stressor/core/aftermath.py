@@ -1,5 +1,3 @@
-"""Is it still the same etcd after a recovery, and does it stay well? Facts in, complaints out."""
-
 from collections.abc import Iterable, Sequence
 
 from stressor.core import symptoms as s
@@ -9,23 +7,25 @@ from stressor.core.scene import quorum
 
 
 def complaints(before: Sequence[MemberFacts], after: Sequence[MemberFacts]) -> tuple[str, ...]:
-    """What must not differ between a look before a recovery and one after it, and does; and a
-    quorum that is lost. What either look did not show is not compared, and is no complaint."""
-    told = ["no linearizable read is answered"] if quorum(after) is False else []
-    told += _changed("the cluster's id", s.clusters(before), s.clusters(after))
+    """Return the problems after a recovery: a lost quorum, or a change to something that must not change.
+
+    Values that either observation lacks are not compared.
+    """
+    told = ["no member serves a linearizable read"] if quorum(after) is False else []
+    told += _changed("the cluster id", s.clusters(before), s.clusters(after))
     told += _changed("the member list", _members(before), _members(after))
     told += [f"the data of {host} differs from the others'" for host in s.odd_hashes(after)]
-    # Only who serves reads through the quorum knows all that was acknowledged.
+    # Only a member that serves linearizable reads has every acknowledged write.
     was, now = _revision(before), _revision(filter(s.linearizable_answers, after))
-    told += [f"writes are lost: revision {now}, it was {was}"] if 0 < now < was else []
+    told += [f"writes were lost: the revision went back from {was} to {now}"] if 0 < now < was else []
     leaders = {one.status[-1].leader for one in after if one.status} - {None}
     if len(leaders) > 1:
-        told.append(f"the members name {len(leaders)} leaders")
+        told.append(f"the members report {len(leaders)} leaders")
     return tuple(told)
 
 
 def elections(earlier: Sequence[MemberFacts], later: Sequence[MemberFacts]) -> int:
-    """How many terms have passed between two looks: each is an election."""
+    """Count the raft terms between two observations."""
     first, last = _term(earlier), _term(later)
     return 0 if first is None or last is None else max(0, last - first)
 
@@ -34,7 +34,7 @@ def _changed(what: str, before: frozenset[str], after: frozenset[str]) -> list[s
     if not before or not after or before == after:
         return []
     new, old = (", ".join(sorted(map(format_member_id, ids))) for ids in (after, before))
-    return [f"{what} is another: {new}, not {old}"]
+    return [f"{what} changed from {old} to {new}"]
 
 
 def _members(facts: Sequence[MemberFacts]) -> frozenset[str]:
@@ -42,7 +42,7 @@ def _members(facts: Sequence[MemberFacts]) -> frozenset[str]:
 
 
 def _revision(facts: Iterable[MemberFacts]) -> int:
-    """The newest that any of them has applied; 0 where none is known."""
+    """Return the highest revision of any member; 0 if unknown."""
     return max((own.status[-1].revision for own in facts if own.status), default=0)
 
 

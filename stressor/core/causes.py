@@ -31,7 +31,7 @@ from stressor.core.rows import describe_lock_owner, utc
 MIN_FREE_BYTES = 128 * 2**20
 """etcd preallocates two WAL segments of 64 MB each."""
 CRASH_LOOP_RESTARTS = 3
-"""Reboots and upgrades also count as restarts, so one or two say nothing."""
+"""Reboots and upgrades also count as restarts, so one or two are not significant."""
 
 _REPLACE_MEMBER = "replace the member on {host} (docs/recovery.md); a restart does not help"
 _FATAL_LOG_CAUSES = (
@@ -56,7 +56,7 @@ def find_causes(
     """Return all causes in the facts. `states` has each member's state by host."""
     matches = match_members(facts)
     causes: list[Cause] = []
-    # In a split, nobody knows which member list is the right one.
+    # In a split, the correct member list is unknown.
     if not is_split(facts):
         causes += _find_member_list_causes(facts, states, matches)
         causes += _find_disagreements(facts, matches)
@@ -225,7 +225,7 @@ def _find_start_failure(member: MemberFacts, state: MemberState) -> Cause | None
 
 
 def _find_crash_loop(member: MemberFacts, state: MemberState, facts: Sequence[MemberFacts]) -> Cause | None:
-    """Report a member that its unit keeps restarting in vain.
+    """Report a member that its unit keeps restarting without success.
 
     Without a quorum k3s also exits in a loop, and stops doing so when its peers are back.
     """
@@ -255,7 +255,7 @@ def _find_expired_certificates(member: MemberFacts, state: MemberState, now_unix
     step = f"rotate the certificates of {member.host}; no restart helps" if is_in_use else ""
     for certificate in member.certificates:
         if certificate.ends_unix_s <= now_unix_s:
-            ended = f"{certificate.where} ended {utc(certificate.ends_unix_s)}"
+            ended = f"{certificate.where} expired {utc(certificate.ends_unix_s)}"
             yield Cause(kind, f"{member.host}: {ended}: rotate it", (member.host,), None, step)
 
 

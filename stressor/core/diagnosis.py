@@ -1,11 +1,3 @@
-"""Facts of all members in, one state per member out, and a verdict on top.
-
-A member's state is the first row of the table that its facts prove. Rows that allow a kill need a
-positive sign from the kernel or three silences of full length while peers progress; a quiet log, or
-any one signal, is never enough. What is not known is not excluded: then the state is "unknown", or
-"wedged, not yet proven". Why each row reads as it does: docs/diagnosis.md.
-"""
-
 from collections.abc import Sequence
 
 from stressor.core import symptoms as s
@@ -33,7 +25,7 @@ WEDGED = frozenset(
         MemberState.WEDGED_DISK,
     }
 )
-"""Proven to be of no use until somebody acts."""
+"""States in which a member is proven not to recover without intervention."""
 SERVING = frozenset(
     {
         MemberState.HEALTHY,
@@ -44,12 +36,14 @@ SERVING = frozenset(
         MemberState.CORRUPT,
     }
 )
-"""These count for the quorum: they replicate, whatever else is wrong with them."""
+"""States that count for the quorum: the member still replicates."""
 
 
 def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
-    """The diagnosis of one cluster from the facts of all its hosts that are known. `now_unix_s` is
-    the asker's clock; whether a certificate has ended, those of the members say."""
+    """Diagnose a cluster from the facts of all its known hosts.
+
+    `now_unix_s` is the local time. Certificates are checked against the median of the members' clocks.
+    """
     now_unix_s += _middle([one.clock_offset_s for one in facts])
     odd = s.odd_hashes(facts)
     skews = _skews(facts)
@@ -79,7 +73,7 @@ def diagnose(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
 
 def _finding(look: Look, *, split: bool) -> MemberFinding:
     if split and look.own.status:
-        named = f"cluster {format_member_id(look.own.status[-1].cluster_id)}: the members do not agree"
+        named = f"cluster {format_member_id(look.own.status[-1].cluster_id)}: the members disagree"
         entries = ", ".join(
             f"{format_member_id(entry.member_id)} ({entry.name or 'not started'})" for entry in look.own.members or ()
         )
@@ -92,15 +86,14 @@ def _finding(look: Look, *, split: bool) -> MemberFinding:
 
 
 def _skews(facts: Sequence[MemberFacts]) -> dict[str, float]:
-    """How far each clock is from the median of all: the asker's own may be the wrong one. Of two it
-    says which."""
+    """Return each clock's offset from the median, because the local clock may be the wrong one."""
     known = {one.host: one.clock_offset_s for one in facts if one.clock_offset_s is not None}
     middle = _middle(list(known.values()))
     return {host: offset_s - middle for host, offset_s in known.items()} if len(known) > 1 else {}
 
 
 def _middle(offsets_s: Sequence[float | None]) -> float:
-    """The median of the clocks; the asker's, 0, decides between two, and stands against one."""
+    """Return the median clock offset. The local clock (0) breaks a tie of two and overrides a single one."""
     known = [one for one in offsets_s if one is not None]
     ranked = sorted([*known, 0.0] if len(known) == 2 else known)
     return ranked[(len(ranked) - 1) // 2] if len(ranked) > 1 else 0.0

@@ -1,4 +1,4 @@
-"""What the end of an etcd member's log says about why it exited and whom it rejects."""
+"""Extract exit reasons and rejected clients from the tail of an etcd member's log."""
 
 import re
 from collections import Counter

@@ -1,9 +1,5 @@
-"""Whom `--without` names: a host or a member, which may be called differently.
-
-An operator types what he has before him: the inventory's name, or that of the member list. Both
-mean the same one, and it counts once. A name that could mean two is refused, for who is given up
-wrongly is left out of a quorum that needs him.
-"""
+"""`--without` accepts an inventory host name, a member name or a member id; each member counts once. An ambiguous name
+is refused, because excluding the wrong member could cost the quorum."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -16,8 +12,8 @@ from stressor.core.membership import match_members
 
 @dataclass(frozen=True, slots=True)
 class GivenUp:
-    """`hosts` by the inventory's names; `others` are ids of members whose host nobody knows.
-    `mistakes`: a line for each name that says nothing, or too much."""
+    """The result of `--without`: inventory hosts, ids of members whose host is unknown, and an error per
+    invalid name."""
 
     hosts: frozenset[str] = frozenset()
     others: frozenset[str] = frozenset()
@@ -29,7 +25,7 @@ class GivenUp:
 
 
 def given_up(facts: Sequence[MemberFacts], names: Iterable[str]) -> GivenUp:
-    """Who is meant by `names`: names of hosts or members, ids in hex or decimal."""
+    """Resolve host names, member names and hex or decimal ids."""
     rows = {row.member_id: row for own in facts for row in own.members or ()}
     known = _map_hosts_to_ids(facts)
     hosts, others, mistakes = set[str](), set[str](), list[str]()
@@ -42,7 +38,7 @@ def given_up(facts: Sequence[MemberFacts], names: Iterable[str]) -> GivenUp:
             host for host, ident in known.items() if ident in ids
         }
         lost = ids - set(known.values())
-        # A member whose host is not known may be on any host of which no member is known.
+        # A member whose host is unknown may be on any host whose member is unknown.
         strangers = [own.host for own in facts if own.host not in known] if lost else []
         if len(ids) > 1:
             choices = " or ".join(sorted(f"0x{format_member_id(member_id)}" for member_id in ids))
@@ -60,7 +56,7 @@ def given_up(facts: Sequence[MemberFacts], names: Iterable[str]) -> GivenUp:
 
 
 def _map_hosts_to_ids(facts: Sequence[MemberFacts]) -> dict[str, str]:
-    """Each host's member id. If one silent host and one member are left over, they match."""
+    """Return each host's member id. If one unresponsive host and one member are left over, they match."""
     ids = {host: entry.member_id for host, entry in match_members(facts).items()}
     ids |= {member.host: member.status[-1].member_id for member in facts if member.status}
     hosts = [member.host for member in facts if member.host not in ids]

@@ -1,10 +1,6 @@
-"""What may be ended on a host, and what is missing where nothing may.
-
-Two things are needed: a finding that allows it (a sign of the kernel, or proof by three tries), and
-a process that is proven to be this member's etcd by its executable, its listening socket, the lock
-on the data folder's db, and its start time. A name alone proves nothing (I7). The script on the
-host proves the same once more, just before it kills.
-"""
+"""A kill needs a finding with wedge evidence, and a process verified as this member's etcd by its executable, listening
+socket, db lock and start time. A name alone proves nothing (I7). The host script verifies it again just before the
+kill."""
 
 import re
 from dataclasses import dataclass
@@ -17,14 +13,14 @@ from stressor.core.places import PLACES, Place
 UNIT = re.compile(r"[A-Za-z0-9][A-Za-z0-9:_.@\\-]{0,200}\.service")
 _PATH = re.compile(r"/[^\x00-\x1f\x7f]{0,1000}")
 PROGRAMS = tuple(name for place in PLACES.values() for name in place.programs)
-"""What an etcd may run as, whoever put it there."""
+"""Executable names of etcd in all supported distributions."""
 _DELETED = " (deleted)"
-"""What /proc/PID/exe says behind the name of a program that was replaced while it ran."""
+"""The suffix of /proc/PID/exe when the file was replaced while the process ran."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """An etcd that is proven, with all that the host needs to prove it again."""
+    """A verified etcd process, with what the host script needs to verify it again."""
 
     etcd: Executable
     db: str
@@ -33,22 +29,22 @@ class Target:
 
 
 def target(own: MemberFacts) -> Target | str:
-    """The proven etcd of this host, or what is missing for the proof."""
+    """Return the host's verified etcd process, or the reason why it cannot be verified."""
     place = place_of(own)
     if place is None:
-        return "not known which distribution runs it"
+        return "its distribution is unknown"
     unit = unit_of(own)
     if unit is None:
-        return "not known which unit would start it again"
+        return "the unit that would restart it is unknown"
     if own.data_dir is None or not _PATH.fullmatch(own.data_dir):
-        return "its data folder is not known"
+        return "its data directory is unknown"
     etcd = _owner(own)
     if etcd is None:
-        return "not known which process holds the lock on the db"
+        return "the process that holds the db lock is unknown"
     if known(etcd, *place.programs) is None:
-        return f"pid {etcd.pid} holds the lock and is {etcd.exe or 'unknown'}, no etcd"
+        return f"pid {etcd.pid} holds the db lock but runs {etcd.exe or 'an unknown program'}, not etcd"
     if own.client_port is None or own.peer_port is None:
-        return "its ports are not known"
+        return "its ports are unknown"
     ports = (own.client_port, own.peer_port)
     if not any(one.pid == etcd.pid and one.port in ports for one in own.listeners or ()):
         return f"pid {etcd.pid} does not listen on port {ports[0]} or {ports[1]}"
@@ -56,25 +52,24 @@ def target(own: MemberFacts) -> Target | str:
 
 
 def place_of(own: MemberFacts) -> Place | None:
-    """How its distribution runs etcd; None where that is unknown, or stressor never acts."""
+    """Return how the distribution runs etcd; None if it is unknown or unsupported."""
     return None if own.distro is None else PLACES.get(own.distro)
 
 
 def unit_of(own: MemberFacts) -> str | None:
-    """Its unit, when it is the name of one: it becomes a word for systemctl."""
+    """Return the unit if its name is valid. It is passed to systemctl."""
     return own.unit if own.unit and UNIT.fullmatch(own.unit) else None
 
 
 def allowed(own: MemberFacts, finding: MemberFinding) -> bool:
-    """Does the finding allow to end this member? An older twin is a member like others: one that
-    the kernel says nothing bad of is left alone."""
+    """Return whether the finding allows a kill. A leftover twin also needs kernel evidence."""
     if finding.state is MemberState.LEFTOVER_TWIN:
         return bool(kernel_signs(own))
     return finding.state in WEDGED and bool(finding.signs)
 
 
 def kernel_signs(own: MemberFacts) -> tuple[Sign, ...]:
-    """The positive signs in a member's threads; a member that makes progress has none."""
+    """Return the wedge evidence in a member's threads. A member that makes progress has none."""
     if s.progresses(own) or s.linearizable_answers(own):
         return ()
     still = s.frozen(own.counters) is True
@@ -87,7 +82,7 @@ def kernel_signs(own: MemberFacts) -> tuple[Sign, ...]:
 
 
 def known(one: Executable | None, *programs: str) -> Executable | None:
-    """`one`, when it is proven to run one of `programs`: by its executable and its start time."""
+    """Return `process` if it runs one of `programs` and has a valid pid and start time."""
     return one if one is not None and any(_runs(one, name) for name in programs) else None
 
 

@@ -1,7 +1,6 @@
-"""What a recovery is made of: rungs, steps, stages and plans, as data.
+"""Data model of a recovery: levels, steps, stages, plans and refusals.
 
-A plan is for one rung. After it the members are looked at again, and the next plan stands on new
-facts (`core.recovery`). `engine.recover` performs it, `cli.recover` prints it.
+A plan covers one recovery level. The members are diagnosed again before the next plan is made.
 """
 
 from collections.abc import Sequence
@@ -11,14 +10,14 @@ from enum import StrEnum
 from stressor import wire
 
 SAFETY_S = 180.0
-"""After that a unit that recovery stopped is started again by its own host, unless a later step
-put that off. Longer than any step may take, with room for the pause between two steps."""
+"""Fail-safe timer: a host restarts a unit that the recovery stopped after this time, unless a later step extends it. It
+is longer than any step plus the pause between two steps."""
 SCRIPT_PATH = "/run/stressor/recover.sh"
-"""Where the script that does the steps lies on a host; /run is in memory."""
+"""Location of the recovery script on a host. /run is in memory."""
 
 
 class Rung(StrEnum):
-    """The ladder, from the mildest (docs/recovery.md). R0 to R4 never touch data (I7)."""
+    """Recovery levels, from least to most invasive (docs/recovery.md). R0 to R4 never change data (I7)."""
 
     ABORT = "R0"
     WAIT = "R1"
@@ -31,7 +30,7 @@ class Rung(StrEnum):
 
 
 class Action(StrEnum):
-    """What one step does; the words are those of the script on the host, but for the first two."""
+    """What a step does. Except for the first two, the values are subcommands of recover.sh."""
 
     ABORT = "abort"
     SNAPSHOT = "snapshot"
@@ -60,7 +59,7 @@ class Action(StrEnum):
 
 
 class Until(StrEnum):
-    """The barrier at the end of a stage: what has to be true before the next one begins."""
+    """The condition that ends a stage. The values are stored in journals."""
 
     ANSWERED = "every host has said that it is done"
     SERVING = "the member serves again"
@@ -69,24 +68,22 @@ class Until(StrEnum):
     HEALED = "the quorum is back, or cannot come back by itself"
 
     def holds(self, done: Sequence[bool]) -> bool:
-        """Whether the stage may be left, by who has said that it is done."""
+        """Return whether the barrier is reached, given each host's success."""
         return any(done) if self.by_any else bool(done) and all(done)
 
     @property
     def by_any(self) -> bool:
-        """Is the word of one host enough?"""
+        """Whether one host's success is enough."""
         return self is Until.QUORUM
 
 
 @wire.names("host rung action argv expects limit_s repeatable")
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One command on one host; `host` is empty for the machine that stressor runs on.
+    """One command on one host. An empty `host` is the local machine.
 
-    `argv` is run as it stands: a constant script and words, never a shell string made of data.
-    `expects` is the beginning of what the host answers when it went well. `repeatable`: doing it
-    twice is the same as doing it once, so that it may be done again when nobody knows whether it
-    was done.
+    `argv` is a constant script plus arguments, never a shell string built from data. `expects` is the prefix of the
+    output on success. A `repeatable` step is idempotent, and may be retried if its result is unknown.
     """
 
     host: str
@@ -99,18 +96,17 @@ class Step:
 
     @property
     def touches(self) -> bool:
-        """Does it leave something behind on its host that has to be taken back?"""
+        """Whether the step leaves state on its host that must be undone."""
         return self.action is not Action.PROBE
 
 
 @wire.names("name steps until wait_s always")
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """Steps that run on their hosts at the same time, one a host, and the barrier behind them.
+    """Steps that run in parallel, one per host, and the barrier that follows them.
 
-    Where `until` is more than an answer, the steps are done again and again until it holds, for
-    `wait_s` at most. `always`: it is done though an earlier stage failed, because it brings back
-    what that one took away.
+    For any barrier except ANSWERED, the steps are repeated for up to `wait_s`. An `always` stage runs even after an
+    earlier failure, because it undoes that stage.
     """
 
     name: str
@@ -123,8 +119,8 @@ class Stage:
 @wire.names("cluster rung hosts why stages notes", tag="Plan")
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One rung for one cluster. `why` quotes the diagnosis; `notes` name waits that are known, and
-    what the plan leaves to people. `hosts` are those that it is for."""
+    """The plan for one recovery level on `hosts`. `reasons` quotes the diagnosis; `notes` lists expected delays and
+    manual work."""
 
     cluster: str
     rung: Rung
@@ -135,33 +131,33 @@ class Plan:
 
     @property
     def steps(self) -> tuple[Step, ...]:
-        """All steps in their order."""
         return tuple(step for stage in self.stages for step in stage.steps)
 
 
 @wire.names("where command")
 @dataclass(frozen=True, slots=True)
 class ByHand:
-    """A command for a person to judge, adapt and type. stressor never runs it."""
+    """A command for the operator to review, adapt and run. stressor never runs it."""
 
     where: str
     command: str
 
 
-@wire.names("reasons next_command by_hand", tag="Refusal")
+@wire.names("reasons next_command by_hand code?", tag="Refusal")
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Nothing is done, for these `reasons`. `by_hand` is what the distribution's makers say."""
+    """A decision to change nothing. `code` is a stable identifier of the condition; `reasons` explains it."""
 
     reasons: tuple[str, ...]
     next_command: str = ""
     by_hand: tuple[ByHand, ...] = ()
+    code: str = ""
 
 
 @wire.names("why", tag="NotNeeded")
 @dataclass(frozen=True, slots=True)
 class NotNeeded:
-    """All is well."""
+    """A decision that no action is needed."""
 
     why: str
 
@@ -172,15 +168,13 @@ Tried = frozenset[tuple[Rung, str]]
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the operator said, and what this recovery has done so far.
+    """The operator's options, and the progress of this recovery.
 
-    `recovery` is its identity: hosts belong to it while it works on them. `aim` are the words that
-    name the cluster on a command line. `abort` is the argv that ends load which may be running,
-    empty when there is none. `snapshot` is the argv that takes one, empty where none can be taken;
-    `no_snapshot`: why the operator goes without. `without`: hosts, or names in the member list,
-    that the operator gives up for now. `prove`: silent members are asked for as long as a proof
-    takes. `typed_cluster` and `majority_gone` open R6. `tried` are the rungs that have been gone,
-    each with a host, so that none is gone twice.
+    `recovery_id` names the lease on each host. `target_args` selects the cluster on a command line. `abort` is the
+    command that stops running load, empty if there is none. `snapshot` is the command that takes a snapshot, empty if
+    that is impossible, and `no_snapshot` is the operator's reason to skip it. `without` names the excluded hosts or
+    members. `prove` observes unresponsive members long enough to prove a wedge. `confirmed_cluster` and `majority_gone`
+    enable R6. `attempted` holds (level, host) pairs, so that none is repeated.
     """
 
     cluster: str
@@ -199,5 +193,5 @@ class Options:
 
 
 def gone(plan: Plan) -> Tried:
-    """What `Options.tried` has to have after `plan`."""
+    """Return the entries that `plan` adds to `RecoveryOptions.attempted`."""
     return frozenset({(plan.rung, host) for host in (*plan.hosts, "")})

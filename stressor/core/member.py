@@ -1,8 +1,7 @@
-"""What is known of one etcd member, as plain values: what probes read, and what diagnosis judges.
+"""Data model for etcd members: collected facts, diagnosis results, database usage and ids.
 
-None is always *unknown*, never "no" (I4): a host that cannot be asked has a `MemberFacts` full of
-None and a `problem`. Two readings of the same counter, some seconds apart, are kept as two values,
-because it is their difference that speaks.
+None always means unknown, never "no" (I4): an unreachable host has a `MemberFacts` full of None and a `problem`.
+Samples of a counter are all kept, because the rules use their difference.
 """
 
 from dataclasses import dataclass
@@ -13,7 +12,7 @@ from stressor.framing import host_port
 
 
 class Distro(StrEnum):
-    """Who put this etcd here. `OPENSHIFT` and `TALOS` are recognised, never acted upon."""
+    """The distribution that manages etcd. `OPENSHIFT` and `TALOS` are detected but never modified."""
 
     KUBEADM = "kubeadm"
     RKE2 = "rke2"
@@ -24,14 +23,13 @@ class Distro(StrEnum):
 
 
 USER_HZ = 100
-"""Ticks a second in /proc, on every Linux ABI (time(7))."""
+"""Clock ticks per second in /proc, on every Linux ABI (time(7))."""
 
 
 @wire.names("port queued pid")
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """One listening TCP socket: `queued` connections wait to be accepted (Recv-Q of a listener),
-    `pid` owns it where that could be read."""
+    """A listening TCP socket. `queued` is its accept queue (Recv-Q); `pid` is its owner, if known."""
 
     port: int
     queued: int
@@ -41,8 +39,7 @@ class Listener:
 @wire.names("tid state wchan")
 @dataclass(frozen=True, slots=True)
 class Thread:
-    """One thread of etcd: its state letter (proc_pid_stat(5)) and the kernel function it waits in,
-    empty where it waits in none or the kernel does not say."""
+    """An etcd thread: its state letter (proc_pid_stat(5)) and its kernel wait channel, empty if none or unknown."""
 
     tid: int
     state: str
@@ -52,8 +49,11 @@ class Thread:
 @wire.names("pid exe start_ticks cgroup argv")
 @dataclass(frozen=True, slots=True)
 class Executable:
-    """A process proven by what it runs: `start_ticks` is field 22 of /proc/PID/stat, in USER_HZ
-    since boot; with it a recycled pid is told apart. `cgroup` as /proc/PID/cgroup names it."""
+    """A process, identified by its executable.
+
+    `start_ticks` is field 22 of /proc/PID/stat, in USER_HZ since boot, and detects a recycled pid. `cgroup` is from
+    /proc/PID/cgroup.
+    """
 
     pid: int
     exe: str
@@ -79,7 +79,7 @@ class PeerLink:
 )
 @dataclass(frozen=True, slots=True)
 class Counters:
-    """What of etcd's own counters one scrape of /metrics showed. `at_s` is on the asker's clock."""
+    """The counters from one scrape of etcd's /metrics. `at_s` is on the collector's clock."""
 
     at_s: float
     fsync_count: int | None = None
@@ -104,7 +104,7 @@ class Counters:
 )
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The answer of /v3/maintenance/status: ids in decimal as the gateway gives them."""
+    """The response of /v3/maintenance/status. Ids are decimal, as the gateway returns them."""
 
     cluster_id: str
     member_id: str
@@ -116,7 +116,7 @@ class Status:
     is_learner: bool = False
     errors: tuple[str, ...] = ()
     revision: int = 0
-    """Of the key space; 0 where it is not known."""
+    """The key-value store revision; 0 if unknown."""
 
 
 @wire.names("member_id name peer_urls client_urls is_learner")
@@ -134,8 +134,10 @@ class ListedMember:
 @wire.names("member_id name peer_urls")
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """A member's place in the cluster: the id that it had, its name, and where its peers reach it.
-    A replacement notes it beside the data, before it takes the member out of the list."""
+    """The id, name and peer URLs of a member that is being replaced.
+
+    A replacement records them in the data directory before it removes the member.
+    """
 
     member_id: str
     name: str
@@ -143,7 +145,7 @@ class Seat:
 
 
 class Alarm(StrEnum):
-    """What a member's alarm says."""
+    """An etcd alarm type."""
 
     NOSPACE = "NOSPACE"
     CORRUPT = "CORRUPT"
@@ -152,8 +154,7 @@ class Alarm(StrEnum):
 @wire.names("ok took_s detail")
 @dataclass(frozen=True, slots=True)
 class Try:
-    """One try of a request: `ok` False is an answer that says no (`detail`), None is silence until
-    `took_s`, which was the whole time allowed."""
+    """The result of one request. `ok` is False for an error response (`detail`), and None for a timeout."""
 
     ok: bool | None
     took_s: float
@@ -163,7 +164,7 @@ class Try:
 @wire.names("revision hash compact_revision")
 @dataclass(frozen=True, slots=True)
 class Hash:
-    """hashkv at one revision: comparable only with the same revision of another member."""
+    """A hashkv result. It is comparable only with another member's at the same revision."""
 
     revision: int
     hash: int
@@ -173,7 +174,7 @@ class Hash:
 @wire.names("where begins_unix_s ends_unix_s subject")
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate's end, in Unix seconds, and where it was seen: a path, or `served:PORT`."""
+    """A certificate's validity in Unix seconds. `where` is a path, or `served:PORT`."""
 
     where: str
     begins_unix_s: float
@@ -184,7 +185,7 @@ class Certificate:
 @wire.names("free_bytes free_inodes device")
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """The file system of the data folder: what is left there, as df and df -i say."""
+    """Free space and inodes on the data directory's file system, from df."""
 
     free_bytes: int | None = None
     free_inodes: int | None = None
@@ -194,8 +195,7 @@ class Storage:
 @wire.names("read_count write_count in_flight_count")
 @dataclass(frozen=True, slots=True)
 class DiskUse:
-    """The device below the data folder at one look (/proc/diskstats): how many reads and writes it
-    has finished since boot, flushes included, and how many requests it works on."""
+    """/proc/diskstats of the data device: reads and writes (with flushes) since boot, and requests in flight."""
 
     read_count: int
     write_count: int
@@ -205,7 +205,7 @@ class DiskUse:
 @wire.names("path served")
 @dataclass(frozen=True, slots=True)
 class RuntimeSocket:
-    """The socket of the container runtime that runs etcd. `served`: does a process listen on it?"""
+    """The socket of the container runtime that runs etcd. `served` is whether a process listens on it."""
 
     path: str
     served: bool | None = None
@@ -214,7 +214,7 @@ class RuntimeSocket:
 @wire.names("ca cert key root?")
 @dataclass(frozen=True, slots=True)
 class ClientFiles:
-    """Where on the host the certificate lies that its etcd accepts, with key and authority."""
+    """Host paths of a client certificate that etcd accepts, its key and the CA."""
 
     ca: str
     cert: str
@@ -226,7 +226,7 @@ class ClientFiles:
 @wire.names("address port")
 @dataclass(frozen=True, slots=True)
 class Gateway:
-    """Where a member's JSON gateway is reached from its own host."""
+    """The address of a member's JSON gateway, as seen from its host."""
 
     address: str
     port: int
@@ -247,20 +247,20 @@ class Gateway:
 )
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
-    """All that is known of the member on one host.
+    """Everything that was collected about the member on one host.
 
-    `problem`: why nothing or not everything could be read. `addresses` are those that its host is
-    reached by, `member_name` what its flags call it. `other_data_dir`: no etcd has `data_dir`, and
-    the one on its ports has this folder; then nothing else is known. `election_timeout_s` and
-    `heartbeat_s` come from the member's own flags. `lock_owner` is the pid that holds the lock on
-    `member/snap/db` (/proc/locks). `serializable` and `linearizable` are tries in order; a
-    linearizable try counts as silence only when it was given ReqTimeout + 2 s (`req_timeout_s`).
-    `io_bytes` are two readings of read+write bytes of /proc/PID/io, `disk` two of its device;
-    `threads_again` and `queued_again` are the last look, `watched_s` after the first one.
-    `log_tail` has only what was logged since the process began, and lately. `shim` is etcd's own
-    parent in a container runtime, `apiserver` the API server beside it: both proven as etcd itself
-    is. `serves_api`: is there to be one, whether it runs or not? `kill_mode` is that of the unit
-    (systemd.kill(5)).
+    `problem` explains missing data. `addresses` are the host's, and `member_name` is etcd's `--name`. `other_data_dir`
+    is set if no etcd uses `data_dir` and the one on its ports uses this directory; nothing else is then known.
+    `election_timeout_s` and `heartbeat_s` come from the member's flags. `lock_owner` is the pid that locks
+    `member/snap/db` (/proc/locks).
+
+    `serializable` and `linearizable` are read attempts in order. A linearizable read counts as timed out only after
+    `req_timeout_s` + 2 s. `io_bytes` holds two samples of read + write bytes from /proc/PID/io, and `disk` two of the
+    data device. `threads_again` and `queued_again` are from the last scan, `watched_s` after the first.
+
+    `log_tail` has only recent lines of the current process. `shim` is etcd's parent in the container runtime and
+    `apiserver` the host's API server, both identified by executable. `serves_api` is whether the host should run an API
+    server. `kill_mode` is the unit's (systemd.kill(5)).
     """
 
     host: str
@@ -313,7 +313,7 @@ class MemberFacts:
     client_files: ClientFiles | None = None
     kill_mode: str | None = None
     replacing: Seat | None = None
-    """Whose place a new member here is about to take: a replacement was begun, and not finished."""
+    """The member being replaced, if a replacement was started here and not finished."""
     has_db: bool | None = None
     """Whether `member/snap/db` exists in the data directory."""
     lock_owner_name: str | None = None
@@ -323,7 +323,7 @@ class MemberFacts:
 
     @property
     def process(self) -> Executable | None:
-        """The one etcd that owns the data folder's lock; else the only one; else None."""
+        """The etcd process that holds the db lock, or else the only one, or else None."""
         found = self.processes or ()
         owners = [one for one in found if one.pid == self.lock_owner]
         if owners:
@@ -332,22 +332,24 @@ class MemberFacts:
 
     @property
     def age_s(self) -> float | None:
-        """How long its process has been running; None when that is not known."""
+        """The age of the process, if known."""
         if self.process is None or self.uptime_ticks is None:
             return None
         return (self.uptime_ticks - self.process.start_ticks) / USER_HZ
 
     @property
     def req_timeout_s(self) -> float:
-        """etcd's own limit for a linearizable request: 5 s + 2 x election time-out
-        (etcd server/config, ReqTimeout): 7 s by default, 15 s on RKE2 and k3s. Where the flags are
-        unknown, the longer: a shorter probe cannot tell slow from wedged."""
+        """etcd's timeout for a linearizable request: 5 s + 2 x election timeout (server/config, ReqTimeout).
+
+        That is 7 s by default, and 15 s on RKE2 and k3s. With unknown flags the longer one is used, because a shorter
+        probe cannot distinguish slow from wedged.
+        """
         election_s = 5.0 if self.election_timeout_s is None else self.election_timeout_s
         return 5.0 + 2.0 * election_s
 
 
 class MemberState(StrEnum):
-    """One row of the table of states (docs/diagnosis.md)."""
+    """The state of one member (docs/diagnosis.md)."""
 
     HEALTHY = "healthy"
     DOWN = "down"
@@ -374,8 +376,7 @@ class MemberState(StrEnum):
 
 
 class Sign(StrEnum):
-    """A positive sign from the kernel: with one of these, or with proof by three tries, a member
-    may be ended; without, never."""
+    """Evidence that a member is wedged. A member is never killed without one of these."""
 
     STOPPED = "T"
     DISK_WAIT = "D"
@@ -384,11 +385,19 @@ class Sign(StrEnum):
     THREE_SILENCES = "three linearizable tries without an answer"
 
 
-@wire.names("host state evidence signs next_command excluded")
+class NextStepCode(StrEnum):
+    """What a suggested next step asks for. Programs use this instead of the step's text."""
+
+    MANUAL = "manual"
+    RECOVER = "recover"
+    DIAGNOSE = "diagnose"
+    WAIT = "wait"
+
+
+@wire.names("host state evidence signs next_command excluded next_code?")
 @dataclass(frozen=True, slots=True)
 class MemberFinding:
-    """What one member is, why (`evidence`: lines that quote the facts), what allows a kill (empty:
-    nothing does), and what to type next."""
+    """The diagnosis of one member. It may be killed only if `kill_evidence` is not empty."""
 
     host: str
     state: MemberState
@@ -396,11 +405,12 @@ class MemberFinding:
     signs: tuple[Sign, ...] = ()
     next_command: str = ""
     excluded: tuple[str, ...] = ()
-    """States that look alike, and the fact that rules each out."""
+    """Similar states, each with the fact that rules it out."""
+    next_code: NextStepCode = NextStepCode.MANUAL
 
 
 class ClusterState(StrEnum):
-    """The verdict on top."""
+    """The state of the whole cluster."""
 
     HEALTHY = "healthy"
     DEGRADED = "degraded: quorum holds"
@@ -471,6 +481,11 @@ class Cause:
         """Whether the cluster is unhealthy because of it. No restart of `hosts` removes a fault."""
         return self.kind not in _NOTICES
 
+    @property
+    def next_code(self) -> NextStepCode:
+        """What `next_step` asks for."""
+        return NextStepCode.RECOVER if self.kind is CauseKind.REPLACEMENT_INTERRUPTED else NextStepCode.MANUAL
+
 
 @dataclass(frozen=True, slots=True)
 class PauseCheck:
@@ -496,6 +511,7 @@ class Diagnosis:
     next_command: str
     cause_details: tuple[Cause, ...] = ()
     pause_checks: tuple[PauseCheck, ...] = ()
+    next_code: NextStepCode = NextStepCode.MANUAL
 
     def get_restart_blockers(self, host: str) -> tuple[Cause, ...]:
         """Return the faults that make a start or restart of the member on `host` useless."""

@@ -1,7 +1,7 @@
-"""Which host runs which etcd member, and whether a member may be paused.
+"""Match hosts to etcd members, and decide whether a member may be paused.
 
-Quorum is counted by member id. A count of hosts is not enough: a host can run a learner, a removed
-member, or the same member as another host.
+Quorum is counted by member id. A count of hosts is not enough: a host can run a learner, a removed member, or the same
+member as another host.
 """
 
 from collections.abc import Mapping, Sequence
@@ -96,12 +96,12 @@ def check_pause(facts: Sequence[MemberFacts], host: str, down_paths: Sequence[Ho
     each other. Callers read the result from `Diagnosis.get_pause_check`.
     """
     if is_split(facts):
-        return PauseCheck(host, False, "the members are not of one cluster")
+        return PauseCheck(host, False, "the members belong to different clusters")
     serving = [member.host for member in facts if _is_serving_as_voter(member)]
     if symptoms.listed(facts) is None:
         if host in serving:
             return PauseCheck(host, False, "the member list could not be read")
-        # Recovery must be able to end a wedged member where only /health answers.
+        # Recovery must be able to kill a wedged member when only /health is available.
         voter_count = len(facts)
     else:
         matches = match_members(facts)

@@ -1,7 +1,7 @@
-"""What the operator should do next, for each etcd member and for the cluster.
+"""Choose the operator's next step, for each etcd member and for the cluster.
 
-Each state has a default step. A fault that a restart cannot remove replaces it, so that
-`stressor recover` is suggested only where it has something to do.
+Each state has a default step. A fault that a restart cannot remove replaces it, so that `stressor recover` is suggested
+only where it has something to do.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,6 +15,7 @@ from stressor.core.member import (
     MemberFacts,
     MemberFinding,
     MemberState,
+    NextStepCode,
 )
 
 _RESTARTABLE = frozenset(
@@ -44,25 +45,41 @@ _NEXT: Mapping[MemberState, str] = MappingProxyType(
         MemberState.WEDGED_STOPPED: "stressor recover",
         MemberState.WEDGED_LOG_PIPE: "stressor recover",
         MemberState.LATENT_LOG_PIPE: "stressor recover",
-        MemberState.WEDGED_DISK: "give {host} its storage back, then: stressor recover",
+        MemberState.WEDGED_DISK: "restore the storage of {host}, then: stressor recover",
         MemberState.WEDGED_UNPROVEN: "stressor diagnose --prove",
-        MemberState.SLOW: "take the load away: stressor abort; never restart it",
+        MemberState.SLOW: "do not restart it; stop the load: stressor abort",
         MemberState.NO_LEADER: "stressor recover",
         MemberState.NOSPACE: "stressor recover",
-        MemberState.CORRUPT: "freeze changes; replace this member by hand",
+        MemberState.CORRUPT: "freeze changes; replace this member manually",
         MemberState.BAD_RAFT_LOG: "stressor recover --yes",
         MemberState.CERTIFICATE_EXPIRED: "rotate the certificates of {host}; no restart helps",
         MemberState.CLOCK_SKEW: "set the clock of {host} (NTP); do not restart it",
-        MemberState.SPLIT: "do nothing by machine: compare the member lists",
+        MemberState.SPLIT: "compare the member lists; run no automatic recovery",
         MemberState.LEFTOVER_TWIN: "stressor recover",
-        MemberState.UNSTARTED: "etcdctl member remove, by hand",
-        MemberState.UNKNOWN: "see why {host} does not tell, then: stressor diagnose",
+        MemberState.UNSTARTED: "remove it manually: etcdctl member remove",
+        MemberState.UNKNOWN: "fix access to {host} (SSH, sudo, etcd certificates), then: stressor diagnose",
     }
 )
+_DEFAULT_CODES: Mapping[MemberState, NextStepCode] = MappingProxyType(
+    {
+        MemberState.DOWN: NextStepCode.RECOVER,
+        MemberState.STARTING: NextStepCode.WAIT,
+        MemberState.WEDGED: NextStepCode.RECOVER,
+        MemberState.WEDGED_STOPPED: NextStepCode.RECOVER,
+        MemberState.WEDGED_LOG_PIPE: NextStepCode.RECOVER,
+        MemberState.LATENT_LOG_PIPE: NextStepCode.RECOVER,
+        MemberState.WEDGED_UNPROVEN: NextStepCode.DIAGNOSE,
+        MemberState.NO_LEADER: NextStepCode.RECOVER,
+        MemberState.NOSPACE: NextStepCode.RECOVER,
+        MemberState.BAD_RAFT_LOG: NextStepCode.RECOVER,
+        MemberState.LEFTOVER_TWIN: NextStepCode.RECOVER,
+    }
+)
+"""The code of each default step that is not manual work."""
 _NEXT_OF_CLUSTER: Mapping[ClusterState, str] = MappingProxyType(
     {
         ClusterState.HEALTHY: "",
-        ClusterState.SPLIT: "compare the member lists; nothing may be automatic",
+        ClusterState.SPLIT: "compare the member lists; run no automatic recovery",
         ClusterState.CORRUPT: "freeze changes; compare hashes at one revision",
     }
 )
@@ -90,8 +107,7 @@ _URGENT = (
     MemberState.UNKNOWN,
     MemberState.HEALTHY,
 )
-"""Whose need comes first: what a restart would walk back into, then what can be ended or started,
-then what heals with that."""
+"""Priority order: faults that would defeat a restart, then members to kill or start, then those that follow."""
 
 
 def get_default_step(state: MemberState, host: str) -> str:
@@ -101,8 +117,10 @@ def get_default_step(state: MemberState, host: str) -> str:
 
 def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagnosis:
     """Return the diagnosis with the next step of each member and of the cluster."""
+    member_steps = (_choose_member_step(finding, diagnosis, facts) for finding in diagnosis.members)
     findings = tuple(
-        replace(finding, next_command=_choose_member_step(finding, diagnosis, facts)) for finding in diagnosis.members
+        replace(finding, next_command=text, next_code=code)
+        for finding, (text, code) in zip(diagnosis.members, member_steps, strict=True)
     )
     # What a recovery can repair comes before manual work, unless the quorum needs that work.
     needs_manual_work = _is_quorum_blocked(diagnosis)
@@ -116,10 +134,12 @@ def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagno
             _URGENT.index(finding.state),
         )
 
-    steps = [finding.next_command for finding in sorted(findings, key=rank)]
-    steps += [cause.next_step for cause in diagnosis.cause_details]
-    step = _NEXT_OF_CLUSTER.get(diagnosis.cluster, next(filter(None, steps), ""))
-    return replace(diagnosis, members=findings, next_command=step)
+    steps = [(finding.next_command, finding.next_code) for finding in sorted(findings, key=rank)]
+    steps += [(cause.next_step, cause.next_code) for cause in diagnosis.cause_details]
+    text, code = next((step for step in steps if step[0]), ("", NextStepCode.MANUAL))
+    if diagnosis.cluster in _NEXT_OF_CLUSTER:
+        text, code = _NEXT_OF_CLUSTER[diagnosis.cluster], NextStepCode.MANUAL
+    return replace(diagnosis, members=findings, next_command=text, next_code=code)
 
 
 def _is_quorum_blocked(diagnosis: Diagnosis) -> bool:
@@ -133,17 +153,19 @@ def _is_quorum_blocked(diagnosis: Diagnosis) -> bool:
     return diagnosis.cluster is ClusterState.NO_QUORUM and 2 * len(blocked) >= voter_count
 
 
-def _choose_member_step(finding: MemberFinding, diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> str:
+def _choose_member_step(
+    finding: MemberFinding, diagnosis: Diagnosis, facts: Sequence[MemberFacts]
+) -> tuple[str, NextStepCode]:
+    default = finding.next_command, _DEFAULT_CODES.get(finding.state, NextStepCode.MANUAL)
     if finding.state in _KEEPS_DEFAULT_STEP:
-        return finding.next_command
+        return default
     causes = diagnosis.get_restart_blockers(finding.host)
-    default = finding.next_command
     if not causes and finding.state in _WAITING_FOR_PEERS and not _can_recover(diagnosis, facts):
         if diagnosis.cluster is ClusterState.NO_QUORUM:
             causes = tuple(cause for cause in diagnosis.cause_details if cause.is_fault)
         if finding.state is MemberState.NO_LEADER:
             default = _describe_step_without_leader(diagnosis)
-    return next((cause.next_step for cause in causes if cause.next_step), default)
+    return next(((cause.next_step, cause.next_code) for cause in causes if cause.next_step), default)
 
 
 def _can_recover(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> bool:
@@ -156,14 +178,14 @@ def _can_recover(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> bool:
     )
 
 
-def _describe_step_without_leader(diagnosis: Diagnosis) -> str:
+def _describe_step_without_leader(diagnosis: Diagnosis) -> tuple[str, NextStepCode]:
     states = {finding.host: finding.state for finding in diagnosis.members}
     if MemberState.STARTING in states.values():
-        return "wait for the members that are starting, then: stressor diagnose"
+        return "wait for the members that are starting, then: stressor diagnose", NextStepCode.WAIT
     missing = [host for host, state in states.items() if state is MemberState.UNKNOWN]
     if missing or any(c.kind is CauseKind.VOTER_NOT_QUERIED for c in diagnosis.cause_details):
         return (
             f"bring back {', '.join(missing) or 'the other voters'}, then: stressor diagnose. "
-            "If the majority is gone for good, see docs/recovery.md"
-        )
-    return "check the network between the members, then: stressor diagnose"
+            "If the majority is permanently lost, see docs/recovery.md"
+        ), NextStepCode.MANUAL
+    return "check the network between the members, then: stressor diagnose", NextStepCode.MANUAL

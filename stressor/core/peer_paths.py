@@ -1,7 +1,7 @@
-"""Network paths that are down between etcd members that both run.
+"""Find network paths that are down between running etcd members.
 
-Two sources are used: etcd's own per-peer metrics, and a member that stays without a leader while
-the leader works. Neither sends any traffic between hosts.
+Two sources are used: etcd's per-peer metrics, and a member that stays without a leader while the leader works. Neither
+sends any traffic between hosts.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""How each distribution runs its etcd. The sources are listed in docs/recovery.md."""
+"""How each distribution runs etcd. The sources are listed in docs/recovery.md."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,12 +10,11 @@ from stressor.core.member import Distro
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """One distribution. `programs`: what the executable that etcd runs in may be called.
+    """How one distribution runs etcd. `programs` are the possible executable names.
 
-    `own_unit`: etcd is the unit's own process, so that stopping the unit ends it, and nothing has
-    to be waited for before that. `contained`: a kubelet starts it, in a container beside an API
-    server. `own_runtime`: the unit carries its container runtime, which dies with it and leaves
-    its socket behind.
+    `is_unit_process`: etcd is the unit's main process, so stopping the unit stops it.
+    `is_static_pod`: the kubelet starts it in a container, next to an API server.
+    `has_embedded_runtime`: the container runtime exits with the unit and leaves its socket behind.
     """
 
     programs: tuple[str, ...]
@@ -32,7 +31,7 @@ PLACES: Mapping[Distro, Place] = MappingProxyType(
         Distro.SYSTEMD: Place(("etcd",), own_unit=True, contained=False, own_runtime=False),
     }
 )
-"""The distributions that stressor acts upon."""
+"""The distributions that stressor can recover."""
 
 VENDOR: Mapping[Distro, tuple[ByHand, ...]] = MappingProxyType(
     {

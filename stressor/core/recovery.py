@@ -1,9 +1,8 @@
-"""What to do next for a cluster's etcd: facts and diagnosis in, one decision out.
+"""Plan the next recovery level from the facts and the diagnosis, and verify the cluster afterwards.
 
-A decision is a plan for one rung of the ladder, or a refusal with its reason. After a plan was
-performed the members are asked again and this is called again, with that rung in `Options.tried`:
-no rung is gone twice for the same host, so it ends. Gates are tried in the order of GATES; the
-first that has something to say decides. What each gate stands on: docs/recovery.md.
+The result is a plan for one level, a refusal, or no action. After a plan, the planner is called again with new facts
+and that level in `RecoveryOptions.attempted`. No level is repeated for a host, so the loop ends. docs/recovery.md
+explains each gate.
 """
 
 from collections.abc import Callable, Sequence
@@ -33,14 +32,14 @@ from stressor.core.places import VENDOR
 from stressor.core.scene import WAITING, Member, Scene
 
 _FRAGILE = frozenset({"3.5.0", "3.5.1", "3.5.2"})
-"""Members of these may differ for ever after a SIGKILL under load (etcd #13766)."""
+"""Versions whose members may diverge permanently after a SIGKILL under load (etcd #13766)."""
 _OUTLOOK = 8
 
 Gate = Callable[[Scene], Decision | None]
 
 
 def plan(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Decision:
-    """The next rung. `facts` are of all hosts that are known to carry a member, reached or not."""
+    """Return the next decision. `facts` must cover every known member host, reachable or not."""
     scene = look(facts, diagnosis, options)
     for gate in GATES:
         decision = gate(scene)
@@ -50,7 +49,7 @@ def plan(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -
 
 
 def outlook(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> tuple[Decision, ...]:
-    """The decision, and those that would follow if none of them changed anything."""
+    """Return the next decision, and those that would follow if no plan changed anything."""
     found: list[Decision] = []
     while len(found) < _OUTLOOK:
         decision = plan(facts, diagnosis, options)
@@ -62,27 +61,26 @@ def outlook(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options
 
 
 def look(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Scene:
-    """Facts and findings side by side."""
     by_host = {one.host: one for one in diagnosis.members}
     members = tuple(Member(own, by_host[own.host]) for own in facts)
     return Scene(members, diagnosis, options, given_up(facts, options.without))
 
 
 def _misnamed(scene: Scene) -> Decision | None:
-    return Refusal(scene.without.mistakes) if scene.without.mistakes else None
+    return Refusal(scene.without.mistakes, code="invalid-exclusion") if scene.without.mistakes else None
 
 
 def _misplaced(scene: Scene) -> Decision | None:
-    """What is started or ended by a data folder that no etcd uses may hit a living member."""
+    """Refuse if the configured data directory is unused: a start or kill could hit a working member."""
     wrong = [one for one in scene.members if one.own.other_data_dir is not None]
     if not wrong:
         return None
     told = tuple(f"{one.host}: {'; '.join(one.finding.evidence)}" for one in wrong)
-    return Refusal(told, wrong[0].finding.next_command)
+    return Refusal(told, wrong[0].finding.next_command, code="data-dir-mismatch")
 
 
 def _vendors(scene: Scene) -> Decision | None:
-    """Distributions whose own tools have to do it."""
+    """Refuse on distributions that must be recovered with their own tools."""
     for one in scene.members:
         distro = one.own.distro
         if distro is not None and distro in VENDOR:
@@ -102,12 +100,12 @@ def _refuse_unstarted_voter(scene: Scene) -> Decision | None:
 
 
 def _split(scene: Scene) -> Decision | None:
-    """No automation on a cluster that is two, or whose data differs."""
+    """Refuse on a split cluster or diverged data."""
     states = {one.finding.state for one in scene.members}
     if scene.diagnosis.cluster is ClusterState.SPLIT or MemberState.SPLIT in states:
-        return _named(scene, {MemberState.SPLIT}, "the members are not of one cluster")
+        return _named(scene, {MemberState.SPLIT}, "the members belong to different clusters", "cluster-split")
     if scene.diagnosis.cluster is ClusterState.CORRUPT or MemberState.CORRUPT in states:
-        return _named(scene, {MemberState.CORRUPT}, "the members' data differs")
+        return _named(scene, {MemberState.CORRUPT}, "the members' data differs", "data-inconsistent")
     return None
 
 
@@ -116,7 +114,8 @@ def _expired(scene: Scene) -> Decision | None:
     ended = {MemberState.CERTIFICATE_EXPIRED}
     if not ended & {one.finding.state for one in scene.members}:
         return None
-    return _named(scene, ended, "certificates have expired: a restart would lose members for good")
+    reason = "certificates have expired: restarted members could not rejoin"
+    return _named(scene, ended, reason, "certificate-expired")
 
 
 def _well(scene: Scene) -> Decision | None:
@@ -133,7 +132,7 @@ def _load(scene: Scene) -> Decision | None:
 
 
 def _revivable(scene: Scene) -> Decision | None:
-    """What needs no restart comes first."""
+    """Plan R2, which needs no restart, before any restart."""
     signs = {Sign.STOPPED, Sign.PIPE_WRITE}
     members = [one for one in scene.present() if not scene.tried(Rung.REVIVE, one.host)]
     stuck = [one for one in members if signs & set(one.finding.signs) and one.etcd]
@@ -142,19 +141,21 @@ def _revivable(scene: Scene) -> Decision | None:
 
 
 def _fragile(scene: Scene) -> Decision | None:
-    """Nobody ends these versions by force without a copy of their data."""
+    """Refuse to kill these versions until the operator has copied the data."""
     versions = {status.version for one in scene.members for status in one.own.status}
     ends = any(one.target is not None for one in scene.present())
     if scene.options.yes or not ends or not versions & _FRAGILE:
         return None
     told = f"etcd {', '.join(sorted(versions & _FRAGILE))} may corrupt its data when it is killed"
-    return Refusal((told, "copy the data folders first, then say --yes"), "stressor recover --yes")
+    advice = "copy the data directories, then rerun with --yes"
+    return Refusal((told, advice), "stressor recover --yes", code="version-unsafe-to-kill")
 
 
 def _one_by_one(scene: Scene) -> Decision | None:
-    """With a quorum: one member at a time, those that are down first, whoever claims to lead last.
-    A member is ended only while the others are a majority without it, each by an answer of its own;
-    one whose unit runs may be about to start."""
+    """Plan R3 while the quorum holds: members that are down first, and a member that claims to lead last.
+
+    A member is killed only if a majority without it has served a read. One whose unit is active may be about to start.
+    """
     if not scene.holds:
         return None
     broken = [one for one in scene.broken() if not scene.tried(Rung.RESTART_ONE, one.host)]
@@ -169,39 +170,40 @@ def _one_by_one(scene: Scene) -> Decision | None:
 
 
 def _no_space(scene: Scene) -> Decision | None:
-    """It rewrites the db, so it is no step that is taken without being asked for (I7)."""
+    """Plan R5 for a full quota. It rewrites the db, so it needs `--yes` (I7)."""
     full = [one for one in scene.present() if one.finding.state is MemberState.NOSPACE]
     if not full or not scene.holds or scene.tried(Rung.REPAIR):
         return None
     if not scene.options.yes:
-        told = "the quota is full: compact, defragment and disarm rewrite the db"
-        return Refusal((told,), "stressor recover --yes")
+        told = "the quota is full: compaction and defragmentation rewrite the db, so they need --yes"
+        return Refusal((told,), "stressor recover --yes", code="quota-repair-needs-yes")
     serving = [one for one in scene.present() if one.finding.state in SERVING]
     for member in serving:
         check = scene.diagnosis.get_pause_check(member.host)
         if not check.is_safe and not check.is_cluster_too_small:
             reason = f"the quota is full, but {member.host} cannot be paused to defragment it"
             reasons = (f"{reason}: {check.reason}", *refusals.list_obstacles(scene))
-            return Refusal(reasons, refusals.choose_next_step(scene))
+            return Refusal(reasons, refusals.choose_next_step(scene), code="pause-breaks-quorum")
     files = [(one, one.own.client_files) for one in serving if one.own.gateway]
     able = [(one, own) for one, own in files if own is not None]
     missing = [one.host for one, own in files if own is None]
     if missing or not able:
-        return Refusal((f"not known which certificate etcd accepts on {', '.join(missing)}",))
+        reason = f"no usable etcd client certificate was found on {', '.join(missing)}"
+        return Refusal((reason,), code="client-certificate-unknown")
     return climbs.make_room(scene, able)
 
 
 def _too_few(scene: Scene) -> Decision | None:
-    """Who goes on without some needs a majority of all: else the others may be one."""
+    """Refuse if `--without` leaves no majority: the excluded members could form one."""
     left = scene.voters - scene.given_up
     if scene.holds or left >= scene.needed:
         return None
-    told = f"{left} of {scene.voters} members are left, {scene.needed} are needed"
-    return refusals.refuse_lost_majority(scene, (told,))
+    told = f"{left} of {scene.voters} members remain, and a quorum needs {scene.needed}"
+    return refusals.refuse_lost_majority(scene, (told,), "too-many-excluded")
 
 
 def _late(scene: Scene) -> Decision | None:
-    """With a quorum, a member that starts needs nothing but time."""
+    """Wait for starting members while the quorum holds."""
     late = [one for one in scene.present() if _on_its_way(scene, one)]
     return climbs.wait(scene, late) if scene.holds and late else None
 
@@ -213,8 +215,7 @@ def _on_its_way(scene: Scene, one: Member) -> bool:
 
 
 def _transient(scene: Scene) -> Decision | None:
-    """Wait first, unless enough members are known not to come back by themselves, or a known
-    network fault is in the way."""
+    """Wait first, unless too many members cannot recover by themselves, or a peer path is known to be down."""
     hopeless = scene.voters - scene.lost_for_good() < scene.needed
     blind = all(one.away for one in scene.present())
     if scene.holds or hopeless or blind or scene.tried(Rung.WAIT):
@@ -225,27 +226,27 @@ def _transient(scene: Scene) -> Decision | None:
 
 
 def _unreached(scene: Scene) -> Decision | None:
-    """A member that nobody can ask may be half of another quorum."""
+    """Refuse if a member is unreachable: it may be part of another quorum."""
     away = [one for one in scene.present_voters() if one.away]
     if scene.holds or not away:
         return None
-    told = tuple(f"{one.host} cannot be asked: {one.own.problem or 'no answer'}" for one in away)
+    told = tuple(f"{one.host} is unreachable: {one.own.problem or 'no response'}" for one in away)
     left = scene.voters - scene.given_up - len(away)
     if left < scene.needed:
-        few = f"without them {left} of {scene.voters} members are left: no majority"
-        return refusals.refuse_lost_majority(scene, (*told, few))
+        few = f"without them {left} of {scene.voters} members remain, and a quorum needs {scene.needed}"
+        return refusals.refuse_lost_majority(scene, (*told, few), "majority-unreachable")
     names = " ".join(f"--without {one.host}" for one in away)
-    return Refusal(told, f"stressor recover {names}")
+    return Refusal(told, f"stressor recover {names}", code="member-unreachable")
 
 
 def _unattainable(scene: Scene) -> Decision | None:
-    """Stopping anything makes sense only if a quorum can come of it."""
+    """Refuse if restarts cannot produce a quorum."""
     if scene.holds or scene.attainable() >= scene.needed:
         return None
-    able = f"{scene.attainable()} of {scene.voters} members can be brought to serve"
-    told = f"{able}, {scene.needed} are needed"
+    able = f"{scene.attainable()} of {scene.voters} members can be recovered"
+    told = f"{able}, and a quorum needs {scene.needed}"
     reasons = (told, *refusals.list_obstacles(scene))
-    return refusals.refuse_lost_majority(scene, reasons)
+    return refusals.refuse_lost_majority(scene, reasons, "quorum-unattainable")
 
 
 def _all_at_once(scene: Scene) -> Decision | None:
@@ -277,12 +278,12 @@ GATES: tuple[Gate, ...] = (
     _unattainable,
     _all_at_once,
 )
-"""First come, first served: what forbids everything, then the ladder from its mildest rung."""
+"""The first decision wins: conditions that forbid any action, then the levels from the least invasive."""
 
 
-def _named(scene: Scene, states: set[MemberState], told: str) -> Refusal:
+def _named(scene: Scene, states: set[MemberState], told: str, code: str) -> Refusal:
     lines = tuple(
         f"{one.host}: {'; '.join(one.finding.evidence[:2])}" for one in scene.members if one.finding.state in states
     )
     nexts = [one.finding.next_command for one in scene.members if one.finding.state in states]
-    return Refusal((told, *lines), nexts[0] if nexts else refusals.choose_next_step(scene))
+    return Refusal((told, *lines), nexts[0] if nexts else refusals.choose_next_step(scene), code=code)

@@ -1,37 +1,40 @@
 """Refusals of the recovery planner: why nothing is done, and what the operator does next."""
 
-import re
 import shlex
 from collections.abc import Iterator
 
 from stressor.core import replacing, restore, silence, symptoms
 from stressor.core.killable import allowed, target
 from stressor.core.ladder import ByHand, Refusal
-from stressor.core.member import Cause, CauseKind, Distro, MemberState
+from stressor.core.member import Cause, CauseKind, Distro, MemberState, NextStepCode
 from stressor.core.member_ids import format_member_id
 from stressor.core.places import VENDOR
 from stressor.core.scene import Scene
 
-_RECOVER = re.compile(r"stressor recover.*")
+_RECOVER = "stressor recover"
+_RESTORE_REQUIRED = "restore-required"
 _DIAGNOSE = "stressor diagnose"
 _NEEDS_NEW_MEMBER = frozenset({CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA})
 
 
 def choose_next_step(scene: Scene) -> str:
-    """The next step after a refusal. It is never the command that has just refused.
+    """Return the next step after a refusal. It is never the command that has just refused.
 
-    The diagnosis sends many states to `stressor recover`. Those steps are skipped here.
+    The diagnosis answers many states with a recovery or a wait. Steps with those codes are skipped.
     """
     diagnosis = scene.diagnosis
     steps = [
-        diagnosis.next_command,
-        *(cause.next_step for cause in diagnosis.cause_details),
-        *(member.finding.next_command for member in scene.present()),
+        (diagnosis.next_command, diagnosis.next_code),
+        *((cause.next_step, cause.next_code) for cause in diagnosis.cause_details),
+        *((member.finding.next_command, member.finding.next_code) for member in scene.present()),
     ]
-    manual = (step for step in steps if step and not step.startswith(("stressor recover", "wait")))
-    step = _RECOVER.sub(_DIAGNOSE, next(manual, ""))
-    if silence.silent(scene) and (not step or step.startswith(_DIAGNOSE)):
-        # Only a recovery that has made the long observation itself may kill a silent member.
+    skipped = (NextStepCode.RECOVER, NextStepCode.WAIT)
+    manual = ((text, kind) for text, kind in steps if text and kind not in skipped)
+    step, code = next(manual, ("", NextStepCode.DIAGNOSE))
+    # A manual step may end in "then: stressor recover".
+    step = step.replace(_RECOVER, _DIAGNOSE)
+    if silence.silent(scene) and code is NextStepCode.DIAGNOSE:
+        # Only a recovery that has made the long observation itself may kill an unresponsive member.
         return _DIAGNOSE if scene.options.prove else silence.PROVE
     unhealthy = [member for member in scene.present() if member.finding.state is not MemberState.HEALTHY]
     if step or not unhealthy:
@@ -41,14 +44,15 @@ def choose_next_step(scene: Scene) -> str:
 
 
 def refuse_exhausted(scene: Scene) -> Refusal:
-    """No automatic step fits, or all that fit have been tried."""
+    """Refuse because no automatic step applies, or all that apply have been tried."""
     reasons = (*_describe_unhealthy_members(scene), *list_obstacles(scene))
     steps = (*silence.by_hand(scene), *_build_rejoin_steps(scene))
-    return Refusal(reasons or ("nothing is left to try",), choose_next_step(scene), steps)
+    reasons = reasons or ("no automatic recovery step is left",)
+    return Refusal(reasons, choose_next_step(scene), steps, code="no-step-left")
 
 
 def list_obstacles(scene: Scene) -> tuple[str, ...]:
-    """The known causes, and what is missing before a member may be restarted."""
+    """Return the known causes, and what is missing before a member may be restarted."""
     return (*scene.diagnosis.causes, *_explain_no_restart(scene), *silence.lines(scene))
 
 
@@ -64,7 +68,7 @@ def _explain_no_restart(scene: Scene) -> Iterator[str]:
         if not scene.diagnosis.can_restart_help(member.host):
             yield f"{member.host} is not restarted: a restart cannot help"
         elif allowed(member.own, member.finding) and isinstance(missing := target(member.own), str):
-            yield f"{member.host} is not ended: {missing}"
+            yield f"{member.host} is not killed: {missing}"
         elif member.target is not None and scene.holds and not check.is_safe:
             yield f"{member.host} is not restarted: {check.reason}"
 
@@ -79,7 +83,7 @@ def _build_rejoin_steps(scene: Scene) -> tuple[ByHand, ...]:
     return ()
 
 
-def refuse_lost_majority(scene: Scene, reasons: tuple[str, ...]) -> Refusal:
+def refuse_lost_majority(scene: Scene, reasons: tuple[str, ...], code: str) -> Refusal:
     """Print the restore (R6) only if it is needed and the operator has asked for it.
 
     It is needed when there is no quorum and too few voters are left for one. The operator asks with
@@ -95,11 +99,11 @@ def refuse_lost_majority(scene: Scene, reasons: tuple[str, ...]) -> Refusal:
         repair = f"{', '.join(viable)} can form a quorum: do not restore or reset etcd"
         reasons += (repair,) if is_requested else ()
     elif steps and is_requested:
-        return Refusal((*reasons, restore.describe_survivor(survivor)), by_hand=steps)
+        return Refusal((*reasons, restore.describe_survivor(survivor)), by_hand=steps, code=_RESTORE_REQUIRED)
     elif steps:
         flags = f"--majority-gone --confirm {options.cluster}"
         reasons += (f"if the majority is permanently lost, {flags} prints the restore procedure",)
-    return Refusal(reasons, choose_next_step(scene), silence.by_hand(scene))
+    return Refusal(reasons, choose_next_step(scene), silence.by_hand(scene), code=code)
 
 
 def refuse_vendor_managed(scene: Scene, distro: Distro) -> Refusal:
@@ -109,10 +113,10 @@ def refuse_vendor_managed(scene: Scene, distro: Distro) -> Refusal:
         *_describe_unhealthy_members(scene),
         *scene.diagnosis.causes,
     )
-    refusal = refuse_lost_majority(scene, reasons)
-    if not refusal.next_command:
-        return Refusal(refusal.reasons, by_hand=(*VENDOR[distro], *refusal.by_hand))
-    return Refusal(refusal.reasons, VENDOR[distro][0].command, VENDOR[distro])
+    refusal = refuse_lost_majority(scene, reasons, "vendor-managed")
+    if refusal.code == _RESTORE_REQUIRED:
+        return Refusal(refusal.reasons, by_hand=(*VENDOR[distro], *refusal.by_hand), code=refusal.code)
+    return Refusal(refusal.reasons, VENDOR[distro][0].command, VENDOR[distro], code=refusal.code)
 
 
 def refuse_unstarted_voter(scene: Scene, cause: Cause) -> Refusal:
@@ -133,7 +137,7 @@ def refuse_unstarted_voter(scene: Scene, cause: Cause) -> Refusal:
         ByHand(f"option 1, {start.where}", start.command),
         *(ByHand(f"option 2, {step.where}", step.command) for step in reset),
     )
-    return Refusal(reasons, cause.next_step, steps)
+    return Refusal(reasons, cause.next_step, steps, code="unstarted-voter")
 
 
 def _describe_first_start(scene: Scene, cause: Cause) -> ByHand:

@@ -39,7 +39,7 @@ def list_viable_voters(scene: Scene) -> list[str]:
 def choose_survivor(scene: Scene) -> Member | None:
     """The reachable voter with the newest usable data, or None if there is none.
 
-    etcd that starts without a quorum answers no client, so a silent or stopped member counts too.
+    etcd that starts without a quorum serves no client, so an unresponsive or stopped member counts too.
     """
     candidates = [
         member
@@ -63,7 +63,7 @@ def describe_survivor(survivor: Member | None) -> str:
     if survivor.own.status:
         index = survivor.own.status[-1].raft_index
         return f"{survivor.host} has the newest data that a member reports (raft index {index})"
-    return f"{survivor.host} is reachable, but its etcd does not answer: its data is not verified"
+    return f"{survivor.host} is reachable, but its etcd does not respond: its data is not verified"
 
 
 def build_restore_steps(scene: Scene, survivor: Member | None, *, snapshot_fallback: bool = True) -> tuple[ByHand, ...]:

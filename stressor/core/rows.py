@@ -1,8 +1,9 @@
-"""The rows of the table of states: each fits a member or does not, and says by which facts.
+"""Diagnose an etcd cluster: one state per member, and a verdict for the cluster.
 
-They are tried in the order of ROWS; the first that fits is the state. What forbids a kill comes
-before what would allow one, but for signs that leave no doubt. The table, with its sources, is in
-docs/diagnosis.md.
+A member's state comes from the first rule in RULES that matches its facts. Rules that forbid a kill come before those
+that allow one, except where the kernel evidence is unambiguous. A kill needs kernel evidence, or three full-length read
+timeouts while peers make progress; a quiet log or any single signal is never enough. Missing facts give "unknown" or
+"wedged, not yet proven". docs/diagnosis.md has the table and its sources.
 """
 
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from stressor.core.member_ids import format_member_id
 from stressor.core.peer_paths import list_disconnected_peers
 
 SILENCES = 3
-"""Linearizable tries without an answer that prove a wedge, while peers progress."""
+"""Linearizable reads that must time out, while peers make progress, to prove that a member is wedged."""
 _MORE_URGENT_THAN_TWIN = frozenset(
     {
         MemberState.BAD_RAFT_LOG,
@@ -31,18 +32,18 @@ _MORE_URGENT_THAN_TWIN = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A row that fits: the lines that say why, what of it allows a kill, and what looked alike."""
+    """A matched rule: the state, its evidence, the evidence that allows a kill, and similar states ruled out."""
 
     state: MemberState
     evidence: tuple[str, ...]
     signs: tuple[Sign, ...] = ()
     excluded: tuple[str, ...] = ()
-    next_command: str = ""  # where the state alone does not say it
+    next_command: str = ""  # overrides the state's default step
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """One member among its peers, at a moment of the asker's wall clock (for certificates)."""
+    """One member and its peers. `now_unix_s` is the time against which certificates are checked."""
 
     own: MemberFacts
     peers: tuple[MemberFacts, ...]
@@ -57,7 +58,7 @@ class Look:
 
     @property
     def old(self) -> bool:
-        """Known to run for longer than any start takes."""
+        """Whether the process is known to be older than any start-up takes."""
         return self.own.age_s is not None and self.own.age_s >= s.YOUNG_S
 
 
@@ -65,14 +66,17 @@ Row = Callable[[Look], Found | None]
 
 
 def _misplaced(look: Look) -> Found | None:
-    """The file that says where its etcd is may be older than the cluster; or it is right, and the
-    member is down while another etcd has its ports. Nobody can tell from here."""
+    """Detect an etcd on the member's ports that uses another data directory.
+
+    Either the inventory is out of date, or the member is down and another etcd has its ports. The facts cannot
+    distinguish the two.
+    """
     own = look.own
     if own.other_data_dir is None:
         return None
-    there = f"an etcd runs on its ports with the data folder {own.other_data_dir}"
+    there = f"an etcd runs on its ports with the data directory {own.other_data_dir}"
     lines = (there, f"the inventory or lifeline file says {own.data_dir}, which no etcd uses")
-    remedy = f"if that etcd is {own.host}'s: etcd_data_dir: {own.other_data_dir} in the inventory"
+    remedy = f"if that etcd is the member of {own.host}, set etcd_data_dir: {own.other_data_dir} in the inventory"
     return Found(MemberState.UNKNOWN, lines, next_command=f"{remedy}, then: stressor preflight")
 
 
@@ -85,8 +89,7 @@ def _unreadable(look: Look) -> Found | None:
 
 
 def _certificate(look: Look) -> Found | None:
-    """Ended, by the asker's clock, and not merely lying about: it is served, or nothing works and
-    something points at it."""
+    """Detect an expired certificate that is in use: it is served, or the member fails in a way that points to it."""
     own = look.own
     gone = [one for one in own.certificates if one.ends_unix_s <= look.now_unix_s]
     served = any(one.where.startswith("served:") for one in gone)
@@ -94,17 +97,17 @@ def _certificate(look: Look) -> Found | None:
     broken = complaint or s.longest_silence_s(own) or _down(look)
     if not gone or not (served or (broken and not s.linearizable_answers(own))):
         return None
-    lines = tuple(f"{one.where} ended {utc(one.ends_unix_s)}" for one in gone)
+    lines = tuple(f"{one.where} expired {utc(one.ends_unix_s)}" for one in gone)
     return Found(MemberState.CERTIFICATE_EXPIRED, (*lines, *_lines(complaint)))
 
 
 def _complaint(own: MemberFacts) -> str | None:
-    """Go says the same of a certificate that has ended and of one that is not valid yet."""
+    """Find a certificate error in the log. Go uses the same text for expired and not yet valid."""
     return s.logged(own, "x509", "expired") or s.logged(own, "certificate", "expired")
 
 
 def _clock_and_certificates(look: Look) -> Found | None:
-    """Certificates are refused though they are good: the clock is what is wrong."""
+    """Detect valid certificates that are rejected because the clock is wrong."""
     complaint = _complaint(look.own)
     if complaint is None or s.linearizable_answers(look.own):
         return None
@@ -113,8 +116,10 @@ def _clock_and_certificates(look: Look) -> Found | None:
 
 
 def _twin(look: Look) -> Found | None:
-    """A new etcd cannot start because an older one has the port or the data folder. The log has
-    only what was written since the running process began: who could not bind was another one."""
+    """Detect a new etcd that cannot start because an older one holds the port or the data directory.
+
+    The log covers only the time since the running process started, so a bind error came from another process.
+    """
     line = s.logged(look.own, "address already in use") or s.logged(look.own, "flocked by another")
     count, owner = len(look.own.processes or ()), look.own.lock_owner
     if owner is None or (line is None and count < 2):
@@ -176,7 +181,7 @@ def _down(look: Look) -> Found | None:
 
 
 def _stopped(look: Look) -> Found | None:
-    """T: whatever its age, it does nothing until somebody lets it go on."""
+    """Detect a stopped process (state T). Whatever its age, it does nothing until it gets SIGCONT."""
     if s.stopped(look.own) is not True or s.linearizable_answers(look.own):
         return None
     stuck = s.stuck_threads(look.own)
@@ -186,13 +191,15 @@ def _stopped(look: Look) -> Found | None:
 
 
 def _disk(look: Look) -> Found | None:
-    """D for longer than a slow disk takes, which has threads in D as well: one fsync of it may last
-    from the first look to the last. An idle member's counters stand still, too, but it answers."""
+    """Detect a thread in state D for longer than a slow disk explains.
+
+    One slow fsync can span both scans. An idle member's counters do not move either, but it serves reads.
+    """
     own = look.own
     if not s.disk_hangs(own) or s.linearizable_answers(own):
         return None
     idle = s.disk_idle(own)
-    slow = "its disk has nothing to do" if idle else "it would have finished something by now"
+    slow = "its disk has no I/O in flight" if idle else "a slow disk would have completed a write by now"
     lines = (*_disk_waits(own), _moved(own), *_psi(own))
     return Found(MemberState.WEDGED_DISK, lines, (Sign.DISK_WAIT,), (f"slow: {slow}",))
 
@@ -208,25 +215,25 @@ def _moved(own: MemberFacts) -> str:
 
 
 def _log_pipe(look: Look) -> Found | None:
-    """A thread that cannot write its log. Alone it is latent: it freezes at the next election."""
+    """Detect a thread that is blocked on its log pipe. A member that still serves freezes at the next election."""
     if s.in_pipe_write(look.own) is not True:
         return None
     stuck = [t for t in s.stuck_threads(look.own) if t.wchan.endswith("pipe_write")]
     lines = tuple(f"thread {t.tid} waits in {t.wchan}" for t in stuck[:4])
     if s.linearizable_answers(look.own):
-        answers = "linearizable reads are answered"
+        answers = "linearizable reads succeed"
         return Found(MemberState.LATENT_LOG_PIPE, (*lines, answers), (Sign.PIPE_WRITE,))
     silences = s.linearizable_silences(look.own)
     still = s.frozen(look.own.counters) is True and s.longest_silence_s(look.own) is not None
     if silences == 0 and not still:
-        unsure = "not known whether it serves"
+        unsure = "unknown whether it serves requests"
         return Found(MemberState.WEDGED_UNPROVEN, (*lines, unsure), (Sign.PIPE_WRITE,))
-    told = [_silences(look.own)] + (["its counters stand still"] if still else [])
+    told = [_silences(look.own)] + (["its counters do not advance"] if still else [])
     return Found(MemberState.WEDGED_LOG_PIPE, (*lines, *told), (Sign.PIPE_WRITE,))
 
 
 def _starting(look: Look) -> Found | None:
-    """Young, or it has never served and most of its peers are of no help: it waits for them."""
+    """Detect a member that serves nothing yet, and is young or waits for a majority of its peers."""
     age_s = look.own.age_s
     if not s.unserved(look.own) or age_s is None or s.runs(look.own) is not True:
         return None
@@ -234,15 +241,16 @@ def _starting(look: Look) -> Found | None:
     lonely = bool(look.peers) and 2 * (away + 1) > len(look.peers) + 1
     if age_s >= s.YOUNG_S and not lonely:
         return None
-    lines = [f"its process is {age_s:.0f} s old", "it listens, and serves nothing yet"]
-    lines += [f"{away} of {len(look.peers)} peers are away or not known"] if away else []
-    return Found(MemberState.STARTING, tuple(lines), excluded=("wedged: it may be waiting",))
+    lines = [f"its process is {age_s:.0f} s old", "it is listening but not serving yet"]
+    lines += [f"{away} of {len(look.peers)} peers are down or unreachable"] if away else []
+    return Found(MemberState.STARTING, tuple(lines), excluded=("wedged: it may be waiting for its peers",))
 
 
 def _not_accepting(look: Look) -> Found | None:
-    """An old process that takes no connection: they pile up in front of it. One that has something
-    to run gets no processor, and one that reads or writes all the same gets no memory: its host
-    swaps. Both are slow."""
+    """Detect an old process whose accept queue grows.
+
+    A runnable process is starved of CPU, and one that still does I/O is swapping. Both count as slow instead.
+    """
     works = s.wants_processor(look.own) or s.moves_bytes(look.own)
     deaf = look.old and s.silent(look.own) and not works
     if not (deaf and s.queue_grows(look.own)):
@@ -253,25 +261,27 @@ def _not_accepting(look: Look) -> Found | None:
         for one in look.own.listeners or ()
         if one.queued
     )
-    return Found(MemberState.WEDGED_STOPPED, (*lines, "no byte is answered"), (Sign.QUEUE_GROWS,))
+    return Found(MemberState.WEDGED_STOPPED, (*lines, "no request gets a response"), (Sign.QUEUE_GROWS,))
 
 
 def _proven(look: Look) -> Found | None:
-    """No sign from the kernel, but three full silences of an old process while peers go on. Who
-    waits for a disk is silent as well while that is slow: `_disk` tells."""
+    """Detect a wedge without kernel evidence: three full read timeouts of an old process while peers progress.
+
+    A member that waits for a disk is left to `_check_disk_hang`, because a slow disk also causes timeouts.
+    """
     silences = s.linearizable_silences(look.own)
     still = s.frozen(look.own.counters, s.PROOF_SPAN_S) is True
     excused = s.in_disk_wait(look.own) is not False
     if silences < SILENCES or excused or not (look.old and still and look.peers_progress):
         return None
-    lines = (_silences(look.own), "peers progress, it does not")
+    lines = (_silences(look.own), "its peers make progress and it does not")
     return Found(MemberState.WEDGED, lines, (Sign.THREE_SILENCES,))
 
 
 def _silences(own: MemberFacts) -> str:
     count, most_s = len(own.linearizable), s.longest_silence_s(own) or 0.0
     reads = "a linearizable read" if count == 1 else f"{count} linearizable reads"
-    return f"{reads} got no answer within {most_s:.0f} s"
+    return f"{reads} timed out after {most_s:.0f} s"
 
 
 def _corrupt(look: Look) -> Found | None:
@@ -321,14 +331,14 @@ def _check_partition(look: Look) -> Found | None:
 def _no_leader(look: Look) -> Found | None:
     if s.has_leader(look.own) is not False:
         return None
-    said = {True: "is away", None: "could not be asked"}
+    said = {True: "is down", None: "could not be queried"}
     lines = [f"{one.host} {said[s.absent(one)]}" for one in look.peers if s.absent(one) is not False]
-    told = ("it answers, and knows no leader", *lines)
-    return Found(MemberState.NO_LEADER, told, excluded=("wedged: it answers at once",))
+    told = ("it responds but has no leader", *lines)
+    return Found(MemberState.NO_LEADER, told, excluded=("wedged: it responds immediately",))
 
 
 def _slow(look: Look) -> Found | None:
-    """Its counters move, slowly; or it gets no processor; or it waits for a disk that works."""
+    """Detect a member that progresses slowly, is starved of CPU, or waits for a disk that still works."""
     own = look.own
     mean_s, answer_s = s.fsync_mean_s(own.counters), s.slow_answer_s(own)
     slow_disk = mean_s is not None and mean_s > s.SLOW_FSYNC_S
@@ -336,8 +346,8 @@ def _slow(look: Look) -> Found | None:
     error = s.refusal(own)
     gave_up = error is not None and error.took_s > s.SLOW_ANSWER_S
     line = s.logged(own, "slow fdatasync") or s.logged(own, "took too long")
-    # One fsync may take longer than we look: then its own log says what its counters cannot.
-    # But requests take too long behind a disk that hangs, too, and etcd logs the same of them.
+    # One fsync may outlast the observation; the log then shows what the counters cannot. But etcd logs the same lines
+    # when the disk hangs.
     stands = s.in_disk_wait(own) is True and s.frozen(own.counters, s.PROOF_SPAN_S) is True
     late = (unheard and _works(own)) or (gave_up and (_works(own) or (bool(line) and not stands)))
     queues = _waits_for_slow_disk(own) and (s.longest_silence_s(own) is not None or gave_up)
@@ -348,9 +358,9 @@ def _slow(look: Look) -> Found | None:
     told += [f"a linearizable read took {answer_s:.1f} s"] if answer_s is not None else []
     told += [_unread(own)] if late else []
     told += _disk_waits(own) if queues else ()
-    moves = ["wedged: its counters move"] if s.progresses(own) else []
-    moves += ["wedged: its disk finishes writes"] if queues else []
-    moves += ["wedged: it waits for a processor"] if late and s.wants_processor(own) else []
+    moves = ["wedged: its counters advance"] if s.progresses(own) else []
+    moves += ["wedged: its disk completes writes"] if queues else []
+    moves += ["wedged: it is waiting for CPU"] if late and s.wants_processor(own) else []
     return Found(MemberState.SLOW, (*told, *_lines(line)), excluded=tuple(moves))
 
 
@@ -363,7 +373,7 @@ def _waits_for_slow_disk(own: MemberFacts) -> bool:
 
 
 def _unread(own: MemberFacts) -> str:
-    """What became of linearizable reads that were not served."""
+    """Describe the linearizable reads that failed or timed out."""
     error = s.refusal(own)
     if error is None:
         return _silences(own)
@@ -371,8 +381,10 @@ def _unread(own: MemberFacts) -> str:
 
 
 def _unproven(look: Look) -> Found | None:
-    """It looks wedged, and the proof is missing. A read that was cut short is no reason, while
-    nobody knows whether the member goes on: slow disks take as long."""
+    """Detect a member that appears wedged, without proof.
+
+    A read that was cut short does not count while progress is unknown: a slow disk takes as long.
+    """
     own = look.own
     deaf = look.old and s.silent(own)
     still = s.frozen(own.counters) is True
@@ -381,25 +393,27 @@ def _unproven(look: Look) -> Found | None:
     if not (deaf or unheard or (s.refusal(own) is not None and left_behind)):
         return None
     told = [_unread(own)] if own.linearizable else []
-    told += ["peers progress, it does not"] if left_behind else []
-    told += ["nothing of it answers"] if deaf else []
-    told += ["its counters move: that is no proof"] if s.progresses(own) else []
-    told += ["it reads or writes: its host may swap"] if deaf and s.moves_bytes(own) else []
-    told += [*_disk_waits(own), "its disk may be slow, or hang"] if s.in_disk_wait(own) else []
+    told += ["its peers make progress and it does not"] if left_behind else []
+    told += ["none of its endpoints responds"] if deaf else []
+    told += ["its counters advance, so a wedge is not proven"] if s.progresses(own) else []
+    told += ["it still does disk I/O: the host may be swapping"] if deaf and s.moves_bytes(own) else []
+    told += [*_disk_waits(own), "its disk may be slow or hung"] if s.in_disk_wait(own) else []
     return Found(MemberState.WEDGED_UNPROVEN, tuple(told))
 
 
 def _skewed(look: Look) -> Found | None:
     if look.skew_s is None or abs(look.skew_s) <= s.SKEW_S:
         return None
-    text = f"its clock is {look.skew_s:+.1f} s from the other members'"
+    text = f"its clock is {look.skew_s:+.1f} s off the other members' (limit {s.SKEW_S:.0f} s)"
     line = s.logged(look.own, "clock difference") or s.logged(look.own, "clock drift")
     return Found(MemberState.CLOCK_SKEW, (text, *_lines(line)))
 
 
 def _healthy(look: Look) -> Found | None:
-    """It has served a linearizable read, knows a leader, and has raised no alarm. A learner serves
-    no such reads: it is well when it follows a leader."""
+    """Match a member that served a linearizable read, has a leader and has no alarm.
+
+    A learner serves no such reads, and is healthy if it follows a leader.
+    """
     known = look.own.alarms is not None and s.has_leader(look.own) is True
     if known and look.own.status and look.own.status[-1].is_learner:
         return Found(MemberState.HEALTHY, ("a learner that follows a leader: it has no vote",))
@@ -433,7 +447,7 @@ ROWS: tuple[Row, ...] = (
     _skewed,
     _healthy,
 )
-"""First come, first served."""
+"""The first match wins."""
 
 
 def unknown(look: Look) -> Found:
@@ -447,7 +461,7 @@ def unknown(look: Look) -> Found:
         )
         if value is None
     ]
-    told = f"not known: {', '.join(missing)}" if missing else "no row of the table fits"
+    told = f"could not determine: {', '.join(missing)}" if missing else "no diagnosis rule matches"
     unread = look.own.linearizable and not s.linearizable_answers(look.own)
     read = _unread(look.own) if unread else ""
     evidence = (told, *_lines(read), *_lines(look.own.problem))
@@ -460,13 +474,12 @@ def _describe_exit(member: MemberFacts) -> tuple[str, ...]:
 
 
 def _alarmed(own: MemberFacts, alarm: Alarm) -> bool:
-    """Raised by this member; where its own id is unknown, by anybody."""
+    """Return whether this member raised `alarm`. If its id is unknown, any member counts."""
     mine = own.status[-1].member_id if own.status else None
     return any(a is alarm and mine in (None, who) for who, a in own.alarms or ())
 
 
 def utc(unix_s: float) -> str:
-    """A date for people."""
     return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
@@ -491,4 +504,4 @@ def _psi(own: MemberFacts) -> tuple[str, ...]:
     ratio = own.psi_io_full_ratio
     if ratio is None or ratio < 0.01:
         return ()
-    return (f"{ratio:.0%} of the time everything waits for disks",)
+    return (f"{ratio:.0%} of the time all tasks stall on I/O (PSI full)",)

@@ -1,6 +1,6 @@
-"""A cluster as a recovery sees it: who serves, who may be ended, who may be started, who is away.
+"""The recovery planner's view of a cluster: which members serve, may be killed, may be started or are unreachable.
 
-Unknown is never taken for any of these: what is missing is asked again, not assumed.
+An unknown fact never counts as any of these. It is queried again, not assumed.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,20 +21,21 @@ from stressor.core.member import (
 )
 
 WAITING = frozenset({MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED})
-"""They serve again as soon as enough peers do; nobody ends them."""
+"""States in which a member serves again once enough peers do. It is never killed."""
 IDLE = frozenset({"inactive", "failed"})
-"""ActiveState of a unit that does not come back by itself (systemctl(1))."""
+"""ActiveState values of a unit that systemd does not restart (systemctl(1))."""
 
 
 def has_quorum(facts: Iterable[MemberFacts]) -> bool:
-    """Did any member answer a linearizable read? None can without a quorum. /health makes such a
-    read, too, and needs no certificate where it has a port of its own."""
+    """Return whether any member served a linearizable read, which requires a quorum.
+
+    /health makes such a read too, and needs no certificate on a separate port.
+    """
     return any(s.linearizable_answers(own) or (own.health is not None and own.health.ok is True) for own in facts)
 
 
 def quorum(facts: Sequence[MemberFacts]) -> bool | None:
-    """Does the cluster serve? None: nobody said so, and those that could not be asked may be enough
-    for a quorum of their own."""
+    """Return whether the cluster has a quorum. None if no member served, but those not queried could form one."""
     if has_quorum(facts):
         return True
     voters = max(len(facts), sum(not one.is_learner for one in s.listed(facts) or ()))
@@ -43,7 +44,7 @@ def quorum(facts: Sequence[MemberFacts]) -> bool | None:
 
 
 def _serves_nobody(own: MemberFacts) -> bool:
-    """By its own word, or by a silence that is long enough to mean something."""
+    """Return whether the member is absent, reports a failure, or timed out for long enough to be evidence."""
     error = s.refusal(own)
     gave_up = error is not None and error.took_s > s.SLOW_ANSWER_S
     said = s.has_leader(own) is False or (own.health is not None and own.health.ok is False)
@@ -52,7 +53,7 @@ def _serves_nobody(own: MemberFacts) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One host's facts with what was found."""
+    """One host's facts and diagnosis."""
 
     own: MemberFacts
     finding: MemberFinding
@@ -63,25 +64,25 @@ class Member:
 
     @property
     def away(self) -> bool:
-        """Nothing at all could be asked there."""
+        """Whether nothing could be queried on the host."""
         own = self.own
         asked = own.listeners is not None or own.processes is not None
         return not asked and not own.counters and not own.status and own.health is None
 
     @property
     def target(self) -> Target | None:
-        """What may be ended here, where anything may."""
+        """The process that may be killed, if any."""
         found = target(self.own)
         return found if isinstance(found, Target) and allowed(self.own, self.finding) else None
 
     @property
     def etcd(self) -> Executable | None:
-        """Its process, by what it runs: enough to help it, not to end it."""
+        """The etcd process, identified by its executable. That is enough to revive it, but not to kill it."""
         return known(self.own.process, *PROGRAMS)
 
     @property
     def down(self) -> bool:
-        """No etcd runs, and it is known who starts it."""
+        """Whether no etcd runs and the unit that starts it is known."""
         startable = place_of(self.own) is not None and unit_of(self.own) is not None
         return (
             self.finding.state is MemberState.DOWN
@@ -92,33 +93,32 @@ class Member:
 
     @property
     def idle(self) -> bool:
-        """Its unit has stopped; systemd does not start it again by itself."""
+        """Whether the unit is stopped and systemd will not restart it."""
         return self.own.unit_state in IDLE
 
     @property
     def orphaned(self) -> bool:
-        """Its etcd lives, and the unit that should look after it has stopped: nobody reads its log
-        pipe any more."""
+        """Whether etcd runs while its managing unit is stopped, so that nothing reads its log pipe."""
         place = place_of(self.own)
         contained = place is not None and place.contained and unit_of(self.own) is not None
         return contained and self.idle and s.runs(self.own) is True
 
     @property
     def claims_to_lead(self) -> bool:
-        """By its own word, which may be of an old term."""
+        """Whether the member reports itself as leader, possibly of an old term."""
         last = self.own.counters[-1].is_leader if self.own.counters else None
         return last is True or any(one.leader == one.member_id for one in self.own.status[-1:])
 
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """All of it."""
+    """The members, the diagnosis and the operator's options."""
 
     members: tuple[Member, ...]
     diagnosis: Diagnosis
     options: Options
     without: GivenUp
-    """Whom the operator goes without."""
+    """The hosts and members named by `--without`."""
 
     @property
     def holds(self) -> bool:
@@ -126,8 +126,8 @@ class Scene:
 
     @property
     def voters(self) -> int:
-        """By the member list or by the hosts, whichever are more: a quorum is never counted from
-        too few."""
+        """The voter count from the member list or from the hosts, whichever is larger, so that the quorum is never too
+        low."""
         return max(self.diagnosis.voters or 0, len(self.members) - len(self.non_voters))
 
     @property
@@ -143,11 +143,11 @@ class Scene:
 
     @property
     def given_up(self) -> int:
-        """How many voters the operator goes without."""
+        """The number of voters that the operator excluded."""
         return self.without.count - len(self.without.hosts & self.non_voters)
 
     def present(self) -> Iterator[Member]:
-        """Those that the operator does not go without."""
+        """Yield the members that the operator did not exclude."""
         return (one for one in self.members if one.host not in self.without.hosts)
 
     def present_voters(self) -> Iterator[Member]:
@@ -161,8 +161,7 @@ class Scene:
         return sum(one.finding.state in SERVING for one in self.present_voters())
 
     def answering(self) -> int:
-        """Voters that have served a linearizable read: the quorum is known to hold with them. One
-        that is merely slow, or whose clock is wrong, may have no part in it."""
+        """Count voters that served a linearizable read. One that is only slow or skewed may not be in the quorum."""
         return sum(s.linearizable_answers(one.own) for one in self.present_voters())
 
     def broken(self) -> tuple[Member, ...]:
@@ -174,19 +173,19 @@ class Scene:
         )
 
     def startable(self) -> tuple[Member, ...]:
-        """Those of them that R4 can be for: not where the storage gave no answer to it."""
+        """Return the broken members that R4 can restart: not those whose storage probe failed."""
         whole = self.tried(Rung.RESTART_ALL)
         return tuple(one for one in self.broken() if whole or not self.tried(Rung.RESTART_ALL, one.host))
 
     def attainable(self) -> int:
-        """How many members there can be once all that can be started was."""
+        """Count the voters that could serve after all possible restarts."""
         waiting = sum(member.finding.state in WAITING for member in self.present_voters())
         startable = sum(member.host not in self.non_voters for member in self.startable())
         return self.serving() + waiting + startable
 
     def lost_for_good(self) -> int:
-        """Voters that waiting does not bring back: wedged, with a stopped unit, kept from starting
-        by a known cause, or given up by the operator."""
+        """Count voters that waiting cannot bring back: wedged, with a stopped unit, blocked by a known cause, or
+        excluded."""
         stuck = sum(
             member.target is not None
             or (member.down and member.idle)

@@ -1,10 +1,6 @@
-"""Members that answer nothing while no sign of the kernel says why: what proves more, and what is
-left to people.
-
-Three silences prove a wedge only while peers go on, and without a quorum nobody goes on. A longer
-look may still find a sign: peers that queue up, or a disk that hangs. Where it does not, no machine
-ends anything: the member may be waiting for the others.
-"""
+"""Unresponsive members without kernel evidence. Three timeouts prove a wedge only while peers progress, which needs a
+quorum. A longer observation may still show a growing accept queue or a hung disk. Otherwise nothing is killed
+automatically, because the member may be waiting for its peers."""
 
 import shlex
 from collections.abc import Iterator
@@ -18,36 +14,36 @@ PROVE = "stressor recover --prove"
 
 
 def silent(scene: Scene) -> tuple[Member, ...]:
-    """Those of which it is not proven that they are wedged."""
+    """Return the members that appear wedged without proof."""
     states = (one for one in scene.present() if one.finding.state is MemberState.WEDGED_UNPROVEN)
     return tuple(states)
 
 
 def lines(scene: Scene) -> tuple[str, ...]:
-    """What brings proof, or why nothing does."""
+    """Explain how to get proof of a wedge, or why there is none."""
     names = ", ".join(one.host for one in silent(scene))
     if not names:
         return ()
     if not scene.options.prove:
         words = ("stressor", "recover", *scene.options.aim, "--prove")
-        return (f"{names}: not proven to be wedged; a longer look may do that: {shlex.join(words)}",)
+        return (f"{names}: not proven to be wedged. Observe for longer: {shlex.join(words)}",)
     if scene.holds:
-        return (f"{names}: a longer look has not proven a wedge either",)
-    why = "without a quorum no peer goes on, so silence proves nothing, however long"
-    return (f"{names}: no sign of the kernel, and {why}: whether to restart is for people to say",)
+        return (f"{names}: not proven to be wedged, even with --prove",)
+    why = "timeouts prove nothing without a quorum"
+    return (f"{names}: no kernel evidence of a wedge, and {why}. Decide manually whether to restart",)
 
 
 def by_hand(scene: Scene) -> tuple[ByHand, ...]:
-    """Looking for the cause, then a restart, for who has taken the long look already."""
+    """Return manual commands to read the log and then restart. Empty unless `--prove` was already used."""
     if not scene.options.prove:
         return ()
     members = silent(scene)
-    looks = tuple(ByHand(f"{one.host}: why is it silent?", format_log_command(one)) for one in members)
+    looks = tuple(ByHand(f"{one.host}: check why etcd does not respond", format_log_command(one)) for one in members)
     return (*looks, *(hand for one in members for hand in _restart(one)))
 
 
 def format_log_command(one: Member) -> str:
-    """The command that shows the end of this member's log on its host."""
+    """Return the command that shows the tail of this member's log on its host."""
     place = place_of(one.own)
     if place is not None and place.contained:
         return "tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log"
@@ -55,13 +51,13 @@ def format_log_command(one: Member) -> str:
 
 
 def _restart(one: Member) -> Iterator[ByHand]:
-    """Of a container its process is ended, and whoever starts containers starts it again."""
+    """Yield manual restart commands. A containerized etcd is killed, and the kubelet restarts it."""
     found, place = target(one.own), place_of(one.own)
     if isinstance(found, str) or place is None:
         return
     where = f"{one.host}, if it is wedged; all such hosts within 2 s"
     if place.contained:
-        yield ByHand(f"{where}; its data stays", shlex.join(("kill", str(found.etcd.pid))))
+        yield ByHand(f"{where}; its data is kept", shlex.join(("kill", str(found.etcd.pid))))
     if one.idle or not place.contained:
         how = "start" if place.contained else "restart"
         yield ByHand(where, shlex.join(("systemctl", how, "--no-block", found.unit)))

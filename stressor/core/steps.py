@@ -1,6 +1,6 @@
-"""Single steps of a recovery: who runs what, for how long at most, and what it answers.
+"""Build recovery steps, and the plan of each recovery level from R0 to R5.
 
-Each is the script that lies on the host, a verb and words (engine/recover.sh says what they do).
+A step is a subcommand of recover.sh with its arguments, time limit and expected output.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,23 +12,21 @@ from stressor.core.member import ClientFiles, Distro, Executable, MemberFacts, S
 from stressor.framing import host_port
 
 STOP_S = 120.0
-"""For `systemctl stop`: RKE2's own stop of containerd and kubelet takes seconds, a kubelet that
-waits for its API server up to two minutes."""
+"""Time limit for `systemctl stop`. RKE2 takes seconds; a kubelet that waits for its API server up to two minutes."""
 TERM_S = 10.0
-"""Between SIGTERM and SIGKILL: a healthy etcd is gone within one second."""
+"""Grace period between SIGTERM and SIGKILL. A healthy etcd exits within one second."""
 DEAF_TERM_S = 1.0
-"""The same for a process that cannot hear SIGTERM: stopped, or stuck in a write to its log pipe (it
-ignored SIGTERM for 15 s and more, docs/recovery.md)."""
+"""Grace period for a process that is stopped or blocked on its log pipe. It ignores SIGTERM for over 15 s
+(docs/recovery.md)."""
 API_TERM_S = 1.0
-"""An API server whose etcd is gone has nothing left to end in peace."""
+"""Grace period for an API server without etcd, which cannot shut down cleanly anyway."""
 PROBE_S = 1.0
-"""One 4 KiB write with fdatasync has to end within that, or a restart walks back into the wall."""
+"""A 4 KiB write with fdatasync must finish within this time, or a restarted etcd would stall again."""
 BACKLOG_S = 30.0
-"""So long that write may wait for those of others, as long as they get done: a flush takes them
-along, and load leaves up to a fifth of the memory to be written (vm.dirty_ratio). The next one
-counts."""
+"""How long that write may queue behind others, while they progress. A flush includes them, and load can leave a fifth
+of the memory dirty (vm.dirty_ratio). The next write is then the one measured."""
 DEFRAG_S = 120.0
-"""etcd's client allows a defragmentation 5 s by default; a db of some GiB takes a minute."""
+"""etcd's client allows 5 s by default, but a db of several GiB takes a minute."""
 _MARGIN_S = 5.0
 _SHOWN: Mapping[Sign, str] = MappingProxyType(
     {
@@ -39,39 +37,39 @@ _SHOWN: Mapping[Sign, str] = MappingProxyType(
         Sign.THREE_SILENCES: "silence",
     }
 )
-"""What the host looks for once more, just before it ends an etcd."""
+"""The evidence that the host script checks again just before it kills etcd."""
 
 
 class Hand:
-    """Builds the steps of one rung."""
+    """Builds the steps of one recovery level."""
 
     def __init__(self, options: Options, rung: Rung) -> None:
         self._options, self._rung = options, rung
 
     def abort(self) -> Step:
-        """R0: end the load, from here."""
+        """Stop the load, from this machine (R0)."""
         return Step("", self._rung, Action.ABORT, self._options.abort, "", 60.0)
 
     def probe(self, own: MemberFacts) -> Step:
-        """Does the storage of the data folder answer?"""
+        """Check that the data directory's storage responds."""
         words = (own.data_dir or "", f"{PROBE_S:.0f}", f"{BACKLOG_S:.0f}")
         return self._step(own, Action.PROBE, words, "done flushed", BACKLOG_S)
 
     def hold(self, own: MemberFacts) -> Step:
-        """Make the host this recovery's, with a timer that starts the unit whatever happens."""
+        """Lease the host to this recovery, and arm a fail-safe timer that starts the unit."""
         words = (f"{SAFETY_S:.0f}", unit_of(own) or "")
         return self._step(own, Action.HOLD, words, "done held", 10.0)
 
     def stop(self, own: MemberFacts) -> Step:
-        """Stop the unit; where it is etcd itself, only if that does not run: see `end`."""
+        """Stop the unit. If the unit is etcd itself, it is stopped only if it has no process; see `kill_etcd`."""
         place = place_of(own)
         at_once = place is not None and place.own_unit
         words = (unit_of(own) or "", "0" if at_once else f"{STOP_S:.0f}")
         return self._step(own, Action.STOP, words, "done stopped", STOP_S)
 
     def end(self, own: MemberFacts, target: Target, signs: Sequence[Sign], *, with_shim: bool) -> Step:
-        """End a proven etcd that is as stuck as the first of `signs` says, and its own shim where
-        nobody is left who would collect that."""
+        """Kill a verified etcd that still shows the first item of `evidence`, and its shim if no runtime would
+        reap it."""
         deaf = Sign.STOPPED in signs or Sign.PIPE_WRITE in signs
         grace_s = DEAF_TERM_S if deaf else TERM_S
         shim = _shim(own) if with_shim else None
@@ -84,33 +82,33 @@ class Hand:
         return self._step(own, Action.END, words, "done ended", TERM_S + 25.0)
 
     def end_api(self, own: MemberFacts, server: Executable) -> Step:
-        """End the API server of a host whose etcd is gone."""
+        """Kill the API server of a host whose etcd is gone."""
         words = (f"{API_TERM_S:.0f}", *_identity(server))
         return self._step(own, Action.END_API, words, "done ended", API_TERM_S + 10.0)
 
     def socket(self, own: MemberFacts) -> Step:
-        """Move the socket of a dead container runtime aside, unless somebody listens on it."""
+        """Move the socket of a dead container runtime aside, unless a process listens on it."""
         path = own.runtime_socket.path if own.runtime_socket is not None else ""
         return self._step(own, Action.SOCKET, (path,), "done socket", 5.0)
 
     def start(self, own: MemberFacts) -> Step:
-        """Start the unit without waiting for it: etcd is ready only once a second member is."""
+        """Start the unit without waiting: etcd becomes ready only once a second member runs."""
         return self._step(own, Action.START, (unit_of(own) or "",), "done started", 10.0)
 
     def release(self, own: MemberFacts) -> Step:
-        """Cancel the timer and give the host back, if its unit runs."""
+        """Cancel the timer and release the lease, if the unit is running."""
         return self._step(own, Action.RELEASE, (unit_of(own) or "",), "done released", 10.0)
 
     def go_on(self, own: MemberFacts, etcd: Executable) -> Step:
-        """SIGCONT for a stopped etcd."""
+        """Send SIGCONT to a stopped etcd."""
         return self._step(own, Action.CONTINUE, _identity(etcd), "done continued", 5.0)
 
     def drain(self, own: MemberFacts, etcd: Executable) -> Step:
-        """Read its log pipe until it has ended, and keep what comes."""
+        """Read and save etcd's log pipe until etcd exits."""
         return self._step(own, Action.DRAIN, _identity(etcd), "done draining", 10.0)
 
     def read(self, own: MemberFacts, files: ClientFiles) -> Step:
-        """Ask for a linearizable read: only a member with a quorum behind it answers."""
+        """Make a linearizable read, which requires a quorum."""
         return self._step(own, Action.READ, gateway(own, files), "done read", 3.0)
 
     def compact(self, own: MemberFacts, files: ClientFiles) -> Step:
@@ -118,17 +116,17 @@ class Hand:
         return self._step(own, Action.COMPACT, gateway(own, files), "done compacted", 60.0)
 
     def defrag(self, own: MemberFacts, files: ClientFiles) -> Step:
-        """Give the freed room back. That member answers nobody meanwhile."""
+        """Defragment the db. The member serves no requests meanwhile."""
         words = gateway(own, files)
         return self._step(own, Action.DEFRAG, words, "done defragmented", DEFRAG_S)
 
     def disarm(self, own: MemberFacts, files: ClientFiles, member_ids: Sequence[str]) -> Step:
-        """Take back the NOSPACE alarms of these members."""
+        """Clear the NOSPACE alarms of these members."""
         words = (*gateway(own, files), *member_ids)
         return self._step(own, Action.DISARM, words, "done disarmed", 60.0)
 
     def ready(self, own: MemberFacts) -> Step | None:
-        """Ask the host's API server whether it is ready; None where none is seen."""
+        """Request /readyz from the host's API server. Return None if it has none."""
         words = _api_server(own)
         return None if words is None else self._step(own, Action.READY, words, "done ready", 5.0)
 
@@ -147,8 +145,11 @@ def _shim(own: MemberFacts) -> Executable | None:
 
 
 def _api_server(own: MemberFacts) -> tuple[str, ...] | None:
-    """Where it listens, whom to believe there, and a certificate that it accepts, with its key: its
-    own flags name them, for it is a client of kubelets. That of k3s is inside of its process."""
+    """Return the API server's address, CA, client certificate and key.
+
+    They come from its flags, which name its kubelet client certificate. k3s embeds the API server, so its paths are
+    fixed.
+    """
     if own.distro is Distro.K3S and own.processes and own.data_dir is not None:
         papers = f"{own.data_dir.rstrip('/').removesuffix('/db/etcd')}/tls"
         files = ("server-ca.crt", "client-admin.crt", "client-admin.key")
@@ -164,5 +165,5 @@ def _api_server(own: MemberFacts) -> tuple[str, ...] | None:
 
 
 def gateway(own: MemberFacts, files: ClientFiles) -> tuple[str, ...]:
-    """The words that lead to a member's JSON gateway on its own host."""
+    """Return the script arguments for a member's JSON gateway: address, CA, certificate and key."""
     return (str(own.gateway), files.ca, files.cert, files.key)

@@ -1,7 +1,7 @@
-"""Single facts about a member, each read off its `MemberFacts`: the columns of the table of states.
+"""Predicates and values derived from `MemberFacts`, used by the diagnosis rules.
 
-None is unknown, and no rule takes it for a yes or a no. Sources of the signatures and limits are
-in docs/diagnosis.md.
+None means unknown, and no rule treats it as true or false. docs/diagnosis.md has the sources of the signatures and
+limits.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -19,60 +19,58 @@ from stressor.core.member import (
 )
 
 SILENCE_MARGIN_S = 2.0
-"""Beyond its own limit etcd would have said that it gave up: only then is silence a sign."""
+"""Added to etcd's request timeout. A working etcd returns an error by then, so only a longer wait is evidence."""
 YOUNG_S = 120.0
-"""A process below this age may still be starting: InitialCorruptCheck waits 15 s for each silent
-peer, a restarted API server keeps the kubelet from a start for 34 s (docs/diagnosis.md)."""
+"""A younger process may still be starting: InitialCorruptCheck waits 15 s per unresponsive peer, and a restarted API
+server delays the kubelet by 34 s (docs/diagnosis.md)."""
 PROOF_SPAN_S = 10.0
-"""How long counters have to stand still before that is part of a proof."""
+"""How long counters must be unchanged to count toward a proof."""
 FROZEN_S = 4.0
-"""Between two readings of a counter before "no progress" means anything: fsyncs of a slow disk take
-1.5 s each, and it still counts two of them."""
+"""Minimum interval between two samples to conclude "no progress". It spans two 1.5 s fsyncs of a slow disk."""
 HANG_S = 30.0
-"""So long the kernel itself waits for a disk before it takes a request for lost (the time-outs of
-SCSI and NVMe): what is shorter may be one slow fsync."""
+"""The kernel's SCSI and NVMe request timeout. A shorter wait may be one slow fsync."""
 SLOW_FSYNC_S = 0.1
-"""Mean of the WAL fsyncs in a window: ten times what etcd's FAQ allows for the 99th percentile."""
+"""Limit for the mean WAL fsync duration: ten times the p99 that etcd's FAQ allows."""
 SLOW_ANSWER_S = 1.0
-"""A linearizable read that takes longer is slow: Verify in docs/diagnosis.md asks for less."""
+"""A linearizable read that takes longer is slow (see Verify in docs/diagnosis.md)."""
 SKEW_S = 1.0
-"""etcd warns of a clock that is further off (rafthttp, "the clock difference against peer ... is
-too high", 1 s)."""
+"""etcd warns above this offset (rafthttp: "the clock difference against peer ... is too high")."""
 
 
 def stopped(facts: MemberFacts) -> bool | None:
-    """Is the whole process stopped, by a signal or by its cgroup's freezer, and is it still at the
-    second look, if there was one? One thread alone is in `t` while a debugger looks at it: that is
-    slow, and no stop."""
+    """Return whether all threads are stopped, by a signal or the cgroup freezer, in every scan.
+
+    A single thread in state `t` is being traced by a debugger. That is slow, not stopped.
+    """
     if not facts.threads:
         return None
     return all(map(_halted, (*facts.threads, *(facts.threads_again or ()))))
 
 
 def in_disk_wait(facts: MemberFacts) -> bool | None:
-    """Does a thread wait for a disk (D), and still do so at the second look?"""
+    """Return whether the same thread waits for a disk (state D) in both scans."""
     return _stuck(facts, _waits_for_disk)
 
 
 def disk_works(facts: MemberFacts) -> bool | None:
-    """Did the device below its data finish a write between the two looks? Then who waits for it
-    waits for a slow disk. None: nobody counts what that device does."""
+    """Return whether the data device completed a write between the scans. None if it has no I/O statistics."""
     return None if facts.disk is None else facts.disk[0].write_count < facts.disk[1].write_count
 
 
 def disk_idle(facts: MemberFacts) -> bool:
-    """Had that device nothing to do from the first look to the last? A request of a slow disk would
-    still be in flight: so it is the file system that lets nothing through."""
+    """Return whether the data device completed no write and has no I/O in flight.
+
+    A slow disk would have a request in flight, so an idle one means that the file system is blocking.
+    """
     if facts.disk is None:
         return False
     first, last = facts.disk
-    # A read that was done says that the device is well: a frozen file system can be read.
+    # Reads are ignored: a frozen file system can still be read.
     return last.write_count == first.write_count and last.in_flight_count == 0
 
 
 def disk_hangs(facts: MemberFacts) -> bool:
-    """Does a thread wait for a disk for longer than a slow one takes, and no fsync ends
-    meanwhile?"""
+    """Return whether a thread has waited for the disk longer than a slow disk explains, with no fsync completed."""
     least_s = PROOF_SPAN_S if disk_idle(facts) else HANG_S
     waits = in_disk_wait(facts) is True and not disk_works(facts)
     long = facts.watched_s is not None and facts.watched_s >= least_s
@@ -80,25 +78,24 @@ def disk_hangs(facts: MemberFacts) -> bool:
 
 
 def disk_in_doubt(facts: MemberFacts) -> bool:
-    """Does a thread wait for a disk that may be slow, or may hang? Another look can tell."""
+    """Return whether another scan is needed to distinguish a slow disk from a hung one."""
     waits = any(map(_waits_for_disk, facts.threads or ())) and in_disk_wait(facts) is not False
     known = linearizable_answers(facts) or disk_works(facts) or disk_hangs(facts)
     return waits and not known and frozen(facts.counters) is not False
 
 
 def in_pipe_write(facts: MemberFacts) -> bool | None:
-    """Does a thread wait for room in a pipe, and still do so at the second look? (pipe_write,
-    anon_pipe_write, fifo_pipe_write)"""
+    """Return whether the same thread is blocked in pipe_write (or its anon_ and fifo_ variants) in both scans."""
     return _stuck(facts, _writes_to_pipe)
 
 
 def wants_processor(facts: MemberFacts) -> bool:
-    """Did it have something to run at both looks? Who is silent and runnable is starved."""
+    """Return whether a thread is runnable in both scans. An unresponsive, runnable process is starved of CPU."""
     return _stuck(facts, lambda thread: thread.state == "R") is True
 
 
 def moves_bytes(facts: MemberFacts) -> bool:
-    """Did it read from a disk, or write to one, between the two looks?"""
+    """Return whether the process read from or wrote to a disk between the scans."""
     return facts.io_bytes is not None and facts.io_bytes[0] < facts.io_bytes[1]
 
 
@@ -107,7 +104,7 @@ def _halted(thread: Thread) -> bool:
 
 
 def _waits_for_disk(thread: Thread) -> bool:
-    """Of a file system in user space (FUSE) one waits for the answer of its server."""
+    """On a FUSE file system, the thread waits in request_wait_answer instead of state D."""
     return not _halted(thread) and (thread.state == "D" or thread.wchan == "request_wait_answer")
 
 
@@ -116,14 +113,13 @@ def _writes_to_pipe(thread: Thread) -> bool:
 
 
 def pipe_in_doubt(facts: MemberFacts) -> bool:
-    """Does a thread wait for room in a pipe only since the last look? A read that has to log may
-    have brought it there: one more look can tell."""
+    """Return whether a thread entered pipe_write only in the latest scan. Our own read may have made it log."""
     lately = any(map(_writes_to_pipe, facts.threads_again or ()))
     return lately and in_pipe_write(facts) is not True
 
 
 def _stuck(facts: MemberFacts, test: Callable[[Thread], bool]) -> bool | None:
-    """None without a second look: one alone cannot tell a moment from a state."""
+    """Return None without a second scan: one scan cannot distinguish a brief wait from a lasting one."""
     if not facts.threads or not facts.threads_again:
         return None
     return bool(_both(facts, test))
@@ -135,13 +131,13 @@ def _both(facts: MemberFacts, test: Callable[[Thread], bool]) -> tuple[Thread, .
 
 
 def stuck_threads(facts: MemberFacts) -> tuple[Thread, ...]:
-    """Those that a kernel sign speaks of."""
+    """Return the threads that are stopped, or blocked on a disk or pipe in both scans."""
     halted = tuple(filter(_halted, facts.threads or ()))
     return halted or _both(facts, lambda one: _waits_for_disk(one) or _writes_to_pipe(one))
 
 
 def listens(facts: MemberFacts) -> bool | None:
-    """Is there a listener on its client or peer port?"""
+    """Return whether a socket listens on the client or peer port."""
     if facts.listeners is None:
         return None
     ports = {facts.client_port or 2379, facts.peer_port or 2380}
@@ -149,26 +145,27 @@ def listens(facts: MemberFacts) -> bool | None:
 
 
 def runs(facts: MemberFacts) -> bool | None:
-    """Is there an etcd process?"""
     return None if facts.processes is None else bool(facts.processes)
 
 
 def queue_grows(facts: MemberFacts) -> bool:
-    """Do peers wait to be accepted, and more of them at the second look? On the client port that
-    says nothing: until there is a quorum, a member that starts accepts peers only."""
+    """Return whether the accept queue of the peer port grew between the scans.
+
+    The client port is ignored: a starting member accepts only peers until there is a quorum.
+    """
     first, later = _waiting(facts, facts.listeners), _waiting(facts, facts.queued_again)
     return 0 < first < later
 
 
 def _waiting(facts: MemberFacts, listeners: Iterable[Listener] | None) -> int:
-    """On all addresses of the peer port, where it is not known to be somebody else's."""
+    """Sum the accept queues on the peer port, except sockets known to belong to another process."""
     own = {None} | {one.pid for one in facts.processes or ()}
     port = facts.peer_port or 2380
     return sum(one.queued for one in listeners or () if one.port == port and one.pid in own)
 
 
 def silent(facts: MemberFacts) -> bool:
-    """Did nothing of it answer, though it was asked?"""
+    """Return whether the member was queried and no endpoint responded."""
     asked = facts.health is not None or bool(facts.serializable)
     answered = facts.health is not None and facts.health.ok is not None
     read = any(one.ok is not None for one in facts.serializable)
@@ -176,20 +173,21 @@ def silent(facts: MemberFacts) -> bool:
 
 
 def unserved(facts: MemberFacts) -> bool:
-    """Is nothing served to clients, and no leader known? Since etcd 3.6 the pages for monitoring
-    answer in a member that waits for a quorum to start."""
+    """Return whether the member serves no clients and has no leader.
+
+    Since etcd 3.6, the monitoring endpoints respond while a member waits for a quorum to start.
+    """
     mute = bool(facts.serializable) and not any(one.ok for one in facts.serializable)
     return silent(facts) or (mute and not facts.status and has_leader(facts) is False)
 
 
 def full_silence_s(facts: MemberFacts) -> float:
-    """From when on the silence of a linearizable read is a sign."""
+    """Return how long a linearizable read must go unanswered to count as evidence."""
     return facts.req_timeout_s + SILENCE_MARGIN_S
 
 
 def linearizable_silences(facts: MemberFacts) -> int:
-    """How many linearizable tries got no answer for longer than etcd itself would wait. None counts
-    once any was answered, be it with an error."""
+    """Count linearizable reads that outlasted etcd's own timeout. Zero if any read got a response, even an error."""
     tries = facts.linearizable
     if any(one.ok is not None for one in tries):
         return 0
@@ -197,26 +195,27 @@ def linearizable_silences(facts: MemberFacts) -> int:
 
 
 def longest_silence_s(facts: MemberFacts) -> float | None:
-    """The longest linearizable try without an answer, long enough to mean something or not; None
-    where one was answered, or none was made."""
+    """Return the longest timed-out linearizable read. None if none was made or any got a response."""
     took = [one.took_s for one in facts.linearizable if one.ok is None]
     return max(took) if took and len(took) == len(facts.linearizable) else None
 
 
 def refusal(facts: MemberFacts) -> Try | None:
-    """The last linearizable read that was answered with an error, where none was served."""
+    """Return the last linearizable read that returned an error, unless one succeeded."""
     errors = [one for one in facts.linearizable if one.ok is False]
     return errors[-1] if errors and not linearizable_answers(facts) else None
 
 
 def linearizable_answers(facts: MemberFacts) -> bool:
-    """Did it serve a linearizable read? Only a member with a quorum behind it can."""
+    """Return whether a linearizable read succeeded, which requires a quorum."""
     return any(one.ok is True for one in facts.linearizable)
 
 
 def frozen(counters: Sequence[Counters], least_s: float = FROZEN_S) -> bool | None:
-    """Did neither fsync count nor applied index move between the first and the last reading? None:
-    there are no two readings `least_s` apart, the process was replaced, or a counter is missing."""
+    """Return whether fsync count and applied index are unchanged between the first and last sample.
+
+    None if the samples are less than `min_span_s` apart, the process restarted, or the counters are missing.
+    """
     if len(counters) < 2 or counters[-1].at_s - counters[0].at_s < least_s:
         return None
     first, last = counters[0], counters[-1]
@@ -228,15 +227,14 @@ def frozen(counters: Sequence[Counters], least_s: float = FROZEN_S) -> bool | No
 
 
 def progresses(facts: MemberFacts) -> bool:
-    """Did its applied index or its fsync count move?"""
+    """Return whether the applied index or the fsync count advanced."""
     moved = frozen(facts.counters) is False
     indexes = [one.applied_index for one in facts.status]
     return moved or any(later > earlier for earlier, later in pairwise(indexes))
 
 
 def fsync_mean_s(counters: Sequence[Counters]) -> float | None:
-    """Mean of the fsyncs between first and last reading. None when none has finished: one in flight
-    is invisible until it ends."""
+    """Return the mean fsync duration between the first and last sample. None if no fsync completed."""
     if len(counters) < 2:
         return None
     first, last = counters[0], counters[-1]
@@ -257,7 +255,7 @@ def _difference(first: float | None, last: float | None) -> float | None:
 
 
 def has_leader(facts: MemberFacts) -> bool | None:
-    """Does it know a leader, by its newest word? Its own word may be of an old term."""
+    """Return whether the member last reported a leader. The report may be from an old term."""
     if facts.status:
         return facts.status[-1].leader is not None
     if facts.counters:
@@ -267,8 +265,10 @@ def has_leader(facts: MemberFacts) -> bool | None:
 
 
 def slow_answer_s(facts: MemberFacts) -> float | None:
-    """The quickest linearizable read that was answered, when even that was slow. What a read from
-    the member's own memory takes is the way there and back, and no slowness of etcd."""
+    """Return the duration of the fastest successful linearizable read, if even that was slow.
+
+    The fastest serializable read is subtracted for the comparison, because it measures the network round trip.
+    """
     took = [one.took_s for one in facts.linearizable if one.ok is True]
     local = [one.took_s for one in facts.serializable if one.ok is True]
     if not took or min(took) - min(local, default=0.0) <= SLOW_ANSWER_S:
@@ -277,13 +277,13 @@ def slow_answer_s(facts: MemberFacts) -> float | None:
 
 
 def absent(facts: MemberFacts) -> bool | None:
-    """Is nobody there? None: the host could not be asked."""
+    """Return whether nothing listens on the member's ports. None if the host could not be queried."""
     listening = listens(facts)
     return None if listening is None else not listening
 
 
 def logged(facts: MemberFacts, *texts: str) -> str | None:
-    """The last line of its log that contains all of `texts` (any case)."""
+    """Return the last log line that contains all of `texts`, ignoring case."""
     for line in reversed(facts.log_tail or ()):
         if all(text.casefold() in line.casefold() for text in texts):
             return line
@@ -291,7 +291,6 @@ def logged(facts: MemberFacts, *texts: str) -> str | None:
 
 
 def clusters(facts: Iterable[MemberFacts]) -> frozenset[str]:
-    """The cluster ids that the members name."""
     return frozenset(_last(one).cluster_id for one in facts if one.status)
 
 
@@ -300,13 +299,13 @@ def _last(facts: MemberFacts) -> Status:
 
 
 def disjoint(facts: Iterable[MemberFacts]) -> bool:
-    """Do two members list members of which none is the same?"""
+    """Return whether two member lists have no member in common."""
     lists = [{one.member_id for one in each.members} for each in facts if each.members]
     return any(not (one & other) for one in lists for other in lists)
 
 
 def listed(facts: Iterable[MemberFacts]) -> tuple[ListedMember, ...] | None:
-    """The member list of the member that is furthest in the log: an old term may list old ones."""
+    """Return the member list of the member with the highest raft index. Others may be out of date."""
     known = [one for one in facts if one.members is not None]
     if not known:
         return None
@@ -315,8 +314,10 @@ def listed(facts: Iterable[MemberFacts]) -> tuple[ListedMember, ...] | None:
 
 
 def odd_hashes(facts: Sequence[MemberFacts]) -> dict[str, Hash]:
-    """Host to hash, of those whose hash differs from the majority's at one and the same revision
-    (all of them, where there is no majority). Compacted differently is not comparable."""
+    """Return the hashes that differ from the majority's at the same revision, by host.
+
+    Without a majority, all are returned. Hashes with different compact revisions are not comparable.
+    """
     found: dict[str, Hash] = {}
     by_revision: dict[tuple[int, int], list[tuple[str, Hash]]] = {}
     for one in facts:

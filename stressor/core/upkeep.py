@@ -1,8 +1,7 @@
-"""Looking after the db of a healthy etcd: whom a snapshot is taken from, and who is compacted or
-defragmented next.
+"""Plan etcd maintenance: choose the snapshot source, and the next member to compact or defragment.
 
-Facts and diagnosis in, one decision out, as in `core.recovery`, with the same steps. After each
-member all of them are looked at again: the next one has its pause only while all others are well.
+Plans use the same steps as a recovery. The cluster is diagnosed again after each member, and a member is paused only
+while all others are healthy.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,8 +34,8 @@ from stressor.core.scene import Member, Scene
 from stressor.core.steps import Hand
 
 SETTLE_S = 30.0
-"""After a member's pause all have to serve again within that: an election takes one or two
-time-outs of 5 s at most, and a follower catches up with what was written meanwhile."""
+"""All members must serve again within this time after a pause. An election takes at most two 5 s timeouts, and the
+follower then has to catch up."""
 _GIVES = (
     MemberState.HEALTHY,
     MemberState.CLOCK_SKEW,
@@ -46,20 +45,22 @@ _GIVES = (
     MemberState.PARTITIONED,
     MemberState.UNKNOWN,
 )
-"""Members in these states are asked for a snapshot, the best first: whether what comes is whole is
-proven by itself. One with a full log pipe hangs there (docs/diagnosis.md)."""
+"""States in which a member can be the snapshot source, best first. The checksum verifies the result. A member with a
+full log pipe would hang (docs/diagnosis.md)."""
 
 
 class Chore(StrEnum):
-    """What is done to the db."""
+    """A maintenance operation on the etcd database."""
 
     COMPACT = "compact"
     DEFRAG = "defrag"
 
 
 def plan(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Decision:
-    """What comes next; `options.tried` are the members that have had their turn. Everything is
-    refused unless every member is healthy and no run may have load on the cluster."""
+    """Return the next decision. `options.attempted` holds the members that are done.
+
+    Refuses unless every member is healthy and no run may be loading the cluster.
+    """
     scene = look(facts, diagnosis, options)
     gates = (*_GATES, _check_pauses, _cramped) if chore is Chore.DEFRAG else _GATES
     refusals = (gate(scene) for gate in gates)
@@ -79,7 +80,7 @@ def plan(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, optio
 
 
 def outlook(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> tuple[Decision, ...]:
-    """All plans in their order, if nothing happens meanwhile; or the refusal."""
+    """Return all plans in order, assuming that the cluster does not change, or the refusal."""
     found = [plan(chore, facts, diagnosis, options)]
     while isinstance(last := found[-1], Plan):
         options = replace(options, tried=options.tried | gone(last))
@@ -88,15 +89,18 @@ def outlook(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, op
 
 
 def giver(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> MemberFacts | Refusal:
-    """Whom to take a snapshot from: the healthiest, rather a follower than the leader, which has
-    enough to do, and of those the one that has applied most. Without a quorum, too."""
+    """Choose the member to take a snapshot from. No quorum is needed.
+
+    Prefers the healthiest, then a follower over the busy leader, then the highest applied index.
+    """
     scene = look(facts, diagnosis, Options("", ""))
     if diagnosis.cluster in (ClusterState.SPLIT, ClusterState.CORRUPT):
-        return Refusal((f"{diagnosis.cluster}: whose data is right is for people to say",))
+        reason = f"{diagnosis.cluster}: decide manually which member has the correct data"
+        return Refusal((reason,), code="cluster-inconsistent")
     able = [one for one in scene.members if one.finding.state in _GIVES and one.own.client_files and one.own.gateway]
     if not able:
         lines = (f"{one.host}: {_why_not(one)}" for one in scene.members)
-        return Refusal(tuple(lines), "stressor diagnose")
+        return Refusal(tuple(lines), "stressor diagnose", code="no-snapshot-source")
     return min(able, key=_burden).own
 
 
@@ -110,21 +114,22 @@ def _burden(one: Member) -> tuple[int, bool, bool, int, str]:
 def _why_not(one: Member) -> str:
     if one.finding.state not in _GIVES:
         return "; ".join((one.finding.state, *one.finding.evidence[:1]))
-    return "not known which certificate its etcd accepts"
+    return "no usable etcd client certificate was found"
 
 
 def _loaded(scene: Scene) -> Refusal | None:
-    """A member that pauses looks like a breach, and in a breach it may be one too many."""
+    """Refuse under load: a paused member looks like a breach, and during a breach it may cost the quorum."""
     if not scene.options.abort:
         return None
-    line = "a run may have load on the cluster: wait for its end, or stop it by `stressor abort`"
-    return Refusal((line,))
+    line = "a run may be loading the cluster. Wait for it to end, or stop it with `stressor abort`"
+    return Refusal((line,), code="load-running")
 
 
 def _vendors(scene: Scene) -> Refusal | None:
     for one in scene.members:
         if one.own.distro in (Distro.OPENSHIFT, Distro.TALOS):
-            return Refusal((f"{one.host} runs {one.own.distro}: its own tools look after the db",))
+            reason = f"{one.host} runs {one.own.distro}: use that distribution's tools to maintain etcd"
+            return Refusal((reason,), code="vendor-managed")
     return None
 
 
@@ -136,9 +141,9 @@ def _ill(scene: Scene) -> Refusal | None:
         return None
     lines += scene.diagnosis.causes
     if any(one.finding.state is MemberState.NOSPACE for one in ill):
-        return Refusal(tuple(lines), "stressor recover --yes")
+        return Refusal(tuple(lines), "stressor recover --yes", code="quota-full")
     following = scene.diagnosis.next_command or "stressor diagnose"
-    return Refusal(tuple(lines) or (f"the cluster is {scene.diagnosis.cluster}",), following)
+    return Refusal(tuple(lines) or (f"the cluster is {scene.diagnosis.cluster}",), following, code="cluster-unhealthy")
 
 
 def _first(one: Member) -> tuple[str, ...]:
@@ -150,7 +155,7 @@ def _unasked(scene: Scene) -> Refusal | None:
     if not missing:
         return None
     names = ", ".join(sorted(missing))
-    return Refusal((f"not known which certificate etcd accepts on {names}",))
+    return Refusal((f"no usable etcd client certificate was found on {names}",), code="client-certificate-unknown")
 
 
 def _check_pauses(scene: Scene) -> Refusal | None:
@@ -162,29 +167,29 @@ def _check_pauses(scene: Scene) -> Refusal | None:
         for check in checks
         if not check.is_safe and not check.is_cluster_too_small
     )
-    return Refusal(reasons, "stressor diagnose") if reasons else None
+    return Refusal(reasons, "stressor diagnose", code="pause-breaks-quorum") if reasons else None
 
 
 def _cramped(scene: Scene) -> Refusal | None:
-    """A defragmentation writes all that is in use anew, beside the old file (etcd, backend.go)."""
+    """Refuse without enough free disk: defragmentation copies the data in use to a new file (etcd, backend.go)."""
     lines = []
     for own in (one.own for one in scene.members):
         room = room_of(own.counters[-1] if own.counters else None)
         needed = room.size if room.in_use is None else room.in_use
         free = None if own.storage is None else own.storage.free_bytes
         if needed is None or free is None:
-            lines.append(f"{own.host}: not known whether its disk has room for a second db")
+            lines.append(f"{own.host}: free disk space or db size is unknown; a second copy of the db must fit")
         elif free < needed * SPARE_RATIO:
-            text = f"{free / 2**20:.0f} MiB are free, its db has {needed / 2**20:.0f}"
-            lines.append(f"{own.host}: no room for a second db: {text}")
-    return Refusal(tuple(lines)) if lines else None
+            text = f"{free / 2**20:.0f} MiB free, {needed * SPARE_RATIO / 2**20:.0f} MiB needed"
+            lines.append(f"{own.host}: not enough disk space for a second copy of the db: {text}")
+    return Refusal(tuple(lines), code="insufficient-disk-space") if lines else None
 
 
 _GATES: tuple[Callable[[Scene], Refusal | None], ...] = (_loaded, _vendors, _ill, _unasked)
 
 
 def _turns(scene: Scene) -> list[tuple[Member, ClientFiles]]:
-    """Followers first, the leader last."""
+    """Return the members with a usable certificate, followers first and the leader last."""
     files = [(one, one.own.client_files) for one in scene.members if one.own.gateway]
     able = [(one, own) for one, own in files if own is not None]
     return sorted(able, key=lambda each: (each[0].claims_to_lead, each[0].host))
@@ -192,20 +197,20 @@ def _turns(scene: Scene) -> list[tuple[Member, ClientFiles]]:
 
 def _compact(scene: Scene, one: Member, files: ClientFiles) -> Plan:
     hand = Hand(scene.options, Rung.REPAIR)
-    stage = Stage("compact, on one member for all", (hand.compact(one.own, files),))
+    stage = Stage("compact the history (one request covers all members)", (hand.compact(one.own, files),))
     notes = (
         "history before the current revision is dropped; no key is deleted",
-        "lists that are read in pages, and watches that lag behind, have to begin anew",
-        "the files do not shrink by it: stressor etcd defrag",
+        "paginated lists and lagging watches must restart",
+        "compaction does not shrink the db file; for that, run: stressor etcd defrag",
     )
     return _plan(scene, one, (stage,), notes)
 
 
 def _defrag(scene: Scene, one: Member, files: ClientFiles) -> Plan:
     hand = Hand(scene.options, Rung.REPAIR)
-    alone = Stage(f"defragment {one.host} alone", (hand.defrag(one.own, files),))
+    alone = Stage(f"defragment {one.host}", (hand.defrag(one.own, files),))
     after = serving(hand, scene.members, Until.SERVING, SETTLE_S)
-    notes: tuple[str, ...] = ("it answers nobody meanwhile",)
+    notes: tuple[str, ...] = ("the member serves no requests meanwhile",)
     pause = scene.diagnosis.get_pause_check(one.host)
     if not pause.is_safe:
         notes += (f"the cluster is unavailable meanwhile: {pause.reason}",)

@@ -1,6 +1,6 @@
-"""All members of an etcd asked at the same time, and what follows from it. Read-only, SSH only.
+"""Collect facts from all etcd members in parallel. Read-only, over SSH (I6).
 
-Each host has its own time. What has come back by its end is judged; what has not is unknown.
+Collection stops at a deadline. Responses that arrived by then are used, and everything else is unknown.
 """
 
 import time
@@ -21,17 +21,19 @@ from stressor.remote.base import Remote
 from stressor.remote.deadline import Deadline, now_s
 
 BUDGET_S = 20.0
-"""For one host, login included."""
+"""Time limit per host, including the login."""
 PROOF_S = 60.0
-"""The same with three silent reads of 17 s, as long as RKE2 and k3s may take, one after another."""
+"""Time limit with `--prove`: three consecutive reads of 17 s, the longest that RKE2 and k3s may take."""
 TRIES = 3
 CLOSE_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Diagnoser:
-    """`connect` makes a Remote of a host and the number of its route. `prove`: take the time that a
-    proof needs instead of `budget_s`. `pause` waits, `unix_s` is the wall clock."""
+    """Collects member facts over SSH and diagnoses them.
+
+    `connect` opens a host by route index. With `prove`, the time limit is PROVE_BUDGET_S instead of `budget_s`.
+    """
 
     connect: Callable[[Host, int], Remote]
     prove: bool = False
@@ -41,7 +43,7 @@ class Diagnoser:
     budget_s: float = BUDGET_S
 
     def ask(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]:
-        """The facts of the member on each host, in the order of `hosts`."""
+        """Return the facts of the member on each host, in the order of `hosts`."""
         deadline = Deadline.after(PROOF_S if self.prove else self.budget_s)
         visits = [self._visit(host, deadline) for host in hosts]
         try:
@@ -49,11 +51,11 @@ class Diagnoser:
             _done(self._hashes(visits), deadline)
             return tuple(facts(one.host.name, one.sheet.told) for one in visits)
         finally:
-            # A connection that hangs may not let go at once.
+            # Closing a hung connection may block.
             _done([one.sheet.begin(one.close) for one in visits], Deadline.after(CLOSE_S))
 
     def diagnose(self, hosts: Sequence[Host]) -> tuple[Diagnosis, tuple[MemberFacts, ...]]:
-        """What the members are, and the facts that say so."""
+        """Return the diagnosis and the facts that it is based on."""
         found = self.ask(hosts)
         return diagnose(found, now_unix_s=self.unix_s()), found
 
@@ -67,8 +69,10 @@ class Diagnoser:
         return Examination(host, self.connect, sheet, *clocks, tries)
 
     def _hashes(self, visits: Sequence[Examination]) -> list[Event]:
-        """Hashes compare at one and the same revision only: the oldest newest one of all members
-        that answer quickly. Who does not is left alone: a hash reads all keys."""
+        """Request the key-value hash from all fast members, at the highest revision that they all have.
+
+        Slow members are skipped, because a hash reads every key.
+        """
         able = [one for one in visits if one.asks is not None and self._may_hash(one.sheet)]
         if len(able) < 2 or able[0].sheet.deadline.remaining_s() < LEAST_S:
             return []
@@ -85,6 +89,5 @@ class Diagnoser:
 
 
 def _done(begun: Sequence[Event], deadline: Deadline) -> None:
-    """Wait for all of them, as long as there is time."""
     for one in begun:
         one.wait(deadline.remaining_s())

@@ -1,8 +1,5 @@
-"""Asking a member itself, over its host's loopback: pages, gateway, and reads that may hang.
-
-Each kind of port has an SSH connection of its own: where a listener's queue is full, the forward to
-it hangs, and a connection with a hanging forward is taken for dead.
-"""
+"""Queries to etcd over its host's loopback. The metrics port and the client port each use a separate SSH connection: a
+forward to a listener with a full queue hangs, and the connection is then considered dead."""
 
 import json
 import ssl
@@ -22,24 +19,26 @@ from stressor.remote.endpoint import Endpoint, Files, ask, shown
 from stressor.remote.scrape import Fetched, NoPage, Page
 
 QUICK_S = 3.0
-"""For what a member answers from its own memory (docs/diagnosis.md)."""
+"""Timeout for requests that a member serves from memory (docs/diagnosis.md)."""
 WINDOW_S = 5.0
-"""Between two readings of what should move: fsyncs of a slow disk take 1.5 s each."""
+"""Interval between two samples of a counter. An fsync on a slow disk takes 1.5 s."""
 RESERVE_S = 1.0
-"""Before the end: for the question whether a silence was the host's own, and to note the answer."""
+"""Reserved before the deadline, to check whether a timeout came from the host and to record the result."""
 LEAST_S = 0.5
-"""Less is no time to ask for anything."""
+"""No request is started with less time than this."""
 _RANGE = {"key": etcd_api.KEY}
 HASH_MOST_BYTES = 256 * 2**20
-"""A hash reads every key. A database of this size is hashed within a second or so, and most are in
-the page cache; larger ones only where somebody asks for proof."""
+"""A hash reads every key. A database of this size takes about a second and is usually in the page cache. Larger ones
+are hashed only with `--prove`."""
 
 
 @dataclass(slots=True)
 class EtcdAsks:
-    """One member. `host` runs commands; `pages` and `clients` lead to its two kinds of port.
-    `tries`: how many linearizable reads may be silent before it is enough. `metrics_url` is the
-    inventory's word, for when the member's own flags could not be read."""
+    """Queries one member's metrics, health endpoints and JSON gateway.
+
+    `host` runs commands. `attempts` is the number of linearizable reads that may time out. `metrics_url` comes from the
+    inventory and is used if the member's flags could not be read.
+    """
 
     sheet: Sheet
     host: Remote
@@ -53,7 +52,7 @@ class EtcdAsks:
     _read: bool = field(default=False, init=False)
 
     def all(self) -> None:
-        """Everything, side by side. Where no process is, nothing has to be waited for."""
+        """Run all queries in parallel. If no etcd process runs, only /health is requested."""
         if self.sheet.told.identity.etcds == ():
             self.health()
             return
@@ -63,8 +62,7 @@ class EtcdAsks:
         self.sheet.all(*chores)
 
     def scrapes(self) -> None:
-        """The counters every WINDOW_S, at least twice, for as long as a read is unanswered, or its
-        disk in doubt."""
+        """Scrape /metrics at least twice, and keep scraping while a read is pending or the disk state is unclear."""
         at, count = self._pages(), 0
         while at is not None and self._left_s() > LEAST_S:
             page = ask(self.pages, at, "/metrics", deadline_s=min(QUICK_S, self._left_s()))
@@ -79,7 +77,7 @@ class EtcdAsks:
             self._wait(WINDOW_S)
 
     def page_of(self, name: str) -> Callable[[], None]:
-        """A chore that asks a health page for as long as etcd itself may take."""
+        """Return a task that requests the health endpoint `name` with etcd's full request timeout."""
 
         def look() -> None:
             at = self._pages()
@@ -89,7 +87,7 @@ class EtcdAsks:
         return look
 
     def health(self) -> None:
-        """/health reads like a client does. Where nothing else may, it stands for such a read."""
+        """Request /health. It makes a linearizable read, so it stands in for one if the gateway is unusable."""
         at = self._pages()
         if at is None:
             return
@@ -100,7 +98,7 @@ class EtcdAsks:
             self._read = True
 
     def states(self) -> None:
-        """Status, members and a read from its own memory; the status again after a while."""
+        """Request the status, a serializable read and the member list, then the status again."""
         at = self._client()
         assert at is not None
         self._status(at)
@@ -113,8 +111,10 @@ class EtcdAsks:
         self._status(at)
 
     def reads(self) -> None:
-        """Linearizable reads, each with the whole time that etcd allows itself and a margin. One
-        that is answered is enough; a quick no is asked once more, for a leader may just change."""
+        """Make linearizable reads, each with etcd's request timeout plus a margin, until one succeeds.
+
+        A fast error is retried once, because the leader may be changing.
+        """
         at, most = self._client(), max(2, self.tries)
         assert at is not None
         for count in range(1, most + 1):
@@ -128,7 +128,7 @@ class EtcdAsks:
         self._read = True
 
     def served(self) -> None:
-        """The certificate that it shows: a file may be newer than the process that has read it."""
+        """Record the certificate that etcd serves. The file on disk may be newer."""
         at = self._client()
         found = None if at is None else shown(self.clients, at, deadline_s=QUICK_S)
         if at is not None and found is not None:
@@ -136,7 +136,7 @@ class EtcdAsks:
             self.sheet.add("certificates", Certificate(f"served:{at.port}", *dates, found.subject))
 
     def hash_at(self, revision: int) -> None:
-        """The hash of all keys at a revision that all members have."""
+        """Request the hash of all keys at `revision`."""
         at = self._client()
         page = None if at is None else self._post(at, etcd_api.HASH, {"revision": revision}, QUICK_S)
         found = etcd_api.hash_of(page.body, revision) if isinstance(page, Page) else None
@@ -148,8 +148,7 @@ class EtcdAsks:
         self.sheet.add("status", *([] if found is None else [found]))
 
     def tried(self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None) -> Try | None:
-        """None where there is no such page, and where the silence may be the host's and not etcd's:
-        that would prove nothing."""
+        """Make one request. Return None if the endpoint does not exist, or if the host itself is unresponsive."""
         page = self._post(at, path, body, most_s, remote)
         match page:
             case Page(status=200):
@@ -172,7 +171,7 @@ class EtcdAsks:
         return ask(remote or self.clients, at, path, data, deadline_s=deadline_s)
 
     def _pages(self) -> Endpoint | None:
-        """Where /metrics and the health pages are: a port of their own mostly, without TLS."""
+        """Return the endpoint of /metrics and the health checks, usually a separate port without TLS."""
         flags = self.sheet.told.identity.flags
         url = urlsplit(self.metrics_url or "")
         if not flags and url.scheme == "http" and (port := parse_port(self.metrics_url)):
@@ -180,7 +179,7 @@ class EtcdAsks:
         return self._endpoint("listen-metrics-urls") if flags.urls("listen-metrics-urls") else (self._client())
 
     def _client(self) -> Endpoint | None:
-        """The JSON gateway. None where it wants a certificate and there is none to show."""
+        """Return the endpoint of the JSON gateway, or None if it needs a certificate and none is available."""
         return self._endpoint("listen-client-http-urls", "listen-client-urls")
 
     def _endpoint(self, *names: str) -> Endpoint | None:

@@ -1,4 +1,4 @@
-"""What shows this machine to an etcd: a certificate of its host, kept in memory alone."""
+"""Build a TLS context for etcd from a client certificate on its host. The key is kept in memory only."""
 
 import ssl
 
@@ -12,20 +12,22 @@ LOGIN_S = 14.0
 
 
 def resolve_host_paths(files: ClientFiles, distro: Distro | None) -> tuple[str, str, str]:
-    """CA, certificate and key for a command that runs on the host. OpenShift mounts them into the
-    container under another path, so there they are reached through the process's root."""
+    """Return the CA, certificate and key paths for a command that runs on the host.
+
+    OpenShift mounts them into the container under another path, so they are reached through the process's root.
+    """
     root = files.root if distro is Distro.OPENSHIFT else ""
     return root + files.ca, root + files.cert, root + files.key
 
 
 def client_tls(remote: Remote, files: ClientFiles) -> ssl.SSLContext | str:
-    """The certificate that etcd accepts, read from the host; a text where there is none."""
+    """Read the client certificate from the host and return a TLS context, or an error message."""
     paths = (files.ca, files.cert, files.key)
     outcome = remote.run(papers_argv(files.root, paths), deadline_s=LOGIN_S)
     if isinstance(outcome, Unreachable):
         return f"{outcome.reason}: {outcome.detail}"
     if isinstance(outcome, TimedOut):
-        return f"no answer within {outcome.after_s:.0f} s"
+        return f"timed out after {outcome.after_s:.0f} s"
     texts = parse_papers(outcome.stdout.decode("utf-8", "replace"), paths)
     missing = [path for path in paths if path not in texts]
     if missing:

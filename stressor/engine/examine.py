@@ -1,8 +1,5 @@
-"""One host of an etcd, asked over SSH within a given time, by everything that may know something.
-
-First the kernel, which no hanging disk keeps from answering; then, side by side, the disk, the log,
-and etcd itself. Whatever fails leaves the others.
-"""
+"""Per-host collection. /proc is read first, because a hung disk cannot block it. The disk, the log and etcd are then
+queried in parallel, and each may fail independently."""
 
 import ssl
 from collections import deque
@@ -39,18 +36,18 @@ from stressor.remote.base import Completed, Outcome, Remote, TimedOut, Unreachab
 from stressor.remote.tls import TlsError, context
 
 LOGIN_S = 14.0
-"""Longer than an abort has: nothing else can be asked meanwhile, and another route is tried beside
-one that is silent. What is left is enough for a look at the processes."""
+"""Longer than an abort's login timeout: nothing else can be queried meanwhile, and the next route is tried in parallel.
+The remaining time is enough for a process scan."""
 SCRIPT_S = 6.0
-"""For a script; each bounds by itself what may hang in it."""
+"""Time limit for one script. Each script also limits its own commands that may hang."""
 LOOK_S = 10.0
-"""A look at /proc takes 0.2 s with 450 processes (measured). Everything else hangs on it, and the
-host may be one that is being loaded to death."""
+"""A /proc scan takes 0.2 s with 450 processes (measured). All later queries depend on it, and the host may be
+overloaded."""
 
 
 @dataclass(slots=True)
 class Examination:
-    """One host. `connect` makes a Remote of it and the number of a route."""
+    """Collects all responses from one host. `connect` opens it by route index."""
 
     host: Host
     connect: Callable[[Host, int], Remote]
@@ -63,13 +60,13 @@ class Examination:
     _open: list[Remote] = field(default_factory=list, init=False)
 
     def run(self) -> None:
-        """Until all is answered; whoever waits for it reads the sheet when the time is over."""
+        """Run all queries. The caller reads the store at the deadline, whether or not this has returned."""
         way = self._way()
         if way is None:
             return
         remote, pages, clients = self._open[0], self._connected(way), self._connected(way)
-        first = [partial(self._look, remote, "look"), partial(self._site, remote)]
-        # Logging in takes longer than what is asked later: it is done by then.
+        first = [partial(self._look, remote, "scan"), partial(self._site, remote)]
+        # Log in now, so that these connections are ready when the etcd queries start.
         first += [partial(_log_in, one) for one in (pages, clients)]
         if self.sheet.told.data_dir:
             first.append(partial(self._place, remote))
@@ -86,7 +83,7 @@ class Examination:
         self.sheet.all(*chores, partial(self._etcd, remote, self.asks))
 
     def close(self) -> None:
-        """Close what was opened, without waiting."""
+        """Close all connections without waiting."""
         while self._open:
             self._open.pop().close()
 
@@ -96,7 +93,7 @@ class Examination:
         return remote
 
     def _way(self) -> Way | None:
-        """The first route that lets somebody in; a silent one does not hold up the next."""
+        """Return the first route on which the login succeeds. An unresponsive route does not delay the next."""
         ways, answers = deque(own_ways(self.host)), list[Outcome]()
         inside = list[Way]()
 
@@ -117,7 +114,7 @@ class Examination:
         return inside[0] if inside else None
 
     def _knock(self, way: Way, _lane: Lane) -> Outcome:
-        """Try a way; the connection of the first that works is kept."""
+        """Try to log in on a route. The first working connection is kept."""
         remote = self.connect(way.host, way.route)
         left_s = min(LOGIN_S, self.sheet.deadline.remaining_s())
         outcome = remote.run(("true",), deadline_s=left_s)
@@ -128,34 +125,34 @@ class Examination:
         return outcome
 
     def _said(self, remote: Remote, what: str, argv: Sequence[str], most_s: float = SCRIPT_S) -> str:
-        """The output of a script, whole or as far as it came; why there is none is noted."""
+        """Run a script and return its output, which may be partial. Failures are recorded as problems."""
         left_s = min(most_s, self.sheet.deadline.remaining_s())
         outcome = remote.run(argv, deadline_s=left_s)
         if isinstance(outcome, Unreachable):
             self.sheet.add("problems", f"{what}: {outcome.detail}")
             return ""
         if isinstance(outcome, TimedOut):
-            self.sheet.add("problems", f"{what}: no whole answer within {outcome.after_s:.0f} s")
+            self.sheet.add("problems", f"{what}: output incomplete after {outcome.after_s:.0f} s")
         return outcome.stdout.decode("utf-8", "replace")
 
     def _look(self, remote: Remote, name: str) -> None:
         found = processes.parse(self._said(remote, "processes", look_argv(), LOOK_S))
         if found is not None:
             self.sheet.note(**{name: found})
-            unseen = "not all processes may be looked into: are we root there?"
+            unseen = "some processes could not be inspected; log in as root or use sudo"
             self.sheet.add("problems", *([] if found.sees_all else [unseen]))
 
     def _site(self, remote: Remote) -> None:
-        self.sheet.note(site=site.parse(self._said(remote, "units", site_argv())))
+        self.sheet.note(installation=site.parse(self._said(remote, "units", site_argv())))
 
     def _place(self, remote: Remote) -> None:
         found = self.sheet.told.identity
         if found.data_dir is not None:
-            said = self._said(remote, "data folder", place_argv(found.data_dir, found.root))
-            self.sheet.note(place=papers.parse_place(said))
+            said = self._said(remote, "data directory", place_argv(found.data_dir, found.root))
+            self.sheet.note(data_dir_info=papers.parse_place(said))
 
     def _config(self, remote: Remote) -> None:
-        """The configuration of all that may be the member: it says whose data folder is whose."""
+        """Read the configuration files of all candidate processes. They name each one's data directory."""
         told = self.sheet.told
         for path, root in config_paths(told.look, told.site, told.data_dir).items():
             text = papers.parse_config(self._said(remote, path, papers_argv(root, (path,))))
@@ -171,7 +168,7 @@ class Examination:
         self.sheet.note(log=papers.parse_log(said, since_unix_s=since, now_unix_s=now))
 
     def _again(self, remote: Remote) -> None:
-        """The clock over a connection that is open, and the second look after a while."""
+        """Measure the host's clock offset over the open connection, then start rescanning."""
         sent_s = self.unix_s()
         said = self._said(remote, "clock", ("date", "+%s.%N"))
         trip_s = self.unix_s() - sent_s
@@ -182,23 +179,24 @@ class Examination:
             self._watch(remote)
 
     def _watch(self, remote: Remote) -> None:
-        """Look again after a while, and again for as long as nothing of it answers: peers that wait
-        in front of a deaf member become more, but not every second. And as long as it waits for a
-        disk that may be slow, or hang."""
+        """Rescan after SAMPLE_INTERVAL_S, and repeat while the result is inconclusive.
+
+        The accept queue of an unresponsive member does not grow every second, and a slow disk takes time to distinguish
+        from a hung one.
+        """
         while self.sheet.deadline.remaining_s() > WINDOW_S + RESERVE_S:
             self.pause(WINDOW_S)
-            self._look(remote, "look_again")
+            self._look(remote, "rescan")
             own = facts("", self.sheet.told)
             if pipe_in_doubt(own):
-                self.sheet.note(look=self.sheet.told.look_again)
+                self.sheet.note(scan=self.sheet.told.look_again)
                 continue
             deaf = silent(own) and not stopped(own) and not queue_grows(own)
             if not deaf and not disk_in_doubt(own):
                 return
 
     def _etcd(self, remote: Remote, asks: EtcdAsks) -> None:
-        """Etcd itself, with a certificate that it accepts. One that may be another member is not
-        asked."""
+        """Query etcd with a certificate that it accepts. Skipped if the process may be a different member."""
         told = self.sheet.told
         if told.identity.other_data_dir is not None:
             return
@@ -208,7 +206,7 @@ class Examination:
         asks.all()
 
     def _papers(self, remote: Remote) -> ssl.SSLContext | None:
-        """The certificates on disk: their dates, and what shows us to etcd."""
+        """Read the certificates on the host, record their validity, and build a client TLS context."""
         found = self.sheet.told.identity
         offers = client_files(found.flags)
         own = offers[-1]
@@ -228,7 +226,7 @@ class Examination:
         trusted = "\n".join(texts[path] for path in (own.ca, own.cert) if path in texts)
         usable = [one for one in offers if one.cert in texts and one.key in texts]
         if not usable or not trusted:
-            self.sheet.add("problems", "no certificate of a client could be read on the host")
+            self.sheet.add("problems", "no etcd client certificate could be read on the host")
             return None
         self.sheet.note(client_files=usable[0])
         try:
@@ -243,11 +241,11 @@ def _log_in(remote: Remote) -> None:
 
 
 def _why_not(answers: Sequence[Outcome]) -> list[str]:
-    """Why nobody was let in, route by route."""
+    """Return the login failure of each route."""
     said = []
     for one in answers:
         if isinstance(one, Unreachable):
             said.append(f"{one.reason}: {one.detail}")
         if isinstance(one, TimedOut):
-            said.append(f"no login within {one.after_s:.0f} s")
+            said.append(f"SSH login timed out after {one.after_s:.0f} s")
     return said or ["no route"]

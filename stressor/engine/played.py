@@ -1,7 +1,7 @@
-"""Hosts that Ansible reaches, where stressor's own SSH does not: the same scripts, steps and gates.
+"""Diagnose and recover through Ansible, for hosts that stressor cannot reach over SSH.
 
-The playbooks run what they are given and bring back what was said. What follows from that is
-decided where it always is. Only `--via ansible` and plan files ask for this module.
+The playbooks only run commands and return the output. Scripts, steps and gates are the same as over SSH. This module is
+imported only for `--via ansible` and `--write-plan`.
 """
 
 import json
@@ -23,36 +23,37 @@ from stressor.remote.base import Completed, Outcome, TimedOut, Unreachable, Unre
 
 SCHEMA = 1
 VALID_S = 600.0
-"""How long a plan may be performed by hand: time to read it. Each step proves on its host whom it
-ends; that the quorum holds without a member (R3) was only true when the plan was made."""
+"""How long a plan file stays valid. Each step verifies its target process again on the host, but the quorum check for
+R3 is not repeated."""
 START_S = 30.0
-"""For Ansible itself, beside what it runs: up to 10 s on a busy machine."""
+"""Allowance for Ansible's own start-up, which takes up to 10 s on a busy machine."""
 LOOK_S = 140.0
-"""For a look: what its questions may take together, where a member is silent."""
+"""Time limit for all diagnosis queries, including an unresponsive member."""
 AT_ONCE = 16
-"""Hosts that a look goes to at the same time; an etcd has seven members at most (its FAQ)."""
+"""Hosts diagnosed in parallel. etcd's FAQ recommends at most seven members."""
 CARRY = """\\
 umask 077
 mkdir -p -m 0700 "${1%/*}" && printf %s "$2" | base64 -d >"$1.new.$$" &&
     [ "$(wc -c <"$1.new.$$")" -eq "$3" ] && chmod 0700 "$1.new.$$" && mv -f "$1.new.$$" "$1"
 """
-"""Puts the script of the steps in its place. In base64 nothing of it looks like a template."""
+"""Installs the recovery script. base64 keeps Ansible from treating any of it as a template."""
 Told = Mapping[str, Mapping[str, Outcome]]
-"""Hosts, and what came of each command by its name."""
+"""Command outcomes by host and command name."""
 Play = Callable[[str, Mapping[str, str], int, float], str]
-"""Plays a playbook by its name, with variables, so many hosts at the same time, for some seconds at
-most. It says how that ended, in a line; answers are in the file that the variables name."""
+"""Runs a playbook, given its name, variables, forks and timeout, and returns a one-line summary. The answers are
+written to the file named in the variables."""
 
 
 def plan_file(plan: Decision, now_unix_s: float) -> str:
-    """`plan` for playbooks/etcd-recover.yml: of each stage the command of each host, the beginning
-    of the last line that says that it is done, and the barrier. Raises ValueError where there is
-    nothing for a host to do: no plan, R0, R1."""
+    """Serialize `plan` for playbooks/etcd-recover.yml: per stage, each host's command, expected output and barrier.
+
+    Raises ValueError if the hosts have nothing to run: no plan, R0 or R1.
+    """
     if not isinstance(plan, Plan):
-        raise ValueError("there is nothing to do, or nothing that may be done")
+        raise ValueError("no recovery is needed, or it was refused")
     steps = [step for step in plan.steps if step.host]
     if not steps or len(steps) < len(plan.steps):
-        raise ValueError(f"{plan.rung} is not for the hosts to do")
+        raise ValueError(f"{plan.rung} does not run on the hosts, so a playbook cannot apply it")
     path, recovery = steps[0].argv[1], steps[0].argv[3]
     document = {
         "schema_version": SCHEMA,
@@ -95,16 +96,16 @@ def _step(step: Step) -> dict[str, object]:
 
 
 def told(text: str) -> Told:
-    """The answers that a playbook has written. Raises ValueError for what is no such file."""
+    """Parse a playbook's answers file. Raises ValueError if it is invalid."""
     document = json.loads(text)
     if not isinstance(document, dict) or document.get("schema_version") != SCHEMA:
-        raise ValueError("these are no answers of a playbook")
+        raise ValueError("not an answers file from a stressor playbook")
     hosts = document["hosts"]
     return {host: {name: _outcome(host, one) for name, one in answers.items()} for host, answers in hosts.items()}
 
 
 def _outcome(host: str, said: Mapping[str, object]) -> Outcome:
-    """A registered result of Ansible's `raw`; without an exit code the command has no known end."""
+    """Convert a registered result of Ansible's `raw` module. A missing exit code counts as a timeout."""
     why = str(said.get("msg") or "")
     if said.get("unreachable"):
         return Unreachable(host, UnreachableReason.SILENT, why)
@@ -115,8 +116,10 @@ def _outcome(host: str, said: Mapping[str, object]) -> Outcome:
 
 
 def command(question: str, text: str) -> str:
-    """What to run on the one host in `text`, its answers so far, to ask it `question`. Raises
-    ValueError for another file, or question."""
+    """Return the command for `query` on the single host in the answers file `text`.
+
+    Raises ValueError for an invalid file or query.
+    """
     ((host, own),) = json.loads(text)["members"].items()
     texts, _ = _heard(told(text).get(host, {}))
     data_dir, url = own.get("etcd_data_dir") or None, own.get("etcd_metrics_url") or ""
@@ -124,15 +127,17 @@ def command(question: str, text: str) -> str:
 
 
 def members(text: str, data_dirs: Mapping[str, str | None]) -> tuple[MemberFacts, ...]:
-    """The facts in the answers of a look. `data_dirs`: the members, each with the data folder that
-    is meant; empty: as the inventory has it. Raises ValueError for what is no such file."""
+    """Build member facts from an answers file. Raises ValueError if it is invalid.
+
+    `data_dirs` selects the members and their data directories. If it is empty, the inventory's are used.
+    """
     answers = told(text)
     wanted = data_dirs or _named(json.loads(text)["members"])
     return tuple(_member(host, answers.get(host, {}), at) for host, at in wanted.items())
 
 
 def _named(hosts: Mapping[str, Mapping[str, str]]) -> dict[str, str | None]:
-    """Return the members' data directories. Members are selected as in `core.quorum.etcd_hosts`."""
+    """Return the members' data directories. Members are selected by the same rule as over SSH."""
     is_external = any(variables.get("etcd_role") for variables in hosts.values())
     keys = ("etcd_role" if is_external else "etcd_data_dir", "etcd_metrics_url")
     known = {host: variables for host, variables in hosts.items() if any(map(variables.get, keys))}
@@ -141,12 +146,12 @@ def _named(hosts: Mapping[str, Mapping[str, str]]) -> dict[str, str | None]:
 
 def _member(host: str, answers: Mapping[str, Outcome], data_dir: str | None) -> MemberFacts:
     texts, problems = _heard(answers)
-    missing = () if answers else ("the playbook brought no answer of it",)
+    missing = () if answers else ("the playbook returned no output for this host",)
     return played.member(host, texts, (*problems, *missing), data_dir)
 
 
 def _heard(answers: Mapping[str, Outcome]) -> tuple[dict[str, str], tuple[str, ...]]:
-    """What was said, whole or as far as it came, and why something was not."""
+    """Return each query's output, which may be partial, and the connection errors."""
     texts, problems = dict[str, str](), dict[str, None]()
     for name, one in answers.items():
         if isinstance(one, Unreachable):
@@ -158,28 +163,29 @@ def _heard(answers: Mapping[str, Outcome]) -> tuple[dict[str, str], tuple[str, .
 
 @dataclass(frozen=True, slots=True)
 class Stagehand:
-    """Plays one playbook after the other, and reads what each has written."""
+    """Runs the etcd playbooks and reads their answers files."""
 
     play: Play
 
     def look(self, hosts: Sequence[Host] = ()) -> tuple[MemberFacts, ...]:
-        """The members on `hosts`, by playbooks/etcd-diagnose.yml; without any, those that the
-        inventory names, and RemoteError when it brought nothing."""
+        """Collect member facts with playbooks/etcd-diagnose.yml.
+
+        Without `hosts`, the inventory's members are used, and RemoteError is raised if there is no output.
+        """
         text, ending = self.ask("etcd-diagnose", {}, AT_ONCE, LOOK_S)
         if text:
             return members(text, {host.name: host.etcd_data_dir for host in hosts})
         if not hosts:
-            raise RemoteError(f"the playbook brought no answers: {ending}")
+            raise RemoteError(f"the playbook returned no output: {ending}")
         return tuple(played.member(host.name, {}, (ending,)) for host in hosts)
 
     def crew(self, cluster: str, here: Crew) -> "PlayedCrew":
-        """Who does the steps of a recovery of `cluster`."""
         return PlayedCrew(cluster, self, here)
 
     def ask(
         self, name: str, variables: Mapping[str, str], hosts: int, limit_s: float, plan: str = ""
     ) -> tuple[str, str]:
-        """The answers of a playbook, empty where it left none, and how it ended."""
+        """Run a playbook. Return its answers file, empty if it wrote none, and a one-line summary."""
         with TemporaryDirectory(prefix="stressor-") as folder:
             answers, given = Path(folder, "answers.json"), Path(folder, "plan.json")
             given.write_text(plan)
@@ -190,8 +196,7 @@ class Stagehand:
 
 @dataclass(frozen=True, slots=True)
 class PlayedCrew:
-    """As `recover_crew.Crew`, by a playbook for each stage of a plan for `cluster`. `here` does
-    what is no host's business."""
+    """Runs each recovery stage as one playbook. `local_runner` runs the steps that have no host."""
 
     cluster: str
     hand: Stagehand
@@ -199,11 +204,10 @@ class PlayedCrew:
     unix_s: Callable[[], float] = time.time
 
     def work(self, steps: Sequence[Step], left_s: float) -> tuple[StepEnded, ...]:
-        """See Crew.work."""
         if not steps or not all(step.host for step in steps):
             return self.here.work(steps, left_s)
         limited = tuple(replace(step, limit_s=min(step.limit_s, left_s)) for step in steps)
-        # The barrier is the caller's, who asks again for as long as he wants to.
+        # The caller checks the barrier and repeats the stage as needed.
         plan = Plan(self.cluster, steps[0].rung, (), (), (Stage("one stage", limited),))
         text, ending = self.hand.ask(
             "etcd-recover",
@@ -216,13 +220,14 @@ class PlayedCrew:
         return tuple(judge(step, _of(answers, step, ending)) for step in steps)
 
     def close(self) -> None:
-        """See Crew.close."""
         self.here.close()
 
 
 def _of(answers: Told, step: Step, ending: str) -> Outcome:
-    """Without an answer to the step: why its script is not on the host, else how the playbook
-    ended. Then the step may have been done, or not."""
+    """Return the step's outcome, or else the script upload's failure, or else the playbook's summary.
+
+    In the last case it is unknown whether the step ran.
+    """
     own = answers.get(step.host, {})
     carried = own.get("carry", Completed(0, b"", b"", 0.0))
     lost = not isinstance(carried, Completed) or carried.returncode != 0

@@ -1,9 +1,7 @@
-"""Goes up the ladder: looks at the members, plans one rung, performs it, and looks again.
+"""Execute a recovery: diagnose, plan one recovery level, apply it and repeat; then monitor the result.
 
-What decides is pure (`core.recovery`); what a host has to do is in recover.sh; here is what joins
-them. A stage that fails ends its plan, but for what brings stopped units back. After SIGKILL a new
-process goes on in the middle of the plan (`Left`), and hosts whose timers have fired meanwhile
-refuse: then new facts make a new plan.
+A failed stage ends its plan, except for the stages that restart stopped units. After SIGKILL, a new process resumes the
+plan from its checkpoint. Hosts whose fail-safe timers have fired refuse, and a new plan is made.
 """
 
 import time
@@ -32,19 +30,19 @@ from stressor.engine.recover_crew import StepEnded, StepState, Workers
 from stressor.engine.recover_trail import Done, Left, Trail
 
 ASK_AGAIN_S = 0.5
-"""Between two questions whether etcd serves again."""
+"""Interval between checks that etcd serves again."""
 LOOK_AGAIN_S = 5.0
-"""Between two diagnoses while one waits for it to heal."""
+"""Interval between diagnoses while waiting for etcd to recover by itself."""
 
 Observe = Callable[[bool], Sequence[MemberFacts]]
-"""All members, asked anew; True: whatever time it takes, False: only for what is quickly known."""
+"""Collects facts from all members: thoroughly for True, or with a short time limit for False."""
 Tell = Callable[[Stage, Sequence[StepEnded]], None]
 
 
 @wire.names("plan ended whole")
 @dataclass(frozen=True, slots=True)
 class Performed:
-    """A plan and what came of it. `whole`: every step was done, every barrier held."""
+    """The result of one plan. `is_complete` is True if every step succeeded and every barrier was reached."""
 
     plan: Plan
     ended: tuple[StepEnded, ...]
@@ -53,8 +51,11 @@ class Performed:
 
 @dataclass(frozen=True, slots=True)
 class Climbed:
-    """How a recovery ended: the last decision (a plan only when time was up before it), what was
-    performed before, and the members as they were seen first (`before`) and last (`facts`)."""
+    """The result of a recovery.
+
+    `decision` is the last one, and is a plan only if the time ran out. `before` and `facts` are the first and last
+    observations.
+    """
 
     decision: Decision
     diagnosis: Diagnosis
@@ -65,13 +66,12 @@ class Climbed:
 
 
 def _silent(_stage: Stage, _ended: Sequence[StepEnded]) -> None:
-    """Nobody listens."""
+    """Discard progress reports."""
 
 
 @dataclass(slots=True)
 class Climber:
-    """One recovery. `budget_s` is for everything; `tell` hears of each stage that has ended.
-    `now_s` measures spans, `unix_s` is the wall clock."""
+    """Executes one recovery within `budget_s`. `on_stage` is called after each stage."""
 
     crew: Workers
     trail: Trail
@@ -91,7 +91,8 @@ class Climber:
         self._began_s = self.now_s()
 
     def climb(self, left: Left | None = None) -> Climbed:
-        """Until nothing is left to do, or to try, or the time is up. Raises what `observe` does."""
+        """Recover until the cluster is healthy, no level is left or the time is up. Exceptions of `observe`
+        propagate."""
         self._began_s = self.now_s()
         if left is not None:
             self.options = replace(self.options, tried=self.options.tried | left.tried)
@@ -101,7 +102,7 @@ class Climber:
             facts, diagnosis = self._look()
             decision = self._decide(facts, diagnosis)
             if isinstance(decision, Refusal) or _waits(decision):
-                # A quick look is enough to act on what it shows, not to say that there is nothing.
+                # A quick diagnosis is enough to act on, but not to conclude that nothing can be done.
                 facts, diagnosis = self._look(thorough=True)
                 decision = self._decide(facts, diagnosis)
             if not isinstance(decision, Plan) or self._left_s() <= 0.0:
@@ -114,9 +115,11 @@ class Climber:
                 self._go(decision)
 
     def perform(self, plan: Plan, done: Done = frozenset(), *, whole: bool = True) -> Performed:
-        """The plan, but for the steps that are `done`. Once something fails, or the time is up,
-        only what brings units back is done, on the hosts that were touched; without `whole`, that
-        is all from the start."""
+        """Execute `plan`, skipping the steps in `done`.
+
+        After a failure or timeout, only the `always` stages run, on the hosts that were changed. With `is_intact`
+        False, that applies from the start.
+        """
         self.trail.plan(plan, self.options.tried, done)
         ended, sound = list[StepEnded](), whole
         touched = set(plan.hosts) if done else set[str]()
@@ -142,8 +145,7 @@ class Climber:
         return Performed(plan, tuple(ended), sound)
 
     def _bring_back(self, plan: Plan, touched: set[str]) -> None:
-        """Start the units at once that the hosts' timers would start later. Interrupted once more,
-        it is left to those."""
+        """Start the stopped units now. After a second interrupt, the hosts' fail-safe timers do it."""
         for stage in plan.stages:
             steps = [
                 step for step in stage.steps if step.action is Action.START and step.host in touched and stage.always
@@ -152,7 +154,7 @@ class Climber:
                 self.tell(stage, self.crew.work(steps, steps[0].limit_s))
 
     def _decide(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> Decision:
-        """The next rung; the wait is over once it has lasted, whatever was seen meanwhile."""
+        """Return the next decision. A wait ends after its full duration, regardless of what was observed."""
         decision = decide(facts, diagnosis, self.options)
         if not isinstance(decision, Plan) or not _waits(decision):
             return decision
@@ -163,7 +165,7 @@ class Climber:
         return decide(facts, diagnosis, self.options)
 
     def _stage(self, plan: Plan, stage: Stage, steps: Sequence[Step]) -> tuple[tuple[StepEnded, ...], bool]:
-        """The answers, and whether the barrier holds."""
+        """Return the step results and whether the barrier was reached."""
         if stage.until is Until.ANSWERED:
             answers = self.crew.work(steps, max(step.limit_s for step in steps))
             return answers, stage.until.holds([one.state is StepState.DONE for one in answers])
@@ -177,7 +179,7 @@ class Climber:
             self.pause(ASK_AGAIN_S if steps else LOOK_AGAIN_S)
 
     def _seen(self, plan: Plan, until: Until) -> bool:
-        """By a whole diagnosis, where no certificate is known to ask with."""
+        """Check the barrier with a full diagnosis, when no client certificate is known."""
         facts, diagnosis = self._look()
         serving = {one.host for one in diagnosis.members if one.state in SERVING}
         return has_quorum(facts) if until is Until.QUORUM else set(plan.hosts) <= serving
@@ -186,18 +188,20 @@ class Climber:
         performed = self.perform(plan, done)
         self._performed.append(performed)
         if _taken(performed):
-            # Somebody else recovers it: what comes of that is seen at the next look.
+            # Another recovery holds the hosts. The next diagnosis shows its effect.
             self.pause(max(0.0, min(LOOK_AGAIN_S, self._left_s())))
         elif plan.rung is Rung.RESTART_ALL and (lost := _without_storage(performed)):
-            # Nothing was stopped: the others may be enough.
+            # Nothing was stopped, and the other hosts may be enough for a quorum.
             self.options = replace(self.options, tried=self.options.tried | lost)
         else:
             self._tried(plan)
 
     def _take_up(self, plan: Plan, done: Done) -> None:
-        """Go on with a plan that was cut off. Up to RESUME_S have passed: where the quorum came
-        back by itself meanwhile, the rest of R4 would take it away again. How far a replacement has
-        come, the member list knows better than we do."""
+        """Resume an interrupted plan.
+
+        If the quorum has returned meanwhile, the rest of R4 would break it again, so only its cleanup runs. A
+        replacement is planned again from the member list.
+        """
         if plan.rung is Rung.REPLACE:
             return
         facts, _ = self._look()
@@ -219,13 +223,13 @@ class Climber:
 
 
 def _without_storage(performed: Performed) -> Tried:
-    """The rung for those hosts alone whose storage was not proven to answer."""
+    """Return the level as attempted for only those hosts whose storage probe failed."""
     silent = (one for one in performed.ended if one.action is Action.PROBE and one.state is not StepState.DONE)
     return frozenset((performed.plan.rung, one.host) for one in silent)
 
 
 def _taken(performed: Performed) -> bool:
-    """Do hosts belong to another recovery, so that nothing was stopped?"""
+    """Return whether another recovery holds a host, in which case nothing was stopped."""
     return any(one.action is Action.HOLD and one.state is StepState.HELD for one in performed.ended)
 
 

@@ -1,8 +1,8 @@
 #!/bin/sh
-# The steps of a recovery of etcd, on one host: sh recover.sh VERB RECOVERY WORDS...
-# Each answers with one last line: `stressor-recover RECOVERY VERB done|refused|failed|held WHY`. Without
-# it nothing is known. POSIX sh with what every systemd host has: systemctl, systemd-run, flock, timeout.
-# Nothing is deleted here. Whom a step kills it has proven itself, just before.
+# The steps of an etcd recovery on one host: sh recover.sh ACTION RECOVERY ARGS...
+# The last output line is `stressor-recover RECOVERY ACTION done|refused|failed|held DETAIL`. Without it the result
+# is unknown. Needs POSIX sh, systemctl, systemd-run, flock and timeout.
+# Nothing is deleted. Each step verifies a process immediately before it kills it.
 
 unset TMOUT BASH_ENV ENV CDPATH GREP_OPTIONS
 LC_ALL=C
@@ -32,13 +32,13 @@ pause() { sleep 0.1 2>/dev/null || sleep 1; }
 
 number() {
     for nu_word; do
-        case $nu_word in '' | *[!0-9]* | ?????????????????????*) end refused "no number: $nu_word" ;; esac
+        case $nu_word in '' | *[!0-9]* | ?????????????????????*) end refused "not a number: $nu_word" ;; esac
     done
 }
 
-# One step at a time. The kernel gives this lock back with the last process of the step that has it, so a
-# step whose session broke still keeps others away until its work is over.
-turn() {
+# Run one step at a time. The kernel releases the lock when the step's last process exits, so a step whose SSH
+# session broke still blocks others until it ends.
+lock_host() {
     mkdir -p "$STATE" || end failed "cannot write to $STATE"
     command -v flock >/dev/null || end refused "flock is missing"
     exec 9>>"$STATE/turn"
@@ -46,12 +46,12 @@ turn() {
     tu_end=$((NOW + 1000))
     until flock -n 9; do
         now
-        [ "$NOW" -lt "$tu_end" ] || end held "another step is at work here"
+        [ "$NOW" -lt "$tu_end" ] || end held "another step is running on this host"
         pause
     done
 }
 
-# lease -> OWNER LEFT SPAN UNIT: whose the host is, for how long (in s), how long at a time, for which unit.
+# lease -> OWNER LEFT SPAN UNIT: the recovery that holds the host, seconds left, lease length, and the unit.
 lease() {
     OWNER='' SPAN='' UNIT='' le_until=''
     [ ! -s "$STATE/lease" ] || read -r OWNER le_until SPAN UNIT <"$STATE/lease"
@@ -59,15 +59,14 @@ lease() {
     LEFT=$((${le_until:-0} - NOW / 100))
 }
 
-# Nobody else is at work here.
+# Refuse if another recovery holds the host.
 free() {
     lease
     [ -z "$OWNER" ] || [ "$OWNER" = "$id" ] || [ "$LEFT" -le 0 ] ||
         end held "by recovery $OWNER, for $LEFT s more"
 }
 
-# The host is ours, and stays so while this step lasts. After its timer has fired its unit runs again: what
-# was planned before that no longer holds.
+# Require and renew our lease. After the timer has fired the unit runs again, so the plan is out of date.
 ours() {
     lease
     [ "$OWNER" = "$id" ] || end refused "the host is not held by this recovery"
@@ -76,19 +75,19 @@ ours() {
     in_time
 }
 
-# What hung for so long on its way that nobody waits for it any more is not done late.
+# Refuse a step that has been delayed for 20 s: the controller may no longer wait for it.
 in_time() {
     now
-    [ "$((NOW - BEGAN))" -lt 2000 ] || end refused "this step comes too late"
+    [ "$((NOW - BEGAN))" -lt 2000 ] || end refused "this step was delayed for more than 20 s"
 }
 
-# put_off SECONDS UNIT: a new timer first, then the old one away, so that there is always one.
+# put_off SECONDS UNIT: renew the fail-safe timer. The new one is armed before the old one is cancelled.
 put_off() {
     old=''
     [ ! -s "$STATE/timer" ] || read -r old <"$STATE/timer"
     new=stressor-recover-$id-$NOW-$$
     systemd-run --quiet --unit="$new" --on-active="$1" --timer-property=AccuracySec=1s \
-        systemctl start --no-block "$2" >/dev/null 2>&1 9>&- || end failed "no timer: systemd-run says no"
+        systemctl start --no-block "$2" >/dev/null 2>&1 9>&- || end failed "systemd-run could not arm the fail-safe timer"
     keep timer "$new"
     keep lease "$id $((NOW / 100 + $1)) $1 $2"
     [ -z "$old" ] || systemctl stop "$old.timer" >/dev/null 2>&1
@@ -99,27 +98,26 @@ keep() {
     end failed "cannot write to $STATE"
 }
 
-# facts PID -> P_STATE P_PARENT P_START; false when it cannot be read. By the shell alone: where no program
-# can be run, because the host cannot fork or its disk hangs, no process would be left otherwise.
+# facts PID -> P_STATE P_PARENT P_START; false if unreadable. Uses only builtins: if the host cannot fork or its disk
+# hangs, an external program would make every process appear gone.
 facts() {
     P_STATE='' P_PARENT='' P_START=''
     { read -r fa_all <"/proc/$1/stat"; } 2>/dev/null || return 1
-    # A process chooses its own name, brackets and blanks included: the numbers follow the last one.
+    # The process name may contain brackets and spaces. The numeric fields follow the last bracket.
     # shellcheck disable=SC2086
     set -- ${fa_all##*\) }
     [ "$#" -ge 20 ] || return 1
     P_STATE=$1 P_PARENT=$2 P_START=${20}
 }
 
-# same PID START EXE: that very process, and not another with its number? Its program may have been replaced
-# by a newer one meanwhile.
+# same PID START EXE: true if the pid is still that process. Its executable may have been upgraded meanwhile.
 same() {
     facts "$1" && [ "$P_START" = "$2" ] || return 1
     sa_exe=$(readlink "/proc/$1/exe" 2>/dev/null)
     [ "${sa_exe% (deleted)}" = "${3% (deleted)}" ]
 }
 
-# A killed process whose threads still wait for a disk has a dead first thread, and its sockets and locks.
+# A killed process with threads in disk wait has a zombie main thread, but keeps its sockets and locks.
 gone() {
     [ -e "/proc/$1" ] || return 0
     facts "$1" || return 1
@@ -141,7 +139,7 @@ gone_within() {
     done
 }
 
-# finish GRACE PID START EXE: SIGTERM, then SIGKILL, each only to that very process.
+# finish GRACE PID START EXE: send SIGTERM, then SIGKILL, verifying the process before each.
 finish() {
     same "$2" "$3" "$4" && kill -TERM "$2" 2>/dev/null
     gone_within "$1" "$2" "$3" && return
@@ -149,7 +147,7 @@ finish() {
     gone_within 10 "$2" "$3"
 }
 
-# holds_lock PID FILE: is its lock on that file granted, and not waited for?
+# holds_lock PID FILE: true if the process holds the lock on the file, rather than waiting for it.
 holds_lock() {
     # shellcheck disable=SC2046
     set -- "$1" $(ls -di -- "$2" 2>/dev/null)
@@ -164,9 +162,9 @@ listeners() {
         while read -r _ _ _ _ _ _ _ _ _ li_inode _; do echo "$li_inode"; done
 }
 
-# doors PID PORT...: the inodes of its own sockets that listen on them. Others may have the same port on
-# another address.
-doors() {
+# owned_listeners PID PORT...: the inodes of the process's listening sockets on these ports. Other processes may use the
+# same port on another address.
+owned_listeners() {
     do_own=$(ls -l "/proc/$1/fd" 2>/dev/null)
     shift
     for do_port; do
@@ -176,8 +174,8 @@ doors() {
     done
 }
 
-# waits PID HOW: its threads that are `stopped`, wait for a `disk`, or for room in a `pipe`; each with how
-# often it has waited: the same word later is one and the same wait.
+# waits PID HOW: the threads that are `stopped`, or blocked on a `disk` or `pipe`, each with its context switch count.
+# An unchanged entry in a later call is the same wait.
 waits() {
     # shellcheck disable=SC2045
     for wa_tid in $(ls "/proc/$1/task" 2>/dev/null); do
@@ -197,10 +195,10 @@ waits() {
     done
 }
 
-# still HOW PID PEER_PORT: is it as the diagnosis saw it? A disk may have come back since, and etcd with it.
+# still HOW PID PEER_PORT: true if the evidence from the diagnosis is still present. A disk may have recovered.
 still() {
     case $1 in
-        # Only three reads of full length could tell.
+        # Repeating this proof would take three full-length reads.
         silence) return 0 ;;
         queue)
             st_port=$(printf %04X "$3")
@@ -218,7 +216,7 @@ still() {
     return 1
 }
 
-# closed_within SECONDS INODE...: does nobody listen on these sockets any more? A child may have them still.
+# closed_within SECONDS INODE...: true once these sockets are closed. A child process may still hold them.
 closed_within() {
     now
     cl_end=$((NOW + $1 * 100))
@@ -235,12 +233,12 @@ closed_within() {
 # written: how many pages the kernel has written to disks, since boot.
 written() { grep -s '^nr_written ' /proc/vmstat; }
 
-# flushed FOLDER SECONDS MOST: was a write to its storage done within SECONDS? It waits for others' writes, too:
-# those may take MOST seconds, as long as they get done, and then the next write tells.
+# flushed FOLDER SECONDS MOST: true if a write to the folder's storage finished within SECONDS. The write may queue
+# behind others for up to MOST seconds while they progress; the caller then retries.
 flushed() {
     (
-        # Outside of the data folder, on its file system. Where that begins with the folder, a flush of it,
-        # and of its date: with nothing to write, one that is frozen would say that all is well.
+        # Write next to the data directory, on the same file system. If the directory is a mount point, touch and sync
+        # it: a frozen file system with nothing to write would report success.
         if [ "$(stat -c %d -- "$1")" = "$(stat -c %d -- "${1%/*}/")" ]; then
             exec dd if=/dev/zero of="${1%/*}/.stressor-probe" bs=4096 count=1 conv=notrunc,fsync
         fi
@@ -249,25 +247,25 @@ flushed() {
     fl_child=$!
     now
     fl_start=$NOW fl_next=$((NOW + $2 * 100)) fl_done=$(written)
-    # One that waits for a disk cannot be ended: it is left behind.
+    # A child in disk wait cannot be killed, so it is left behind.
     while facts "$fl_child" && [ "$P_STATE" != Z ]; do
         pause
         now
         [ "$NOW" -ge "$fl_next" ] || continue
         fl_before=$fl_done fl_next=$((NOW + 100)) fl_done=$(written)
-        [ "$fl_done" != "$fl_before" ] || end failed "the storage of $1 gives no answer for $2 s"
+        [ "$fl_done" != "$fl_before" ] || end failed "the storage of $1 did not respond within $2 s"
         [ "$((NOW - BEGAN))" -lt "$(($3 * 100))" ] || end failed "the storage of $1 is busy for more than $3 s"
     done
     now
-    wait "$fl_child" || end failed "the storage of $1 cannot be written to"
+    wait "$fl_child" || end failed "the storage of $1 is not writable"
     [ "$((NOW - fl_start))" -lt "$(($2 * 100))" ]
 }
 
 do_probe() {
     number "$2" "$3"
-    # With a slash at its end the folder would be its own parent.
+    # With a trailing slash, the directory would be its own parent.
     set -- "${1%"${1##*[!/]}"}" "$2" "$3"
-    [ -d "$1" ] || end refused "no folder $1"
+    [ -d "$1" ] || end refused "no such directory: $1"
     until flushed "$@"; do
         [ "$((NOW - BEGAN))" -lt "$(($3 * 100))" ] || end failed "the storage of $1 is busy for more than $3 s"
     done
@@ -285,10 +283,10 @@ do_stop() {
     number "$2"
     ours
     if [ "$2" -eq 0 ]; then
-        # The unit is etcd itself, and had no process when it was seen.
+        # The unit is etcd itself, and had no process during the diagnosis.
         st_main=$(systemctl show -p MainPID "$1" 2>/dev/null)
         [ "$st_main" = MainPID=0 ] || end "done" "stopped nothing: it may run again, ${st_main:-no answer}"
-        systemctl stop --no-block "$1" >/dev/null 2>&1 || end failed "systemctl stop says no"
+        systemctl stop --no-block "$1" >/dev/null 2>&1 || end failed "systemctl stop failed"
         end "done" "stopped, or about to be"
     fi
     timeout "$2" systemctl stop "$1" >/dev/null 2>&1
@@ -310,23 +308,23 @@ do_end() {
     ! gone "$en_pid" "$en_start" || end "done" "ended before this step"
     same "$en_pid" "$en_start" "$en_exe" || end refused "pid $en_pid does not run $en_exe"
     holds_lock "$en_pid" "$en_db" || end refused "pid $en_pid does not hold the lock on $en_db"
-    en_sockets=$(doors "$en_pid" "$en_client" "$en_peer")
+    en_sockets=$(owned_listeners "$en_pid" "$en_client" "$en_peer")
     [ -n "$en_sockets" ] || end refused "pid $en_pid does not listen on etcd's ports"
     still "$en_how" "$en_pid" "$en_peer" || end refused "pid $en_pid is not stuck any more"
     in_time
-    # Where the unit is etcd itself, systemd would start it again at once, and before the others.
+    # If the unit is etcd itself, systemd would restart it immediately, ahead of the other members.
     [ "$(systemctl show -p MainPID "$UNIT" 2>/dev/null)" != "MainPID=$en_pid" ] ||
         systemctl stop --no-block "$UNIT" >/dev/null 2>&1
     finish "$en_grace" "$en_pid" "$en_start" "$en_exe" ||
         end failed "pid $en_pid survived SIGKILL, state $P_STATE: its storage hangs"
     # shellcheck disable=SC2086
-    closed_within 5 $en_sockets || end failed "pid $en_pid is gone, and somebody has its ports still"
-    en_told="ended pid $en_pid"
+    closed_within 5 $en_sockets || end failed "pid $en_pid has exited, but another process still holds its ports"
+    en_message="ended pid $en_pid"
     if [ "$#" -eq 3 ] && [ "$1" = "$en_parent" ] && same "$1" "$2" "$3"; then
         finish 1 "$1" "$2" "$3"
-        en_told="$en_told and its shim $1"
+        en_message="$en_message and its shim $1"
     fi
-    end "done" "$en_told"
+    end "done" "$en_message"
 }
 
 # GRACE PID START EXE
@@ -354,9 +352,9 @@ do_socket() {
 
 do_start() {
     free
-    # A unit that failed too often is refused by systemd until somebody says this.
+    # systemd refuses to start a unit that failed too often until it is reset.
     systemctl reset-failed "$1" >/dev/null 2>&1
-    systemctl start --no-block "$1" >/dev/null 2>&1 9>&- || end failed "systemctl start says no"
+    systemctl start --no-block "$1" >/dev/null 2>&1 9>&- || end failed "systemctl start failed"
     end "done" started
 }
 
@@ -377,7 +375,7 @@ do_continue() {
     number "$1" "$2"
     free
     same "$1" "$2" "$3" || end refused "pid $1 is another process now"
-    kill -CONT "$1" || end failed "no signal reaches pid $1"
+    kill -CONT "$1" || end failed "cannot signal pid $1"
     end "done" "continued pid $1"
 }
 
@@ -385,17 +383,17 @@ do_drain() {
     number "$1" "$2"
     free
     same "$1" "$2" "$3" || end refused "pid $1 is another process now"
-    # Of this recovery: an earlier one's reader that is about to end still has its name.
+    # Include the recovery id: the reader of an earlier recovery may still be exiting under its name.
     dr_unit=stressor-drain-$1-$2-$id
     if [ "$(systemctl is-active "$dr_unit" 2>/dev/null)" != active ]; then
         systemd-run --quiet --collect --unit="$dr_unit" sh "$0" read-log "$id" "$1" "$2" "$3" >/dev/null 2>&1 9>&- ||
-            end failed "systemd-run says no"
+            end failed "systemd-run failed"
     fi
     end "done" "draining into $STATE/etcd-$1-$2.log"
 }
 
-# What the transient unit does: read until the last writer, etcd, has ended. The first 16 MiB of each
-# stream are kept, the rest is read all the same.
+# Runs in the transient unit: read until etcd closes the pipe. The first 16 MiB of each stream are saved, and the rest
+# is discarded.
 read_log() {
     for rl_fd in 1 2; do
         [ -p "/proc/$1/fd/$rl_fd" ] || continue
@@ -413,13 +411,13 @@ ask() {
     number "${2##*:}"
     ANSWER=$(curl -q -g -sS --noproxy '*' --max-time "$1" --cacert "$3" --cert "$4" --key "$5" \
         -d "$7" "https://$2$6" 2>/dev/null)
-    # There is no curl.
+    # curl is not installed.
     if [ "$?" -ge 126 ]; then
         ANSWER=$(printf 'POST %s HTTP/1.0\r\nUser-Agent: stressor\r\nContent-Length: %s\r\n\r\n%s' "$6" "${#7}" "$7" |
             timeout "$1" openssl s_client -quiet -verify_return_error -CAfile "$3" -cert "$4" -key "$5" \
                 -connect "$2" 2>/dev/null)
     fi
-    # An answer that says no: until etcd 3.5, and since 3.6.
+    # Error responses have "error" until etcd 3.5, and "code" since 3.6.
     case $ANSWER in '' | *'"error"'* | *'"code":'*) return 1 ;; *'{'*) return 0 ;; esac
     return 1
 }
@@ -427,42 +425,41 @@ ask() {
 # GATEWAY CA CERT KEY: a linearizable read of the first key, if any.
 do_read() {
     ask 3 "$@" /v3/kv/range '{"key":"AA==","range_end":"AA==","limit":"1","keys_only":true}' ||
-        end failed "no answer to a linearizable read"
+        end failed "the linearizable read failed"
     end "done" "read"
 }
 
-# ADDRESS CA CERT KEY: is the API server of this host ready? It is asked for by the name that the certificates of
-# all API servers have.
+# ADDRESS CA CERT KEY: check /readyz of this host's API server, under the name that all API server certificates have.
 do_ready() {
     number "${1##*:}"
-    ry_said=$(curl -q -sS --noproxy '*' --max-time 5 --resolve "kubernetes:${1##*:}:${1%:*}" \
+    ry_response=$(curl -q -sS --noproxy '*' --max-time 5 --resolve "kubernetes:${1##*:}:${1%:*}" \
         ${2:+--cacert "$2"} ${3:+--cert "$3" --key "$4"} "https://kubernetes:${1##*:}/readyz" 2>&1)
-    # There is no curl.
+    # curl is not installed.
     if [ "$?" -ge 126 ]; then
-        ry_said=$(printf 'GET /readyz HTTP/1.0\r\nUser-Agent: stressor\r\nHost: kubernetes\r\n\r\n' |
+        ry_response=$(printf 'GET /readyz HTTP/1.0\r\nUser-Agent: stressor\r\nHost: kubernetes\r\n\r\n' |
             timeout 5 openssl s_client -quiet -partial_chain -verify_return_error ${2:+-CAfile "$2"} \
                 ${3:+-cert "$3" -key "$4"} -connect "$1" 2>/dev/null)
     fi
-    ry_last=$(echo "$ry_said" | tail -n 1)
+    ry_last=$(echo "$ry_response" | tail -n 1)
     [ "$ry_last" != ok ] || end "done" ready
-    ry_why=$(echo "$ry_said" | grep '^\[-]' | tr '\n' ' ')
+    ry_why=$(echo "$ry_response" | grep '^\[-]' | tr '\n' ' ')
     end failed "${ry_why:-${ry_last:-no answer}}"
 }
 
 do_compact() {
     free
-    ask 10 "$@" /v3/maintenance/status '{}' || end failed "no status"
+    ask 10 "$@" /v3/maintenance/status '{}' || end failed "the status request failed"
     co_revision=${ANSWER#*\"revision\":\"}
     co_revision=${co_revision%%\"*}
     number "$co_revision"
     ask 50 "$@" /v3/kv/compaction "{\"revision\":\"$co_revision\",\"physical\":true}" ||
-        case $ANSWER in *'has been compacted'*) ;; *) end failed "no answer to the compaction" ;; esac
+        case $ANSWER in *'has been compacted'*) ;; *) end failed "the compaction failed or timed out" ;; esac
     end "done" "compacted at $co_revision"
 }
 
 do_defrag() {
     free
-    ask 120 "$@" /v3/maintenance/defragment '{}' || end failed "no answer to the defragmentation"
+    ask 120 "$@" /v3/maintenance/defragment '{}' || end failed "the defragmentation failed or timed out"
     end "done" defragmented
 }
 
@@ -474,20 +471,20 @@ do_disarm() {
     for di_member; do
         di_body="{\"action\":\"DEACTIVATE\",\"memberID\":\"$di_member\",\"alarm\":\"NOSPACE\"}"
         ask 20 "$di_at" "$di_ca" "$di_cert" "$di_key" /v3/maintenance/alarm "$di_body" ||
-            end failed "the alarm of member $di_member stays"
+            end failed "cannot clear the alarm of member $di_member"
     done
     end "done" disarmed
 }
 
-# Here `recover_crew.script` puts replace.sh.
+# `load_recovery_script` inserts replace.sh here.
 verb=$1 id=$2
-case $id in '' | *[!a-z0-9-]*) echo "usage: recover.sh VERB RECOVERY WORDS..." >&2; exit 2 ;; esac
+case $id in '' | *[!a-z0-9-]*) echo "usage: recover.sh ACTION RECOVERY ARGS..." >&2; exit 2 ;; esac
 shift 2
 now
 BEGAN=$NOW
 case $verb in
-    probe | hold | stop | end | end-api | socket | start | release | continue | drain) turn ;;
-    prepare | halt | remove | aside | add | finish) turn ;;
+    probe | hold | stop | end | end-api | socket | start | release | continue | drain) lock_host ;;
+    prepare | halt | remove | aside | add | finish) lock_host ;;
     read | ready | read-log | compact | defrag | disarm | promote) ;;
     *) echo "no such step: $verb" >&2; exit 2 ;;
 esac

@@ -1,5 +1,6 @@
-"""The hosts of a recovery: a connection each that stays open, the script in its place, and what
-came of each step, as a value. Only the script's own last word counts: exit 0 proves nothing (I4).
+"""Run recovery steps on the hosts, over one persistent SSH connection per host.
+
+Only the script's last output line confirms a step; exit code 0 alone proves nothing (I4).
 """
 
 import queue
@@ -19,16 +20,16 @@ from stressor.remote.command import last_line
 from stressor.remote.deadline import now_s
 
 HERE = Host("", (), transport=Transport.LOCAL)
-"""This machine, for what is no host's business."""
+"""The local machine, for steps that have no host."""
 CARRY_S = 10.0
-"""For a login and for putting the script in its place."""
+"""Time limit for the login and the script upload."""
 _OVERRUN_S = 2.0
 _PREFIX = "stressor-recover"
-_MORE_VERBS = b"# Here `recover_crew.script` puts replace.sh.\n"
+_MORE_VERBS = b"# `load_recovery_script` inserts replace.sh here.\n"
 
 
 class StepState(StrEnum):
-    """What came of a step. `UNKNOWN`: it may have been done, or not."""
+    """The outcome of a step. `UNKNOWN` means that it may or may not have run."""
 
     DONE = "done"
     REFUSED = "refused"
@@ -41,7 +42,7 @@ class StepState(StrEnum):
 @wire.names("host action state detail took_s")
 @dataclass(frozen=True, slots=True)
 class StepEnded:
-    """One step's end, in the host's own words where it said any."""
+    """The result of one step. `detail` is the host's message, if it sent one."""
 
     host: str
     action: Action
@@ -52,29 +53,29 @@ class StepEnded:
 
 @cache
 def script() -> bytes:
-    """What does the steps on a host: recover.sh, with the verbs of replace.sh among its own."""
+    """Return recover.sh with replace.sh inserted."""
     folder = files("stressor.engine")
     head, mark, tail = folder.joinpath("recover.sh").read_bytes().partition(_MORE_VERBS)
-    assert mark, "recover.sh has lost the line that replace.sh stands in for"
+    assert mark, "recover.sh lacks the marker line for replace.sh"
     return head + folder.joinpath("replace.sh").read_bytes() + b"\n" + tail
 
 
 class Workers(Protocol):
-    """Who does steps: over stressor's own SSH, or by playbooks (`engine.played`)."""
+    """Runs recovery steps, over SSH or through playbooks."""
 
     def work(self, steps: Sequence[Step], left_s: float) -> tuple[StepEnded, ...]:
-        """See Crew.work."""
+        """Run the steps in parallel, one per host, and return their results in order."""
         ...
 
     def close(self) -> None:
-        """See Crew.close."""
+        """Close all connections without waiting."""
         ...
 
 
 class Crew:
-    """Does the steps of one stage on all hosts at the same time. `connect` gives a Remote by the
-    number of a host's route; it is kept until `close`. `path` is the script's place on the hosts.
-    `now_s` measures spans.
+    """Runs the steps of a stage on all hosts in parallel, over SSH.
+
+    `connect` opens a host by route index; connections are kept until `close`. `path` is the script's path on the hosts.
     """
 
     def __init__(
@@ -91,8 +92,7 @@ class Crew:
         self._ready: set[str] = set()
 
     def work(self, steps: Sequence[Step], left_s: float) -> tuple[StepEnded, ...]:
-        """All steps at once, in their order; one a host. Ends `left_s` from now, or when the last
-        of them has: one that has no end by then is unknown."""
+        """Run the steps in parallel, one per host. A step that has not finished within `remaining_s` is UNKNOWN."""
         answers: queue.SimpleQueue[tuple[int, StepEnded]] = queue.SimpleQueue()
         for number, step in enumerate(steps):
             work = partial(self._answered, answers, number, step, left_s)
@@ -108,12 +108,12 @@ class Crew:
             pass
         silent = StepState.UNKNOWN
         return tuple(
-            ended.get(number, StepEnded(step.host, step.action, silent, "no end in time", limit_s))
+            ended.get(number, StepEnded(step.host, step.action, silent, "timed out", limit_s))
             for number, step in enumerate(steps)
         )
 
     def close(self) -> None:
-        """Close every connection, without waiting."""
+        """Close all connections without waiting."""
         for remote in self._remotes.values():
             remote.close()
 
@@ -126,14 +126,15 @@ class Crew:
     ) -> None:
         try:
             answers.put((number, self._do(step, left_s)))
-        except Exception as error:  # noqa: BLE001  the top of a thread: a stage waits for it
+        except Exception as error:  # noqa: BLE001  thread boundary: the stage needs a result
             told = f"{type(error).__name__}: {error}"
             answers.put((number, StepEnded(step.host, step.action, StepState.UNKNOWN, told)))
 
     def _do(self, step: Step, left_s: float) -> StepEnded:
-        """The step; over the next route, or the same one again, where a connection broke and doing
-        it twice is harmless. Not once its time is over: a unit that was started meanwhile would be
-        stopped again."""
+        """Run a step. If the connection breaks, retry a repeatable step on the next route, or on the same one.
+
+        There is no retry after its time limit, because it could stop a unit that was restarted meanwhile.
+        """
         routes = len(self._hosts[step.host].routes) or 1
         end_s = self._now_s() + min(step.limit_s, left_s) + CARRY_S
         for attempt in range(max(2, routes) if step.repeatable else 1):
@@ -160,7 +161,7 @@ class Crew:
         return judge(step, remote.run(step.argv, deadline_s=limit_s))
 
     def _carry(self, remote: Remote) -> Outcome | None:
-        """Put the script in its place; what went wrong, where something did."""
+        """Upload the script. Return the failed outcome, or None on success."""
         folder = self._path.rpartition("/")[0]
         made = remote.run(("mkdir", "-p", "-m", "0700", folder), deadline_s=CARRY_S)
         if not _well(made):
@@ -180,13 +181,13 @@ def _well(outcome: Outcome) -> bool:
 
 
 def judge(step: Step, outcome: Outcome) -> StepEnded:
-    """What an outcome says about its step."""
+    """Convert a command outcome into a step result."""
     match outcome:
         case Completed():
             state, detail = _word(step, outcome)
             return StepEnded(step.host, step.action, state, detail, outcome.took_s)
         case TimedOut():
-            told = f"no end within {outcome.after_s:.0f} s"
+            told = f"timed out after {outcome.after_s:.0f} s"
             return StepEnded(step.host, step.action, StepState.UNKNOWN, told, outcome.after_s)
         case Unreachable():
             told = f"{outcome.reason}: {outcome.detail}"
@@ -196,7 +197,7 @@ def judge(step: Step, outcome: Outcome) -> StepEnded:
 
 
 def _word(step: Step, outcome: Completed) -> tuple[StepState, str]:
-    """The script's last line, if it is about this very step; what is done here has an exit code."""
+    """Parse the script's last line, if it belongs to this step. Local steps are evaluated by exit code."""
     if step.action in (Action.ABORT, Action.SNAPSHOT):
         if outcome.returncode == 0:
             return StepState.DONE, "exit 0"
@@ -205,7 +206,7 @@ def _word(step: Step, outcome: Completed) -> tuple[StepState, str]:
     said = last_line(outcome.stdout)
     start = f"{_PREFIX} {step.argv[3]} {step.action} "
     if not said.startswith(start):
-        told = last_line(outcome.stderr) or "it said nothing"
+        told = last_line(outcome.stderr) or "no output"
         return StepState.UNKNOWN, f"exit {outcome.returncode}: {told}"
     word = said.removeprefix(start)
     state, _, detail = word.partition(" ")

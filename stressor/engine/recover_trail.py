@@ -1,5 +1,4 @@
-"""What a recovery has done, on disk before it does more: a journal, and what a later process reads
-from it after this one was killed."""
+"""The recovery journal: records progress before each stage, so that a new process can resume after a kill."""
 
 import fcntl
 import os
@@ -15,29 +14,27 @@ from stressor.remote.base import Completed
 from stressor.remote.local import LocalRemote
 
 SYNC_S = 2.0
-"""Longer nobody waits for this machine's disk while units are stopped elsewhere."""
+"""Longest wait for the local disk while units are stopped on the hosts."""
 OPEN_S = 5.0
-"""Longer nobody waits for it before anything was begun."""
+"""Longest wait for the local disk before the recovery starts."""
 _TRY = """\
 mkdir -p -m 0700 "$1"
 ls "$1" >/dev/null
 exec dd if=/dev/zero of="$1/lock" bs=1 count=1 conv=fsync
 """
 RESUME_S = 150.0
-"""Below the timers of the hosts, with room for a look: after those have fired, only new facts
-count."""
+"""Maximum age of a plan that can be resumed: below the hosts' fail-safe timers, with time for one diagnosis."""
 OWN_S = 600.0
-"""For so long a host may belong to a recovery that was cut off: the next one takes its name."""
+"""How long hosts may still be leased to an interrupted recovery. A new one reuses its id until then."""
 
 
 Done = frozenset[tuple[int, str]]
-"""Steps that were done: the number of their stage, and the host."""
+"""Completed steps, as (stage number, host)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """What an earlier process of the same recovery left: the rungs that it had gone, and the plan
-    that it was in, with the steps of it that were done."""
+    """The state of an interrupted recovery: the attempted levels, the current plan and its completed steps."""
 
     recovery: str
     tried: Tried = frozenset()
@@ -46,9 +43,11 @@ class Left:
 
 
 class Trail:
-    """Writes the journal of one recovery. Nothing here raises once it is open: a disk that fails
-    here must not leave units stopped there. `writer` None: nothing is written from the start.
-    `warn` hears once why nothing is any more."""
+    """Writes the journal of one recovery.
+
+    No method raises: a failing local disk must not leave units stopped on the hosts. With `writer` None nothing is
+    written. `warn` is called once if writing fails.
+    """
 
     def __init__(
         self,
@@ -60,41 +59,39 @@ class Trail:
         self._lost = writer is None
 
     def plan(self, plan: Plan, tried: Tried, done: Done) -> None:
-        """A plan is about to be performed; `done` of it was before, and `tried` before that."""
+        """Record the start of a plan, with the levels attempted and the steps completed before it."""
         data = {"plan": encode(plan), "tried": encode(tried), "done": encode(done)}
         self._add("effect.PlanBegun", data)
 
     def stage(self, number: int, stage: Stage) -> bool:
-        """A stage is about to begin. True: that, and all that was done before it, is on disk. Once
-        it is not, nobody waits for that disk again."""
+        """Record the start of a stage and sync. Return whether it is on disk. After one failure, no sync is
+        attempted."""
         self._add("effect.StageBegun", {"number": number, "name": stage.name})
         if not self._lost and self._writer is not None and not self._writer.sync(SYNC_S):
             self._lost = True
-            self._warn(self._writer.failure or f"its disk gives no answer for {SYNC_S:.0f} s")
+            self._warn(self._writer.failure or f"the disk did not respond within {SYNC_S:.0f} s")
         return not self._lost
 
     def steps(self, number: int, stage: Stage, ended: Iterable[StepEnded]) -> None:
-        """Steps have ended, somehow. A question is no step that would be done once and for all."""
+        """Record step results. Polling steps are marked so that a resumed recovery repeats them."""
         once = stage.until is Until.ANSWERED
         for one in ended:
             self._add("event.StepEnded", {"number": number, "once": once, "step": encode(one)})
 
     def over(self, *, whole: bool) -> None:
-        """The plan is over; `whole`: each step of it was done."""
         self._add("event.PlanEnded", {"whole": whole})
 
     def interrupted(self) -> None:
-        """Somebody did not want this plan to go on: the next process makes another."""
+        """Record an operator interrupt, so that the next process makes a new plan instead of resuming."""
         self._add("note.Interrupted", {})
         if self._writer is not None and not self._lost:
             self._writer.sync(SYNC_S)
 
     def watched(self, found: object) -> None:
-        """What was seen after the last plan."""
         self._add("event.Watched", {"found": encode(found)})
 
     def close(self, verdict: str) -> None:
-        """The recovery is over: nobody has to go on with it."""
+        """Record the verdict, which marks the recovery as finished, and close the journal."""
         self._add("event.RecoveryEnded", {"verdict": verdict})
         if self._writer is not None:
             self._writer.close(0.0 if self._lost else SYNC_S)
@@ -112,23 +109,25 @@ def open_trail(
     *,
     aside: bool = False,
 ) -> tuple[Trail, Path]:
-    """A new journal in `folder`. `now_s` counts from the header's anchor; `warn`: see Trail.
-    `aside`: a child writes it, for a process that waits for a disk that hangs cannot end. Raises
-    JournalError."""
+    """Create a journal in `folder`. `now_s` counts from the header's anchor. Raises JournalError.
+
+    `use_child` writes through a child process, because a process that is blocked on a hung disk cannot exit.
+    """
     path = folder / f"{header.anchor_unix_s:.0f}-{header.pid}.jsonl"
     return Trail(JournalWriter(path, header, clock=now_s, aside=aside), now_s, warn), path
 
 
 def disk_answers(folder: Path) -> bool:
-    """May `folder` be used, by whoever has to go on? A child tries it: its disk may hang. One that
-    is full answers."""
+    """Test a write to `folder` in a child process, in case the disk hangs. A full disk counts as responsive."""
     argv = ("sh", "-c", _TRY, "sh", str(folder))
     return isinstance(LocalRemote(HERE).run(argv, deadline_s=OPEN_S), Completed)
 
 
 def hold_alone(folder: Path) -> int:
-    """A descriptor that keeps other processes of this machine away from this cluster's recovery, as
-    long as it is open. Raises LockHeld, and JournalError where nothing can be written."""
+    """Lock this cluster's recovery on this machine until the returned descriptor is closed.
+
+    Raises LockHeld, or JournalError if `folder` is not writable.
+    """
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         fd = os.open(folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -138,13 +137,17 @@ def hold_alone(folder: Path) -> int:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
         os.close(fd)
-        raise LockHeld(f"another recovery of {folder.name}, or work on its db, runs on this machine") from error
+        raise LockHeld(
+            f"another recovery or maintenance of {folder.name} is running on this machine. Wait for it to end."
+        ) from error
     return fd
 
 
 def left_behind(folder: Path, now_unix_s: float) -> Left | None:
-    """What the newest journal in `folder` says was left undone; None when it ended, or cannot be
-    read. Only its name is left once the hosts' timers have fired: then only new facts count."""
+    """Return the checkpoint in the newest journal in `folder`; None if it is finished or unreadable.
+
+    After the hosts' timers have fired, only the recovery id is kept.
+    """
     paths = sorted(folder.glob("*.jsonl"))
     if not paths:
         return None
@@ -156,8 +159,7 @@ def left_behind(folder: Path, now_unix_s: float) -> Left | None:
 
 
 def unfinished(journal: Journal, now_unix_s: float) -> Left | None:
-    """As `left_behind`, of one journal. Raises KeyError, TypeError or ValueError for a plan that no
-    version of this program wrote."""
+    """Return the checkpoint in one journal. Raises KeyError, TypeError or ValueError for a malformed plan."""
     header, records = journal.header, journal.records
     if header is None or any(one.kind == "event.RecoveryEnded" for one in records):
         return None
@@ -215,13 +217,13 @@ def _step(data: object) -> Step:
 
 def _fields(data: object) -> dict[str, object]:
     if not isinstance(data, dict):
-        raise TypeError(f"{data!r} is no record")
+        raise TypeError(f"{data!r} is not an object")
     return data
 
 
 def _many(data: object) -> list[object]:
     if not isinstance(data, list):
-        raise TypeError(f"{data!r} is no list")
+        raise TypeError(f"{data!r} is not a list")
     return data
 
 

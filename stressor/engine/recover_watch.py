@@ -1,5 +1,4 @@
-"""After a recovery: does the quorum stay, and are the API servers back? Looks again and again, and
-changes nothing."""
+"""Read-only monitoring after a recovery: quorum stability and API server readiness."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -13,10 +12,9 @@ from stressor.core.scene import quorum
 from stressor.engine.recover_crew import StepEnded, StepState
 
 PERIOD_S = 10.0
-"""Between two looks."""
 READY_S = 60.0
-"""For API servers, once the watch is over: a kubelet starts one again at once, but one that has
-ended often without its etcd only after some minutes, most of which the watch has lasted."""
+"""Time for API servers to become ready after the monitoring. The kubelet's back-off for one that crashed repeatedly is
+several minutes, most of which the monitoring covers."""
 
 Look = Callable[[], Sequence[MemberFacts]]
 
@@ -24,9 +22,11 @@ Look = Callable[[], Sequence[MemberFacts]]
 @wire.names("held_s complaints unseen_s servers")
 @dataclass(frozen=True, slots=True)
 class Watched:
-    """How long it was watched, and what spoke against it; nothing, when it stayed. `unseen_s`: for
-    so long, at the end, nobody could say whether the quorum holds. `servers`: for each host, the
-    last answer of its API server (action `ready`), or that its unit is not active (`start`)."""
+    """The result of monitoring after a recovery. `problems` is empty if the cluster stayed healthy.
+
+    `unobserved_s` is how long, at the end, the quorum was unknown. `servers` holds, per host, the API server's last
+    response (action `ready`) or an inactive unit (action `start`).
+    """
 
     held_s: float
     complaints: tuple[str, ...]
@@ -47,9 +47,11 @@ def watch(
     now_s: Callable[[], float] = time.monotonic,
     pause: Callable[[float], None] = time.sleep,
 ) -> Watched:
-    """Look at the members for `hold_s`, at least once. Ends early with the first complaint: another
-    cluster or other members than `before`, a quorum that is lost, or a new election. A look that
-    nobody has answered is none: it says neither."""
+    """Monitor the members for `hold_s`, at least once.
+
+    Stops at the first problem: a cluster id or member list that differs from `before`, a lost quorum, or a new
+    election. A poll without any response counts neither way.
+    """
     began_s = seen_s = now_s()
     first: Sequence[MemberFacts] = ()
     while True:
@@ -58,7 +60,7 @@ def watch(
         if quorum(facts):
             first, seen_s = first or facts, at_s
         if elections(first, facts):
-            told = (*told, "there was another election")
+            told = (*told, "a new leader election occurred")
         held_s, unseen_s = at_s - began_s, 0.0 if quorum(facts) else at_s - seen_s
         if told or held_s >= hold_s:
             return Watched(held_s, told, unseen_s)
@@ -74,10 +76,10 @@ def servers(
     now_s: Callable[[], float] = time.monotonic,
     pause: Callable[[float], None] = time.sleep,
 ) -> tuple[StepEnded, ...]:
-    """Check the control plane of each host until all pass or READY_S is over.
+    """Check the control plane of each host until all pass or API_READY_S has passed.
 
-    `asking` builds the step that requests /readyz. A host's API server is checked unless the
-    observations, `before` included, agree that it has none. Its unit must be active as well.
+    `build_step` builds the step that requests /readyz. A host's API server is checked unless the observations, `before`
+    included, agree that it has none. Its unit must be active as well.
     """
     history, end_s = list(before), now_s() + READY_S
     hosts = sorted({facts.host for facts in before})

@@ -1,7 +1,7 @@
-"""A snapshot of an etcd, taken through a member over SSH, and proven before it has its name.
+"""Download and verify etcd snapshots, and record where they are stored.
 
-It comes through the member's JSON gateway, so that nothing has to be installed on the host. What is
-not whole never lies under the name that was asked for, and nothing that lay there is written over.
+The snapshot is streamed from a member's JSON gateway over SSH, so nothing is installed on the host. The file gets its
+final name only after verification, and never replaces an existing file.
 """
 
 import contextlib
@@ -32,19 +32,21 @@ from stressor.remote.local import LocalRemote
 from stressor.system import exists
 
 BUDGET_S = 3600.0
-"""For all of it: 8 GiB, the largest db that etcd's makers suggest, at 3 MiB/s."""
+"""Time limit for the download: 8 GiB, etcd's suggested maximum db size, at 3 MiB/s."""
 SILENCE_S = 60.0
-"""Between two pieces: a member's disk may be busy, but not for so long."""
+"""Time limit between two chunks."""
 LOOK_S = 900.0
-"""For `etcdutl snapshot status`, which reads every key."""
+"""Time limit for `etcdutl snapshot status`, which reads every key."""
 _CHUNK_BYTES = 2**20
 
 
 @wire.names("path host at_unix_s size_bytes sha256 revision keys")
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A proven one. `revision` is exact where etcdutl has looked into it (`keys` is not None); else
-    the snapshot has this revision or a later one, 0: not known."""
+    """A verified snapshot.
+
+    `revision` is exact if etcdutl read the file (`keys` is not None). Otherwise it is a lower bound; 0 is unknown.
+    """
 
     path: str
     host: str
@@ -56,14 +58,17 @@ class Snapshot:
 
 
 def free_bytes(folder: Path) -> int:
-    """What an ordinary user may still write there. Raises OSError."""
+    """Return the bytes available to an unprivileged user. Raises OSError."""
     return shutil.disk_usage(folder).free
 
 
 @dataclass(frozen=True, slots=True)
 class Taker:
-    """`connect` makes a Remote of a host and the number of its route. `tell` hears how many bytes
-    have come, and of how many. `etcdutl`: the program on this machine, where there is one."""
+    """Downloads a snapshot from one member.
+
+    `connect` opens a host by route index. `on_progress` gets the received and total bytes. `etcdutl` is the path of the
+    local program, if it is installed.
+    """
 
     connect: Callable[[Host, int], Remote]
     tell: Callable[[int, int], None]
@@ -72,8 +77,10 @@ class Taker:
     unix_s: Callable[[], float] = time.time
 
     def take(self, host: Host, own: MemberFacts, path: Path) -> Snapshot:
-        """The snapshot of the member that `own` tells of, at `path`, for its owner's eyes alone: it
-        holds all Secrets of the cluster. Raises Refused before anything is written, NoSnapshot."""
+        """Save a snapshot of `member` at `path`, readable only by its owner because it contains all Secrets.
+
+        Raises Refused before anything is written, and NoSnapshot.
+        """
         refuse_taken(path)
         began_unix_s = self.unix_s()
         with _part_of(path) as part:
@@ -89,7 +96,6 @@ class Taker:
         return Snapshot(str(path), own.host, began_unix_s, size_bytes, digest, revision, keys)
 
     def _fetch(self, host: Host, own: MemberFacts, file: BinaryIO, folder: Path) -> None:
-        """All pieces, in their order, into `file`."""
         files, gateway = own.client_files, own.gateway
         assert files is not None
         assert gateway is not None
@@ -106,7 +112,7 @@ class Taker:
                 done += len(got.data)
                 self.tell(done, total)
         except (RemoteError, TimeoutError) as error:
-            raise NoSnapshot(f"{own.host} did not send all of it: {error}{_by_hand(own)}") from error
+            raise NoSnapshot(f"the download from {own.host} is incomplete: {error}{_by_hand(own)}") from error
         except OSError as error:
             raise NoSnapshot(f"{folder} cannot be written: {error.strerror}") from error
         finally:
@@ -114,7 +120,7 @@ class Taker:
             remote.close()
 
     def _way_in(self, host: Host, files: ClientFiles) -> tuple[Remote, ssl.SSLContext]:
-        """The first route that works, and what shows us to etcd."""
+        """Return the first working connection and a TLS context with a client certificate."""
         problem = "no route"
         for route in range(max(1, len(host.routes))):
             remote = self.connect(host, route)
@@ -128,44 +134,46 @@ class Taker:
     def _require_room(self, folder: Path, total: int) -> None:
         free, needed = self.free_bytes(folder), int(total * SPARE_RATIO)
         if free < needed:
-            told = f"{free / 2**20:.0f} MiB are free, {needed / 2**20:.0f} MiB are needed"
-            raise Refused(f"{folder}: {told}; name another place by --out")
+            told = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
+            raise Refused(f"{folder}: {told}. Choose another location with --out")
 
     def _looked_into(self, part: Path) -> tuple[int | None, int | None]:
-        """Revision and number of keys by etcdutl, which also checks each page; unknown without."""
+        """Return the revision and key count from etcdutl, which also checks each page. None without etcdutl."""
         if self.etcdutl is None:
             return None, None
         argv = (self.etcdutl, "snapshot", "status", str(part), "-w", "json")
         outcome = LocalRemote(HERE).run(argv, deadline_s=LOOK_S)
         if not isinstance(outcome, Completed):
-            raise NoSnapshot(f"`etcdutl snapshot status` did not end within {LOOK_S:.0f} s")
+            raise NoSnapshot(f"`etcdutl snapshot status` timed out after {LOOK_S:.0f} s")
         try:
             said = json.loads(outcome.stdout)
             return int(said["revision"]), int(said["totalKey"])
         except (ValueError, KeyError, TypeError) as error:
             told = last_line(outcome.stderr) or f"exit {outcome.returncode}"
-            raise NoSnapshot(f"etcdutl does not take it for a snapshot: {told}") from error
+            raise NoSnapshot(f"etcdutl rejects the snapshot: {told}") from error
 
 
 def refuse_taken(path: Path) -> None:
-    """Raise Refused where something lies at `path`."""
+    """Raise Refused if `path` exists."""
     if exists(path) or path.is_symlink():
-        raise Refused(f"{path} is there already: nothing is written over it")
+        raise Refused(f"{path} already exists and is not overwritten. Choose another path with --out")
 
 
 def proven(path: Path) -> tuple[int, str]:
-    """Size and SHA-256 of the db in a snapshot, read from the disk and compared with the sum that
-    etcd has put at its end. Raises NoSnapshot when it is cut or changed."""
+    """Verify the SHA-256 that etcd appends to a snapshot, and return the file size and the digest.
+
+    Raises NoSnapshot if the file is truncated or corrupt.
+    """
     size_bytes = path.stat().st_size
     if not could_be(size_bytes):
-        raise NoSnapshot(f"not whole: {size_bytes} bytes are no db with a sum at its end")
+        raise NoSnapshot(f"incomplete snapshot: {size_bytes} bytes is not the size of a db plus its checksum")
     digest, left = hashlib.sha256(), size_bytes - etcd_snapshot.SUM_BYTES
     with path.open("rb") as file:
         while left > 0 and (data := file.read(min(left, _CHUNK_BYTES))):
             digest.update(data)
             left -= len(data)
         if file.read() != digest.digest():
-            raise NoSnapshot("not whole: its end is not the sum of what is before it")
+            raise NoSnapshot("corrupt snapshot: the checksum does not match the content")
     return size_bytes, digest.hexdigest()
 
 
@@ -179,7 +187,7 @@ def _pieces(lines: Iterator[bytes]) -> Iterator[Piece]:
 
 @contextlib.contextmanager
 def _part_of(path: Path) -> Iterator[Path]:
-    """A new file beside `path`, which is gone afterwards."""
+    """Create a temporary file next to `path`, and remove it afterwards."""
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
         os.close(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
@@ -192,8 +200,7 @@ def _part_of(path: Path) -> Iterator[Path]:
 
 
 def _named(part: Path, path: Path) -> None:
-    """Give it its name. A link, unlike a rename, never replaces what somebody else has put there
-    meanwhile."""
+    """Give the file its final name. Unlike a rename, a link never replaces a file that was created meanwhile."""
     try:
         os.link(part, path)
         folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -202,15 +209,15 @@ def _named(part: Path, path: Path) -> None:
         finally:
             os.close(folder)
     except OSError as error:
-        raise NoSnapshot(f"{path}: cannot be given its name: {error.strerror}") from error
+        raise NoSnapshot(f"cannot create {path}: {error.strerror}") from error
 
 
 def _by_hand(own: MemberFacts) -> str:
-    """What does the same on the host itself, for where sshd forbids to forward."""
+    """Return the equivalent etcdctl command, for hosts whose sshd forbids forwarding."""
     files = own.client_files
     assert files is not None
     ca, cert, key = resolve_host_paths(files, own.distro)
     return (
-        f"\n  by hand, on {own.host}: etcdctl --endpoints https://{own.gateway}"
+        f"\n  or run on {own.host}: etcdctl --endpoints https://{own.gateway}"
         f" --cacert {ca} --cert {cert} --key {key} snapshot save FILE"
     )

@@ -1,7 +1,7 @@
-"""Compacts, and defragments one member after the other, with a whole diagnosis between two of them.
+"""Run `stressor etcd` status, snapshot, compact and defrag. Emergency commands (I6).
 
-What decides is pure (`core.upkeep`); the steps, their journal and their script are those of a
-recovery. The first step that is not done, and the first member that is not well, end it.
+Compaction and defragmentation use the steps, script and journal of a recovery, with a full diagnosis between members.
+They stop at the first failed step or unhealthy member.
 """
 
 from collections.abc import Callable
@@ -14,14 +14,16 @@ from stressor.core.upkeep import Chore, plan
 from stressor.engine.recover import LOOK_AGAIN_S, Climber, Performed
 
 LOOKS = 3
-"""Before somebody is called ill between two members: a pause may have caused an election."""
+"""Diagnoses between two members before the cluster counts as unhealthy. A pause may cause an election."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """How it ended. `decision`: NotNeeded when all is done, a Refusal when somebody was not well,
-    the plan itself when one of its steps was not done. `before` and `facts` are the members as they
-    were seen first and last."""
+    """The result of a maintenance operation.
+
+    `decision` is NoActionNeeded on success, a refusal if a member was unhealthy, or the plan whose step failed.
+    `before` and `facts` are the first and last observations.
+    """
 
     decision: Decision
     performed: tuple[Performed, ...]
@@ -31,9 +33,10 @@ class Kept:
 
 
 def keep(climber: Climber, chore: Chore, begins: Callable[[Plan], None], loaded: Callable[[], bool]) -> Kept:
-    """Until it is done, or cannot go on. `begins` hears of each member before its turn; `loaded` is
-    asked between two: may a run that has begun meanwhile have load there? Raises what the climber's
-    `observe` does."""
+    """Apply `operation` until it is complete or cannot continue. Exceptions of `executor.observe` propagate.
+
+    `on_plan` is called before each member. `has_load` is checked between members, for a run that started meanwhile.
+    """
     performed, before = list[Performed](), tuple[MemberFacts, ...]()
     options, looks = climber.options, 0
     while True:

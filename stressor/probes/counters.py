@@ -1,5 +1,3 @@
-"""One scrape of a member's /metrics as the counters that a diagnosis compares."""
-
 import re
 
 from stressor.core.member import Counters, PeerLink
@@ -21,8 +19,10 @@ _PEER_LABEL = re.compile(r'\b(?:Remote|To)="([^"]*)"')
 
 
 def parse(text: bytes, *, at_s: float) -> Counters | None:
-    """None when the page is not etcd's, or does not say whose process it is: a restart would go
-    unseen. `at_s` is on the asker's clock."""
+    """Parse one /metrics scrape. `at_s` is on the collector's clock.
+
+    Return None if it is not etcd's, or lacks the process start time that is needed to detect a restart.
+    """
     scrape = etcd.parse(text)
     if scrape.process_start_s is None or (scrape.has_leader is None and not scrape.fsync_count):
         return None

@@ -1,7 +1,7 @@
-"""What a member answers to the JSON gateway and to its health pages, as values.
+"""Parse the responses of etcd's JSON gateway, health endpoints and /metrics.
 
-Alarms are read from the status and not asked for: a list of alarms goes through the raft log and
-waits where there is no quorum, while each member's status tells the same at once (since etcd 3.4).
+Alarms are read from the member status (etcd 3.4 and later). An alarm list request goes through the raft log and would
+block without a quorum.
 """
 
 import json
@@ -16,14 +16,13 @@ MEMBERS = "/v3/cluster/member/list"
 HASH = "/v3/maintenance/hashkv"
 RANGE = "/v3/kv/range"
 KEY = "AA=="
-"""The key that is read: one zero byte, in base64. Nobody has it, and a read finds that out in the
-same way as it would find a key."""
+"""The key used for test reads: one zero byte, in base64. It does not exist, but the read takes the same path."""
 _ALARM = re.compile(r"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
 """Protobuf text: the number of spaces varies since etcd 3.7, and an id of 0 is left out."""
 
 
 def status(body: bytes) -> Status | None:
-    """None when the answer is no status."""
+    """Return None if the body is not a valid status response."""
     data = _object(body)
     header = data.get("header")
     if not isinstance(header, dict) or "version" not in data:
@@ -49,7 +48,7 @@ def status(body: bytes) -> Status | None:
 
 
 def alarms(one: Status) -> tuple[tuple[str, Alarm], ...] | None:
-    """Who has raised which; None where the member is too old to say."""
+    """Return (member id, alarm) pairs, or None if this etcd version does not report alarms in its status."""
     release = re.match(r"(\d+)\.(\d+)", one.version)
     if release is None or (int(release[1]), int(release[2])) < (3, 4):
         return None
@@ -58,7 +57,7 @@ def alarms(one: Status) -> tuple[tuple[str, Alarm], ...] | None:
 
 
 def members(body: bytes) -> tuple[ListedMember, ...] | None:
-    """None when the answer is no list of members."""
+    """Return None if the body is not a valid member list."""
     rows = _object(body).get("members")
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         return None
@@ -88,7 +87,7 @@ def hash_of(body: bytes, requested_revision: int = 0) -> Hash | None:
 
 
 def message(body: bytes) -> str:
-    """What an answer that says no gives as its reason, in one short line."""
+    """Return the reason in an error response, as one short line."""
     data = _object(body)
     said = data.get("message") or data.get("reason") or body.decode("utf-8", "replace")
     return " ".join(str(said).split())[:120]
@@ -103,7 +102,7 @@ def _object(body: bytes) -> Mapping[str, Any]:
 
 
 def _wholes(data: Mapping[str, Any], *names: str) -> tuple[int, ...] | None:
-    """The gateway leaves out what is zero, and writes 64 bits as text. None: one is damaged."""
+    """Return None if a value is malformed. The gateway omits zeros and encodes 64-bit integers as strings."""
     try:
         return tuple(int(data.get(name, 0)) for name in names)
     except (OverflowError, TypeError, ValueError):

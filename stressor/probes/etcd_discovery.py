@@ -1,4 +1,4 @@
-"""Parses the output of etcd_discovery.sh: the etcd servers that run on a host."""
+"""The output of etcd_discovery.sh: the etcd servers that run on a host."""
 
 from stressor.core.etcd_coverage import EtcdProcess
 from stressor.framing import Facts, counted

@@ -32,7 +32,7 @@ candidates | sort -un | while read -r pid; do
     file=$(readlink "/proc/$pid/exe" 2>/dev/null </dev/null)
     case $stat:${file##*/} in
     *' (k3s'* | *:k3s*)
-        # k3s overwrites its arguments. Its executable lies below its data directory.
+        # k3s overwrites its arguments. Its executable is below its data directory.
         case $file in */data/*/bin/*) base=${file%/data/*/bin/*} ;; *) base=/var/lib/rancher/k3s ;; esac
         config=$base/server/db/etcd/config
         # The agent, containerd and kubectl are the same file, and a server may use SQLite instead.

@@ -1,9 +1,8 @@
-"""How a member was started: from its command line, its environment, or its configuration file.
+"""Identify the etcd member on a host: its flags, its distribution and its processes.
 
-As etcd itself ranks them: with a configuration file nothing else counts; else a flag beats a
-variable (etcd, documentation of configuration). The file is read without a YAML parser, because an
-emergency has the standard library only: `key: value` lines and one level of nesting are all that
-etcd's own file has.
+Flags follow etcd's precedence: a configuration file overrides everything, and a flag overrides an environment variable.
+The file is read without a YAML parser, because emergency commands use only the standard library; etcd's file has only
+`key: value` lines and one level of nesting.
 """
 
 import json
@@ -21,7 +20,7 @@ HEARTBEAT_MS = 100.0
 
 @dataclass(frozen=True, slots=True)
 class EtcdFlags:
-    """Values by the name of their flag, without dashes. An empty mapping: nothing is known."""
+    """Flag values by name, without leading dashes. An empty mapping means that the flags are unknown."""
 
     values: Mapping[str, str] = field(default_factory=dict)
 
@@ -29,7 +28,7 @@ class EtcdFlags:
         return bool(self.values)
 
     def get(self, name: str) -> str:
-        """The value of a flag; empty where it is not set."""
+        """Return the value of a flag, or an empty string."""
         return self.values.get(name, "")
 
     def urls(self, name: str) -> tuple[SplitResult, ...]:
@@ -39,17 +38,17 @@ class EtcdFlags:
 
     @property
     def election_timeout_s(self) -> float | None:
-        """None only where nothing is known."""
+        """The election timeout; None if the flags are unknown."""
         return self._seconds("election-timeout", ELECTION_MS)
 
     @property
     def heartbeat_s(self) -> float | None:
-        """As `election_timeout_s`."""
+        """The heartbeat interval; None if the flags are unknown."""
         return self._seconds("heartbeat-interval", HEARTBEAT_MS)
 
     @property
     def initial_corrupt_check(self) -> bool | None:
-        """Until 3.5 a flag of its own, since 3.6 a feature gate."""
+        """Whether the initial corruption check is on: a flag until 3.5, a feature gate since 3.6."""
         if not self.values:
             return None
         gate = "initialcorruptcheck=true" in self.get("feature-gates").casefold()
@@ -72,8 +71,7 @@ def _parse_url(text: str) -> SplitResult | None:
 
 
 def of_words(argv: Sequence[str], environment: Iterable[str] = ()) -> EtcdFlags:
-    """Flags as `--name=value`, `--name value` or, for a switch, `--name`; `environment` are lines
-    `ETCD_NAME=value`."""
+    """Parse `--name=value`, `--name value` and `--name` arguments, and `ETCD_NAME=value` environment lines."""
     values = {}
     for line in environment:
         name, _, value = line.partition("=")
@@ -93,7 +91,7 @@ def _flags(argv: Sequence[str]) -> dict[str, str]:
 
 
 def of_file(text: str) -> EtcdFlags:
-    """The values of a configuration file, YAML or JSON, under the names of their flags."""
+    """Parse a YAML or JSON configuration file into flag values."""
     if text.lstrip().startswith("{"):
         return EtcdFlags(_of_json(text))
     values, prefix = {}, ""

@@ -1,7 +1,6 @@
-"""What is run on a host to learn of its etcd: argv of constant scripts, data as words.
+"""Build the commands that inspect etcd on a host. Scripts are constant; data is passed as arguments.
 
-POSIX sh with what every Linux host has (ls, grep, sed, tr, df, stat); no python, curl, ss, etcdctl.
-The parsers beside this module read the answers.
+They need only POSIX sh, ls, grep, sed, tr, df and stat: no python, ss or etcdctl, and curl only for playbooks.
 """
 
 from collections.abc import Sequence
@@ -14,7 +13,7 @@ from stressor.server_config import PRINT_SERVER_SETTINGS
 
 @cache
 def shipped(*names: str) -> str:
-    """The scripts as one, without comments."""
+    """Return the named scripts concatenated, without comments."""
     folder = files("stressor.probes")
     texts = (folder.joinpath(f"{name}.sh").read_text(encoding="utf-8") for name in names)
     lines = (line for text in texts for line in text.splitlines())
@@ -22,32 +21,31 @@ def shipped(*names: str) -> str:
 
 
 def look_argv() -> tuple[str, ...]:
-    """Processes, threads, sockets, locks and pressure; in a frame of its own the command lines."""
+    """Read processes, threads, sockets, locks and pressure, and in a separate frame the command lines."""
     frames = (script_argv(name, shipped("processes", name)) for name in ("look", "words"))
     return joined(frames)
 
 
 def site_argv(units: Sequence[str] = ()) -> tuple[str, ...]:
-    """Distribution, manifest, units, and the sockets of container runtimes."""
+    """Read the distribution, manifest, units and container runtime sockets."""
     return script_argv("site", PRINT_SERVER_SETTINGS + shipped("site"), *units)
 
 
 def place_argv(data_dir: str, root: str) -> tuple[str, ...]:
-    """The data folder's file system, and device and inode of the db."""
+    """Read the data directory's free space, and the device and inode of the db."""
     return script_argv("place", shipped("place"), data_dir, root)
 
 
 def papers_argv(root: str, paths: Sequence[str]) -> tuple[str, ...]:
-    """The text files at `paths`, as the host sees them, else as below `root`."""
+    """Read the text files at `paths` on the host, or else below `root`."""
     return script_argv("papers", shipped("papers"), root, *paths)
 
 
 def log_argv(file: str, unit: str) -> tuple[str, ...]:
-    """The end of etcd's log: of `file`, of its container, else of the unit's journal."""
+    """Read the tail of etcd's log from `file`, its container log or the unit's journal."""
     return script_argv("log", shipped("log"), file, unit)
 
 
 def asks_argv(pages: str, gateway: str, most_s: float, files: Sequence[str]) -> tuple[str, ...]:
-    """Etcd's counters, pages and gateway, by curl on the host; a read may take `most_s`. `files`:
-    CA, certificate and key, as often as there is a choice."""
+    """Query etcd's metrics, health endpoints and gateway with curl. `files` holds (CA, certificate, key) triples."""
     return script_argv("asks", shipped("asks"), pages, gateway, f"{most_s:.0f}", *files)

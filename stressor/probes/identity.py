@@ -1,9 +1,5 @@
-"""Which etcd of a host is the member that is asked about, and where it says that it is.
-
-A host may run several: another cluster's, one in a pod's own network, one that was left behind.
-Neither a name nor a path tells them apart alone: a process counts when it has the member's data
-folder or its ports, in the host's own network, or when it holds the lock on the member's db.
-"""
+"""A host may run several etcds: another cluster's, one in a pod network, or a leftover. A process is the member if it
+uses the member's data directory or ports in the host network, or if it holds the lock on the member's db."""
 
 import os
 import re
@@ -23,42 +19,45 @@ _K3S_ETCD = "/server/db/etcd"
 _K3S_EXECUTABLE = re.compile(r"(/.+)/data/[^/]+/bin/k3s[^/]*")
 _LOOPBACK = "127.0.0.1"
 _PLACES = (_LOOPBACK, "localhost", "0.0.0.0", "::")
-"""Addresses that are reached on loopback, the best first."""
+"""Addresses that are reachable on loopback, best first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The member. `etcds`: its processes, more than one where something was left behind; None where
-    nobody could look. `flags` are those of the first one, else of its manifest."""
+    """The member's processes and configuration.
+
+    `etcds` has several entries if a process was left over, and is None if unknown. `flags` are those of the first
+    process, or else of the manifest.
+    """
 
     etcds: tuple[Seen, ...] | None
     flags: EtcdFlags
     data_dir: str | None
     lock_owner: int | None = None
     other_data_dir: str | None = None
-    """Where no etcd has the data folder that was asked for, and one has its ports: that one's. It
-    may be the member, and the file be old; or the member is down, and a stranger has its place."""
+    """The data directory of the etcd on the member's ports, if no etcd uses the expected one. Either the inventory is
+    out of date, or the member is down and another etcd has its ports."""
 
     @property
     def main(self) -> Seen | None:
-        """The one that holds the lock, else the first."""
+        """The process that holds the db lock, or else the first."""
         found = self.etcds or ()
         owners = [one for one in found if one.run.pid == self.lock_owner]
         return next(iter((*owners, *found)), None)
 
     @property
     def client_port(self) -> int:
-        """Where clients are served; etcd's default where that is not known."""
+        """The client port; etcd's default if unknown."""
         return _ports(self.flags)[0]
 
     @property
     def peer_port(self) -> int:
-        """As `client_port`."""
+        """The peer port; etcd's default if unknown."""
         return _ports(self.flags)[1]
 
     @property
     def root(self) -> str:
-        """What the main process sees as /: paths of its flags may hold there only."""
+        """The root directory of the main process. Paths in its flags may exist only there."""
         return "" if self.main is None else f"/proc/{self.main.run.pid}/root"
 
 
@@ -70,9 +69,11 @@ def identify(
     place: Place | None = None,
     metrics_port: int | None = None,
 ) -> Identity:
-    """The member with `data_dir`, as the lifeline file has it; without one that with the usual
-    ports, or the only one. `configs`: what configuration files say, by their path. `place` is where
-    the lock is looked for, once that is known; `metrics_port` is the inventory's word."""
+    """Identify the member by `data_dir`; without one, by the default ports or as the only etcd.
+
+    `configs` holds parsed configuration files by path. `data_dir_info` locates the db lock. `metrics_port` comes from
+    the inventory.
+    """
     left = _left_behind(site, configs)
     wanted = data_dir or left.get("data-dir") or None
     if look is None:
@@ -83,7 +84,7 @@ def identify(
     mine += [one for one in look.etcds if one.run.pid == owner and one not in mine]
     mine.sort(key=lambda one: (one.run.pid != owner, one.run.start_ticks))
     flags = flags_of(mine[0], configs, data_dir) if mine else left
-    # Of several that nothing tells apart, any may be the one; so may one that has not been read.
+    # If several processes are indistinguishable, or one could not be read, any of them may be the member.
     read = all(one.run.argv for one in near)
     none = look.sees_all and read and (wanted is not None or not near)
     rivals = [] if mine else _on_ports(look, near, {*_ports(left), metrics_port})
@@ -144,7 +145,7 @@ def config_paths(look: Look | None, site: Site | None, data_dir: str | None) -> 
 
 
 def flags_of(one: Seen, configs: Mapping[str, EtcdFlags], data_dir: str | None) -> EtcdFlags:
-    """With a configuration file nothing else counts; while it is not read, nothing is known."""
+    """Return the flags of a process. If it has a configuration file that is not read yet, they are unknown."""
     paths = _list_config_candidates(one, data_dir)
     if paths:
         return next((configs[path] for path in paths if configs.get(path)), EtcdFlags())
@@ -152,9 +153,11 @@ def flags_of(one: Seen, configs: Mapping[str, EtcdFlags], data_dir: str | None) 
 
 
 def lock_owner(look: Look, place: Place | None, mine: Sequence[int] = ()) -> int | None:
-    """Who holds the lock on the db. Some file systems show another device in /proc/locks than to
-    stat: there the inode is enough, for one of the processes that are the member's by what they say
-    (`mine`). Another etcd's db may have the same number on a disk of its own."""
+    """Return the pid that holds the lock on the db.
+
+    Some file systems report different devices in /proc/locks and in stat. The inode alone then decides, but only for
+    `member_pids`, because another etcd's db may have the same inode number on another disk.
+    """
     if place is None or place.db is None:
         return None
     device, inode = place.db
@@ -164,8 +167,10 @@ def lock_owner(look: Look, place: Place | None, mine: Sequence[int] = ()) -> int
 
 
 def listeners(look: Look, identity: Identity) -> tuple[Listener, ...]:
-    """The listeners on the member's ports, each port and owner once. Those of another etcd are not
-    its own; those of nobody known may be."""
+    """Return the listeners on the member's ports, once per port and owner.
+
+    Sockets of another etcd are excluded. Those with an unknown owner are included.
+    """
     owners = {inode: one.run.pid for one in look.etcds for inode in one.inodes}
     mine = {one.run.pid for one in identity.etcds or ()}
     queued: dict[tuple[int, int | None], int] = {}
@@ -178,15 +183,14 @@ def listeners(look: Look, identity: Identity) -> tuple[Listener, ...]:
 
 
 def best_url(flags: EtcdFlags, *names: str) -> SplitResult | None:
-    """Of the first flag that is set, the address that is reached most simply."""
+    """Return the URL of the first flag that is set, preferring loopback addresses."""
     urls = next((found for name in names if (found := flags.urls(name))), ())
     ranked = sorted(urls, key=lambda url: _rank(url.hostname or ""))
     return ranked[0] if ranked else None
 
 
 def gateway(flags: EtcdFlags) -> Gateway | None:
-    """Where the member's JSON gateway is reached from its own host. It may have a port of its own,
-    as on RKE2."""
+    """Return the JSON gateway's address as seen from the host. It may have a separate port, as on RKE2."""
     url = best_url(flags, "listen-client-http-urls", "listen-client-urls")
     if url is None or url.port is None:
         return None
@@ -199,7 +203,7 @@ def _rank(address: str) -> int:
 
 
 def _ports(flags: EtcdFlags) -> tuple[int, int]:
-    """For clients, for peers."""
+    """Return the client port and the peer port."""
     client = _port(flags, "listen-client-urls", CLIENT_PORT)
     return client, _port(flags, "listen-peer-urls", PEER_PORT)
 
@@ -210,8 +214,11 @@ def _port(flags: EtcdFlags, name: str, default: int) -> int:
 
 
 def client_files(flags: EtcdFlags) -> tuple[ClientFiles, ...]:
-    """Certificates that the member accepts of a client, the best first: kubeadm's for health
-    checks, that of RKE2 and k3s, and its own, which etcd's gateway shows to etcd itself."""
+    """Return candidate client certificates, best first.
+
+    These are kubeadm's health-check certificate, the client certificate of RKE2 and k3s, and the server's, which etcd's
+    gateway itself uses as a client.
+    """
     own = ClientFiles(flags.get("trusted-ca-file"), flags.get("cert-file"), flags.get("key-file"))
     if not own.cert:
         return ()

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# The end of etcd's log. $1: the file that its process writes to, $2: the unit whose journal has it;
-# each may be empty. The container's log comes first: its name counts the restarts.
+# Print the tail of etcd's log. $1: the file that the process writes to, $2: its unit; each may be empty.
+# The container log is preferred over the journal, because its name has the restart count.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 4'
 file=$1

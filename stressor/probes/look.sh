@@ -1,20 +1,20 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2154 # processes.sh comes first
-# What the kernel says of etcd: from /proc alone, so that no disk that hangs can keep it, and without
-# the memory of any process, which may be locked (words.sh reads that).
+# Print the kernel's view of etcd. Reads only /proc, so a hung disk cannot block it, and no process memory,
+# which may be locked (words.sh reads that).
 echo "unix=$(date +%s.%N </dev/null)"
-# Who may not look into a process that is called etcd cannot say that there is none.
+# Report etcd processes that cannot be inspected, so that they are not taken as absent.
 [ "$(id -u </dev/null)" = 0 ] && echo user=root
 grep -Elsx 'etcd|k3s(-server)?' /proc/[0-9]*/comm </dev/null | while read -r file; do
     readlink "${file%comm}exe" >/dev/null 2>&1 </dev/null && continue
     { read -r stat <"${file%comm}stat"; } 2>/dev/null || continue
-    # One that has ended and waits for its parent has no file any more.
+    # A zombie has no executable.
     case ${stat##*) } in Z* | X*) ;; *) echo "hidden=${stat%% *}" ;; esac
 done
 echo "net=$(readlink /proc/self/ns/net 2>/dev/null </dev/null)"
 read -r up _ </proc/uptime && echo "uptime=$up"
 grep -s '^full' /proc/pressure/io </dev/null | sed 's/^/psi=/'
-# What a disk finishes tells a slow one from one that hangs. Where that is not counted, nothing is known.
+# Completed I/O distinguishes a slow disk from a hung one. Devices with iostats off are reported as unknown.
 grep -sv ' 0 0 0 0 0 0 0 0 0 0 0' /proc/diskstats </dev/null | sed 's/^/disk=/'
 grep -Hsx 0 /sys/block/*/queue/iostats </dev/null | sed 's/^/uncounted=/'
 grep -s ' FLOCK ' /proc/locks </dev/null | sed 's/^/lock=/'

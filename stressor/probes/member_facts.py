@@ -1,7 +1,7 @@
-"""Everything that came back from one host, put together as the facts of its member.
+"""Combine a host's responses into `MemberFacts`.
 
-Answers arrive in any order or not at all; what is missing stays None. A second look at processes
-only counts together with the first one, of the same process.
+Responses arrive in any order or not at all; missing values stay None. A rescan counts only together with the first scan
+of the same process.
 """
 
 import os
@@ -37,9 +37,11 @@ _TRUE = ("true", "t", "1", "yes", "on")
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """What a host has answered so far. `configs`: configuration files by path; `clock_offset_s`:
-    the host's clock against ours; `addresses`: how it is reached; `problems`: why something is
-    missing, in short lines. `data_dir` and `metrics_port` are the inventory's word."""
+    """The responses received from one host so far.
+
+    `configs` holds configuration files by path. `clock_offset_s` is the host's clock minus the local one. `problems`
+    explains missing data. `data_dir` and `metrics_port` come from the inventory.
+    """
 
     data_dir: str | None = None
     look: Look | None = None
@@ -66,28 +68,27 @@ class Answers:
 
     @property
     def identity(self) -> Identity:
-        """The member, by what is known by now."""
+        """The member, as identified from the responses so far."""
         asked = (self.data_dir, self.place, self.metrics_port)
         return identify(self.look, self.site, self.configs, *asked)
 
     @property
     def distro(self) -> tuple[Distro | None, tuple[str, ...]]:
-        """Who put it there, and what says so."""
+        """The distribution and the evidence for it."""
         found = self.identity
         return distro_of(self.site, found.main, found.data_dir)
 
     @property
     def unit(self) -> str | None:
-        """The unit that starts it."""
+        """The systemd unit that starts the member."""
         distro = self.distro[0]
         return service_of(self.identity.main) or (UNITS.get(distro) if distro else None)
 
 
 def facts(host: str, told: Answers) -> MemberFacts:
-    """The facts of the member on `host`."""
     found, site = told.identity, told.site or Site()
     if found.other_data_dir is not None:
-        # What was answered there may be another etcd's word.
+        # The responses may have come from another etcd.
         told = Answers(told.data_dir, site=told.site, problems=told.problems, addresses=told.addresses)
     main = found.main
     distro, evidence = told.distro
@@ -168,7 +169,7 @@ def _serves_api(told: Answers) -> bool | None:
 
 
 def _unread(found: Identity) -> bool:
-    """Is it not known on which ports the member would listen? Its command line says that."""
+    """Return whether the member's ports are unknown because a command line could not be read."""
     return found.etcds is None or not all(one.run.argv for one in found.etcds)
 
 
@@ -176,26 +177,26 @@ def _ambiguous(told: Answers, found: Identity) -> tuple[str, ...]:
     if told.look is None or not told.look.sees_all or found.etcds is not None:
         return ()
     if not all(one.run.argv for one in told.look.etcds):
-        return ("several etcds run there, and their command lines could not be read",)
-    return ("several etcds run there: etcd_data_dir in the inventory, or --data-dir, says which",)
+        return ("several etcd processes run on the host, and their command lines could not be read",)
+    return ("several etcd processes run on the host: select one with etcd_data_dir or --data-dir",)
 
 
 def _alarms(told: Answers) -> tuple[tuple[str, Alarm], ...] | None:
-    """By its status; where that could not be asked, /health is only well without any."""
+    """Return the alarms from the status. Without one, a passing /health means that there are none."""
     if told.status:
         return etcd_api.alarms(told.status[-1])
     return () if told.health is not None and told.health.ok else None
 
 
 def began_unix_s(look: Look | None, main: Seen | None) -> float | None:
-    """When the process began, on its host's own clock."""
+    """Return when the process started, on the host's clock."""
     if look is None or main is None or look.unix_s is None or look.uptime_s is None:
         return None
     return look.unix_s - look.uptime_s + main.run.start_ticks / 100.0
 
 
 def _same(again: Look | None, main: Seen | None) -> Seen | None:
-    """The same process at the second look: a recycled pid has another start time."""
+    """Find the same process in the rescan. A recycled pid has a different start time."""
     if again is None or main is None:
         return None
     ours = (main.run.pid, main.run.start_ticks)
@@ -209,7 +210,7 @@ def _io_bytes(main: Seen | None, again: Seen | None) -> tuple[int, int] | None:
 
 
 def _disk(told: Answers) -> tuple[DiskUse, DiskUse] | None:
-    """Of the device that the db lies on."""
+    """Return both samples of the device that holds the db."""
     if told.place is None or told.place.db is None or not told.look or not told.look_again:
         return None
     device = told.place.db[0]
@@ -219,7 +220,7 @@ def _disk(told: Answers) -> tuple[DiskUse, DiskUse] | None:
 
 
 def _watched_s(first: Look | None, again: Look | None) -> float | None:
-    """Between the two looks, by the host's own uptime."""
+    """Return the time between the scans, from the host's uptime."""
     if first is None or again is None or first.uptime_s is None or again.uptime_s is None:
         return None
     return again.uptime_s - first.uptime_s
@@ -233,14 +234,14 @@ def _psi_ratio(first: Look | None, again: Look | None) -> float | None:
 
 
 def _restarts(told: Answers, by_unit: int | None) -> int | None:
-    """Of the container; where there is none, of the unit that is etcd itself."""
+    """Return the container's restart count, or the unit's if the unit runs etcd directly."""
     if told.log is not None and told.log.restarts is not None:
         return told.log.restarts
     return by_unit if told.distro[0] in (Distro.SYSTEMD, Distro.K3S) else None
 
 
 def _shims_socket(shim: Executable | None) -> str | None:
-    """containerd's shim is told where its containerd listens."""
+    """Return containerd's socket from the shim's `-address` argument."""
     words = () if shim is None else shim.argv
     found = re.search(r"(?:^| )--?address[ =](\S+)", " ".join(words))
     return found[1] if found else None

@@ -1,5 +1,3 @@
-"""Small texts of a host: configuration, certificates, the data folder's file system, the log."""
-
 import json
 import re
 from collections.abc import Iterable, Sequence
@@ -10,8 +8,7 @@ from stressor.core.member import Certificate, Seat, Storage
 from stressor.framing import parse_facts, whole
 
 LOG_SPAN_S = 900.0
-"""How old a line of the log may be. A kubelet waits for up to 5 min before it starts a crashing
-container again; what is three times as old is of another time."""
+"""Maximum age of a log line: three times the kubelet's longest restart back-off of 5 min."""
 _STAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:?\d\d)?")
 _ABOUT_THE_LINE = frozenset({"level", "ts", "logger", "caller", "msg", "stacktrace"})
 _JSON_FIELD = re.compile(r'"([\w-]+)":"((?:[^"\\]|\\.)*)"')
@@ -20,8 +17,8 @@ _CRI = re.compile(r"^\S+ std(?:out|err) [FP] ")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The data folder on the host. `db` is device and inode of the file that etcd locks,
-    `replacing` what a replacement of the member has noted there."""
+    """The data directory. `db` is the device and inode of the file that etcd locks; `replacing` is set during a
+    replacement."""
 
     storage: Storage
     db: tuple[int, int] | None = None
@@ -30,7 +27,7 @@ class Place:
 
 
 def parse_papers(text: str, paths: Sequence[str]) -> dict[str, str]:
-    """The texts by their path; those that could not be read are missing."""
+    """Return file contents by path. Unreadable files are omitted."""
     facts = parse_facts("papers", text)
     if facts is None:
         return {}
@@ -39,7 +36,7 @@ def parse_papers(text: str, paths: Sequence[str]) -> dict[str, str]:
 
 
 def parse_config(text: str) -> str:
-    """The first text with its indents, which `parse_facts` drops: in YAML they mean something."""
+    """Return the first file with its YAML indentation, which `parse_facts` would strip."""
     start, found = False, []
     for line in text.splitlines():
         start = start or line == "stressor-facts papers"
@@ -49,12 +46,12 @@ def parse_config(text: str) -> str:
 
 
 def certificates(path: str, pem: str) -> tuple[Certificate, ...]:
-    """Each certificate of a PEM text; nothing for a text that is none."""
-    # Here and not above: it belongs to paramiko, which a verb's help does not load either.
+    """Return the certificates in a PEM text; empty if it is invalid."""
+    # Imported late to keep --help fast.
     from cryptography import x509
 
     try:
-        # The parts of a certificate are parsed only when they are asked for.
+        # Certificate fields are parsed lazily, so reading them can also raise.
         return tuple(
             Certificate(
                 path,
@@ -69,7 +66,7 @@ def certificates(path: str, pem: str) -> tuple[Certificate, ...]:
 
 
 def parse_place(text: str) -> Place | None:
-    """None when the answer did not arrive whole, or says nothing about the directory."""
+    """Parse the output of place.sh. Return None if it is incomplete or has no data on the directory."""
     facts = parse_facts("place", text)
     if facts is None:
         return None
@@ -82,7 +79,7 @@ def parse_place(text: str) -> Place | None:
     _, free_inodes = _row(facts.all("i"))
     on, inode = map(whole, (facts.one("db") or "").partition(":")[::2])
     if on is not None and not 0 <= on < 2**63:
-        on = None  # No dev_t: major(3) would raise.
+        on = None  # Not a valid dev_t: major(3) would raise.
     return Place(
         Storage(None if free_kib is None else free_kib * 1024, free_inodes, device),
         None if on is None or inode is None else (on, inode),
@@ -97,8 +94,11 @@ def _seat(note: str | None) -> Seat | None:
 
 
 def _row(lines: Sequence[str]) -> tuple[str, int | None]:
-    """Device and units free, from the last line of df -P: blanks may be in the first and the last
-    column, so the number is found before the percent sign. btrfs has no number of inodes."""
+    """Return the device and the free units from the last line of `df -P`.
+
+    The first and last columns may contain spaces, so the number is located by the percent sign. btrfs reports no inode
+    count.
+    """
     words = lines[-1].split() if len(lines) > 1 else []
     for at, word in enumerate(words):
         if at and word.endswith("%") and (free := whole(words[at - 1])) is not None:
@@ -108,16 +108,18 @@ def _row(lines: Sequence[str]) -> tuple[str, int | None]:
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """The end of etcd's log, and how often its container was started anew, where its name says."""
+    """The tail of etcd's log, and the container's restart count if the file name has it."""
 
     lines: tuple[str, ...]
     restarts: int | None = None
 
 
 def parse_log(text: str, *, since_unix_s: float | None, now_unix_s: float | None) -> Log | None:
-    """The lines that are not older than LOG_SPAN_S and not from before `since_unix_s`, when the
-    process that runs now began: an older one may have had other troubles. What bears no time is
-    kept. Both times are on the host's clock. None: there is no log to be found."""
+    """Parse the output of log.sh. Return None if no log was found.
+
+    Lines older than LOG_SPAN_S or from before `since_unix_s`, the start of the current process, are dropped. Lines
+    without a timestamp are kept. Both times are on the host's clock.
+    """
     facts = parse_facts("log", text)
     source = None if facts is None else facts.one("source")
     if facts is None or source is None:
@@ -133,7 +135,7 @@ def parse_log(text: str, *, since_unix_s: float | None, now_unix_s: float | None
 
 
 def _plain(line: str) -> str:
-    """etcd logs JSON: its time, message and details, for people."""
+    """Format a JSON log line as time, message and fields."""
     try:
         data = json.loads(line)
     except (ValueError, RecursionError):
@@ -156,7 +158,7 @@ def _recent(lines: Iterable[str], oldest_unix_s: float) -> Iterable[str]:
 
 
 def _unix_s(stamp: str) -> float | None:
-    """Of a time without a zone UTC is meant. None: there is no such time."""
+    """Parse a timestamp, assuming UTC if it has no zone. Return None if it is invalid."""
     try:
         at = datetime.fromisoformat(stamp)
     except ValueError:

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# Small text files, each line with the file's number among $@. $1: the root of the process that sees
-# them, where the host itself does not.
+# Print small text files, each line prefixed with the file's position in the arguments.
+# $1: the root of a process, for files that the host itself does not see.
 root=$1 at=0
 shift
 for path; do

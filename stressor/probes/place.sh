@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# The file system of the data folder $1, and which file its lock is on. $2: the root of the process
-# that sees it there, where the host itself does not.
+# Print the free space of the data directory $1, and the device and inode of its db.
+# $2: the root of etcd's process, for a directory that the host itself does not see.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 folder=$1
@@ -14,7 +14,7 @@ else
     # A timeout, an I/O error or a denied permission does not show that the db is missing.
     case $db in *'No such file or directory') ;; *) echo db_unknown=yes ;; esac
 fi
-# What a replacement of this member has noted (replace.sh).
+# The marker file of a member replacement (replace.sh).
 $limit sed -n '1s/^/replacing=/p' "$folder/stressor-replace" 2>/dev/null </dev/null
 for kind in k i; do
     $limit df "-P$kind" -- "$folder" 2>/dev/null </dev/null | sed "s/^/$kind=/"

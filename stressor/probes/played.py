@@ -1,7 +1,7 @@
-"""A member as Ansible sees it: what a playbook asks of a host, question by question, and the facts
-in the answers. The scripts are those of every diagnosis; etcd itself is asked by curl on its host.
+"""Build the commands that the diagnosis playbook runs on a host, and parse their output into member facts.
 
-What a look over SSH has beyond this: hashes of the data, the certificate that is served, the clock.
+The scripts are the same as over SSH; etcd is queried with curl on its host. Data hashes, the served certificate and the
+clock offset are not collected.
 """
 
 import shlex
@@ -27,13 +27,13 @@ from stressor.probes.identity import best_url, client_files, config_paths
 from stressor.probes.member_facts import Answers, began_unix_s, facts
 
 SILENT = "28"
-"""curl's exit code when its time was up (curl(1))."""
+"""curl's exit code for a timeout."""
 _PAPERS = "stressor-facts papers\n"
 _HERE = ("localhost", "0.0.0.0", "::")
 
 
 class Question(StrEnum):
-    """In the order in which they are asked: each may stand on the answers before it."""
+    """The playbook's queries, in order. Each may depend on the output of earlier ones."""
 
     LOOK = "look"
     CONFIG = "config"
@@ -42,12 +42,14 @@ class Question(StrEnum):
 
 
 Texts = Mapping[str, str]
-"""What a host has answered so far, by question."""
+"""A host's output so far, by query."""
 
 
 def command(question: Question, texts: Texts, data_dir: str | None, metrics_url: str) -> str:
-    """The command line for a shell on the host, as root. `data_dir` and `metrics_url` are the
-    inventory's word, the latter for when the member's own flags could not be read."""
+    """Return the shell command for `query`, to run as root.
+
+    `data_dir` and `metrics_url` come from the inventory. The URL is used if the member's flags could not be read.
+    """
     told = answers(texts, data_dir)
     match question:
         case Question.LOOK:
@@ -63,13 +65,13 @@ def command(question: Question, texts: Texts, data_dir: str | None, metrics_url:
 
 
 def member(host: str, texts: Texts, problems: tuple[str, ...], data_dir: str | None = None) -> MemberFacts:
-    """The facts in the answers; `problems`: why some are missing."""
+    """Build member facts from the output. `problems` explains missing output."""
     told = answers(texts, data_dir)
     return facts(host, replace(told, problems=(*problems, *told.problems)))
 
 
 def answers(texts: Texts, data_dir: str | None) -> Answers:
-    """The answers, parsed, as far as they have come."""
+    """Parse the output that has arrived so far."""
     first, own = texts.get(Question.LOOK, ""), texts.get(Question.MEMBER, "")
     look, found = processes.parse(first), site.parse(first)
     told = Answers(
@@ -86,7 +88,7 @@ def answers(texts: Texts, data_dir: str | None) -> Answers:
     since = began_unix_s(look, told.identity.main)
     now = None if look is None else look.unix_s
     pems = papers.parse_papers(own, _certificates(told))
-    unseen = "not all processes may be looked into: are we root there?"
+    unseen = "some processes could not be inspected; log in as root or use sudo"
     return replace(
         _asked(told, parse_facts("asks", own) or Facts({})),
         log=papers.parse_log(own, since_unix_s=since, now_unix_s=now),
@@ -111,7 +113,7 @@ def _of_member(told: Answers, metrics_url: str) -> Iterator[tuple[str, ...]]:
 
 
 def _certificates(told: Answers) -> list[str]:
-    """Never a key: what a playbook brings may be kept by others."""
+    """Return certificate paths only, never keys: playbook output may be logged or stored."""
     flags = told.identity.flags
     offers = client_files(flags)
     paths = [path for one in offers for path in (one.ca, one.cert)]
@@ -126,8 +128,7 @@ def _url(url: SplitResult | None) -> str:
 
 
 def _asked(told: Answers, asked: Facts) -> Answers:
-    """What etcd said. Its health page reads like a client does: without a way for clients it stands
-    for such a read."""
+    """Add etcd's responses. /health makes a linearizable read, so it stands in for one without a gateway."""
     health, read = _tried(asked, "health"), _tried(asked, "linearizable")
     local = _tried(asked, "serializable")
     offers = {one.cert: one for one in client_files(told.identity.flags)}
@@ -157,8 +158,7 @@ def _status(asked: Facts, turn: str) -> Status | None:
 
 
 def _tried(asked: Facts, name: str) -> Try | None:
-    """None where it was not asked, has no such page, or could not be reached by curl, which says
-    nothing of etcd. Silence is what the host itself saw."""
+    """Return None if the request was not made, the endpoint does not exist, or curl could not connect."""
     match (asked.one(name) or "").split():
         case [status, before_s, total_s, "0"] if status != "404":
             took_s = float(total_s) - float(before_s)

@@ -1,7 +1,7 @@
-"""What the kernel says of etcd on a host: the answer of look.sh and words.sh as values.
+"""Parse the output of the host scripts: processes, configuration files, certificates, data directory and log.
 
-Each frame counts by itself: where the command lines are missing because a process's memory is
-locked, its threads are known all the same.
+Each frame is parsed independently. Command lines may be missing because a process's memory is locked; its threads are
+still known.
 """
 
 import re
@@ -21,7 +21,7 @@ _NO_WCHAN = ("", "0")
 
 @dataclass(frozen=True, slots=True)
 class Socket:
-    """A listening TCP socket in the host's own network: `queued` connections are not accepted."""
+    """A listening TCP socket in the host network. `queued` is its accept queue."""
 
     port: int
     queued: int
@@ -30,7 +30,7 @@ class Socket:
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """A file that a process holds by flock(2): device numbers and inode, as /proc/locks has it."""
+    """A flock(2) lock from /proc/locks: the holder, the device numbers and the inode."""
 
     pid: int
     device: tuple[int, int]
@@ -39,8 +39,7 @@ class Lock:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """One process that runs an etcd. `in_host_network`: it listens where the host does; None is
-    unknown. `environment` holds its ETCD_ variables only."""
+    """A process that runs etcd. `in_host_network` is None if unknown. `environment` has only ETCD_ variables."""
 
     run: Executable
     threads: tuple[Thread, ...] = ()
@@ -54,10 +53,12 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """One look at a host. `unix_s` is its wall clock, with `unix_error_s` where its date tells only
-    whole seconds. `psi_us`: how long everything has waited for disks, since boot. `disks` by their
-    major and minor number. Without
-    `sees_all` (nobody became root), processes that are not in `etcds` may be there all the same."""
+    """One scan of a host's /proc.
+
+    `unix_s` is the host's wall clock; `unix_error_s` is non-zero if `date` reports whole seconds. `psi_us` is the total
+    full I/O stall time since boot. `disks` is keyed by major and minor number. If `sees_all` is False (no root),
+    `etcds` may be incomplete.
+    """
 
     unix_s: float | None
     unix_error_s: float
@@ -74,7 +75,7 @@ class Look:
 
 
 def parse(text: str) -> Look | None:
-    """The look in an answer; None when it did not arrive whole."""
+    """Parse the output of look.sh and words.sh. Return None if it is incomplete."""
     facts = parse_facts("look", text)
     if facts is None or facts.one("looked") is None:
         return None
@@ -101,8 +102,10 @@ def parse(text: str) -> Look | None:
 
 
 def _disks(rows: Iterable[str], uncounted: Iterable[str]) -> Iterable[tuple[tuple[int, int], DiskUse]]:
-    """Devices that count what they do. Some never say how long they were busy (md of old kernels);
-    of others the counting was switched off (`/sys/block/NAME/queue/iostats`)."""
+    """Yield the devices that keep I/O statistics.
+
+    Some never report busy time (md on old kernels), and others have `/sys/block/NAME/queue/iostats` turned off.
+    """
     silent = [re.escape(path.split("/")[3]) for path in uncounted if path.count("/") > 3]
     off = re.compile(rf"(?:{'|'.join(silent)})(?:p?\d+)?") if silent else None
     for row in rows:
@@ -116,8 +119,7 @@ def _disks(rows: Iterable[str], uncounted: Iterable[str]) -> Iterable[tuple[tupl
 
 
 def _servers(facts: Facts, words: Facts) -> Iterable[str]:
-    """The processes that are an etcd. k3s, its containerd and its kubectl are one file: the server
-    says so in its words."""
+    """Yield the processes that are etcd servers. k3s, its containerd and its kubectl differ only in their arguments."""
     for line in facts.all("etcd"):
         pid, _, path = line.partition(" ")
         said = " ".join(words.all(f"argv:{pid}")[:2])
@@ -154,13 +156,13 @@ def _seen(facts: Facts, words: Facts, line: str) -> Seen:
 
 
 def _in_host_network(facts: Facts, pid: str) -> bool | None:
-    """A pod's own network has other listeners on the same ports."""
+    """A pod network has different listeners on the same ports."""
     own, hosts = facts.one(f"net:{pid}"), facts.one("net")
     return None if own is None or hosts is None else own == hosts
 
 
 def _executable(facts: Facts, words: Facts, line: str) -> Executable | None:
-    """`PID FILE`, with its start time from /proc/PID/stat; None when it was gone by then."""
+    """Parse `PID FILE` and add the start time. Return None if the process had already exited."""
     pid, _, path = line.partition(" ")
     stat = (facts.one(f"stat:{pid}") or "").rpartition(") ")[2].split()
     if not pid.isdigit() or len(stat) < 20:
@@ -170,7 +172,7 @@ def _executable(facts: Facts, words: Facts, line: str) -> Executable | None:
 
 
 def _cgroup(lines: Sequence[str]) -> str:
-    """The path in systemd's hierarchy; without one in the unified one, then the longest."""
+    """Return the cgroup path, preferring systemd's hierarchy, then the unified one, then the longest."""
     parted = [line.split(":", 2) for line in lines if line.count(":") >= 2]
     ranked = sorted(parted, key=lambda one: ("systemd" in one[1], one[0] == "0", len(one[2])))
     paths = [path for *_, path in reversed(ranked) if path != "/"]
@@ -193,7 +195,7 @@ def _threads(lines: Iterable[str]) -> tuple[Thread, ...]:
 
 
 def _socket(row: str) -> Socket | None:
-    """A row of /proc/net/tcp: of a listener, the receive queue counts connections (proc(5))."""
+    """Parse a /proc/net/tcp row. For a listener, the receive queue counts connections (proc(5))."""
     words = row.split()
     try:
         port, queued = int(words[1].rpartition(":")[2], 16), int(words[4].partition(":")[2], 16)
@@ -210,7 +212,7 @@ def _lock(row: str) -> Lock | None:
 
 
 def clock(text: str) -> tuple[float | None, float]:
-    """busybox's date has no nanoseconds: then it is somewhere in the second that it names."""
+    """Parse `date +%s.%N` into a time and its error. busybox has no nanoseconds, which gives an error of 0.5 s."""
     match = _UNIX.match(text)
     if match is None:
         return None, 0.0
@@ -223,7 +225,7 @@ def _psi(line: str) -> int | None:
 
 
 def _sum(lines: Sequence[str]) -> int | None:
-    """Bytes read and written; None unless both are there."""
+    """Return read plus written bytes, or None unless both are present."""
     found = [int(line.rpartition(" ")[2]) for line in lines if line.rpartition(" ")[2].isdigit()]
     return sum(found) if len(found) == 2 else None
 
@@ -236,5 +238,5 @@ def _number(text: str | None) -> float | None:
 
 
 def ticks(uptime_s: float | None) -> int | None:
-    """Seconds since boot in the unit of start times."""
+    """Convert seconds since boot to USER_HZ ticks."""
     return None if uptime_s is None else int(uptime_s * USER_HZ)

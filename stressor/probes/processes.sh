@@ -1,14 +1,13 @@
 # shellcheck shell=sh
-# Shared by the scripts that look for processes of etcd. Proven by what they run, not by a name.
+# Shared by the scripts that find etcd processes. A process is identified by its executable, not its name.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
-# Of k3s everything is one file: its server is told from its containerd by its words, later.
+# All k3s components are one executable. The parser identifies the server by its arguments.
 # shellcheck disable=SC2034 # the scripts after this one use it
 ETCD='(etcd|k3s|k3s-server)'
 
-# running PATTERN: `PID FILE` of each process that runs a file of such a name. One ls reads all
-# links, where a readlink each would be a fork each; -n, for names of users may be asked of a
-# directory that is down.
+# running PATTERN: `PID FILE` of each process whose executable matches. One ls reads all links without a fork
+# per process. -n avoids user name lookups, which may need a directory service that is down.
 running() {
     # shellcheck disable=SC2012
     $limit ls -ln /proc/[0-9]*/exe 2>/dev/null |
@@ -20,7 +19,7 @@ running() {
         done
 }
 
-# shim PID: `PID FILE` of the container runtime's process that is its parent, if it is one.
+# shim PID: `PID FILE` of its parent, if that is a container runtime shim.
 shim() {
     { read -r stat <"/proc/$1/stat"; } 2>/dev/null || return 0
     parent=${stat##*) }

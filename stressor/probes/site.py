@@ -1,5 +1,3 @@
-"""Whose etcd a host has, and who starts it: site.sh's answer, and the distribution by facts."""
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -25,15 +23,15 @@ UNITS: Mapping[Distro, str] = {
     Distro.OPENSHIFT: "kubelet.service",
     Distro.SYSTEMD: "etcd.service",
 }
-"""What starts etcd: itself, or the container that it runs in."""
+"""The unit that starts etcd or its container."""
 _SERVICE = re.compile(r"([^/]+\.service)(?:$|/)")
 _ACCEPTS = 0x10000
-"""__SO_ACCEPTCON in the flags of /proc/net/unix: somebody listens (proc(5))."""
+"""__SO_ACCEPTCON in the flags of /proc/net/unix: the socket is listening (proc(5))."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """A unit as systemd has it. `state`: active, failed, …; `restarts` by systemd itself."""
+    """A systemd unit. `state` is its ActiveState and `restarts` its NRestarts."""
 
     name: str
     state: str
@@ -43,8 +41,10 @@ class Unit:
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """What is there besides processes. `flags` are those of the manifest, else of etcd's own
-    environment file: they hold where nothing runs."""
+    """How etcd is installed on a host, from site.sh.
+
+    `flags` come from the manifest or else etcd's environment file, and apply when no process runs.
+    """
 
     system: str = ""
     openshift: bool = False
@@ -62,7 +62,7 @@ class Site:
         return self.server_settings.get(f"{distro} {key}", "")
 
     def runtime(self, named: str | None) -> RuntimeSocket | None:
-        """The socket of the container runtime: the one that etcd's shim names, else the first."""
+        """Return the container runtime socket: the one that etcd's shim uses, or else the first."""
         path = named or (self.sockets[0] if self.sockets else None)
         if path is None:
             return None
@@ -70,7 +70,7 @@ class Site:
 
 
 def parse(text: str) -> Site | None:
-    """None when the answer did not arrive whole."""
+    """Parse the output of site.sh. Return None if it is incomplete."""
     facts = parse_facts("site", text)
     if facts is None or facts.one("asked") is None:
         return None
@@ -96,7 +96,7 @@ def _bound(rows: Iterable[str]) -> Iterable[tuple[int, str]]:
 
 
 def _units(lines: Iterable[str]) -> dict[str, Unit]:
-    """Blocks of `systemctl show`, an empty line between two."""
+    """Parse `systemctl show` blocks, which are separated by empty lines."""
     found: dict[str, Unit] = {}
     block: dict[str, str] = {}
     for line in (*lines, ""):
@@ -116,7 +116,7 @@ def _units(lines: Iterable[str]) -> dict[str, Unit]:
 
 
 def service_of(seen: Seen | None) -> str:
-    """The service that a process runs in by its cgroup; empty for one in a container."""
+    """Return the systemd service of a process from its cgroup; empty for a container."""
     if seen is None or seen.shim is not None or "kubepods" in seen.run.cgroup:
         return ""
     found = _SERVICE.findall(seen.run.cgroup)
@@ -124,7 +124,7 @@ def service_of(seen: Seen | None) -> str:
 
 
 def distro_of(site: Site | None, seen: Seen | None, data_dir: str | None) -> tuple[Distro | None, tuple[str, ...]]:
-    """Who put this etcd here, and each fact that says so. The first that fits."""
+    """Return the first distribution that matches, with the evidence for it."""
     site = site or Site()
     exe = "" if seen is None else seen.run.exe
     for distro, facts in _signs(site, seen, exe, data_dir or ""):
@@ -154,7 +154,7 @@ def _signs(site: Site, seen: Seen | None, exe: str, data_dir: str) -> Iterable[t
         (
             (exe.rpartition("/")[2].startswith("k3s"), f"etcd runs inside {exe}"),
             (data_dir.startswith(_K3S), f"its data is in {data_dir}"),
-            (idle and f"{_K3S}/server/db/etcd" in site.places, f"{_K3S}/server/db/etcd is there"),
+            (idle and f"{_K3S}/server/db/etcd" in site.places, f"{_K3S}/server/db/etcd exists"),
             (idle and has_k3s_layout, f"there is a unit k3s, and its data is in {data_dir}"),
             (
                 idle and UNITS[Distro.K3S] in site.units and data_dir.endswith("/server/db/etcd"),

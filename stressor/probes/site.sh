@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Whose etcd this is, and who starts it. $@: units to ask of, beside the usual ones.
+# Print the distribution, manifests and units that start etcd. $@: additional units to query.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 grep -Es '^(ID|VARIANT_ID|OPENSHIFT_VERSION)=' /etc/os-release </dev/null | sed 's/^/os=/'
@@ -16,7 +16,7 @@ for manifest in /var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml \
 done
 grep -hEs '^ETCD_[A-Z_]+=' /etc/etcd.env /etc/default/etcd /etc/etcd/etcd.conf </dev/null |
     grep -Ev 'TOKEN|PASSWORD|SECRET' | sed 's/^/env=/'
-# The function comes from stressor/server_config.py.
+# The function is defined in stressor/common/server_config.py.
 for distro in rke2 k3s; do
     print_server_settings "$distro" 'disable-apiserver|https-listen-port' | sed "s/^/setting=$distro /"
 done

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2154 # processes.sh comes first
-# The command lines of etcd, its shim and the API server, and what etcd's environment sets. A frame of
-# its own: where the kernel waits for the memory of a stuck process, everything else is known already.
+# Print the command lines of etcd, its shim and the API server, and etcd's ETCD_ variables. This is a separate
+# frame, so that the other facts have already arrived if reading a stuck process's memory blocks.
 words() {
     # shellcheck disable=SC2086
     $limit tr '\000\n' '\n ' 2>/dev/null <"/proc/$1/cmdline" | sed "s/^/argv:$1=/"

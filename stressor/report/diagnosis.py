@@ -1,4 +1,4 @@
-"""A diagnosis as text for a terminal of 80 columns, and as JSON. Standard library only (I6)."""
+"""Render a diagnosis as 80-column text or as JSON. Standard library only (I6)."""
 
 import json
 import re
@@ -22,20 +22,19 @@ from stressor.errors import ExitCode
 SCHEMA_VERSION = 1
 WIDTH = 80
 _EVIDENCE_LINES = 3
-"""Of one piece of evidence: a line of a log may be long."""
+"""Maximum lines per item of evidence; log lines can be long."""
 _SIGNS = {
     Sign.STOPPED: "all its threads are stopped (T)",
-    Sign.DISK_WAIT: "it waits for a disk (D) and does nothing else",
-    Sign.PIPE_WRITE: "nobody reads its log (pipe_write)",
-    Sign.QUEUE_GROWS: "it takes no connection (Recv-Q grows)",
-    Sign.THREE_SILENCES: "three linearizable reads without an answer",
+    Sign.DISK_WAIT: "it is blocked on disk I/O (D) and makes no progress",
+    Sign.PIPE_WRITE: "its log pipe is full (pipe_write)",
+    Sign.QUEUE_GROWS: "it accepts no connections (Recv-Q grows)",
+    Sign.THREE_SILENCES: "three linearizable reads timed out",
 }
 _VERDICTS = {ExitCode.PASS: "pass", ExitCode.FAILED: "fail", ExitCode.INCONCLUSIVE: "unknown"}
 
 
 def exit_code(found: Diagnosis) -> ExitCode:
-    """PASS: each member is healthy. FAILED: some is sick, or they have no quorum. INCONCLUSIVE:
-    nobody is known to be sick, and something is not known."""
+    """Return PASS if the cluster is healthy, FAILED if a fault is known, and INCONCLUSIVE otherwise."""
     states = {one.state for one in found.members}
     if found.cluster is ClusterState.HEALTHY:
         return ExitCode.PASS
@@ -45,19 +44,19 @@ def exit_code(found: Diagnosis) -> ExitCode:
 
 
 def next_command(found: Diagnosis, cluster: str | None) -> str:
-    """What to type first, with the cluster's name in it."""
+    """Return the next step, with `--cluster` added to its commands."""
     return _named(found.next_command, cluster)
 
 
 def _named(text: str, cluster: str | None) -> str:
     if cluster is None:
         return text
-    # preflight knows its cluster by the inventory.
+    # preflight takes its cluster from the inventory.
     return re.sub(r"\bstressor (?!preflight)(\w+)", rf"stressor \1 --cluster {cluster}", text)
 
 
 def text(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
-    """All members with their evidence, then causes; the verdict and the next command last."""
+    """Render each member with its evidence, then the causes, the verdict and the next step."""
     lines: list[str] = []
     for one, own in zip(found.members, facts, strict=True):
         lines += [*_member(one, own), ""]
@@ -99,13 +98,13 @@ def _member(one: MemberFinding, own: MemberFacts) -> Iterator[str]:
     for line in one.excluded:
         yield from _wrapped("    not ", line)
     if one.signs:
-        yield from _wrapped("    may be ended: ", ", ".join(_SIGNS[sign] for sign in one.signs))
+        yield from _wrapped("    safe to kill: ", ", ".join(_SIGNS[sign] for sign in one.signs))
     if own.problem and own.problem not in one.evidence:
-        yield from _wrapped("    not all was read: ", own.problem)
+        yield from _wrapped("    incomplete data: ", own.problem)
 
 
 def _wrapped(head: str, line: str, max_lines: int | None = _EVIDENCE_LINES) -> list[str]:
-    """`line` behind `head` and below it; what is too long even for that is cut."""
+    """Wrap `line` with a hanging indent after `prefix`. Text beyond `max_lines` is cut."""
     room = textwrap.wrap(
         _plain(line),
         WIDTH - len(head),
@@ -117,12 +116,12 @@ def _wrapped(head: str, line: str, max_lines: int | None = _EVIDENCE_LINES) -> l
 
 
 def _plain(line: str) -> str:
-    """What a host says may hold anything, also what a terminal obeys."""
+    """Replace non-printable characters: host output may contain terminal escape sequences."""
     return "".join(letter if letter.isprintable() else "?" for letter in line)
 
 
 def as_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, took_s: float) -> str:
-    """One object, ending in a newline: the verdict, each member's finding, and the facts."""
+    """Render the verdict, each member's finding and its facts as one JSON object."""
     code = exit_code(found)
     document = {
         "schema_version": SCHEMA_VERSION,
@@ -158,7 +157,7 @@ def as_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None,
 
 
 def _facts(own: MemberFacts) -> Any:
-    """Without command lines, which may hold what is nobody's business, and without histograms."""
+    """Serialize member facts without command lines, which may contain secrets, and without histograms."""
     return _without(wire.to_dict(own), frozenset({"argv", "fsync_buckets"}))
 
 

@@ -1,5 +1,4 @@
-"""What `stressor etcd` says, as text for a terminal of 80 columns and as JSON: one verdict for both
-and for the exit code. Standard library only (I6)."""
+"""Render the output of `stressor etcd` as 80-column text or as JSON. Standard library only (I6)."""
 
 import json
 import textwrap
@@ -18,19 +17,19 @@ _DEFRAG = "stressor etcd defrag"
 
 
 def rooms(facts: Sequence[MemberFacts]) -> list[Room]:
-    """Each member's, by its newest counters."""
+    """Return each member's database usage from its latest scrape."""
     return [room_of(own.counters[-1] if own.counters else None) for own in facts]
 
 
 def complaint(room: Room) -> str:
-    """What is to be done about it; empty where nothing is."""
+    """Return advice for a nearly full or fragmented database, or an empty string."""
     if room.full:
-        return f"writes stop at the quota: stressor etcd compact, {_DEFRAG}; or a larger quota"
-    return f"more than half of the file is empty: {_DEFRAG}" if room.sparse else ""
+        return f"writes stop at the quota. Run stressor etcd compact and {_DEFRAG}, or raise the quota"
+    return f"more than half of the db file is unused: {_DEFRAG}" if room.sparse else ""
 
 
 def status_text(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
-    """Each member with its db; the verdict and the next command last."""
+    """Render each member's database, then the verdict and the next step."""
     lines: list[str] = []
     for one, own, room in zip(found.members, facts, rooms(facts), strict=True):
         lines += wrapped("", f"{one.host}  {one.state}  {_rank(own)}")
@@ -43,7 +42,6 @@ def status_text(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | N
 
 
 def status_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
-    """The same as one object."""
     code = diagnosed.exit_code(found)
     members = [
         {
@@ -66,7 +64,7 @@ def status_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | N
 
 
 def head(verdict: str, code: int, next_command: str, cluster: str | None) -> dict[str, Any]:
-    """What every answer in JSON begins with."""
+    """Return the fields that every JSON document of `stressor etcd` starts with."""
     return {
         "schema_version": SCHEMA_VERSION,
         "verdict": verdict,
@@ -77,20 +75,19 @@ def head(verdict: str, code: int, next_command: str, cluster: str | None) -> dic
 
 
 def plans_text(decisions: Sequence[Decision]) -> Iterator[str]:
-    """What would be done, in its order."""
     for one in decisions:
         yield from decision_lines(one)
         yield ""
     if len(decisions) > 1:
-        yield from wrapped("", "Before each of them all members are looked at again.")
+        yield from wrapped("", "All members are diagnosed again before each plan.")
         yield ""
 
 
 def shown(decision: Decision) -> str:
-    """The verdict where nothing was done."""
+    """Return the verdict for a decision that was not applied."""
     match decision:
         case Plan():
-            return "a plan, nothing was done"
+            return "plan only, nothing was done"
         case Refusal():
             return "refused, nothing was done"
         case NotNeeded(why=why):
@@ -98,19 +95,19 @@ def shown(decision: Decision) -> str:
 
 
 def confirming(verb: str, options: Options) -> str:
-    """What performs the plan."""
+    """Return the command that applies the plan."""
     return " ".join(("stressor etcd", verb, *options.aim, "--confirm", options.cluster))
 
 
 def wrapped(start: str, line: str) -> list[str]:
-    """`line` behind `start` and below it. What a host said may hold what a terminal obeys."""
+    """Wrap `line` with a hanging indent after `prefix`. Terminal escape sequences in host output are removed."""
     plain = "".join(letter if letter.isprintable() else "?" for letter in line)
     parts = textwrap.wrap(plain, WIDTH - len(start)) or [""]
     return [(start if at == 0 else " " * len(start)) + part for at, part in enumerate(parts)]
 
 
 def _rank(own: MemberFacts) -> str:
-    """By its own word; unknown where it gave none."""
+    """Return the raft role that the member reports."""
     if not own.status:
         return "unknown"
     last = own.status[-1]

@@ -1,6 +1,6 @@
-"""A recovery's plan as text for a terminal of 80 columns, and as JSON. Standard library only (I6).
+"""Render recovery plans as 80-column text. Standard library only (I6).
 
-Commands are whole: what is shown can be copied into a shell, line ends and all.
+Commands are never truncated, and use line continuations so that they can be pasted into a shell.
 """
 
 import re
@@ -23,28 +23,28 @@ from stressor.errors import ExitCode
 
 WIDTH = 80
 TITLES = {
-    Rung.ABORT: "end the load",
-    Rung.WAIT: "wait whether it heals by itself",
+    Rung.ABORT: "stop the load",
+    Rung.WAIT: "wait for etcd to recover by itself",
     Rung.REVIVE: "revive members without a restart",
-    Rung.RESTART_ONE: "restart one member, the quorum holds",
+    Rung.RESTART_ONE: "restart one member while the quorum holds",
     Rung.RESTART_ALL: "restart the broken members together",
-    Rung.REPAIR: "make room in the db",
-    Rung.REPLACE: "replace one member, the quorum holds",
+    Rung.REPAIR: "free space in the db",
+    Rung.REPLACE: "replace one member while the quorum holds",
     Rung.RESTORE: "restore a snapshot",
 }
 _LEGEND = (
-    "A step counts as done only when its host says so. Whatever else it says, or silence, ends the"
-    " plan; units that were stopped are started again, by the plan or by their host's own timer."
+    "A step succeeds only when its host confirms it. Any other result, or a timeout, ends the plan."
+    " Stopped units are then restarted by the plan or by a fail-safe timer on their host."
 )
 
 
 def exit_code(decision: Decision) -> ExitCode:
-    """Of a plan that was only shown: a refusal is told from a plan, and from nothing to do."""
+    """Return the exit code for a decision that was only shown."""
     return ExitCode.REFUSED if isinstance(decision, Refusal) else ExitCode.PASS
 
 
 def next_command(decision: Decision, options: Options) -> str:
-    """What to type next, with what was typed this time."""
+    """Return the next command, with this invocation's options added."""
     given = [word for name in sorted(options.without) for word in ("--without", name)]
     given += ["--yes"] if options.yes else []
     given += ["--prove"] if options.prove else []
@@ -65,24 +65,24 @@ def next_command(decision: Decision, options: Options) -> str:
 
 
 def text(decisions: Sequence[Decision]) -> str:
-    """The plan for now, and what would follow if it changed nothing."""
+    """Render the current decision, and those that would follow if it did not help."""
     lines: list[str] = []
     for number, one in enumerate(decisions):
         lines += ["", "Then, if that does not help:"] if number else []
         lines += ["", *decision_lines(one)]
     if isinstance(decisions[0], Plan):
         lines += ["", *_wrapped("", _LEGEND)]
-        lines += _wrapped("", "By hand: stressor recover --script prints what the steps run.")
+        lines += _wrapped("", "To run the steps manually, get the script with: stressor recover --script")
     return "\n".join(lines[1:]) + "\n"
 
 
 def decision_lines(one: Decision) -> Iterator[str]:
-    """One plan with its commands, or why there is none."""
+    """Render one plan with its commands, or the reason why there is none."""
     match one:
         case Plan():
             yield from _plan(one)
         case Refusal(reasons=reasons, by_hand=by_hand):
-            yield "Nothing is done by machine:"
+            yield "Refused. No automatic action is taken:"
             for reason in reasons:
                 yield from _wrapped("    ", reason)
             yield from _by_hand(by_hand)
@@ -103,7 +103,7 @@ def _plan(plan: Plan) -> Iterator[str]:
 def _stage(number: int, stage: Stage) -> Iterator[str]:
     yield from _wrapped(f"  {number}. ", stage.name)
     for step in stage.steps:
-        yield from _wrapped("     ", f"{step.host or 'here'}, {step.limit_s:.0f} s at most:")
+        yield from _wrapped("     ", f"{step.host or 'this machine'}, {step.limit_s:.0f} s at most:")
         yield from command(step.argv)
     if stage.steps and stage.steps[0].expects:
         yield from _wrapped("     -> ", f"expected: {stage.steps[0].expects}")
@@ -113,11 +113,11 @@ def _stage(number: int, stage: Stage) -> Iterator[str]:
 
 def _by_hand(hands: Sequence[ByHand]) -> Iterator[str]:
     if hands:
-        yield "By hand, and only after reading what each does:"
+        yield "Manual steps. Review each command before you run it:"
     for one in hands:
         # Every line is a comment: a shell must not run the prose when the block is pasted.
         yield from (f"    # {line[6:]}" for line in _wrapped("    # ", one.where))
-        # Whole words, and line ends that a shell joins: it will be copied.
+        # Wrap between words, with line continuations, so that the command can be pasted.
         room = WIDTH - len("     \\")
         parts = textwrap.wrap(one.command, room, break_on_hyphens=False, break_long_words=False)
         yield from (f"    {part} \\" for part in parts[:-1])
@@ -125,8 +125,7 @@ def _by_hand(hands: Sequence[ByHand]) -> Iterator[str]:
 
 
 def command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...]:
-    """A command in lines that a shell joins again, none wider than WIDTH. A word that is longer
-    than a line goes on at the very beginning of the next one."""
+    """Wrap a command at WIDTH with line continuations. A word longer than a line continues in column 0."""
     lines, line = list[str](), indent
     for word in map(shlex.quote, argv):
         if line.strip() and len(line) + len(word) + 3 > WIDTH:
@@ -141,7 +140,7 @@ def command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...]:
 
 
 def _wrapped(head: str, line: str) -> list[str]:
-    """`line` behind `head` and below it. What a host said may hold what a terminal obeys."""
+    """Wrap `line` with a hanging indent after `prefix`. Terminal escape sequences in host output are removed."""
     plain = "".join(letter if letter.isprintable() else "?" for letter in line)
     parts = textwrap.wrap(plain, WIDTH - len(head), break_on_hyphens=False) or [""]
     return [(head if at == 0 else " " * len(head)) + part for at, part in enumerate(parts)]

@@ -1,4 +1,4 @@
-"""Whom `stressor diagnose` asks, and what it says when it cannot."""
+"""Host selection and error messages of `stressor diagnose`."""
 
 import json
 import sys
@@ -17,7 +17,7 @@ DATA = "/var/lib/etcd"
 
 
 def host(name: str, role: Role, data_dir: str | None = None) -> Host:
-    """A host behind a closed port."""
+    """Return a host whose SSH port is closed."""
     return Host(name, (Route("127.0.0.1", 1),), frozenset({role}), etcd_data_dir=data_dir)
 
 
@@ -31,7 +31,7 @@ def known(*hosts: Host) -> list[str]:
 
 
 def test_members_are_the_control_plane_and_never_a_bystander() -> None:
-    """A bystander's etcd is another cluster's: beside ours it would look like a split."""
+    """A bystander's etcd belongs to another cluster and would look like a split."""
     own = host("cp", Role.CONTROL_PLANE)
     assert known(own, host("w", Role.WORKER), host("b", Role.BYSTANDER, DATA)) == ["cp"]
 

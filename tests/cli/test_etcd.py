@@ -1,4 +1,4 @@
-"""What `stressor etcd` shows, refuses and answers."""
+"""Output, refusals and verdicts of `stressor etcd`."""
 
 import json
 import sys
@@ -39,12 +39,13 @@ def test_without_a_member_nothing_is_taken_or_done(state: Path) -> None:
     code, out, _ = etcd(state, "defrag", "--confirm", "c", "-o", "json")
     answer = json.loads(out)
     assert (code, answer["exit_code"], answer["verdict"]) == (3, 3, "refused, nothing was done")
+    assert answer["decision"]["Refusal"]["code"] == "cluster-unhealthy"
     assert (etcd(state, "status")[0], list((state / "snapshots").glob("*/*"))) == (6, [])
 
 
 def test_only_the_clusters_own_name_confirms(state: Path) -> None:
     code, _, said = etcd(state, "compact", "--confirm", "d")
-    assert (code, said) == (2, "stressor: --confirm d: the cluster is called c\n")
+    assert (code, said) == (2, "stressor: --confirm d does not match the cluster name, c\n")
 
 
 def test_the_ready_command_is_one(tmp_path: Path) -> None:
@@ -70,7 +71,7 @@ def test_status_in_text_and_json() -> None:
     assert max(map(len, shown.splitlines())) <= WIDTH
     assert "n1  healthy  leader\n    db 16.0 MiB, use unknown; 1% of its quota" in shown
     assert "    ! writes stop at the quota" in shown
-    assert "the size of its db is unknown" in shown
+    assert "db size unknown" in shown
     members = json.loads(status_json(found, facts, "prod"))["members"]
     assert [one["db_size_bytes"] for one in members] == [2**24, 2**31, None]
     assert members[2]["revision"] is None
@@ -80,9 +81,9 @@ def test_a_plan_for_each_member_fits_a_terminal() -> None:
     lines = list(plans_text(PLANS))
     assert max(map(len, lines)) <= WIDTH
     assert [line[5:] for line in lines if line.startswith("  1. ")] == [
-        "defragment n2 alone",
-        "defragment n3 alone",
-        "defragment n1 alone",
+        "defragment n2",
+        "defragment n3",
+        "defragment n1",
     ]
 
 
@@ -103,12 +104,12 @@ REFUSAL = plan(Chore.DEFRAG, ILL := (*WELL[:2], c.stopped("n3")), c.diagnosed(*I
         (
             kept(REFUSAL, True),
             ExitCode.UNVERIFIED_HOSTS,
-            "stopped half-way; done: n2; not done: n1, n3",
+            "stopped before completion; done: n2; not done: n1, n3",
         ),
         (
             kept(PLANS[0], False),
             ExitCode.UNVERIFIED_HOSTS,
-            "stopped half-way; done: none; not done: n1, n2, n3",
+            "stopped before completion; done: none; not done: n1, n2, n3",
         ),
     ],
 )

@@ -1,4 +1,4 @@
-"""What `stressor recover` shows, asks for and answers, before and after it does anything."""
+"""Plans, option checks and verdicts of `stressor recover`."""
 
 import json
 import os
@@ -45,7 +45,9 @@ def test_a_cluster_that_nobody_reaches_is_refused_with_its_reason(state: Path) -
     code, out, _ = recover(state, "-o", "json")
     said = json.loads(out)
     assert (code, said["exit_code"], said["verdict"]) == (3, 3, "refused, nothing was done")
-    assert "cp1 cannot be asked" in said["decisions"][0]["Refusal"]["reasons"][0]
+    refusal = said["decisions"][0]["Refusal"]
+    assert refusal["code"] == "majority-unreachable"
+    assert "cp1 is unreachable" in refusal["reasons"][0]
     assert said["next_command"]
     assert not (state / "recover").exists()
 
@@ -63,7 +65,7 @@ def test_only_the_clusters_own_name_confirms(state: Path) -> None:
     words, env = ["--confirm", "d"], {"STRESSOR_STATE": str(state)}
     ended = CliRunner().invoke(command_line, words, env=env)
     assert isinstance(ended.exception, ConfigError)
-    assert str(ended.exception) == "--confirm d: the cluster is called c"
+    assert str(ended.exception) == "--confirm d does not match the cluster name, c"
     assert not (state / "recover").exists()
 
 
@@ -94,7 +96,7 @@ def test_every_plan_fits_a_terminal_and_its_commands_are_whole(distro: Distro) -
 def test_what_is_to_be_typed_by_hand_is_whole_too() -> None:
     facts = (c.stopped("n1"), c.away("n2"), c.away("n3"))
     lost = frozenset({"n2", "n3"})
-    (found,) = c.decided(*facts, without=lost, typed_cluster="prod", majority_gone=True)
+    (found,) = c.decided(*facts, without=lost, confirmed_cluster="prod", majority_gone=True)
     assert isinstance(found, Refusal)
     shown = text((found,))
     assert max(map(len, shown.splitlines())) <= WIDTH
@@ -215,7 +217,7 @@ def test_progress_names_who_did_not_do_it() -> None:
 
 
 class Hands:
-    """Another way to the hosts: what is seen, one look after the other, and all steps are done."""
+    """A fake transport that returns `observations` in order and reports every step as done."""
 
     def __init__(self, *looks: tuple[MemberFacts, ...]) -> None:
         self.looks, self.did = list(looks), list[Action]()
@@ -267,7 +269,7 @@ def test_a_recovery_goes_where_it_is_told_to(tmp_path: Path) -> None:
 def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success(
     tmp_path: Path,
 ) -> None:
-    """What must stay as it was is looked at: the number of voters, the cluster, the data."""
+    """The voter count, the cluster id and the data must be unchanged after a replacement."""
     before = (c.known("n1"), c.damaged("n2"), c.known("n3"))
     new = replace(LIST[1], member_id="77")
     rows = (LIST[0], LIST[2], new)
@@ -285,11 +287,11 @@ def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("--via", "ansible"), "name the inventory by --inventory"),
-        (("--via", "ansible", "--prove"), "cannot --prove"),
-        (("--write-plan", "x", "--confirm", "c"), "--confirm does it"),
-        (("--accept", "snapshot"), "write why"),
-        (("--accept", "snapshot=old", "--write-plan", "x"), "playbooks replace no member"),
+        (("--via", "ansible"), "needs an existing inventory"),
+        (("--via", "ansible", "--prove"), "Remove --host and --prove"),
+        (("--write-plan", "x", "--confirm", "c"), "--confirm applies it"),
+        (("--accept", "snapshot"), "Give a reason"),
+        (("--accept", "snapshot=old", "--write-plan", "x"), "cannot be used with playbooks"),
     ],
 )
 def test_what_does_not_go_together_is_a_mistake(state: Path, words: tuple[str, ...], said: str) -> None:
@@ -310,8 +312,7 @@ def test_why_there_is_no_snapshot_is_told() -> None:
 def test_a_bad_disk_here_keeps_no_etcd_without_its_quorum(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], trouble: str
 ) -> None:
-    """Nothing can be made where a file is in the way; whoever opens a pipe that nobody reads
-    waits."""
+    """A file in place of the directory simulates a full disk, and a FIFO without a reader a hung one."""
     folder = tmp_path / "recover"
     if trouble == "full":
         folder.touch()
@@ -323,7 +324,7 @@ def test_a_bad_disk_here_keeps_no_etcd_without_its_quorum(
     assert hands.did == [Action.CONTINUE, Action.CONTINUE, *[Action.READY] * 3]
     told = capsys.readouterr().err
     assert told.count("CANNOT BE RESUMED") == 1
-    assert {"full": "Not a directory", "hangs": "its disk gives no answer"}[trouble] in told
+    assert {"full": "Not a directory", "hangs": "the disk does not respond"}[trouble] in told
 
 
 def test_the_api_servers_are_asked_once_the_quorum_has_stayed(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The `recover` part of a phase file, and who may say it."""
+"""Validation of the `recover` section of a phase file."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -60,7 +60,7 @@ def test_a_mistake_has_its_line(tmp_path: Path) -> None:
 
 def test_a_cluster_that_is_not_marked_refuses_it_before_anything_starts(tmp_path: Path) -> None:
     prod = replace(STAGING, cluster="prod", recover_unattended=False)
-    with pytest.raises(ConfigError, match=r"yaml:2: `recover`: nobody allowed that for prod"):
+    with pytest.raises(ConfigError, match=r"yaml:2: `recover`: unattended recovery is not allowed for prod"):
         suite(tmp_path, "{auto: 10m}", prod)
     assert suite(tmp_path, "off", prod).recover_s is None
 
@@ -68,6 +68,6 @@ def test_a_cluster_that_is_not_marked_refuses_it_before_anything_starts(tmp_path
 def test_no_plan_file_says_what_no_phase_file_may() -> None:
     assert not list(_mistakes(FOOTING))
     alone = replace(FOOTING, inventory=replace(INVENTORY, recover_unattended=False))
-    assert [text for text in _mistakes(alone) if "nobody allowed that for c" in text]
+    assert [text for text in _mistakes(alone) if "unattended recovery is not allowed for c" in text]
     long = replace(FOOTING, suite=replace(FOOTING.suite, recover_s=7200.0))
     assert [text for text in _mistakes(long) if "not between 180s and 3600s" in text]

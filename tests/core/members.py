@@ -1,4 +1,4 @@
-"""Facts of etcd members for tests: one that is healthy in every respect, changed where it says."""
+"""Builders of etcd member facts. The default is a healthy member."""
 
 from dataclasses import replace
 from typing import Any
@@ -22,11 +22,11 @@ LIST = tuple(ListedMember(ident, name, (f"https://10.0.0.{ident[0]}:2380",)) for
 
 
 WATCHED: dict[str, Any] = {"watched_s": 12.0, "disk": (DiskUse(70, 900, 0),) * 2}
-"""Two looks far apart, between which the disk had nothing to do."""
+"""Two scans far apart, with an idle disk."""
 
 
 def counters(at_s: float, **changes: Any) -> Counters:
-    """A scrape `at_s` seconds after the first: 20 fsyncs a second of 2 ms each."""
+    """Return a scrape `at_s` seconds after the first, at 20 fsyncs per second of 2 ms each."""
     whole = Counters(
         at_s,
         fsync_count=1000 + int(20 * at_s),
@@ -47,7 +47,7 @@ def status(name: str, **changes: Any) -> Status:
 
 
 def member(host: str = "n2", **changes: Any) -> MemberFacts:
-    """A healthy kubeadm member that has run for a day, but for `changes`."""
+    """Return a healthy kubeadm member that has run for a day, with `changes` applied."""
     process = Executable(812, "/usr/local/bin/etcd", 1000, "/kubepods/burstable/podx/y")
     whole = MemberFacts(
         host,
@@ -77,13 +77,13 @@ def member(host: str = "n2", **changes: Any) -> MemberFacts:
         heartbeat_s=0.1,
     )
     if "threads" in changes:
-        # What is seen once is seen again, unless a test says otherwise.
+        # The rescan shows the same threads unless a test overrides it.
         changes.setdefault("threads_again", changes["threads"])
     return replace(whole, **changes)
 
 
 def deaf(host: str = "n2", **changes: Any) -> MemberFacts:
-    """A member that listens, and answers nothing: neither page, nor status, nor reads."""
+    """Return a member that listens but responds to no request."""
     silence = {
         "counters": (),
         "health": Try(None, 3.0),
@@ -97,6 +97,6 @@ def deaf(host: str = "n2", **changes: Any) -> MemberFacts:
 
 
 def still(**changes: Any) -> tuple[Counters, Counters]:
-    """Two scrapes, twelve seconds apart, in which nothing moved."""
+    """Return two scrapes, 12 s apart, with unchanged counters."""
     first = counters(0.0, **changes)
     return first, replace(first, at_s=12.0)

@@ -1,4 +1,4 @@
-"""Causes, the pause check and the next step, from the facts of etcd members."""
+"""Causes, pause checks and next steps derived from member facts."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Each row of the table of states, what resembles it, and what must never allow a kill."""
+"""Each diagnosis rule, and the conditions that must never allow a kill."""
 
 from dataclasses import replace
 from itertools import product
@@ -38,7 +38,7 @@ from tests.core.members import (
 
 
 def judged(own: MemberFacts, *peers: MemberFacts) -> MemberFinding:
-    """The finding of `own` among two peers: healthy ones, unless others are given."""
+    """Diagnose `facts` with two healthy peers, unless others are given."""
     others = peers or (member("n1"), member("n3"))
     found = diagnose((own, *others), now_unix_s=NOW_UNIX_S)
     return found.members[0]
@@ -120,14 +120,14 @@ def test_an_old_process_that_takes_no_connection_is_wedged() -> None:
 
 
 def test_who_takes_no_connection_because_its_host_swaps_is_not_ended() -> None:
-    """Every page that it touches is read from a disk: silent for minutes, and alive."""
+    """A swapping process can be unresponsive for minutes and still be alive."""
     full: dict[str, Any] = {
         "listeners": (Listener(2380, 7, 812),),
         "queued_again": (Listener(2380, 24, 812),),
     }
     swaps = judged(deaf(**full, io_bytes=(10_000, 90_000)))
     assert (swaps.state, swaps.signs) == (MemberState.WEDGED_UNPROVEN, ())
-    assert "it reads or writes: its host may swap" in swaps.evidence
+    assert "it still does disk I/O: the host may be swapping" in swaps.evidence
     assert judged(deaf(**full, io_bytes=(10_000, 10_000))).signs == (Sign.QUEUE_GROWS,)
 
 
@@ -170,7 +170,7 @@ def test_a_slow_disk_in_d_that_makes_progress_is_slow_and_not_wedged() -> None:
     slowly = (counters(0.0), counters(5.0, fsync_count=1003, fsync_sum_s=6.5))
     found = judged(member(threads=waits, counters=slowly, linearizable=(Try(True, 4.0),)))
     assert (found.state, found.signs) == (MemberState.SLOW, ())
-    assert "never restart" in found.next_command
+    assert "do not restart" in found.next_command
 
 
 def test_d_alone_with_unknown_counters_allows_no_kill() -> None:
@@ -205,7 +205,7 @@ def test_less_than_proof_is_said_as_such(changes: dict[str, Any], peers: tuple[M
 
 
 def test_on_slow_timing_seven_seconds_of_silence_are_no_silence() -> None:
-    """RKE2 and k3s: 5 s election time-out, so etcd itself waits for 15 s."""
+    """RKE2 and k3s have a 5 s election timeout, so etcd itself waits for 15 s."""
     silent = member(counters=still(), linearizable=(Try(None, 9.0),) * 3, election_timeout_s=5.0)
     assert judged(silent).signs == ()
 
@@ -276,7 +276,7 @@ def test_a_clock_of_its_own() -> None:
 
 @pytest.mark.parametrize(("wrong_by_s", "ended"), [(-1e8, False), (1e8, True)])
 def test_certificates_end_by_the_clocks_of_the_members(wrong_by_s: float, ended: bool) -> None:
-    """The asker's own may be years off, on a machine that was off for long."""
+    """The local clock may be years off on a machine that was powered down for long."""
     papers = (Certificate("served:2379", 0.0, NOW_UNIX_S + (-1.0 if ended else 1.0) * 1e7),)
     facts = [member(name, clock_offset_s=wrong_by_s, certificates=papers) for name in IDS]
     found = diagnose(facts, now_unix_s=NOW_UNIX_S - wrong_by_s)
@@ -355,7 +355,7 @@ WEDGES = (
 
 @pytest.mark.parametrize(("wedge", "lost"), list(product(range(len(WEDGES)), FIELDS)))
 def test_with_one_fact_missing_nothing_is_killed_without_a_sign(wedge: int, lost: str) -> None:
-    """A sign stands on the facts that it names: each must still be there."""
+    """Evidence is reported only if every fact that it depends on is present."""
     none: dict[str, Any] = {"counters": (), "linearizable": ()}
     change: dict[str, Any] = {lost: none.get(lost)}
     own = replace(WEDGES[wedge], **change)
@@ -377,7 +377,7 @@ def test_with_one_fact_missing_nothing_is_killed_without_a_sign(wedge: int, lost
 )
 @settings(max_examples=30, deadline=None)
 def test_slow_is_never_called_wedged(took_s: list[float], fsyncs: int, in_d: bool) -> None:
-    """Whatever the answers take, however few fsyncs end: what moves and answers is not wedged."""
+    """A member that progresses and responds is not wedged, however slowly it does so."""
     moving = (
         counters(0.0),
         counters(5.0, fsync_count=1000 + fsyncs, fsync_sum_s=2.0 + 4.9),

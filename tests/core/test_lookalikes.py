@@ -1,4 +1,4 @@
-"""Members that resemble a wedged one and are not: nothing may be ended for their sake."""
+"""Members that resemble a wedged one but must not be killed."""
 
 from dataclasses import replace
 from typing import Any
@@ -46,7 +46,7 @@ def judged(own: MemberFacts, *peers: MemberFacts) -> MemberFinding:
 
 
 def test_an_idle_member_that_reads_its_disk_is_healthy() -> None:
-    """Nobody writes, so its counters stand still; a thread waits for a page."""
+    """Without writes its counters do not advance, and a thread waits for a page read."""
     waits = (Thread(812, "S"), Thread(815, "D", "folio_wait_bit"))
     assert judged(member(threads=waits, counters=still())).state is MemberState.HEALTHY
 
@@ -56,12 +56,12 @@ WAITS = (Thread(812, "S"), Thread(815, "D", "jbd2_log_wait_commit"))
 
 @pytest.mark.parametrize("reads", [SILENT, SILENT * 3, (Try(False, 7.0, "request timed out"),)])
 def test_one_fsync_that_lasts_longer_than_all_looks_is_a_slow_disk(reads: tuple[Try, ...]) -> None:
-    """No fsync ends, no read is answered, the peers go on; but the disk finishes writes."""
+    """No fsync or read completes and the peers progress, but the disk completes writes."""
     works: dict[str, Any] = {"watched_s": 40.0, "disk": (DiskUse(70, 900, 3), DiskUse(70, 901, 3))}
     still_40_s = (counters(0.0), replace(counters(0.0), at_s=40.0))
     found = judged(member(threads=WAITS, counters=still_40_s, linearizable=reads, **works))
     assert (found.state, found.signs) == (MemberState.SLOW, ())
-    assert "wedged: its disk finishes writes" in found.excluded
+    assert "wedged: its disk completes writes" in found.excluded
 
 
 READ = (DiskUse(7, 9, 0), DiskUse(8, 9, 0))
@@ -73,7 +73,7 @@ READ = (DiskUse(7, 9, 0), DiskUse(8, 9, 0))
 def test_a_disk_hangs_once_no_slow_one_would_take_as_long(
     disk: tuple[DiskUse, DiskUse] | None, watched_s: float
 ) -> None:
-    """30 s, as the kernel says; 10 s where the disk has nothing in flight that could be slow."""
+    """The limit is the kernel's 30 s, or 10 s if the disk has no I/O in flight."""
     frozen = (counters(0.0), replace(counters(0.0), at_s=watched_s))
     shown: dict[str, Any] = {"threads": WAITS, "counters": frozen, "linearizable": SILENT * 3}
     found = judged(member(**shown, disk=disk, watched_s=watched_s))
@@ -82,7 +82,7 @@ def test_a_disk_hangs_once_no_slow_one_would_take_as_long(
         assert (found.state, found.signs) == (MemberState.WEDGED_DISK, (Sign.DISK_WAIT,))
     else:
         assert (found.state, found.signs) == (MemberState.WEDGED_UNPROVEN, ())
-        assert "its disk may be slow, or hang" in found.evidence
+        assert "its disk may be slow or hung" in found.evidence
 
 
 @pytest.mark.parametrize("again", [None, (Thread(815, "S"),), (Thread(816, "D"),)])
@@ -121,7 +121,7 @@ def test_clients_that_wait_are_no_sign() -> None:
 
 
 def test_a_port_on_two_addresses_counts_once() -> None:
-    """Compared one by one, 3 on the one and 5 on the other would look like growth."""
+    """Compared per socket, queues of 3 and 5 would look like growth."""
     both = (Listener(2380, 3, 812), Listener(2380, 5, 812))
     assert judged(deaf(listeners=both, queued_again=both)).signs == ()
 
@@ -135,7 +135,7 @@ def test_who_gets_no_processor_is_slow() -> None:
     busy = (Thread(812, "R"), Thread(813, "S"))
     found = judged(deaf(threads=busy, listeners=QUEUE, queued_again=MORE))
     assert (found.state, found.signs) == (MemberState.SLOW, ())
-    assert "wedged: it waits for a processor" in found.excluded
+    assert "wedged: it is waiting for CPU" in found.excluded
 
 
 def test_silences_without_known_counters_prove_nothing() -> None:
@@ -144,10 +144,10 @@ def test_silences_without_known_counters_prove_nothing() -> None:
 
 
 def test_a_read_that_was_cut_short_says_nothing_of_a_slow_member() -> None:
-    """Found under random load: one look at its counters, and no time left for the read."""
+    """Seen under random load: one scrape, and no time left for the read."""
     found = judged(member(counters=(counters(0.0),), linearizable=(Try(None, 4.9),)))
     assert found.state is MemberState.UNKNOWN
-    assert "a linearizable read got no answer within 5 s" in found.evidence
+    assert "a linearizable read timed out after 5 s" in found.evidence
 
 
 def test_one_answer_undoes_all_silences() -> None:
@@ -164,7 +164,7 @@ def test_a_late_error_of_a_member_that_works_is_slowness() -> None:
         member(linearizable=late, counters=still(), log_tail=("slow fdatasync took=8s",)),
         deaf("n1"),
     )
-    assert still_slow.state is MemberState.SLOW, "one fsync takes longer than we look"
+    assert still_slow.state is MemberState.SLOW, "one fsync outlasts the observation"
     left_behind = judged(member(linearizable=late, counters=still()))
     assert (left_behind.state, left_behind.signs) == (MemberState.WEDGED_UNPROVEN, ())
 
@@ -178,7 +178,7 @@ def test_a_log_line_does_not_make_a_hanging_disk_a_slow_one() -> None:
     own = member(linearizable=late, counters=still(), log_tail=log, threads=WAITS)
     found = judged(replace(own, disk=None, watched_s=15.9))
     assert (found.state, found.signs) == (MemberState.WEDGED_UNPROVEN, ())
-    assert "its disk may be slow, or hang" in found.evidence
+    assert "its disk may be slow or hung" in found.evidence
 
 
 def test_the_way_to_a_member_is_not_its_slowness() -> None:
@@ -189,7 +189,7 @@ def test_the_way_to_a_member_is_not_its_slowness() -> None:
 
 
 def test_a_peer_of_which_not_all_was_read_is_not_away() -> None:
-    """Two old members that answer nothing, and the reason why nobody waits for a quorum."""
+    """Peers with incomplete data are not absent, so the member is not waiting for a quorum."""
     half = {"problem": "no certificate of a client could be read on the host"}
     found = judged(deaf(), member("n1", **half), member("n3", **half))
     assert found.state is MemberState.WEDGED_UNPROVEN
@@ -201,7 +201,7 @@ def test_a_lock_and_an_old_line_make_no_twin() -> None:
 
 
 def test_a_learner_that_follows_is_well() -> None:
-    """It refuses linearizable reads: that is no trouble."""
+    """A learner rejects linearizable reads by design."""
     learner = member(
         status=(status("n2", is_learner=True),),
         linearizable=(Try(False, 0.01, "etcdserver: rpc not supported for learner"),),
@@ -221,7 +221,7 @@ ENDED = Certificate("/etc/kubernetes/pki/x.crt", 0.0, NOW_UNIX_S - 60.0)
 def test_an_ended_file_is_named_though_its_member_is_well() -> None:
     found = cluster(member("n1", certificates=(ENDED,)), member("n2"), member("n3"))
     assert found.cluster is ClusterState.HEALTHY
-    assert found.causes == ("n1: /etc/kubernetes/pki/x.crt ended 2027-01-15 07:59 UTC: rotate it",)
+    assert found.causes == ("n1: /etc/kubernetes/pki/x.crt expired 2027-01-15 07:59 UTC: rotate it",)
 
 
 def test_certificates_that_only_its_own_clock_takes_for_ended() -> None:
@@ -260,4 +260,4 @@ def test_a_slow_cluster_is_relieved_before_anything_is_restarted() -> None:
     slow = (counters(0.0), counters(5.0, fsync_count=1003, fsync_sum_s=6.5))
     found = cluster(*(member(name, counters=slow) for name in IDS))
     assert found.cluster is ClusterState.DEGRADED
-    assert found.next_command.startswith("take the load away: stressor abort")
+    assert found.next_command.startswith("do not restart it; stop the load: stressor abort")

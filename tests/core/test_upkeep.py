@@ -1,4 +1,4 @@
-"""Whom a snapshot is taken from, and who is compacted or defragmented next."""
+"""Choice of the snapshot source, and planning of compaction and defragmentation."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ from tests.core.members import status
 from tests.recovery import clusters as c
 
 WELL = tuple(c.healthy(host, storage=Storage(free_bytes=2**30)) for host in c.HOSTS)
-"""n1 leads."""
+"""n1 is the leader."""
 
 
 def decided(*facts: MemberFacts, chore: Chore = Chore.DEFRAG, options: Options = c.OPTIONS) -> Decision:
@@ -57,12 +57,13 @@ def test_history_is_compacted_once_through_a_follower() -> None:
 def test_nothing_is_done_while_a_member_is_not_healthy(ill: MemberFacts) -> None:
     found = refused(*WELL[:2], ill)
     assert found.reasons[0].startswith("n3: ")
-    assert found.next_command.startswith(("stressor", "see why n3", "check the network"))
+    assert found.next_command.startswith(("stressor", "fix access to n3", "check the network"))
+    assert found.code == "cluster-unhealthy"
 
 
 def test_nothing_is_done_while_a_run_may_have_load() -> None:
     found = refused(*WELL, options=replace(c.OPTIONS, abort=("stressor", "abort")))
-    assert "a run may have load" in found.reasons[0]
+    assert found.code == "load-running"
 
 
 def test_members_that_nobody_asked_are_not_taken_for_healthy() -> None:
@@ -71,30 +72,34 @@ def test_members_that_nobody_asked_are_not_taken_for_healthy() -> None:
 
 def test_a_full_quota_is_a_matter_of_recovery() -> None:
     full = [replace(one, alarms=(("11", Alarm.NOSPACE),)) for one in WELL]
-    assert refused(*full).next_command == "stressor recover --yes"
+    refusal = refused(*full)
+    assert (refusal.code, refusal.next_command) == ("quota-full", "stressor recover --yes")
 
 
 def test_others_look_after_theirs() -> None:
     vendor = [replace(one, distro=Distro.OPENSHIFT) for one in WELL]
-    assert "its own tools" in refused(*vendor).reasons[0]
+    assert refused(*vendor).code == "vendor-managed"
 
 
 def test_without_a_certificate_nobody_can_be_asked() -> None:
     blind = replace(WELL[1], client_files=None)
-    assert refused(WELL[0], blind, WELL[2]).reasons == ("not known which certificate etcd accepts on n2",)
+    refusal = refused(WELL[0], blind, WELL[2])
+    assert refusal.code == "client-certificate-unknown"
+    assert refusal.reasons[0].endswith(" on n2")
 
 
 @pytest.mark.parametrize(
     ("storage", "text"),
     [
-        (Storage(free_bytes=2**24), "n2: no room for a second db: 16 MiB are free, its db has 16"),
-        (Storage(), "n2: not known whether its disk has room"),
-        (None, "n2: not known whether its disk has room"),
+        (Storage(free_bytes=2**24), "n2: not enough disk space for a second copy of the db: 16 MiB free, 19 MiB"),
+        (Storage(), "n2: free disk space or db size is unknown"),
+        (None, "n2: free disk space or db size is unknown"),
     ],
 )
 def test_a_disk_without_room_for_a_second_db_is_left_alone(storage: Storage | None, text: str) -> None:
     cramped = (WELL[0], replace(WELL[1], storage=storage), WELL[2])
     assert refused(*cramped).reasons[0].startswith(text)
+    assert refused(*cramped).code == "insufficient-disk-space"
     assert isinstance(decided(*cramped, chore=Chore.COMPACT), Plan)
 
 
@@ -118,7 +123,7 @@ def test_a_snapshot_is_to_be_had_without_a_quorum_but_not_from_the_wedged() -> N
 
 
 def test_who_is_not_known_to_be_ill_is_asked_last() -> None:
-    """A loaded host may not have told enough in time; its db may be whole all the same."""
+    """A loaded host may not respond in time, although its db is intact."""
     vague = c.healthy("n2", linearizable=(), serializable=(), status=(), counters=(), health=None)
     assert c.diagnosed(vague).members[0].state is MemberState.UNKNOWN
     assert given(WELL[0], vague, c.stopped("n3")) == "n1"
@@ -127,7 +132,8 @@ def test_who_is_not_known_to_be_ill_is_asked_last() -> None:
 
 def test_whose_data_is_right_is_no_machines_word() -> None:
     other = replace(WELL[2], status=(status("n3", cluster_id="c2"),))
-    assert "for people to say" in given(WELL[0], WELL[1], other)
+    facts = (WELL[0], WELL[1], other)
+    assert giver(facts, c.diagnosed(*facts)).code == "cluster-inconsistent"
 
 
 def test_a_slow_member_comes_after_the_well() -> None:
@@ -147,7 +153,7 @@ MIB = 2**20
         (Room(30 * MIB, 3 * MIB, 2048 * MIB), False, False, "10% in use"),
         (Room(30 * MIB, None, None), False, False, "db 30.0 MiB, use unknown; quota unknown"),
         (Room(30 * MIB, 3 * MIB, -1), False, False, "no quota"),
-        (Room(), False, False, "the size of its db is unknown"),
+        (Room(), False, False, "db size unknown"),
     ],
 )
 def test_i4_room_is_known_or_said_to_be_unknown(room: Room, full: bool, sparse: bool, text: str) -> None:

@@ -1,6 +1,7 @@
-"""The runs of the `diagnosis` experiment: `stressor diagnose`, as an operator types it, against
-three real etcd members under load from a seed. In most of them nobody is wedged, and none may be
-called so; for contrast, in some one member is, under the same kinds of load."""
+"""Runs of the `diagnosis` experiment: `stressor diagnose` against three real etcd members under seeded load.
+
+In most runs no member is wedged, and none may be reported as wedged. In the others one member is.
+"""
 
 import json
 import signal
@@ -27,16 +28,16 @@ from tests.sshd import Sshd
 SEED = 20261217
 RUNS, WEDGED_RUNS = 100, 20
 SICK = 1
-"""The member that is wedged where one is: the disk of this one can hang."""
+"""Index of the member that gets wedged. Its disk can be made to hang."""
 _BITE_S = 1.0
-"""Until load has an effect."""
+"""Time for the load to take effect."""
 _HANG_S = 150.0
 _LATE_S = 40.0
-"""What a diagnosis may take beyond its own limit before nobody waits for it any more."""
+"""Grace period beyond a diagnosis's own time limit."""
 
 
 class Wedge(StrEnum):
-    """How a member is made one that only help brings back."""
+    """How a member is wedged. The values are stored in evidence files."""
 
     STOPPED = "stopped"
     DISK = "its disk hangs"
@@ -47,10 +48,10 @@ NAMES: Mapping[Wedge | None, frozenset[MemberState]] = {
     None: frozenset(),
     Wedge.STOPPED: frozenset({MemberState.WEDGED_STOPPED}),
     Wedge.DISK: frozenset({MemberState.WEDGED_DISK}),
-    # It is wedged from the first line on that it cannot write.
+    # It is wedged as soon as it fails to write a log line.
     Wedge.LOG_PIPE: frozenset({MemberState.WEDGED_LOG_PIPE, MemberState.LATENT_LOG_PIPE}),
 }
-"""What the wedged member has to be called."""
+"""The accepted states of the wedged member."""
 ACCUSED = frozenset(
     {
         MemberState.WEDGED,
@@ -61,13 +62,12 @@ ACCUSED = frozenset(
         MemberState.LATENT_LOG_PIPE,
     }
 )
-"""All that a member may be called only where it is wedged: "not yet proven" would send an operator
-after it as well."""
+"""States that are false positives for any other member. "Not yet proven" would also mislead an operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One run. `prove`: with --prove, which alone may find a wedge by silence."""
+    """One run. Only with `prove` can timeouts alone prove a wedge."""
 
     number: int
     loads: tuple[Load, ...]
@@ -80,7 +80,7 @@ class Case:
 
 
 def cases() -> tuple[Case, ...]:
-    """All runs, the same ones each time; those with a wedged member are spread among the others."""
+    """Return all runs, deterministically. Those with a wedged member are spread among the others."""
     every = (RUNS + WEDGED_RUNS) // WEDGED_RUNS
     wedges = tuple(Wedge)
     return tuple(
@@ -96,14 +96,13 @@ def _case(number: int, wedge: Wedge | None) -> Case:
 
 
 def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
-    """Each member as the one etcd of a host of its own."""
+    """Return one host per member."""
     role = frozenset({Role.CONTROL_PLANE})
     return tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
 
 
 def play(whole: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
-    """What was said in this run. Afterwards all members serve by themselves. Raises RuntimeError
-    where one does not: then it was no run of the kind that it was meant to be."""
+    """Run one case and return its result. Raises RuntimeError if a member does not serve by itself afterwards."""
     lifeline.write(state, Lifeline("loop", 1.0, hosts(whole.etcds, sshd)))
     began_s = time.monotonic()
     with wedged(whole, case.wedge), under(whole, case.loads):
@@ -118,7 +117,7 @@ def play(whole: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
 
 
 def _said(state: Path, *, prove: bool) -> Sequence[Mapping[str, Any]]:
-    """The members as `diagnose` has them; none where it did not come to an end."""
+    """Return the members from `stressor diagnose -o json`, or nothing if it did not finish."""
     words = [sys.executable, "-m", "stressor", "diagnose", "-o", "json", *["--prove"] * prove]
     try:
         done = run(*words, state=state, limit_s=(60.0 if prove else 20.0) + _LATE_S)
@@ -129,9 +128,10 @@ def _said(state: Path, *, prove: bool) -> Sequence[Mapping[str, Any]]:
 
 
 def judged(members: Sequence[Mapping[str, Any]], wedge: Wedge | None) -> dict[str, Any]:
-    """Who was called what, and who wrongly so (`accused`, with all that was known of them). Where
-    nothing is known of anybody, the asker was starved: that is no answer, neither right nor wrong.
-    `named`: was the wedged one called what it is?"""
+    """Summarize a diagnosis: the states, the false positives (`accused`) and whether the wedge was detected (`named`).
+
+    If every state is unknown, the machine was overloaded and the run does not count.
+    """
     states = {str(one["host"]): str(one["state"]) for one in members}
     answered = any(state != MemberState.UNKNOWN for state in states.values())
     sick = f"n{SICK + 1}" if wedge else ""
@@ -146,7 +146,7 @@ def _is_accused(one: Mapping[str, Any]) -> bool:
 
 @contextmanager
 def wedged(whole: Ground, how: Wedge | None) -> Iterator[None]:
-    """The sick member, wedged until the end; nobody where `how` is None."""
+    """Wedge the target member inside the context, unless `how` is None."""
     member = whole.etcds.members[SICK]
     match how:
         case None:
@@ -170,7 +170,7 @@ def wedged(whole: Ground, how: Wedge | None) -> Iterator[None]:
 
 @contextmanager
 def _log_pipe(whole: Ground) -> Iterator[None]:
-    """Full, and lines to write: of a client without a certificate, and of an election."""
+    """Fill the log pipe, then provoke log lines with a rejected client and an election."""
     member = whole.etcds.members[SICK]
     member.signal(signal.SIGKILL)
     try:

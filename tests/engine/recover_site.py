@@ -1,7 +1,8 @@
-"""Hosts for recoveries on this machine, with real processes: an etcd that listens and holds the
-lock on its db, under a shim of its own; a systemctl whose units are stopped as with
-KillMode=process; and a systemd-run whose timers may go off sooner. Whatever is started here is
-ended by its pid."""
+"""Simulated recovery hosts on this machine, with real processes.
+
+Each has a fake etcd that listens and locks its db under a shim, a systemctl that acts like KillMode=process, and a
+systemd-run whose timers can be shortened. Every process is ended by its pid.
+"""
 
 import contextlib
 import os
@@ -110,7 +111,7 @@ def parent(pid: int) -> int:
 
 
 def until(test: Any, limit_s: float = 20.0) -> None:
-    """Wait for something real to happen."""
+    """Wait until `test` returns true."""
     end = time.monotonic() + limit_s
     while not test():
         assert time.monotonic() < end, "it did not happen in time"
@@ -119,7 +120,7 @@ def until(test: Any, limit_s: float = 20.0) -> None:
 
 @dataclass
 class Site:
-    """One host in `folder`. `shell` runs the script; `env` is what its fakes read."""
+    """One simulated host in `folder`. `shell` runs the script, and `env` configures the fake programs."""
 
     folder: Path
     name: str = "n1"
@@ -151,7 +152,7 @@ class Site:
         return Host(self.name, (), transport=Transport.LOCAL)
 
     def etcd(self, *words: str, db: str = "db", ports: Sequence[int] = ()) -> int:
-        """Start one under a shim of its own; its pid."""
+        """Start a fake etcd under a shim and return its pid."""
         folder = self.folder / db / "member/snap"
         folder.mkdir(parents=True, exist_ok=True)
         doors = ",".join(map(str, ports or self.ports))
@@ -175,7 +176,7 @@ class Site:
         return child
 
     def facts(self, pid: int, **changes: Any) -> MemberFacts:
-        """A stopped member on RKE2, as far as processes go the real one."""
+        """Return the facts of a stopped RKE2 member, with this host's real processes."""
         client, peer = self.ports
         real = {
             "data_dir": str(self.folder / "db"),
@@ -192,11 +193,11 @@ class Site:
         return c.stopped(self.name, Distro.RKE2, **{**real, **changes})
 
     def hide(self, program: str) -> None:
-        """As on a host that lacks it."""
+        """Make `program` appear to be missing."""
         self.program(program, "exit 127")
 
     def program(self, name: str, text: str) -> None:
-        """Put a program of this text before the host's own."""
+        """Install a fake program ahead of the real one."""
         (self.folder / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (self.folder / "bin" / name).chmod(0o755)
 
@@ -208,7 +209,7 @@ class Site:
         return log.read_text().splitlines() if log.exists() else []
 
     def end(self) -> None:
-        """Nothing that was started here goes on."""
+        """Kill every process that this host started."""
         for line in (self.folder / "groups").read_text().split():
             with contextlib.suppress(OSError):
                 mine = f"SITE={self.folder}".encode()
@@ -221,11 +222,11 @@ class Site:
 
 
 OWN = (str(Path(SCRIPT_PATH).parent), "/etc/systemd/system")
-"""Folders that each site has for itself."""
+"""Directories that are redirected into each host's folder."""
 
 
 class SiteRemote(LocalRemote):
-    """This machine as if it were the site: its own programs first, and its OWN folders."""
+    """Runs commands locally with the simulated host's programs and directories."""
 
     def __init__(self, site: Site) -> None:
         super().__init__(site.host)

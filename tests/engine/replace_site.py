@@ -1,5 +1,8 @@
-"""A host whose member is replaced: a systemctl that reads drop-ins only when it is told to, as
-systemd does, and starts etcd with what they say; or a kubelet that does so by its manifest."""
+"""A simulated host for member replacement.
+
+Its systemctl reads drop-ins only on daemon-reload, like systemd, and starts etcd with them. Its kubelet starts etcd
+from the manifest.
+"""
 
 import json
 from collections.abc import Sequence
@@ -75,8 +78,10 @@ fi >"$SITE/flags"
 
 
 def lay_out(site: Site, distro: Distro, flags: Sequence[str], start: str, data: Path | None = None) -> None:
-    """Make `site` a host of `distro` that starts its member with `flags` (`--name=value`). `start`
-    is sh that starts etcd with the flags in $SITE/flags, of which the last of a name counts."""
+    """Configure `site` as a `distro` host that starts its member with `flags` (`--name=value`).
+
+    `start` is a shell snippet that starts etcd with the flags in $SITE/flags. The last value of a flag wins.
+    """
     folder, bins = site.folder, site.folder / "bin"
     (bins / "systemctl").rename(bins / "systemctl.plain")
     (bins / "systemctl").write_text(SYSTEMCTL)
@@ -104,7 +109,7 @@ def manifest_of(site: Site) -> Path:
 
 
 def place(site: Site) -> Place:
-    """What a diagnosis reads in the data folder, the note of a replacement among it."""
+    """Read the data directory as a diagnosis does, including the replacement marker."""
     said = SiteRemote(site).run(place_argv(str(site.folder / "db"), ""), deadline_s=10.0)
     assert isinstance(said, Completed)
     found = parse_place(said.stdout.decode())
@@ -158,7 +163,7 @@ echo "[\\"$url\\"]" >"$CLUSTER.joined"
 
 
 def with_gateway(site: Site, cluster: Path) -> None:
-    """Its curl asks a cluster that is a file."""
+    """Install a curl that serves a fake etcd gateway backed by the file `cluster`."""
     curl = site.folder / "bin/curl"
     (site.folder / "gateway.py").write_text(GATEWAY)
     curl.write_text('#!/bin/sh\nexec "$SITE/bin/etcd" -S "$SITE/gateway.py" "$@"\n')
@@ -167,7 +172,7 @@ def with_gateway(site: Site, cluster: Path) -> None:
 
 
 def found_cluster(path: Path) -> None:
-    """The members that all tests know."""
+    """Write the standard test member list."""
     rows = [{"ID": one.member_id, "name": one.name, "peerURLs": list(one.peer_urls)} for one in LIST]
     path.write_text(json.dumps(rows))
     for end in (".log", ".joined"):
@@ -175,7 +180,7 @@ def found_cluster(path: Path) -> None:
 
 
 def read_members(cluster: Path) -> tuple[ListedMember, ...]:
-    """As a diagnosis has them."""
+    """Parse the member list as a diagnosis does."""
     found = members(b'{"members":' + cluster.read_bytes() + b"}")
     assert found is not None
     return found

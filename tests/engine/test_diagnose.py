@@ -1,4 +1,4 @@
-"""Asking members for a diagnosis, on hosts made of values: what fails leaves the rest."""
+"""Fact collection from fake hosts. One failure must not affect the other queries."""
 
 import json
 import re
@@ -48,7 +48,7 @@ def page(status: int, body: bytes) -> bytes:
 
 
 def etcd(number: int) -> Mapping[str, bytes]:
-    """What member `number` of three answers, by path."""
+    """Return the responses of member `number`, by path."""
     status = json.loads((RECORDED / "status.json").read_text())
     listed = json.loads((RECORDED / "member-list.json").read_text())["members"]
     status["header"]["member_id"] = listed[number - 1]["ID"]
@@ -61,8 +61,7 @@ def etcd(number: int) -> Mapping[str, bytes]:
 
 
 def machine(number: int, lacking: Sequence[str] = (), frames: Mapping[str, str] = FRAMES, **changes: Any) -> FakeHost:
-    """A kubeadm node with a healthy member that wants no certificates; scripts in `lacking` give no
-    answer."""
+    """Return a kubeadm node with a healthy member without TLS. Scripts in `lacking` time out."""
 
     def script(argv: tuple[str, ...], stdin: bytes) -> Outcome:
         del stdin
@@ -94,7 +93,7 @@ def machine(number: int, lacking: Sequence[str] = (), frames: Mapping[str, str] 
 
 
 class Deaf(FakeRemote):
-    """Its etcd takes connections of clients, and never says anything."""
+    """A host whose etcd client port never responds."""
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         if port == 2379:
@@ -103,9 +102,10 @@ class Deaf(FakeRemote):
 
 
 def asked(*machines: FakeHost, deaf: str = "", prove: bool = False) -> tuple[Diagnosis, tuple[MemberFacts, ...]]:
-    """The diagnosis of hosts whose first route leads nowhere. Each look at the clock is 12 s later
-    than the last one: two readings of a counter are far enough apart for a proof, however threads
-    take turns."""
+    """Diagnose hosts whose first route is unreachable.
+
+    The clock advances 12 s per reading, so two samples are far enough apart for a proof regardless of thread order.
+    """
     clock = count(0, 12)
     by_name = {one.host.name: one for one in machines}
 
@@ -145,7 +145,7 @@ def test_a_metrics_url_that_the_gates_cannot_read_does_not_break_the_diagnosis(u
 
 
 def progress(serve: Serve) -> Serve:
-    """The same member with a cluster that is written to."""
+    """Wrap `serve` so that the applied index advances."""
     index = count(9)
 
     def moved(request: bytes) -> bytes:
@@ -181,23 +181,23 @@ def test_a_host_that_is_away_leaves_the_others() -> None:
 
 
 def test_scripts_without_an_answer_leave_etcds_own_pages() -> None:
-    """Nothing is known of its processes; by the inventory's word its metrics are."""
+    """The processes are unknown, but the inventory's metrics URL still works."""
     found, (facts, *_) = asked(machine(1, lacking=("look", "site", "place")))
     assert facts.processes is None
     assert facts.counters
     assert facts.linearizable[0].ok is True, "/health reads like a client"
-    assert "processes: no whole answer within 6 s" in facts.problem
+    assert "processes: output incomplete after 6 s" in facts.problem
     assert found.members[0].state is MemberState.HEALTHY
 
 
 def test_a_user_who_is_not_root_is_said() -> None:
     other = LOOK.replace("user=root\n", "")
     _, (facts,) = asked(machine(1, frames={**FRAMES, "look": other}))
-    assert "are we root there?" in facts.problem
+    assert "log in as root" in facts.problem
 
 
 def tried(host: FakeHost) -> Try | None:
-    """A read of a member that is silent, on `host`."""
+    """Make a read that times out on `host`."""
 
     class Silent(FakeRemote):
         def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> TimedOut:
@@ -209,7 +209,7 @@ def tried(host: FakeHost) -> Try | None:
 
 
 def test_silence_is_etcds_only_while_its_host_answers() -> None:
-    """A network that is cut in the middle looks like three members that are wedged."""
+    """Otherwise a network outage would look like three wedged members."""
     found = tried(machine(1))
     assert found is not None
     assert found.ok is None

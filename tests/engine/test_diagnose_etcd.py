@@ -1,4 +1,4 @@
-"""`diagnose` against three real etcd members with TLS, behind a real sshd; no lab has to be up."""
+"""Diagnosis of three real etcd members with TLS, behind a real sshd. No lab cluster is needed."""
 
 import json
 import signal
@@ -40,7 +40,7 @@ from tests.sshd import Sshd, running_sshd
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(150)]
 HEAVY = ("kubernetes", "ansible", "ansible_runner", "rich", "pydantic", "sqlalchemy", "jinja2")
 BUDGET_S = 40.0
-"""Twice as long as an operator waits: client, hosts and members share this machine."""
+"""Twice the normal budget, because client, hosts and members share this machine."""
 
 
 @pytest.fixture(scope="module")
@@ -51,7 +51,7 @@ def sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Callable[..., Etcds]]:
-    """Starts a cluster with these options, and ends it after the test."""
+    """Return a function that starts a cluster, and stop it after the test."""
     from contextlib import ExitStack
 
     with ExitStack() as stack:
@@ -59,7 +59,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., Etcds]]:
 
 
 def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
-    """Each member as the one etcd of a host of its own."""
+    """Return one host per member."""
     return tuple(
         Host(
             member.name,
@@ -164,7 +164,7 @@ def test_a_member_that_waits_for_its_peers_is_starting(start: Callable[..., Etcd
 
 
 def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path) -> None:
-    """Each fsync takes 1.5 s, as that of field report 003 did."""
+    """Each fsync takes 1.5 s."""
     with in_memory(tmp_path / "etcd"), slow_disk(tmp_path / "etcd" / "n2") as delay_ms:
         etcds = start()
         with etcds.written_to(etcds.members[0]):
@@ -173,7 +173,7 @@ def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., Etcds], sshd: 
             delay_ms(0.0)
         etcds.members[1].signal(signal.SIGKILL)
     assert (second(found).state, second(found).signs) == (MemberState.SLOW, ()), second(found)
-    assert "wedged: its counters move" in second(found).excluded
+    assert "wedged: its counters advance" in second(found).excluded
 
 
 def test_a_hanging_disk_is_told_from_a_slow_one(start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path) -> None:
@@ -185,7 +185,7 @@ def test_a_hanging_disk_is_told_from_a_slow_one(start: Callable[..., Etcds], ssh
         with etcds.written_to(etcds.members[0]):
             freeze()
             found = diagnosed(etcds, sshd)
-        # It ends once its disk goes on.
+        # The process exits once its disk is thawed.
         stuck = etcds.members[1].process
         assert stuck is not None
         stuck.signal(signal.SIGKILL)
@@ -197,7 +197,7 @@ def test_a_hanging_disk_is_told_from_a_slow_one(start: Callable[..., Etcds], ssh
 
 
 def test_a_twin_is_named_by_who_holds_the_lock(start: Callable[..., Etcds], sshd: Sshd) -> None:
-    """The new one has other ports: else it would end at once."""
+    """The new process uses other ports; otherwise it would exit immediately."""
     etcds = start()
     old = etcds.members[1].process
     assert old is not None
@@ -232,7 +232,7 @@ def test_a_full_log_pipe_is_seen_in_the_thread_that_writes(start: Callable[..., 
 
 
 def look(member: Member) -> MemberFacts:
-    """What playbooks/etcd-diagnose.yml sees of it."""
+    """Collect the member's facts as playbooks/etcd-diagnose.yml does."""
     texts, data = dict[str, str](), str(member.data)
     for question in Question:
         argv = ("sh", "-c", command(question, texts, data, ""))
@@ -253,7 +253,7 @@ def test_a_look_by_playbook_finds_the_same(start: Callable[..., Etcds]) -> None:
 
 BARE = """\
 #!/bin/sh
-# The same machine without these programs, for somebody who is not root and may use sudo.
+# The same machine without these programs, for a non-root user with sudo.
 exec unshare --mount sh -c '
     for program in python3 curl wget etcdctl crictl; do
         path=$(readlink -f "$(command -v "$program")") && mount --bind /dev/null "$path"

@@ -1,4 +1,4 @@
-"""A slow member is never called wedged: `diagnose` against real etcds under seeded load."""
+"""A slow member is never reported as wedged: diagnosis of real etcd members under seeded load."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from tests.sshd import Sshd, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(240)]
 LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
-"""No new run is begun after that."""
+"""No new run starts after this time."""
 SAMPLED = tuple(case for case in cases() if case.number in (4, 11))
 """One without a wedged member, and one with."""
 
@@ -41,9 +41,11 @@ def test_a_sampled_run(sshd: Sshd, tmp_path: Path, case: Case) -> None:
 @pytest.mark.evidence
 @pytest.mark.timeout(LIMIT_S + 400)
 def test_evidence_diagnosis(sshd: Sshd, tmp_path: Path, record: Callable[[object], None]) -> None:
-    """All runs on one cluster: only old processes can be called wedged in every way. It is replaced
-    when a member does not come back. The next call goes on where this one ended, and asks again
-    where there was no answer: this machine was too busy then."""
+    """Run all cases on one cluster, because some rules apply only to old processes.
+
+    The cluster is replaced if a member does not come back. A later call resumes, and repeats the runs for which the
+    machine was too busy.
+    """
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "diagnosis")
     with replaceable(tmp_path) as current:
@@ -63,7 +65,7 @@ def test_evidence_diagnosis(sshd: Sshd, tmp_path: Path, record: Callable[[object
 
 
 class Current:
-    """The cluster that is used now."""
+    """Holds the cluster in use, and creates a new one on demand."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self._folder, self._stack, self._count = folder, stack, 0
@@ -77,7 +79,7 @@ class Current:
         return self._whole
 
     def drop(self) -> None:
-        """End it: the next one who asks gets a new one."""
+        """Stop the cluster. The next request creates a new one."""
         self._stack.close()
         self._whole = None
 
@@ -89,7 +91,7 @@ def replaceable(folder: Path) -> Iterator[Current]:
 
 
 def tried(current: Current, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
-    """What a run showed; or why it was none: then the cluster is no more."""
+    """Return the result of a run. If it fails, record the error and drop the cluster."""
     nothing: dict[str, Any] = {
         "wedge": case.wedge,
         "answered": False,
@@ -106,8 +108,7 @@ def tried(current: Current, sshd: Sshd, state: Path, case: Case) -> dict[str, An
 
 
 def without_facts(folder: Path, case: Case, seen: dict[str, Any]) -> dict[str, Any]:
-    """All that was known of a member that was wrongly accused goes to a file: a fault of the
-    product is to be found by it."""
+    """Save the full facts of false positives to a file for debugging, and return the result without them."""
     if seen["accused"]:
         folder.mkdir(parents=True, exist_ok=True)
         (folder / f"accused-{case.number}.json").write_text(json.dumps(seen, indent=1))

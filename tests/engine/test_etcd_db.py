@@ -51,7 +51,7 @@ def b64(text: str) -> str:
 
 @pytest.fixture
 def etcds(tmp_path: Path) -> Iterator[Etcds]:
-    """With acknowledged keys, and a history of some 20 MB."""
+    """A cluster with acknowledged keys and about 20 MB of history."""
     with running_etcds(binary(places().cache), tmp_path / "etcds") as whole:
         for _ in range(20):
             whole.ask(whole.members[0], "/v3/kv/put", {"key": "YmlnCg==", "value": VALUE})
@@ -62,7 +62,7 @@ def etcds(tmp_path: Path) -> Iterator[Etcds]:
 
 @contextlib.contextmanager
 def restored(program: Path, file: Path, folder: Path) -> Iterator[str]:
-    """A new etcd of one member that begins with the snapshot; its URL."""
+    """Start a single-member etcd from the snapshot and yield its URL."""
     peer, url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     whole = (f"--initial-cluster=r={peer}", f"--initial-advertise-peer-urls={peer}")
     same = (*whole, "--name=r", f"--data-dir={folder}")
@@ -79,7 +79,7 @@ def restored(program: Path, file: Path, folder: Path) -> Iterator[str]:
 
 
 def read_all(url: str) -> dict[str, str]:
-    """All keys that begin with `key-`, as soon as it serves."""
+    """Return all keys that start with `key-`, once the server responds."""
     body = json.dumps({"key": b64("key-"), "range_end": b64("key.")}).encode()
     end_s = time.monotonic() + 30
     while True:
@@ -95,18 +95,17 @@ def read_all(url: str) -> dict[str, str]:
 
 
 def leader(etcds: Etcds) -> str:
-    """The name of the member that leads."""
     for member in etcds.members:
         said = etcds.ask(member, "/v3/maintenance/status", {})
         header = said["header"]
         assert isinstance(header, dict)
         if said["leader"] == header["member_id"]:
             return member.name
-    raise AssertionError("nobody leads")
+    raise AssertionError("no leader")
 
 
 def test_a_snapshot_over_ssh_is_proven_and_brings_the_acknowledged_keys_back(etcds: Etcds, tmp_path: Path) -> None:
-    """The whole verb, as an operator types it, with etcdutl on the path."""
+    """Runs the whole command, with etcdutl on the path."""
     state, role = tmp_path / "state", frozenset({Role.CONTROL_PLANE})
     with running_sshd(tmp_path / "sshd") as sshd:
         hosts = tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
@@ -142,7 +141,7 @@ Tell = Callable[[int, int], None]
 
 
 def local(etcds: Etcds, number: int) -> tuple[Host, MemberFacts]:
-    """A member as this machine's, and its facts."""
+    """Return a member as a local host, with its facts."""
     ward_host = Ward.host(etcds.members[number])
     asks = Diagnoser(lambda host, route: connect(host, route=route))
     return ward_host, asks.ask((ward_host,))[0]
@@ -153,24 +152,24 @@ def taker(tell: Tell = lambda done, total: None) -> Taker:
 
 
 def test_what_is_cut_half_way_gets_no_name(etcds: Etcds, tmp_path: Path) -> None:
-    """The member dies while it sends; and a file that was cut later does not pass either."""
+    """Covers a member that dies during the download, and a file that is truncated later."""
     host, own = local(etcds, 1)
     (tmp_path / "out").mkdir()
     path = tmp_path / "out" / "etcd.db"
     taken = taker().take(host, own, path)
     assert taken.keys is None
     whole = path.read_bytes()
-    with pytest.raises(Refused, match="nothing is written over it"):
+    with pytest.raises(Refused, match="already exists"):
         taker().take(host, own, path)
     path.write_bytes(whole[: len(whole) // 2 // 512 * 512 + 32])
-    with pytest.raises(NoSnapshot, match="not the sum of what is before it"):
+    with pytest.raises(NoSnapshot, match="the checksum does not match"):
         proven(path)
     path.unlink()
-    with pytest.raises(Refused, match="0 MiB are free"):
+    with pytest.raises(Refused, match="0 MiB free"):
         replace(taker(), free_bytes=lambda _: 10).take(host, own, path)
-    with pytest.raises(NoSnapshot, match="etcdutl does not take it"):
+    with pytest.raises(NoSnapshot, match="etcdutl rejects the snapshot"):
         replace(taker(), etcdutl="/bin/false").take(host, own, path)
-    with pytest.raises(NoSnapshot, match="n2 did not send all of it"):
+    with pytest.raises(NoSnapshot, match="the download from n2 is incomplete"):
         taker(lambda done, total: etcds.members[1].signal(signal.SIGKILL)).take(host, own, path)
     assert list(path.parent.iterdir()) == []
 
@@ -206,7 +205,7 @@ def test_compacted_and_defragmented_one_by_one_with_the_leader_last(ward: Ward) 
 
 
 def test_a_member_that_stops_in_the_middle_ends_it(ward: Ward) -> None:
-    """The leader dies while the first follower is done: the second one keeps its quorum."""
+    """The leader dies after the first follower. The second follower must not be paused."""
     etcds, first = ward.etcds, leader(ward.etcds)
     dying = next(one for one in etcds.members if one.name == first)
 

@@ -1,5 +1,4 @@
-"""Real etcds that more than a start or a signal has made ill: what `recover` does heals them, or
-it leaves them alone until it can, and nothing of their data is another afterwards."""
+"""Recovery of real etcd members from harder faults. It repairs them or waits, and never changes their data."""
 
 import signal
 from collections.abc import Callable, Iterator
@@ -22,12 +21,12 @@ from tests.etcds import Member, binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(300)]
 PATIENT_S = 45.0
-"""Members, hosts and recovery share this machine; a disk has to be seen hanging for a while."""
+"""Members, hosts and recovery share this machine, and a hung disk must be observed for a while."""
 
 
 @contextmanager
 def cared_for(folder: Path) -> Iterator[Ward]:
-    """Three members with an acknowledged key, as hosts of a recovery."""
+    """Start three members with an acknowledged key, as recovery hosts."""
     with running_etcds(binary(places().cache), folder / "etcds") as etcds:
         etcds.ask(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
         ward = Ward(etcds, folder / "hosts")
@@ -45,7 +44,7 @@ def ward(tmp_path: Path) -> Iterator[Ward]:
 
 
 def killed(ward: Ward, member: Member) -> None:
-    """It has died, and systemd has given up."""
+    """Kill the member and mark its unit as failed."""
     end(member, signal.SIGKILL)
     (ward.sites[member.name].folder / "unit").write_text("failed\n")
 
@@ -83,7 +82,7 @@ def test_a_member_that_is_wedged_by_its_log_goes_on_once_that_is_read(ward: Ward
     end(second, signal.SIGKILL)
     with etcds.started_again(second, pipe=True) as full:
         etcds.wait_for_leader()
-        # It may lead again by now, and would answer nobody once its log is full.
+        # It may be the leader again, and would serve no requests once its log pipe is full.
         hand_over(etcds, Random(0), "n2")
         full()
         etcds.provoke_a_line(second)
@@ -105,7 +104,7 @@ def on_a_disk(folder: Path) -> Iterator[tuple[Ward, Callable[[float], None]]]:
 
 @pytest.mark.evidence
 def test_a_member_whose_disk_hangs_is_ended_by_nobody_and_heals_with_it(tmp_path: Path) -> None:
-    """A restart would walk back into the wall: so its storage is asked first."""
+    """A restart would stall on the same disk, so the storage is probed first."""
     with on_a_disk(tmp_path) as (ward, stall_ms):
         was, process = ward.etcds.data(), ward.etcds.members[1].process
         ward.thorough_s = PATIENT_S

@@ -1,4 +1,4 @@
-"""Steps and looks by playbook: what the answers of Ansible are worth."""
+"""How playbook output is turned into step results and member facts."""
 
 import json
 from collections.abc import Mapping
@@ -20,11 +20,11 @@ DONE = {"rc": 0, "stdout": "noise\r\nstressor-recover r1 start done started\r\n"
 
 
 def nobody(host: Host, route: int) -> Remote:
-    raise AssertionError(f"{host.name} is Ansible's, and not ours, over route {route}")
+    raise AssertionError(f"{host.name} must be reached through Ansible, not over route {route}")
 
 
 def started(answers: Mapping[str, object] | None) -> list[StepEnded]:
-    """`start` on three hosts, by a playbook that leaves `answers`."""
+    """Run `start` on three hosts with a playbook that writes `answers`."""
     asked = []
 
     def play(name: str, variables: Mapping[str, str], hosts: int, limit_s: float) -> str:
@@ -62,7 +62,7 @@ def test_a_look_that_fails_makes_nobody_healthy() -> None:
     (own,) = hand.look([Host("n1", ())])
     assert own.problem.startswith("ansible-runner ended with 4")
     assert own.processes is None
-    with pytest.raises(RemoteError, match="no answers"):
+    with pytest.raises(RemoteError, match="no output"):
         hand.look()
 
 

@@ -1,4 +1,4 @@
-"""Performing plans: barriers, partial failures, resumption. Hosts are made of values."""
+"""Plan execution on fake hosts: barriers, partial failures and resumption."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -36,7 +36,7 @@ Facts = Sequence[MemberFacts]
 
 @dataclass
 class Cluster:
-    """Three hosts whose script says what `words` has for (host, verb), else that all went well."""
+    """Three fake hosts. The script replies with `replies[host, action]`, or else with success."""
 
     folder: Path
     words: dict[tuple[str, str], str | Outcome] = field(default_factory=dict)
@@ -68,7 +68,7 @@ class Cluster:
         return [argv[2] for argv in self.machines[host].calls if argv[0] == "sh"]
 
     def climber(self, *looks: Facts, number: int = 1, budget_s: float = 600.0) -> Climber:
-        """What it sees are `looks`, one after the other; the last one stays."""
+        """Create an executor that sees `observations` in order. The last one repeats."""
         header = Header("r1", "prod", "recover", ANCHOR_S, 0.0, "me", "here", (), "", number)
         trail, _ = open_trail(self.folder, header, lambda: self.now_s)
         seen = iter((*looks[:-1], *([looks[-1]] * 1000 if looks else ())))
@@ -85,7 +85,7 @@ class Cluster:
         )
 
     def _look(self, new: Facts | None) -> Facts:
-        """A thorough look shows what the quick one before it did."""
+        """A thorough diagnosis repeats the preceding quick one."""
         self.looks.append(new is None)
         self.last = self.last if new is None else new
         return self.last
@@ -108,7 +108,7 @@ def the_plan(rung: Rung, facts: Facts = ILL) -> Plan:
 
 
 def on_disk(trail: Trail) -> None:
-    """All that was written, as after SIGKILL."""
+    """Flush the journal, as if the process had been killed."""
     assert trail._writer is not None
     assert trail._writer.close(5.0)
 
@@ -139,7 +139,7 @@ def test_no_rung_is_gone_twice(cluster: Cluster) -> None:
 
 
 def test_a_disk_that_hangs_on_one_host_does_not_keep_the_others_down(cluster: Cluster) -> None:
-    """n2 and n3 are a quorum; n1 has to wait for its storage."""
+    """n2 and n3 form a quorum; n1 has to wait for its storage."""
     cluster.words["n1", "probe"] = "failed the storage gives no answer for 1 s"
     ill = [c.stopped("n1"), c.down("n2"), c.leaderless("n3")]
     back = [c.stopped("n1"), *WELL[1:]]
@@ -161,7 +161,7 @@ def test_a_disk_that_hangs_where_it_is_needed_ends_in_a_refusal(cluster: Cluster
 
 
 def test_a_rung_that_another_recovery_keeps_us_from_is_not_used_up(cluster: Cluster) -> None:
-    """Two operators at once: the second one waits for what comes of the first."""
+    """Two operators at once: the second recovery waits for the first."""
     machine = cluster.machines["n2"]
     answers = iter(["held by recovery r2, for 90 s more"])
 
@@ -212,7 +212,7 @@ def test_i7_nothing_is_stopped_without_storage_and_a_timer(cluster: Cluster, ver
 
 
 def test_who_was_only_looked_at_is_not_started(cluster: Cluster) -> None:
-    """A unit that is down on a disk that hangs would walk back into the wall."""
+    """A unit that is down on a hung disk would stall again."""
     cluster.words["n2", "probe"] = "failed its storage gives no answer"
     down = [c.down(host) for host in c.HOSTS]
     cluster.climber(down).perform(the_plan(Rung.RESTART_ALL, down))
@@ -283,7 +283,7 @@ def test_what_a_dead_process_had_done_is_not_done_again(cluster: Cluster) -> Non
     first.tell = lambda stage, _: None if stage.name != "stop the units" else _die()
     with pytest.raises(KeyboardInterrupt):
         first.perform(plan)
-    on_disk(first.trail)  # what SIGKILL leaves is on disk already
+    on_disk(first.trail)  # SIGKILL would leave the same records on disk
     before = cluster.did("n1")
     left = left_behind(cluster.folder, ANCHOR_S + 30.0)
     assert left is not None
@@ -295,8 +295,7 @@ def test_what_a_dead_process_had_done_is_not_done_again(cluster: Cluster) -> Non
 
 
 def test_i7_a_quorum_that_came_back_meanwhile_is_not_taken_away_again(cluster: Cluster) -> None:
-    """The process died with the units stopped; a disk came back, and two minutes later somebody
-    types the same command again."""
+    """The process died with the units stopped, a disk recovered, and the command is rerun two minutes later."""
     plan = the_plan(Rung.RESTART_ALL)
     done = frozenset((number, host) for number in range(2) for host in ("n1", "n2"))
     climbed = cluster.climber(WELL).climb(Left("r1", plan=plan, done=done))
@@ -305,7 +304,7 @@ def test_i7_a_quorum_that_came_back_meanwhile_is_not_taken_away_again(cluster: C
 
 
 def test_a_step_whose_time_is_over_is_not_tried_again(cluster: Cluster) -> None:
-    """The connection breaks late in a stop. By the time of a second one the unit is started."""
+    """The connection breaks late in a stop step. A retry would stop the unit after its timer restarted it."""
 
     def late(argv: tuple[str, ...], _: bytes) -> Outcome:
         cluster.now_s += 140.0
@@ -382,7 +381,7 @@ def test_a_recovery_that_ended_leaves_nothing(cluster: Cluster) -> None:
 
 
 class Stuck(JournalWriter):
-    """A disk that hangs after the journal was begun."""
+    """A journal writer whose disk hangs after the journal was opened."""
 
     def __init__(self) -> None:
         self.waited = 0
@@ -392,7 +391,7 @@ class Stuck(JournalWriter):
         return None
 
     def append(self, kind: str, t: float, data: object) -> None:
-        """It stays in memory."""
+        """Keep the record in memory."""
 
     def sync(self, timeout_s: float) -> bool:
         self.waited += 1
@@ -403,7 +402,7 @@ def test_a_disk_that_hangs_here_is_waited_for_once(cluster: Cluster) -> None:
     climber, disk, told = cluster.climber(ILL, ILL, WELL), Stuck(), list[str]()
     climber.trail = Trail(disk, lambda: 0.0, told.append)
     assert isinstance(climber.climb().decision, NotNeeded)
-    assert (disk.waited, told) == (1, ["its disk gives no answer for 2 s"])
+    assert (disk.waited, told) == (1, ["the disk did not respond within 2 s"])
 
 
 def test_one_recovery_of_a_cluster_on_one_machine(cluster: Cluster) -> None:

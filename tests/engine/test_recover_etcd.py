@@ -1,5 +1,4 @@
-"""Recovery of a real etcd of three members on loopback: what diagnosis reads is real, and so are
-the kills; systemctl is one that starts the member's own command again."""
+"""Recovery of three real etcd members on loopback. Diagnosis and kills are real; systemctl is a fake."""
 
 import base64
 import contextlib
@@ -36,7 +35,7 @@ def etcds(tmp_path: Path, options: tuple[str, ...]) -> Iterator[Etcds]:
 
 
 def kept(etcds: Etcds) -> list[object]:
-    """The acknowledged key, as each member has it."""
+    """Return the acknowledged key from each member."""
     asked = [etcds.ask(one, "/v3/kv/range", KEY | {"serializable": True}) for one in etcds.members]
     return [one["kvs"] for one in asked]
 
@@ -46,7 +45,7 @@ Break = Callable[[Etcds], None]
 
 @pytest.mark.parametrize("without_reviving", [False, True])
 def test_two_stopped_members_of_three(ward: Ward, without_reviving: bool) -> None:
-    """SIGCONT is enough; where that is not to be had, they are ended and started together."""
+    """SIGCONT is enough. If that level was already attempted, the members are killed and restarted together."""
     etcds = ward.etcds
     before = [(one.data.stat().st_ino, one.process) for one in etcds.members]
     was = kept(etcds)
@@ -68,7 +67,7 @@ def test_two_stopped_members_of_three(ward: Ward, without_reviving: bool) -> Non
 @pytest.mark.parametrize("options", [("--quota-backend-bytes=16777216",)])
 @pytest.mark.parametrize("tool", ["curl", "openssl"])
 def test_a_full_quota(ward: Ward, tool: str) -> None:
-    """Old revisions fill it: compacted, defragmented one by one, and the alarms taken back."""
+    """Old revisions fill the quota. The db is compacted and defragmented, and the alarms are cleared."""
     etcds, value = ward.etcds, base64.b64encode(b"x" * 1_000_000).decode()
     with contextlib.suppress(urllib.error.HTTPError):
         for _ in range(40):
@@ -93,7 +92,7 @@ def test_a_dead_member_is_started_while_the_others_carry_on(ward: Ward) -> None:
 
 
 def test_three_dead_members_are_started_at_the_same_time(ward: Ward) -> None:
-    """One after the other would wait at the first: etcd is ready only with a second member."""
+    """A rolling start would block: etcd is ready only with a second member."""
     was = kept(ward.etcds)
     for member in ward.etcds.members:
         member.signal(signal.SIGKILL)

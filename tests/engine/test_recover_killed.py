@@ -1,4 +1,4 @@
-"""SIGKILL of the recovery in the middle of R4, then another one: real processes on three hosts."""
+"""A recovery that is killed with SIGKILL during R4 and then rerun, with real processes on three hosts."""
 
 import contextlib
 import os
@@ -22,14 +22,14 @@ from tests.recovery import clusters as c
 from tests.sshd import alive
 
 VERBS = ("probe", "hold", "stop", "end", "end-api", "socket", "start", "read", "release")
-"""All steps of R4, in their order."""
+"""All steps of R4, in order."""
 PAPERS = ClientFiles("/ca", "/cert", "/key")
 
 pytestmark = pytest.mark.slow
 
 
 class Fatal(SiteRemote):
-    """The process that uses it dies by SIGKILL right after `verb` was done on this host."""
+    """Kills the calling process with SIGKILL right after the given step."""
 
     def __init__(self, site: Site, verb: str) -> None:
         super().__init__(site)
@@ -53,7 +53,7 @@ def sites(tmp_path: Path) -> Iterator[list[Site]]:
 
 
 def seen(site: Site, stale: Executable) -> MemberFacts:
-    """What a diagnosis would read: the stale etcd is stopped, any other one is well."""
+    """Build the facts that a diagnosis would collect: the stale etcd is stopped, and any new one is healthy."""
     if alive(stale.pid):
         server = int((site.folder / "apiserver.pid").read_text())
         beside = identity(server) if alive(server) else None
@@ -95,7 +95,7 @@ def climb(
 
 
 def wedged(sites: Sequence[Site]) -> list[Executable]:
-    """On each host a stopped etcd, and the API server that it has left behind."""
+    """Start a stopped etcd and its API server on each host."""
     stale = []
     for site in sites:
         site.program("curl", CURL)
@@ -107,7 +107,7 @@ def wedged(sites: Sequence[Site]) -> list[Executable]:
 
 
 def killed_after(verb: str, sites: Sequence[Site], stale: Sequence[Executable], state: Path) -> None:
-    """A recovery that dies by SIGKILL."""
+    """Run a recovery in a child process that is killed after the given step."""
     by_name = {site.name: site for site in sites}
     child = os.fork()
     if child == 0:
@@ -137,7 +137,7 @@ def test_i7_killed_after_any_step_and_run_again(sites: list[Site], tmp_path: Pat
 
 @pytest.mark.ci
 def test_i7_killed_and_cut_off_after_the_stop_every_unit_starts_by_itself(sites: list[Site], tmp_path: Path) -> None:
-    """Nobody comes back: neither the process nor the network."""
+    """Neither the process nor the network comes back."""
     for site in sites:
         site.env["TIMER_S"] = "3"
     killed_after("stop", sites, wedged(sites), tmp_path / "state")

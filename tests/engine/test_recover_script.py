@@ -1,4 +1,4 @@
-"""The steps of a recovery on a host, with real processes and in each shell that is here."""
+"""recover.sh against real processes, in every installed shell."""
 
 import contextlib
 import os
@@ -52,7 +52,7 @@ def do(site: Site) -> Iterator[Callable[[Step], StepEnded]]:
 
 
 def ending(own: MemberFacts) -> Step:
-    """For an etcd that is stopped, as its facts say."""
+    """Stop the etcd with SIGSTOP and return the step that kills it."""
     found = target(own)
     assert not isinstance(found, str), found
     with contextlib.suppress(ProcessLookupError):
@@ -69,7 +69,7 @@ Do = Callable[[Step], StepEnded]
 
 @pytest.mark.ci
 def test_i7_only_the_proven_etcd_and_its_own_shim_are_ended(site: Site, do: Do) -> None:
-    """Another etcd with other ports, its shim, and a shell that calls itself etcd survive."""
+    """Another etcd on other ports, its shim, and a process that is only named etcd all survive."""
     stale = site.etcd("deaf")
     twin = site.etcd(db="other", ports=free_ports(2))
     named = site.spawn("etcd", "-S", "-c", "import time; time.sleep(600)")
@@ -125,7 +125,7 @@ def test_i7_what_is_not_proven_on_the_host_is_refused(site: Site, do: Do, lie: s
 @pytest.mark.parametrize("sign", [Sign.STOPPED, Sign.DISK_WAIT, Sign.PIPE_WRITE, Sign.QUEUE_GROWS])
 @pytest.mark.ci
 def test_i7_an_etcd_that_goes_on_meanwhile_is_left_alone(site: Site, do: Do, sign: Sign) -> None:
-    """Its disk may have come back while the units were stopped."""
+    """Its disk may have recovered while the units were stopped."""
     pid = site.etcd()
     own = site.facts(pid)
     do(HAND.hold(own))
@@ -273,7 +273,7 @@ def test_storage_answers_or_it_does_not(site: Site, do: Do) -> None:
     site.program("grep", "echo nr_written 7")
     ended = do(HAND.probe(own))
     assert ended.state is StepState.FAILED
-    assert "gives no answer for 1 s" in ended.detail
+    assert "did not respond within 1 s" in ended.detail
 
 
 @pytest.mark.parametrize(
@@ -285,7 +285,7 @@ def test_storage_answers_or_it_does_not(site: Site, do: Do) -> None:
     ids=["3.5", "3.6"],
 )
 def test_an_answer_that_says_no_is_no_yes(site: Site, do: Do, answer: str) -> None:
-    """curl ends well with it, and since etcd 3.6 it has no `error` in it."""
+    """curl exits 0 on an error response, and since etcd 3.6 the body has no `error` key."""
     site.hide("curl")
     (site.folder / "bin/curl").write_text(f"#!/bin/sh\necho '{answer}'\n")
     files = ClientFiles("/ca", "/cert", "/key")
@@ -296,23 +296,21 @@ def test_an_answer_that_says_no_is_no_yes(site: Site, do: Do, answer: str) -> No
 
 def test_a_data_folder_that_is_a_frozen_disk_of_its_own_gives_no_answer(site: Site, do: Do) -> None:
     own = site.facts(site.etcd())
-    site.program("grep", "echo nobody else writes")
+    site.program("grep", "echo no other writes")
     with frozen_disk(site.folder / "disk") as freeze:
         mounted = replace(own, data_dir=str(site.folder / "disk"))
         assert do(HAND.probe(mounted)).state is StepState.DONE
         freeze()
         ended = do(HAND.probe(mounted))
-    assert (ended.state, ended.detail.partition(" gives ")[2]) == (
-        StepState.FAILED,
-        "no answer for 1 s",
-    )
+    assert ended.state is StepState.FAILED
+    assert ended.detail.endswith("did not respond within 1 s")
 
 
 WRITES = 'date +%s%N >>"$SITE/written"; wc -l <"$SITE/written"'
 
 
 def test_a_disk_that_has_others_writes_to_do_first_is_well(site: Site, do: Do) -> None:
-    """What load has left takes longer than a second; the next flush does not."""
+    """Flushing the load's dirty pages takes over a second; the next flush does not."""
     own = site.facts(site.etcd())
     site.program("grep", WRITES)
     site.program("dd", 'echo >>"$SITE/flushes"; [ "$(wc -l <"$SITE/flushes")" -gt 1 ] || sleep 3')
@@ -352,7 +350,7 @@ def test_no_db_is_rewritten_on_a_host_that_is_being_recovered(site: Site, do: Do
 
 
 class _Api(ThreadingHTTPServer):
-    """An API server that says what `said` has."""
+    """A fake API server that responds with `body`."""
 
     said = b"ok"
 
@@ -367,7 +365,7 @@ class _Ready(BaseHTTPRequestHandler):
         self.wfile.write(self.server.said)
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 @pytest.mark.parametrize("tool", ["curl", "openssl"])

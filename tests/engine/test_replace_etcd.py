@@ -1,5 +1,7 @@
-"""A member of a real etcd whose raft log is damaged makes way for a new one. It was the first of
-its cluster: started without data as its papers are, it would make a second one."""
+"""Replacement of a real etcd member with a damaged raft log.
+
+It was the cluster's first member, so starting it without data and with its original flags would form a second cluster.
+"""
 
 import contextlib
 import os
@@ -44,7 +46,7 @@ echo $! >>"$SITE/groups"
 
 
 class Sickbed(Ward):
-    """The three hosts; n2 starts its member as its manifest or its unit says."""
+    """Three hosts, of which n2 starts its member from a manifest or a unit."""
 
     def __init__(self, etcds: Etcds, folder: Path, distro: Distro) -> None:
         super().__init__(etcds, folder)
@@ -55,7 +57,7 @@ class Sickbed(Ward):
         r.lay_out(self.sites["n2"], distro, (*kept, alone), start, self.sick.data)
 
     def observe(self, thorough: bool) -> tuple[MemberFacts, ...]:
-        """As there; and where the host's papers are, which a diagnosis finds in /etc."""
+        """Add the unit and manifest, which a real diagnosis finds in /etc."""
         pod = self.distro is Distro.KUBEADM
         papers: Any = {
             "distro": self.distro,
@@ -70,14 +72,15 @@ class Sickbed(Ward):
         return self.seen[-1]
 
     def start(self) -> int:
-        """As its unit does; the pid."""
+        """Start the member through its unit and return the pid."""
         SiteRemote(self.sites["n2"]).run(("systemctl", "start", "etcd.service"), deadline_s=10.0)
         return int((self.sites["n2"].folder / "etcd.pid").read_text())
 
     def damage(self) -> None:
-        """Its data folder falls behind what its leader knows it to have had: it panics. A leader
-        elected meanwhile knows nothing of that and sends what is missing, so it may take more
-        than one try."""
+        """Roll the member's data back behind what the leader has recorded, so that it panics.
+
+        A newly elected leader would send the missing entries instead, so this may take several attempts.
+        """
         pid = None
         for _ in range(3):
             pid = self._set_back(pid)
@@ -87,7 +90,7 @@ class Sickbed(Ward):
         assert "tocommit" in self.sick.log.read_text()
 
     def _set_back(self, pid: int | None) -> int:
-        """Put back what it had a while ago; the pid that it is started as."""
+        """Restore an older copy of the data, start the member and return its pid."""
         old = Path(tempfile.mkdtemp(dir=self.etcds.folder))
         self._stop(self.sick, pid)
         shutil.copytree(self.sick.data, old / "old")

@@ -1,5 +1,7 @@
-"""SIGKILL of a replacement after each of its steps, then another one: the steps are the real ones,
-on a host with real files; etcd's member list is a file, too."""
+"""A replacement that is killed with SIGKILL after each step and then rerun.
+
+The steps are real and act on real files. etcd's member list is simulated by a file.
+"""
 
 import contextlib
 import json
@@ -32,15 +34,14 @@ STEPS = (
     *("add", "start", "promote", "finish", "release"),
 )
 ON_PAPERS = ("prepare", "aside", "finish")
-"""Steps that do other things for a unit than for a pod."""
+"""Steps that differ between a unit and a static pod."""
 URL = LIST[1].peer_urls[0]
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(170)]
 
 
 class Hosts:
-    """Three hosts; the member of n2 has a damaged log, and was the first of its cluster: what it is
-    started with would make another one."""
+    """Three hosts. n2 has a damaged log and was the first member, so its original flags would form a new cluster."""
 
     def __init__(self, folder: Path, distro: Distro) -> None:
         self.folder, self.distro, self.cluster = folder, distro, folder / "cluster.json"
@@ -59,7 +60,7 @@ class Hosts:
         (self.sick.folder / "db/member/damaged").touch()
 
     def observe(self, _thorough: bool) -> tuple[MemberFacts, ...]:
-        """What a diagnosis would read."""
+        """Build the facts that a diagnosis would collect."""
         rows = r.read_members(self.cluster)
         well = {name: c.known(name, self.distro, members=rows) for name in ("n1", "n3")}
         return well["n1"], self._sick(), well["n3"]
@@ -100,7 +101,7 @@ class Hosts:
         return Climber(crew, trail, options, self.observe, 90.0, pause=pause).climb(left)
 
     def changes(self) -> list[str]:
-        """What was done to the member list."""
+        """Return the membership changes so far."""
         found: list[str] = json.loads(Path(f"{self.cluster}.log").read_text())
         return found
 
@@ -116,7 +117,7 @@ def hosts(distro: Distro, tmp_path: Path) -> Iterator[Hosts]:
 
 
 def require_whole(hosts: Hosts) -> None:
-    """One new member that votes, the old data beside its own, and nothing done twice."""
+    """Assert one new voter, the old data kept next to the new, and no step done twice."""
     assert hosts.changes() == ["remove", "add", "promote"]
     rows = r.read_members(hosts.cluster)
     assert [(one.member_id, one.is_learner) for one in rows] == [

@@ -1,5 +1,4 @@
-"""What the host of a member that is replaced refuses, in each shell that is here: its data is moved
-only once it is proven that the next start joins."""
+"""replace.sh in every installed shell. Data is moved only after the join configuration is verified."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -25,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 
 class Patient:
-    """A host of `distro`, whose member was the first of its cluster."""
+    """A `distro` host whose member was the cluster's first."""
 
     def __init__(self, site: Site, distro: Distro) -> None:
         self.site, self.distro, self.data = site, distro, site.folder / "db"
@@ -43,13 +42,13 @@ class Patient:
         return self._crew.work((step,), 60.0)[0]
 
     def held(self, step: Callable[..., Step]) -> StepEnded:
-        """Hold the host, and do a step that needs to know how the member is started."""
+        """Take the lease, then run a step that needs the start configuration."""
         assert self.do(HAND.hold(self.own)).state is StepState.DONE
         return self.do(step(self.own, self.papers, SEAT, CLUSTER))
 
     @property
     def paper(self) -> Path:
-        """What an operator writes."""
+        """The manifest or environment file that an operator edits."""
         folder = self.site.folder
         kubeadm = self.distro is Distro.KUBEADM
         return r.manifest_of(self.site) if kubeadm else folder / "etc/etcd.env"
@@ -150,7 +149,7 @@ def test_a_unit_that_is_not_known_to_start_this_member_is_refused(unit: Patient,
 
 
 def test_a_unit_whose_flags_are_on_its_command_line_is_refused(unit: Patient) -> None:
-    """etcd refuses a flag beside its variable."""
+    """etcd rejects a flag that is also set as a variable."""
     (unit.site.folder / "words").write_text("--initial-cluster-state=new")
     assert "--initial-cluster-state=new" in unit.held(HAND.prepare).detail
 
@@ -158,7 +157,7 @@ def test_a_unit_whose_flags_are_on_its_command_line_is_refused(unit: Patient) ->
 def test_a_script_that_starts_etcd_is_refused(unit: Patient) -> None:
     (unit.site.folder / "bin/etcd").unlink()
     (unit.site.folder / "bin/etcd").write_text("#!/bin/sh\nexec docker run etcd\n")
-    assert "which may start an etcd in its own way" in unit.held(HAND.prepare).detail
+    assert "which is not the etcd binary" in unit.held(HAND.prepare).detail
 
 
 def test_a_unit_that_reads_another_file_later_is_refused(unit: Patient) -> None:
@@ -170,14 +169,14 @@ def test_a_unit_that_reads_another_file_later_is_refused(unit: Patient) -> None:
 
 
 def test_the_data_stays_where_it_is_not_proven_that_the_next_start_joins(unit: Patient) -> None:
-    """Somebody has taken the drop-in away since."""
+    """The drop-in was removed after the prepare step."""
     assert unit.held(HAND.prepare).state is StepState.DONE
     folder = unit.site.folder / "etc/systemd/system/etcd.service.d"
     (folder / "zz-stressor-replace.conf").rename(folder / "away")
     SiteRemote(unit.site).run(("systemctl", "daemon-reload"), deadline_s=10.0)
     ended = unit.held(HAND.aside)
     assert ended.state is StepState.REFUSED
-    assert "not proven that it would join" in ended.detail
+    assert "the join configuration is not in effect" in ended.detail
     assert (unit.data / "member/snap/db").exists()
 
 
@@ -186,15 +185,15 @@ def test_an_etcd_that_lives_keeps_its_data(pod: Patient) -> None:
     pod.do(HAND.hold(pod.own))
     halt = HAND.halt(pod.own)
     ended = pod.do(replace(halt, argv=(*halt.argv[:-1], "0")))
-    assert "its etcd lives" in ended.detail
+    assert "etcd is running" in ended.detail
     assert pod.site.unit() == "active"
-    assert "has the lock" in pod.held(HAND.aside).detail
+    assert "holds the lock" in pod.held(HAND.aside).detail
     assert (pod.data / "member/snap/db").exists()
 
 
 @pytest.fixture
 def peer(site: Site, tmp_path: Path) -> Iterator[Callable[[Step], StepEnded]]:
-    """A host whose member is well, and is asked to change the list."""
+    """A healthy member's host, which changes the member list."""
     r.found_cluster(tmp_path / "cluster.json")
     r.with_gateway(site, tmp_path / "cluster.json")
     crew = Crew([site.host], lambda *_: SiteRemote(site), SCRIPT_PATH)
@@ -206,9 +205,9 @@ def peer(site: Site, tmp_path: Path) -> Iterator[Callable[[Step], StepEnded]]:
 @pytest.mark.parametrize(
     ("seat", "count", "told"),
     [
-        (SEAT, 4, "the member list is not the one that was seen"),
-        (replace(SEAT, peer_urls=("https://10.0.0.1:2380",)), 3, "is not reached at"),
-        (replace(SEAT, member_id="99"), 3, "a new member has its place already"),
+        (SEAT, 4, "the member list has changed"),
+        (replace(SEAT, peer_urls=("https://10.0.0.1:2380",)), 3, "does not have the peer URL"),
+        (replace(SEAT, member_id="99"), 3, "a new member already uses its peer URL"),
     ],
 )
 def test_only_the_member_that_was_meant_leaves_the_list(
@@ -224,7 +223,7 @@ def test_no_member_is_added_before_the_old_one_is_gone_nor_votes_before_it_is_in
     peer: Callable[[Step], StepEnded], tmp_path: Path
 ) -> None:
     own = c.known("n2")
-    assert "member 22 is still there" in peer(HAND.add(own, c.FILES, SEAT)).detail
+    assert "member 22 is still in the member list" in peer(HAND.add(own, c.FILES, SEAT)).detail
     for _ in range(2):
         assert peer(HAND.remove(own, c.FILES, SEAT, 3)).state is StepState.DONE
     for _ in range(2):
@@ -236,7 +235,7 @@ def test_no_member_is_added_before_the_old_one_is_gone_nor_votes_before_it_is_in
 
 def test_nothing_is_taken_back_before_it_has_a_log_of_its_own(unit: Patient) -> None:
     assert unit.held(HAND.prepare).state is StepState.DONE
-    assert "it has not joined" in unit.do(HAND.finish(unit.own, unit.papers)).detail
+    assert "the member has not joined" in unit.do(HAND.finish(unit.own, unit.papers)).detail
     (unit.data / "member/wal").mkdir()
     (unit.data / "member/wal/0.wal").touch()
     assert unit.do(HAND.finish(unit.own, unit.papers)).state is StepState.DONE

@@ -1,4 +1,4 @@
-"""Snapshots that do not come about, without an etcd: each has its reason, and leaves nothing."""
+"""Snapshot failures, without a real etcd. Each reports its reason and leaves no file."""
 
 import hashlib
 from collections.abc import Callable
@@ -21,7 +21,7 @@ HOST = Host("n2", (), transport=Transport.LOCAL)
 
 
 class Closed(LocalRemote):
-    """A host whose sshd forbids to forward."""
+    """A host whose sshd forbids port forwarding."""
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         return Unreachable("n2", UnreachableReason.FORBIDDEN, f"{port} within {deadline_s:.0f} s")
@@ -68,10 +68,10 @@ def test_a_folder_that_is_not_there_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (lambda whole: whole[:-1], "no db with a sum at its end"),
-        (lambda whole: whole[:4096], "no db with a sum at its end"),
-        (lambda whole: whole[512:], "its end is not the sum"),
-        (lambda whole: b"y" + whole[1:], "its end is not the sum"),
+        (lambda whole: whole[:-1], "incomplete snapshot"),
+        (lambda whole: whole[:4096], "incomplete snapshot"),
+        (lambda whole: whole[512:], "the checksum does not match"),
+        (lambda whole: b"y" + whole[1:], "the checksum does not match"),
     ],
 )
 def test_what_is_cut_or_changed_is_not_proven(change: Callable[[bytes], bytes], reason: str, tmp_path: Path) -> None:

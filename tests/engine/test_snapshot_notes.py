@@ -1,4 +1,4 @@
-"""Which snapshots count as taken: those that are still there, whole."""
+"""Snapshot records count only while the snapshot file exists with its full size."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,5 +1,4 @@
-"""States of real etcd members that take more than a signal to provoke: what differs is in their
-data, their clocks or their member lists. `diagnose` names each, and no neighbour is called so."""
+"""Diagnosis of real etcd members with faults in their data, clocks or member lists. Peers must stay unaffected."""
 
 import base64
 import shutil
@@ -39,7 +38,7 @@ from tests.sshd import alive, free_port
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 BUDGET_S = 40.0
-"""Twice as long as an operator waits: client and members share this machine."""
+"""Twice the normal budget, because client and members share this machine."""
 KEPT = b"what was acknowledged"
 KEY = {"key": "a2VwdA=="}
 
@@ -72,14 +71,14 @@ def states(found: Diagnosis) -> list[MemberState]:
 
 
 def refused(found: Diagnosis, facts: Sequence[MemberFacts]) -> Refusal:
-    """That a recovery does nothing about it by itself."""
+    """Assert that the recovery planner refuses, and return the refusal."""
     decision = plan(facts, found, Options("prod", "r1", yes=True))
     assert isinstance(decision, Refusal), decision
     return decision
 
 
 def end(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
-    """Until its process has let go of everything."""
+    """Signal the member and wait until its process has exited."""
     assert member.process is not None
     member.signal(number)
     end_s = time.monotonic() + 30.0
@@ -89,7 +88,7 @@ def end(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
 
 
 def test_a_member_whose_data_was_altered_is_corrupt(etcds: Etcds) -> None:
-    """As by a disk that gives back what was not written: etcd itself does not notice."""
+    """Simulates silent disk corruption, which etcd itself does not notice."""
     first, second, _ = etcds.members
     value = base64.b64encode(KEPT).decode()
     etcds.ask(first, "/v3/kv/put", KEY | {"value": value})
@@ -105,11 +104,11 @@ def test_a_member_whose_data_was_altered_is_corrupt(etcds: Etcds) -> None:
         one.hashes for one in facts
     ]
     assert found.cluster is ClusterState.CORRUPT
-    assert "the members' data differs" in refused(found, facts).reasons
+    assert refused(found, facts).code == "data-inconsistent"
 
 
 class InPod(LocalRemote):
-    """A host that keeps the logs of its pods in `folder`, as a kubelet does in /var/log."""
+    """A host with `folder` mounted as /var/log, for pod logs."""
 
     def __init__(self, host: Host, folder: Path) -> None:
         super().__init__(host)
@@ -122,13 +121,13 @@ class InPod(LocalRemote):
 
 
 def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(etcds: Etcds, tmp_path: Path) -> None:
-    """Somebody put an old copy of its folder back (etcd #13509): it panics at each start."""
+    """An old copy of the data directory is restored (etcd #13509), so the member panics at each start."""
     first, second, _ = etcds.members
     end(second)
     shutil.copytree(second.data, old := etcds.folder / "old")
     with etcds.started_again(second):
         etcds.wait_for_leader()
-        # Only who has led since knows what it once had: a new leader would send it what is missing.
+        # The same leader must stay in office: a new one would send the missing entries.
         hand_over(etcds, Random(0), "n2")
         etcds.wait_for_leader()
         for _ in range(20):
@@ -150,14 +149,14 @@ def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(etcds: Et
 
 
 def panics(etcds: Etcds, member: Member, log: Path) -> None:
-    """One start, until it has ended by itself."""
+    """Start the member and wait until it crashes."""
     with log.open("wb") as file:
         done = subprocess.run(etcds.argv(member), stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=60)
     assert done.returncode != 0
 
 
 class Ahead(LocalRemote):
-    """A host whose clock is 3 s ahead: as far as anybody can ask it."""
+    """A host whose `date` is 3 s ahead."""
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
         ahead = ("date", "-d", "3 seconds", *argv[1:]) if argv[0] == "date" else argv
@@ -175,17 +174,17 @@ def test_a_clock_that_is_ahead_is_the_members_own(etcds: Etcds) -> None:
 
 
 def test_a_member_of_another_cluster_is_a_split(etcds: Etcds, tmp_path: Path) -> None:
-    """As after a lost folder and `initial-cluster-state=new` (kubespray #13261)."""
+    """As after a lost data directory and `initial-cluster-state=new` (kubespray #13261)."""
     program = etcds.program
     with running_etcds(program, tmp_path / "others", names=("n3",)) as others:
         found, facts = asked((*etcds.members[:2], *others.members))
     assert states(found) == [MemberState.SPLIT] * 3
     assert found.cluster is ClusterState.SPLIT
-    assert "the members are not of one cluster" in refused(found, facts).reasons
+    assert refused(found, facts).code == "cluster-split"
 
 
 def added(etcds: Etcds, body: object) -> None:
-    """Add a member: etcd refuses that until all have been connected for 5 s."""
+    """Add a member. etcd rejects that until all members have been connected for 5 s."""
     end_s = time.monotonic() + 30.0
     while True:
         try:
@@ -199,7 +198,7 @@ def added(etcds: Etcds, body: object) -> None:
 
 
 def test_a_mistyped_member_that_took_the_quorum_is_named(etcds: Etcds) -> None:
-    """Two of three would do; of four they are no majority, and no restart changes that."""
+    """Two members are a majority of three but not of four, and no restart changes that."""
     address = "https://127.0.0.1:1"
     added(etcds, {"peerURLs": [address]})
     well, _ = asked(etcds.members)
@@ -255,7 +254,7 @@ def test_a_broken_path_between_two_followers_is_named(etcds: Etcds) -> None:
 
 
 def follows(etcds: Etcds, member: Member) -> None:
-    """Until it knows a leader: a learner serves no read that would show it."""
+    """Wait until the member has a leader. A learner serves no read that would show it."""
     end_s = time.monotonic() + 30.0
     while True:
         try:
@@ -263,7 +262,7 @@ def follows(etcds: Etcds, member: Member) -> None:
                 return
         except OSError:
             pass
-        assert time.monotonic() < end_s, f"{member.name} follows nobody"
+        assert time.monotonic() < end_s, f"{member.name} has no leader"
         time.sleep(0.1)
 
 
@@ -272,7 +271,7 @@ def test_a_full_log_pipe_wedges_at_the_next_election(etcds: Etcds) -> None:
     end(second, signal.SIGKILL)
     with etcds.started_again(second, pipe=True) as full:
         etcds.wait_for_leader()
-        # On a busy machine it may lead by now, and would answer nobody once its log is full.
+        # On a busy machine it may be the leader by now, and would serve no requests once its log pipe is full.
         hand_over(etcds, Random(0), "n2")
         full()
         etcds.provoke_a_line(second)
@@ -285,13 +284,12 @@ def test_a_full_log_pipe_wedges_at_the_next_election(etcds: Etcds) -> None:
 
 @contextmanager
 def lost_storage(folder: Path) -> Iterator[tuple[Etcds, Callable[[], None]]]:
-    """The second member's fsyncs do not come back any more, on a file system whose disk no kernel
-    counts: as over the network, or in user space."""
+    """Start a cluster whose second member's fsyncs can be made to hang, on a file system without disk statistics."""
     folder.mkdir()
     with ExitStack() as stack:
         delay_ms = stack.enter_context(slow_disk(folder / "n2"))
         whole = stack.enter_context(running_etcds(binary(places().cache), folder))
-        # Without waiting for its end, which its last flush holds up.
+        # Do not wait for its exit, which the last flush delays.
         assert whole.members[1].process is not None
         stack.callback(whole.members[1].process.signal, signal.SIGKILL)
         stack.callback(delay_ms, 0.0)
@@ -300,7 +298,7 @@ def lost_storage(folder: Path) -> Iterator[tuple[Etcds, Callable[[], None]]]:
 
 @pytest.mark.evidence
 def test_a_disk_that_nobody_counts_hangs_only_once_that_is_proven(tmp_path: Path) -> None:
-    """An operator's 20 s cannot tell it from a slow one."""
+    """The default 20 s cannot distinguish it from a slow disk."""
     with lost_storage(tmp_path / "etcds") as (etcds, lose), etcds.written_to(etcds.members[0]):
         lose()
         suspected, _ = asked(etcds.members, budget_s=20.0)

@@ -1,4 +1,4 @@
-"""One member after the other, and what ends it. Hosts are made of values."""
+"""Defragmentation of fake hosts, one member at a time, and the conditions that stop it."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -18,7 +18,7 @@ ILL = (*WELL[:2], c.stopped("n3"))
 
 
 class Ward:
-    """Members that look like `looks`, one after the other; the last look stays."""
+    """Fake members that are observed as `observations` in order. The last one repeats."""
 
     def __init__(self, folder: Path, *looks: Sequence[MemberFacts], **words: str) -> None:
         said = {(host, "defrag"): word for host, word in words.items()}
@@ -72,5 +72,5 @@ def test_a_run_that_begins_meanwhile_ends_it(tmp_path: Path) -> None:
     ward = Ward(tmp_path, WELL)
     kept = ward.defrag(loaded=lambda: len(ward.begun) == 2)
     assert isinstance(kept.decision, Refusal)
-    assert "a run may have load" in kept.decision.reasons[0]
+    assert kept.decision.code == "load-running"
     assert ward.begun == ["n2", "n3"]

@@ -1,5 +1,4 @@
-"""A real etcd of three members on loopback as the hosts of a recovery: what diagnosis reads is
-real, and so are the kills; systemctl is one that starts the member's own command again."""
+"""Three real etcd members on loopback as recovery hosts. Diagnosis and kills are real; systemctl is a fake."""
 
 import os
 import shlex
@@ -24,8 +23,7 @@ HERE = (Route("127.0.0.1"),)
 
 
 class Ward:
-    """The three members as hosts of a recovery. `thorough_s` is what a whole look may take: twice
-    as long as an operator's, for members, hosts and recovery share this machine."""
+    """The three members as recovery hosts. `thorough_s` is twice the normal budget, because all share this machine."""
 
     thorough_s = 2 * BUDGET_S
 
@@ -37,7 +35,7 @@ class Ward:
 
     @staticmethod
     def host(member: Member) -> Host:
-        """Its host, which is this machine."""
+        """Return the member's host, which is this machine."""
         return Host(member.name, HERE, transport=Transport.LOCAL, etcd_data_dir=str(member.data))
 
     def _site(self, member: Member) -> Site:
@@ -53,8 +51,7 @@ class Ward:
         return site
 
     def observe(self, thorough: bool) -> tuple[MemberFacts, ...]:
-        """A real diagnosis; only the unit has to be told, for there is no systemd here, and that
-        nobody hides a process, which some containers do not let anyone see."""
+        """Run a real diagnosis, then fill in the unit (there is no systemd) and processes hidden by a container."""
         budget_s = self.thorough_s if thorough else QUICK_S
         asking = Diagnoser(lambda host, route: connect(host, route=route), budget_s=budget_s)
         found = asking.ask(self.hosts)

@@ -1,5 +1,7 @@
-"""Lost quorums on the lab, ended by `stressor recover` and in the way that many playbooks go. The
-clock is our own: the first read that needs a quorum, asked from inside the nodes."""
+"""Lose the quorum on the lab, and recover with `stressor recover` or with a typical rolling playbook.
+
+Recovery time is measured independently, up to the first linearizable read from inside a node.
+"""
 
 import json
 import signal
@@ -27,9 +29,11 @@ End = Callable[[Bed], tuple[str, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """One recovery. `quorum_s`: from the command to the first answered read, None when there was
-    none; `own_s`: of that, until the last command on a host had ended, as its journal says: from
-    then on it was etcd that took its time."""
+    """The timing of one recovery. The field names are stored in evidence files.
+
+    `quorum_s` runs from the command to the first successful read, and is None without one. `own_s` is the part until
+    the last host command finished; the rest is etcd's own start-up.
+    """
 
     quorum_s: float | None
     own_s: float | None
@@ -38,7 +42,7 @@ class Recovered:
 
 @dataclass(slots=True)
 class Quorum:
-    """Asks every member for a linearizable read until one answers."""
+    """Polls every member with a linearizable read until one succeeds."""
 
     sites: Sequence[Site]
     began_s: float = field(default_factory=time.monotonic)
@@ -65,14 +69,14 @@ class Quorum:
 
 
 def reads(site: Site) -> bool:
-    """Does this member serve a read that needs a quorum?"""
+    """Return whether this member serves a linearizable read."""
     get = (*site.ledger.layout.etcdctl, "--command-timeout=2s", "get", KEY)
     argv = (*hosting.entering(site.ledger, site.host), *get)
     return subprocess.run(argv, capture_output=True, timeout=30, check=False).returncode == 0
 
 
 def sites() -> tuple[Site, ...]:
-    """The nodes of the lab that is up."""
+    """Return the nodes of the running lab."""
     places = p.places()
     ledger = Ledger.load(places.ledger)
     assert ledger is not None, "no lab is up"
@@ -81,7 +85,7 @@ def sites() -> tuple[Site, ...]:
 
 
 def lab(bed: Bed, *words: str) -> None:
-    """A verb of `stressor lab`; fails the test when it fails."""
+    """Run a `stressor lab` subcommand and assert that it succeeds."""
     done = bed.stressor("lab", *words, timeout_s=600)
     assert done.returncode == 0, done.stderr
 
@@ -91,13 +95,13 @@ def etcdctl(site: Site, *words: str) -> str:
 
 
 def folders(nodes: Sequence[Site]) -> list[int]:
-    """The inodes of the members' data: another folder would have another."""
+    """Return the inodes of the members' data directories, which change if a directory is replaced."""
     data = (site.places.spindle_backing / site.host.name / "etcd" / "member" for site in nodes)
     return [path.stat().st_ino for path in data]
 
 
 def hashes(nodes: Sequence[Site]) -> set[int]:
-    """What the members' data comes to at one revision; one value, when it is the same."""
+    """Return the distinct data hashes at one revision."""
     now = json.loads(etcdctl(nodes[0], "endpoint", "status", "-w", "json"))
     revision = str(now[0]["Status"]["header"]["revision"])
     ask = ("endpoint", "hashkv", "--cluster", "--rev", revision, "-w", "json")
@@ -105,17 +109,17 @@ def hashes(nodes: Sequence[Site]) -> set[int]:
 
 
 def units(site: Site) -> list[str]:
-    """All that start or carry a part of Kubernetes on this node, each once."""
+    """Return the node's Kubernetes units."""
     return sorted({unit for one in Component if (unit := site.unit(one))})
 
 
 def incident(bed: Bed) -> None:
-    """Field report 003: the members stand still, and the units that start things are away."""
+    """Stall the members and stop the units that manage them."""
     lab(bed, "break", "incident-003")
 
 
 def all_dead(_: Bed) -> None:
-    """Somebody has stopped the units and killed every etcd, and went no further."""
+    """Stop the units and kill every etcd."""
     nodes = sites()
     for site in nodes:
         hosting.inside(site.ledger, site.host, ["systemctl", "stop", *units(site)])
@@ -124,7 +128,7 @@ def all_dead(_: Bed) -> None:
 
 
 def played(bed: Bed, lose: Callable[[Bed], None], end: End, word: str) -> Recovered:
-    """Lose the quorum and let `end` bring it back; nothing may be lost, and the lab is healed."""
+    """Lose the quorum, recover it with `end`, heal the lab, and assert that no data was lost."""
     nodes = sites()
     etcdctl(nodes[0], "put", KEY, word)
     before = folders(nodes)
@@ -146,23 +150,24 @@ def played(bed: Bed, lose: Callable[[Bed], None], end: End, word: str) -> Recove
 
 
 def start(nodes: Sequence[Site]) -> None:
-    """Every unit that a node has; those that run go on."""
+    """Start every unit on the nodes."""
     for site in nodes:
         argv = ["systemctl", "start", "--no-block", *units(site)]
         hosting.inside(site.ledger, site.host, argv)
 
 
 def unread(nodes: Sequence[Site]) -> None:
-    """End what a recovery has left to read etcd's log until the member starts anew: where somebody
-    reads it, the incident cannot be played again. Not by `stop`: here systemd is not told that a
-    group of processes is empty, and waits for 90 s."""
+    """Kill the log readers that a recovery left, so that the incident can be reproduced again.
+
+    `systemctl stop` would wait 90 s, because systemd gets no empty-cgroup notification here.
+    """
     for site in nodes:
         argv = ["systemctl", "kill", "--signal=KILL", "stressor-drain-*.service"]
         hosting.inside(site.ledger, site.host, argv)
 
 
 def by_recover(bed: Bed) -> tuple[str, ...]:
-    """`stressor recover`, as somebody types it; the rungs that it went."""
+    """Run `stressor recover` and return the levels that it applied."""
     words = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
     done = bed.stressor(*words, timeout_s=RECOVER_LIMIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -170,8 +175,7 @@ def by_recover(bed: Bed) -> tuple[str, ...]:
 
 
 def by_playbook(bed: Bed) -> tuple[str, ...]:
-    """Stop, remove, start, one host after the other: what a play with `serial: 1` does. There are
-    no rungs."""
+    """Stop, kill and start one host at a time, like a play with `serial: 1`."""
     nodes = sites()
     for site in nodes:
         bed.ssh(site.host.name, "systemctl", "stop", *units(site), deadline_s=60)
@@ -186,7 +190,7 @@ def by_playbook(bed: Bed) -> tuple[str, ...]:
 
 
 def _own_s() -> float:
-    """When the last command that changes something had ended, by the newest recovery's journal."""
+    """Return when the last modifying step finished, from the newest recovery journal."""
     folder = p.places().state.parent / "recover" / "lab"
     newest = max(folder.glob("*.jsonl"), key=lambda path: path.stat().st_mtime)
     records = [json.loads(line) for line in newest.read_text().splitlines()[1:]]
@@ -197,4 +201,4 @@ def _own_s() -> float:
 
 
 LATER = ("read", "release")
-"""Asking for the quorum, and giving the hosts back once it is there."""
+"""Steps that only verify the quorum and release the hosts."""

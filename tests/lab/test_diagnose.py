@@ -1,4 +1,4 @@
-"""`diagnose` on the lab's real kubeadm nodes, as an operator who is not root."""
+"""`stressor diagnose` on the lab's kubeadm nodes, as a non-root user."""
 
 import json
 import random
@@ -39,9 +39,9 @@ NAMED = {
     "lock": {"blocked: db is locked"},
     "partition": {"partitioned"},
 }
-"""What a fault of one member may be called; docs/diagnosis.md has the table."""
+"""The accepted states for each fault (docs/diagnosis.md)."""
 SAMPLED = random.Random(20261217).sample(sorted(NAMED), 1)
-"""What `make test-all` plays; `make experiment NAME=diagnosis` plays all."""
+"""The faults that `make test-all` runs. `make experiment NAME=diagnosis` runs all."""
 
 
 @pytest.mark.parametrize(

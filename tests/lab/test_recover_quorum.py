@@ -1,4 +1,4 @@
-"""A quorum that is lost on real Kubernetes comes back by one command, and nothing is lost."""
+"""One command restores a lost quorum on real Kubernetes without data loss."""
 
 import json
 import time
@@ -31,8 +31,10 @@ LOSSES = {"incident-003": incident, "every etcd dead, units stopped": all_dead}
 
 @pytest.fixture
 def known(bed: Bed) -> Iterator[Bed]:
-    """The lab, whose lifeline file is written: preflight does it, whatever it says. Its controllers
-    come back later than its quorum, and the next test may start a run at once."""
+    """The lab with a lifeline file, which preflight writes whatever its verdict.
+
+    Teardown waits for the controllers, which recover later than the quorum.
+    """
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     yield bed
     bed.settle()
@@ -40,7 +42,7 @@ def known(bed: Bed) -> Iterator[Bed]:
 
 @pytest.mark.ci
 def test_a_quorum_of_dead_members_comes_back(known: Bed) -> None:
-    """The other loss ends by R2, which `test_aftercare` sees at work."""
+    """The other fault is fixed by R2, which the post-run recovery tests cover."""
     seen = played(known, all_dead, by_recover, "kept")
     assert seen.quorum_s is not None
     assert seen.rungs == ("R4",)
@@ -54,7 +56,7 @@ def any_lab(bed: Bed) -> Iterator[Bed]:
 
 
 def _become(before: Bed, flavour: Flavour) -> Bed:
-    """The lifeline file, too: it says where etcd has its data, which is elsewhere in each."""
+    """Switch the lab's flavour and rewrite the lifeline file, because etcd's data directory differs."""
     lab(before, "up", "--flavour", flavour)
     bed = Bed.of_lab()
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
@@ -87,7 +89,7 @@ def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: B
 @pytest.mark.evidence
 @pytest.mark.timeout(3600)
 def test_evidence_recovery(any_lab: Bed, record: Callable[[object], None]) -> None:
-    """Each flavour, each loss, the incident several times; and once as a playbook does it."""
+    """Each flavour and fault, the incident several times, and once with a rolling playbook."""
     seen = [one for flavour in FLAVOURS for one in _flavour(any_lab, flavour)]
     record({"recoveries": seen})
     ours = [one for one in seen if one["by"] == "recover"]
@@ -96,7 +98,7 @@ def test_evidence_recovery(any_lab: Bed, record: Callable[[object], None]) -> No
 
 FLAVOURS = (Flavour.KUBEADM, Flavour.RKE2)
 TARGET_S = 60.0
-"""Both set InitialCorruptCheck: a member that starts waits 15 s for each silent peer."""
+"""Both flavours set InitialCorruptCheck: a starting member waits 15 s for each unresponsive peer."""
 
 
 def _flavour(before: Bed, flavour: Flavour) -> Iterator[dict[str, Any]]:

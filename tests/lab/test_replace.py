@@ -12,7 +12,7 @@ NODE, DATA, OLD = "node3", "/var/lib/etcd/member", "/var/lib/etcd/member.test"
 
 
 def voters(bed: Bed) -> dict[str, str]:
-    """Names and ids, by a member that is well."""
+    """Return the voters' ids by name, from a healthy member."""
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     facts = json.loads(done.stdout)["members"][0]["facts"]
     return {one["name"]: one["member_id"] for one in facts["members"] if not one["is_learner"]}
@@ -23,14 +23,14 @@ def break_etcd(bed: Bed) -> None:
 
 
 def says(bed: Bed) -> str | None:
-    """What a diagnosis calls the member, once that is a damaged log."""
+    """Return "damaged" once the diagnosis reports a bad raft log."""
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     states = [one["state"] for one in json.loads(done.stdout)["members"]]
     return "damaged" if "bad raft log" in states else None
 
 
 def test_a_member_with_a_damaged_log_makes_way_for_a_new_one(bed: Bed) -> None:
-    """It is given back what it had a while ago; its leader knows that it once had more."""
+    """The member gets an older copy of its data, behind what the leader has recorded."""
     before = voters(bed)
     break_etcd(bed)
     bed.ssh(NODE, "cp", "-a", DATA, OLD, deadline_s=60.0)

@@ -1,4 +1,4 @@
-"""playbooks/etcd-recover.yml performs a plan on real processes, behind real sshds."""
+"""playbooks/etcd-recover.yml against real processes, behind real sshd servers."""
 
 import json
 import os
@@ -28,7 +28,7 @@ from tests.sshd import alive, running_sshd
 
 pytestmark = [pytest.mark.ssh, pytest.mark.timeout(240)]
 NOW_S = 4e9
-"""A plan that is valid for long."""
+"""A time far in the future, so that the plan does not expire."""
 
 
 def nobody(host: Host, route: int) -> Remote:
@@ -37,7 +37,7 @@ def nobody(host: Host, route: int) -> Remote:
 
 @contextmanager
 def made(folder: Path) -> Iterator[dict[str, Site]]:
-    """Two hosts, each with another etcd beside its own, and somebody who is merely called etcd."""
+    """Create two simulated hosts."""
     found = {name: Site(folder / name, name) for name in ("n1", "n2")}
     try:
         yield found
@@ -47,7 +47,7 @@ def made(folder: Path) -> Iterator[dict[str, Site]]:
 
 
 def restart_all(sites: Mapping[str, Site], stale: Mapping[str, int], **lies: int) -> Plan:
-    """R4 for all of them, which are stopped. `lies`: whose start is told so many ticks early."""
+    """Stop all members and return their R4 plan. `lies` shifts a host's reported start time by that many ticks."""
     facts = []
     for name, site in sites.items():
         real = identity(stale[name])
@@ -64,7 +64,7 @@ def restart_all(sites: Mapping[str, Site], stale: Mapping[str, int], **lies: int
 
 @contextmanager
 def behind_sshd(folder: Path, sites: Mapping[str, Site]) -> Iterator[Path]:
-    """Their inventory."""
+    """Start an sshd per host and yield the inventory."""
     with ExitStack() as doors:
         hosts = {}
         for name, site in sites.items():
@@ -74,7 +74,7 @@ def behind_sshd(folder: Path, sites: Mapping[str, Site]) -> Iterator[Path]:
 
 
 def played(folder: Path, path: Path, plan: Plan) -> tuple[int, dict[str, list[str]]]:
-    """The exit code, and which steps each host was told to do."""
+    """Run the playbook, and return its exit code and each host's steps."""
     file, answers = folder / "plan.json", folder / "answers.json"
     file.write_text(plan_file(plan, NOW_S))
     names = {"plan": file, "answers": answers, "confirm": "prod"}
@@ -87,7 +87,7 @@ def played(folder: Path, path: Path, plan: Plan) -> tuple[int, dict[str, list[st
 
 @pytest.mark.ci
 def test_i7_a_played_plan_ends_only_the_proven_etcds(tmp_path: Path) -> None:
-    """Another etcd with other ports and its shim survive, and so does who is merely called etcd."""
+    """Another etcd on other ports, its shim, and a process that is only named etcd all survive."""
     with made(tmp_path) as sites:
         stale = {name: site.etcd("deaf") for name, site in sites.items()}
         twins = [site.etcd(db="other", ports=free_ports(2)) for site in sites.values()]
@@ -102,7 +102,7 @@ def test_i7_a_played_plan_ends_only_the_proven_etcds(tmp_path: Path) -> None:
 
 
 def over_ssh(folder: Path, sites: Mapping[str, Site], plan: Plan) -> dict[str, list[str]]:
-    """Which steps each host does when stressor performs the plan itself."""
+    """Return each host's steps when stressor executes the plan itself."""
     header = Header("r1", "prod", "recover", 0.0, 0.0, "me", "", (), "", 1)
     trail, _ = open_trail(folder, header, lambda: 0.0)
     hosts = [site.host for site in sites.values()]
@@ -114,7 +114,7 @@ def over_ssh(folder: Path, sites: Mapping[str, Site], plan: Plan) -> dict[str, l
 
 
 def test_i7_both_routes_stop_at_the_same_barrier(tmp_path: Path) -> None:
-    """A recycled pid on one host: nothing more is ended anywhere, and all units are started."""
+    """With a recycled pid on one host, no later kill stage runs and all units are started."""
     with made(tmp_path / "ssh") as sites:
         stale = {name: site.etcd("deaf") for name, site in sites.items()}
         direct = over_ssh(tmp_path / "state", sites, restart_all(sites, stale, n2=1))
@@ -145,7 +145,7 @@ def test_a_host_that_cannot_be_reached_stops_the_plan_before_anything_is_touched
 
 
 def test_i7_a_host_that_is_lost_half_way_keeps_no_unit_stopped(tmp_path: Path) -> None:
-    """The others are started by the plan, the lost one by its own timer."""
+    """The plan starts the other units, and the lost host's timer starts its unit."""
     with made(tmp_path) as sites:
         sites["n2"].env |= {"CUT": "stop", "TIMER_S": "2"}
         stale = {name: site.etcd("deaf") for name, site in sites.items()}
@@ -171,7 +171,7 @@ def test_a_recovery_via_ansible_does_its_steps_by_ansible_runner(tmp_path: Path)
 
 
 def test_a_host_whose_key_is_not_known_is_not_logged_in_to_via_ansible(tmp_path: Path) -> None:
-    """Whatever ansible-runner thinks, or the inventory; and nobody is asked, or it would wait."""
+    """Host key checking cannot be disabled by ansible-runner or the inventory, and never prompts."""
     with made(tmp_path) as sites, behind_sshd(tmp_path, sites) as path:
         plan = restart_all(sites, {name: site.etcd() for name, site in sites.items()})
         written = json.loads(path.read_text())

@@ -1,4 +1,4 @@
-"""Flags, answers of the gateway, certificates and logs of etcd members."""
+"""Parsing of etcd flags, gateway responses, metrics and logs."""
 
 import json
 from pathlib import Path
@@ -150,7 +150,7 @@ def log(since: float | None = None, now: float | None = None) -> tuple[str, ...]
 
 
 AT = 1797502115.0
-"""Of the first recorded line."""
+"""The time of the first recorded line."""
 
 
 def test_old_lines_of_a_log_are_of_another_time() -> None:

@@ -1,4 +1,4 @@
-"""Pieces of a snapshot, as etcd's gateway sends them."""
+"""Parsing of snapshot chunks from etcd's gateway."""
 
 import base64
 import json
@@ -26,7 +26,7 @@ def test_etcds_own_reason() -> None:
 
 @pytest.mark.parametrize("text", [b"{", b"[]", b'"x"', b"{}", line(blob="a"), b'{"result": null}'])
 def test_what_is_no_piece_is_said_to_be_none(text: bytes) -> None:
-    assert str(piece(text)).startswith("not a piece of a snapshot")
+    assert str(piece(text)).startswith("invalid snapshot chunk")
 
 
 @pytest.mark.parametrize(("size", "could"), [(20512, True), (20480, False), (32, False), (0, False), (20513, False)])

@@ -1,4 +1,4 @@
-"""The scripts that ask a host of its etcd: whole answers from the shells that are here."""
+"""The host scripts produce complete output in every installed shell."""
 
 import os
 import shutil

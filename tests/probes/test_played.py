@@ -1,4 +1,4 @@
-"""A member by what a playbook brings: recorded answers in, facts out."""
+"""Member facts from recorded playbook output."""
 
 import http.server
 import re
@@ -76,7 +76,7 @@ def test_a_key_is_named_to_curl_and_never_read() -> None:
 
 
 class Etcd(http.server.BaseHTTPRequestHandler):
-    """Its metrics and its health, by HTTP."""
+    """A fake etcd that serves /metrics and /health."""
 
     def do_GET(self) -> None:
         found = {"/metrics": METRICS, "/health": "{}"}[self.path].encode()
@@ -86,7 +86,7 @@ class Etcd(http.server.BaseHTTPRequestHandler):
         self.wfile.write(found)
 
     def log_message(self, *_: object) -> None:
-        """Quiet."""
+        """Suppress request logging."""
 
 
 @pytest.fixture
@@ -99,7 +99,7 @@ def url() -> Iterator[str]:
 
 @pytest.mark.slow
 def test_the_script_asks_twice_and_for_the_health(url: str) -> None:
-    """Where nothing is known of a member but the inventory's word."""
+    """Only the inventory's metrics URL is known."""
     line = command(Question.MEMBER, {}, None, url)
     said = subprocess.run(("sh", "-c", line), capture_output=True, text=True, check=True)
     assert said.stderr == ""

@@ -1,4 +1,4 @@
-"""What look.sh and words.sh recorded of real etcd members, read back."""
+"""Parsing of look.sh and words.sh output that was recorded from real etcd members."""
 
 import os
 import re
@@ -61,7 +61,7 @@ def test_each_data_folder_has_its_own_member() -> None:
 
 
 def test_an_etcd_on_the_members_ports_with_another_folder_may_be_the_member() -> None:
-    """As after a cluster was built anew: the inventory is older than the layout."""
+    """As after a cluster rebuild: the inventory is out of date."""
     told = Answers("/srv/old", look("healthy"), metrics_port=22379, health=Try(True, 0.1), addresses=("a",))
     own = facts("n2", told)
     assert (own.data_dir, own.other_data_dir) == ("/srv/old", "/srv/etcd/n2")
@@ -75,14 +75,14 @@ def test_an_etcd_on_the_members_ports_with_another_folder_may_be_the_member() ->
 
 
 def test_an_etcd_in_a_pods_network_is_somebody_elses() -> None:
-    """It has the very data folder that is asked about, as it sees it."""
+    """Inside its pod, it uses the same data directory path."""
     assert identify(look("healthy"), None, {}, "/var/lib/etcd").etcds == ()
 
 
 def test_of_several_on_unusual_ports_nobody_says_which() -> None:
     own = facts("h", Answers(None, look("healthy")))
     assert own.processes is None
-    assert "several etcds run there" in own.problem
+    assert "several etcd processes run on the host" in own.problem
 
 
 def test_a_folder_that_nobody_uses_has_no_process_and_no_listener() -> None:
@@ -93,13 +93,13 @@ def test_a_folder_that_nobody_uses_has_no_process_and_no_listener() -> None:
 
 @pytest.mark.parametrize("line", ["", "user=root\nhidden=4711\n"])
 def test_who_does_not_see_all_cannot_say_that_there_is_none(line: str) -> None:
-    """Not root, or root of a container that may not look into others."""
+    """Without root, or as root in a container that cannot inspect other processes."""
     seen = processes.parse(text("look-healthy.txt").replace("user=root\n", line))
     assert facts("n9", Answers("/srv/etcd/n9", seen)).processes is None
 
 
 def test_who_holds_the_lock_is_the_member_whatever_its_flags_say() -> None:
-    """A container may see its folder under another path than the host does."""
+    """A container may see the directory under a different path than the host."""
     seen = look("healthy")
     lock = next(one for one in seen.locks if one.pid == 811)
     minor_device = lock.device[0] * 256 + lock.device[1]
@@ -109,7 +109,7 @@ def test_who_holds_the_lock_is_the_member_whatever_its_flags_say() -> None:
 
 
 def test_a_member_whose_command_line_was_not_read_is_not_gone() -> None:
-    """Their memory may be locked, or the host too busy: the kernel's own word came before."""
+    """The process memory may be locked or the host too busy, so only the first frame arrived."""
     seen = processes.parse(text("look-healthy.txt").partition("stressor-facts words")[0])
     own = facts("n1", Answers("/srv/etcd/n1", seen))
     assert (own.processes, own.listeners) == (None, None)
@@ -120,10 +120,10 @@ def test_a_lock_on_another_device_is_no_lock_on_ours() -> None:
     seen = look("healthy")
     lock = next(one for one in seen.locks if one.pid == 811)
     assert identify(seen, None, {}, None, papers.Place(Storage(), (1, 7))).lock_owner is None
-    # Some file systems show stat(2) another device: then the member itself is believed.
+    # Some file systems report another device to stat(2). The inode then decides for the member's process.
     same = papers.Place(Storage(), (9999, lock.inode))
     assert identify(seen, None, {}, "/srv/etcd/n1", same).lock_owner == 811
-    # But not one that says it is another's: its db may have that number on a disk of its own.
+    # It does not decide for another etcd, whose db may have the same inode on another disk.
     elsewhere = identify(seen, None, {}, "/srv/elsewhere", same)
     assert (elsewhere.lock_owner, elsewhere.etcds) == (None, ())
 
@@ -158,7 +158,7 @@ def test_an_rke2_member_that_is_gone_is_known_by_its_manifest() -> None:
 
 
 def k3s(words: str) -> processes.Look:
-    """The recorded node with its etcd inside of k3s, whose command line is `words`."""
+    """Return the recorded node with etcd inside k3s, whose command line is `cmdline`."""
     changed = text("look-kubeadm.txt").replace("/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s")
     changed = re.sub("(?m)^argv:19027=.*\n", "", changed)
     argv = "".join(f"argv:19027={word}\n" for word in words.split(" "))
@@ -179,7 +179,7 @@ def test_the_containerd_of_k3s_is_the_same_file_and_no_etcd() -> None:
 
 
 def test_without_command_lines_the_threads_are_known_all_the_same() -> None:
-    """The memory of a stuck process may be locked: its frame never ends."""
+    """The memory of a stuck process may be locked, so the second frame never ends."""
     cut = text("look-stopped.txt").partition("stressor-facts words")[0]
     found = processes.parse(cut)
     assert found is not None
@@ -229,8 +229,7 @@ uncounted=/sys/block/nvme0n1/queue/iostats:0
 
 
 def test_a_disk_that_counts_what_it_does() -> None:
-    """One by one: a partition; a device that never says how long it was busy; one that was told not
-    to count. Of the last two nobody can say that they do nothing."""
+    """The rows are a partition, a device without busy time, and one with iostats off. The last two are unknown."""
     raw = text("look-healthy.txt").replace("looked=yes\n", f"{DISKS}looked=yes\n")
     first = processes.parse(raw)
     again = processes.parse(raw.replace("900 0 0 0 3", "907 0 0 0 2"))

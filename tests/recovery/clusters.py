@@ -1,5 +1,4 @@
-"""Facts of whole clusters for tests of recoveries: what each distribution's hosts show, in health
-and in the states that a recovery is for."""
+"""Builders of member facts for recovery tests, per distribution and state."""
 
 from dataclasses import replace
 from typing import Any
@@ -79,12 +78,12 @@ def healthy(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> Membe
 
 
 def silent(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    """It listens and answers nothing."""
+    """Return a member that listens but responds to no request."""
     return deaf(host, **{"distro": distro, **CHANGES[distro], **changes})
 
 
 def stopped(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    """SIGSTOP, and connections pile up."""
+    """Return a member that got SIGSTOP, with a growing accept queue."""
     shown = {
         "threads": (Thread(812, "T"), Thread(813, "T")),
         "queued_again": (Listener(2379, 4, 812), Listener(2380, 9, 812)),
@@ -93,7 +92,7 @@ def stopped(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> Membe
 
 
 def piped(host: str, distro: Distro = Distro.RKE2, **changes: Any) -> MemberFacts:
-    """Frozen in a write to its log pipe; metrics answer, with the values of that moment."""
+    """Return a member that is blocked on its log pipe. Its metrics respond with frozen values."""
     shown = {
         "threads": (Thread(812, "S", "futex_wait_queue"), Thread(815, "S", "anon_pipe_write")),
         "counters": still(is_leader=True),
@@ -102,7 +101,7 @@ def piped(host: str, distro: Distro = Distro.RKE2, **changes: Any) -> MemberFact
 
 
 def down(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    """No process, no listener; the unit is `failed` unless `changes` say otherwise."""
+    """Return a member without process or listener. Its unit is `failed` by default."""
     nothing = {
         "processes": (),
         "threads": None,
@@ -121,16 +120,16 @@ def down(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFa
 
 FILES = ClientFiles("/pki/ca.crt", "/pki/client.crt", "/pki/client.key")
 ASKED: dict[str, Any] = {"yes": True, "snapshot": ("stressor", "etcd", "snapshot")}
-"""What the operator has to say, and his machine to be able to, before a member is replaced."""
+"""The options that allow a member replacement."""
 
 
 def known(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    """Healthy, and steps know the certificate that it accepts."""
+    """Return a healthy member with a known client certificate."""
     return healthy(host, distro, **{"client_files": FILES, **changes})
 
 
 def damaged(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    """Its raft log is of no use: it ends by itself, again and again."""
+    """Return a member that crashes repeatedly on a damaged raft log."""
     manifest = "/etc/kubernetes/manifests/etcd.yaml" if distro is Distro.KUBEADM else None
     line = "tocommit(9) is out of range [lastIndex(3)]"
     shown = {"log_tail": (line,), "storage": Storage(2**30), "manifest": manifest}
@@ -138,7 +137,7 @@ def damaged(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> Membe
 
 
 def leaderless(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
-    """It answers at once, and knows no leader."""
+    """Return a responsive member without a leader."""
     lost = {
         "linearizable": (),
         "counters": still(has_leader=False),
@@ -149,7 +148,7 @@ def leaderless(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> Me
 
 
 def away(host: str) -> MemberFacts:
-    """Its SSH does not answer."""
+    """Return a host that is unreachable over SSH."""
     return MemberFacts(host, problem="no route to host")
 
 
@@ -158,5 +157,5 @@ def diagnosed(*facts: MemberFacts) -> Diagnosis:
 
 
 def decided(*facts: MemberFacts, **changes: Any) -> tuple[Decision, ...]:
-    """The decision, and those that would follow if nothing changed."""
+    """Return the decision, and those that would follow if nothing changed."""
     return outlook(facts, diagnosed(*facts), replace(OPTIONS, **changes))

@@ -1,5 +1,4 @@
-"""What must hold for every decision, whatever the facts: written a second time, without the code
-that is on trial."""
+"""Invariants of every recovery decision, implemented independently of the planner."""
 
 from collections.abc import Sequence
 
@@ -7,10 +6,10 @@ from stressor.core.ladder import Action, Decision, Options, Plan, Rung
 from stressor.core.member import MemberFacts, MemberFinding, MemberState, Sign
 
 REPLACING = (Action.PREPARE, Action.HALT, Action.REMOVE, Action.ASIDE, Action.ADD, Action.PROMOTE)
-"""In this order, and only to replace a member."""
+"""The replacement steps, in their required order."""
 ON_DATA = {*REPLACING, Action.SNAPSHOT, Action.FINISH, Action.COMPACT, Action.DEFRAG, Action.DISARM}
 HARMLESS = frozenset(Action) - ON_DATA
-"""What R0 to R4 consist of."""
+"""The actions allowed in R0 to R4."""
 
 
 def broken_rules(
@@ -19,7 +18,7 @@ def broken_rules(
     options: Options,
     decisions: Sequence[Decision],
 ) -> list[str]:
-    """Each rule that a decision breaks, in words; none for a good one."""
+    """Return a message for each invariant that the decisions violate."""
     plans = [one for one in decisions if isinstance(one, Plan)]
     told = [] if not isinstance(decisions[-1], Plan) else ["it does not end"]
     if _is_split(facts) and plans:
@@ -43,12 +42,12 @@ def _of_kills(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], p
         own = next((one for one in facts if one.host == step.host), None)
         finding = next((one for one in findings if one.host == step.host), None)
         if step.action is Action.END and not (own and finding and _proven(own, finding, step.argv)):
-            told.append(f"{plan.rung} ends a process of {step.host} without proof")
+            told.append(f"{plan.rung} kills a process on {step.host} without proof")
     return told
 
 
 def _proven(own: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bool:
-    """By executable, socket, lock and start time, and with a sign or three silences."""
+    """Verify by executable, socket, lock and start time, plus kernel evidence or three timeouts."""
     pid, ticks, exe = argv[8:11]
     same = [one for one in own.processes or () if (str(one.pid), str(one.start_ticks)) == (pid, ticks)]
     listening = {str(one.pid) for one in own.listeners or () if one.port in (own.client_port, own.peer_port)}
@@ -69,7 +68,7 @@ def _proven(own: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bo
 
 
 def _of_order(plan: Plan) -> list[str]:
-    """Nothing is ended or stopped before storage answered and a timer runs; all start at once."""
+    """Nothing is killed or stopped before the storage probe and the timer. All units start together."""
     told, seen = [], set[tuple[Action, str]]()
     starting = [stage for stage in plan.stages if any(s.action is Action.START for s in stage.steps)]
     if len(starting) > 1:
@@ -82,7 +81,7 @@ def _of_order(plan: Plan) -> list[str]:
             before = {(Action.PROBE, step.host), (Action.HOLD, step.host)}
             ends = (Action.END, Action.STOP, Action.END_API, Action.HALT)
             if step.action in ends and not before <= seen:
-                told.append(f"{plan.rung} does {step.action} on {step.host} without a net")
+                told.append(f"{plan.rung} does {step.action} on {step.host} without a probe and a timer")
         seen |= {(step.action, step.host) for step in stage.steps}
     stopped = {host for action, host in seen if action in (Action.END, Action.STOP, Action.HALT)}
     if not stopped <= {host for action, host in seen if action is Action.START}:
@@ -101,7 +100,7 @@ def _of_data(plan: Plan, options: Options) -> list[str]:
 
 
 def _of_majority(facts: Sequence[MemberFacts], options: Options, plan: Plan) -> list[str]:
-    """R4 never with half of the members or less: the others could have a quorum of their own."""
+    """R4 needs more than half of the members; otherwise the rest could form a quorum."""
     if plan.rung is not Rung.RESTART_ALL:
         return []
     reached = [one for one in facts if not one.problem and one.host not in options.without]
@@ -109,7 +108,7 @@ def _of_majority(facts: Sequence[MemberFacts], options: Options, plan: Plan) -> 
 
 
 def _of_replacements(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan) -> list[str]:
-    """One member, while every other one is well; never added first, nor moved while it counts."""
+    """One member at a time, while all others are healthy, in the order remove, move, add."""
     told = [] if len(plan.hosts) == 1 else ["several members are replaced at once"]
     others = [one for one in findings if one.host not in plan.hosts]
     if any(one.state is not MemberState.HEALTHY for one in others) or len(others) < 2:

@@ -1,4 +1,4 @@
-"""What a look after a recovery has to have in common with one before it."""
+"""Verification and monitoring of a cluster after a recovery."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -33,9 +33,9 @@ def test_the_same_cluster_that_answers_has_no_complaint() -> None:
 @pytest.mark.parametrize(
     ("changes", "told"),
     [
-        ({"status": (status("n1", cluster_id="c2"),)}, "the cluster's id is another"),
-        ({"members": LIST[:2]}, "the member list is another"),
-        ({"status": (status("n1", revision=90),)}, "writes are lost: revision 90, it was 100"),
+        ({"status": (status("n1", cluster_id="c2"),)}, "the cluster id changed"),
+        ({"members": LIST[:2]}, "the member list changed"),
+        ({"status": (status("n1", revision=90),)}, "the revision went back from 100 to 90"),
     ],
 )
 def test_another_cluster_is_told(changes: dict[str, Any], told: str) -> None:
@@ -55,7 +55,7 @@ def test_who_lags_behind_has_lost_no_writes() -> None:
 
 def test_two_leaders_are_told() -> None:
     two = [c.healthy("n1"), c.healthy("n2", status=(status("n2", leader="22"),))]
-    assert complaints(ILL, two) == ("the members name 2 leaders",)
+    assert complaints(ILL, two) == ("the members report 2 leaders",)
 
 
 UNSEEN = [c.away(host) for host in c.HOSTS]
@@ -73,7 +73,7 @@ UNSEEN = [c.away(host) for host in c.HOSTS]
     ],
 )
 def test_i4_a_quorum_that_nobody_could_ask_for_is_not_lost(facts: list[MemberFacts], serves: bool | None) -> None:
-    """One member that knows no leader may be cut off from two that have one."""
+    """A member without a leader may be cut off from two that have one."""
     assert quorum(facts) is serves
     assert (complaints(WELL, facts) == ()) is (serves is not False)
 
@@ -93,11 +93,11 @@ def test_a_look_that_nobody_answers_is_none() -> None:
 
 def test_an_election_behind_a_look_that_nobody_answered_is_seen() -> None:
     later = [c.healthy(host, status=(status(host, raft_term=8),)) for host in c.HOSTS]
-    assert watched(UNSEEN, WELL, UNSEEN, later)[1] == ("there was another election",)
+    assert watched(UNSEEN, WELL, UNSEEN, later)[1] == ("a new leader election occurred",)
 
 
 def asked(*looks: list[MemberFacts], says: StepState) -> list[tuple[str, str]]:
-    """What the API servers said in the end; they are asked until a minute is over."""
+    """Return each host's final result. Failing checks are repeated for one minute."""
     at, seen = [0.0], iter((*looks, *([looks[-1]] * 100)))
 
     def pause(span_s: float) -> None:
@@ -177,5 +177,5 @@ def test_it_is_watched_for_the_whole_time() -> None:
 
 def test_an_election_or_a_lost_quorum_ends_the_watch() -> None:
     later = [c.healthy(host, status=(status(host, raft_term=8),)) for host in c.HOSTS]
-    assert watched(WELL, WELL, later) == (20.0, ("there was another election",))
-    assert watched(WELL, ILL) == (10.0, ("no linearizable read is answered",))
+    assert watched(WELL, WELL, later) == (20.0, ("a new leader election occurred",))
+    assert watched(WELL, ILL) == (10.0, ("no member serves a linearizable read",))

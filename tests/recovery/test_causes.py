@@ -1,4 +1,4 @@
-"""The planner reads the diagnosis's causes: no useless restart, and no loop back to itself."""
+"""The planner uses the diagnosis's causes: no useless restart, and no suggestion that loops back to itself."""
 
 from dataclasses import replace
 from itertools import product
@@ -71,6 +71,7 @@ def test_a_member_add_that_took_the_quorum_has_two_ways_out(distro, reset, with_
     if with_empty_host:
         facts.append(c.down("n2", distro, has_db=False, addresses=("10.0.0.99",)))
     (refusal,) = c.decided(*facts)
+    assert refusal.code == "unstarted-voter"
     assert any("no restart can help" in reason for reason in refusal.reasons)
     start, *others = get_commands(refusal)
     assert f"--initial-cluster=n1=https://10.0.0.1:2380,new-{BIG_HEX}=https://10.0.0.99:" in start
@@ -82,7 +83,7 @@ def test_a_member_add_that_took_the_quorum_has_two_ways_out(distro, reset, with_
 def test_i11_no_defragmentation_pauses_one_of_the_last_two_voters():
     full = {"alarms": (("11", Alarm.NOSPACE),), "members": (*LIST[:2], UNSTARTED)}
     (refusal,) = c.decided(c.known("n1", **full), c.known("n2", **full), yes=True)
-    assert "cannot be paused" in refusal.reasons[0]
+    assert refusal.code == "pause-breaks-quorum"
 
 
 @pytest.mark.parametrize("options", [{}, {"yes": True, "prove": True}])
@@ -91,6 +92,7 @@ def test_no_refusal_suggests_the_command_that_refused(options):
     for first, second in product(makers, repeat=2):
         last = c.decided(first("n1"), second("n2"), c.leaderless("n3"), **options)[-1]
         assert isinstance(last, Refusal)
+        assert last.code
         _, is_recover, flags = last.next_command.partition("stressor recover")
         new_flags = set(flags.split()) - {f"--{name}" for name in options}
         assert new_flags or not is_recover, (first, second, last)

@@ -1,4 +1,4 @@
-"""What a recovery refuses, what it waits for, and in which order it goes."""
+"""The recovery planner's refusals, waits and order of levels."""
 
 from dataclasses import fields, replace
 from typing import Any
@@ -31,7 +31,7 @@ NEEDED_FOR_A_KILL = (
 
 
 def ended(decisions: tuple[Decision, ...]) -> set[str]:
-    """The hosts on which something is ended in the end."""
+    """Return the hosts on which any plan kills a process."""
     steps = [step for one in decisions if isinstance(one, Plan) for step in one.steps]
     return {step.host for step in steps if step.action in (Action.END, Action.END_API)}
 
@@ -64,7 +64,7 @@ def test_i7_no_sign_and_no_proof_no_kill() -> None:
 
 
 def test_i7_a_decoy_by_name_is_no_target() -> None:
-    """A process called etcd that is not the one with the lock, and a shell that holds it."""
+    """Covers a process named etcd that does not hold the lock, and a shell that does."""
     decoy = replace(c.stopped("n1"), lock_owner=99)
     assert "n1" not in ended(c.decided(decoy, c.stopped("n2"), c.leaderless("n3")))
     shell = replace(c.stopped("n1").processes[0], exe="/tmp/etcd/bash")  # type: ignore[index]
@@ -90,18 +90,18 @@ def test_a_healthy_cluster_needs_nothing() -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"status": (status("n1", cluster_id="c2"),)}, "not of one cluster"),
-        ({"members": (ListedMember("77", "x", ("https://10.9.9.9:2380",)),)}, "not of one cluster"),
-        ({"alarms": (("11", Alarm.CORRUPT),)}, "data differs"),
-        ({"hashes": (Hash(5, 1),)}, "data differs"),
-        ({"certificates": (Certificate("served:2379", 0.0, NOW_UNIX_S - 1),)}, "have expired"),
+        ({"status": (status("n1", cluster_id="c2"),)}, "cluster-split"),
+        ({"members": (ListedMember("77", "x", ("https://10.9.9.9:2380",)),)}, "cluster-split"),
+        ({"alarms": (("11", Alarm.CORRUPT),)}, "data-inconsistent"),
+        ({"hashes": (Hash(5, 1),)}, "data-inconsistent"),
+        ({"certificates": (Certificate("served:2379", 0.0, NOW_UNIX_S - 1),)}, "certificate-expired"),
     ],
 )
 def test_what_no_restart_helps_is_refused_and_named(changes: dict[str, Any], reason: str) -> None:
     others = (c.stopped("n2"), c.healthy("n3", hashes=(Hash(5, 2),)))
     (decision,) = c.decided(c.healthy("n1", **changes), *others)
     assert isinstance(decision, Refusal)
-    assert reason in decision.reasons[0]
+    assert decision.code == reason
     assert decision.next_command
 
 
@@ -110,6 +110,7 @@ def test_nothing_is_started_or_ended_where_the_file_names_another_data_folder() 
     for others in ((c.stopped("n2"), c.healthy("n3")), (c.down("n2"), c.down("n3"))):
         (decision,) = c.decided(moved, *others, yes=True, without=frozenset({"n1"}))
         assert isinstance(decision, Refusal)
+        assert decision.code == "data-dir-mismatch"
         assert "/srv/new" in decision.reasons[0]
         assert "etcd_data_dir: /srv/new" in decision.next_command
 
@@ -180,7 +181,7 @@ def test_a_damaged_log_is_for_people_and_shown_when_asked_for() -> None:
 
 @pytest.mark.parametrize("distro", [Distro.KUBEADM, Distro.SYSTEMD, Distro.RKE2, Distro.K3S])
 def test_i7_a_member_that_is_replaced_by_hand_makes_no_cluster_of_its_own(distro: Distro) -> None:
-    """Without data, and with the flags of its first start, it would: empty, and silently."""
+    """Without data and with its first-start flags, it would silently form an empty cluster."""
     line = "tocommit(9) is out of range [lastIndex(3)]"
     bad = c.healthy("n1", distro, linearizable=(), log_tail=(line,))
     shown = c.decided(bad, c.healthy("n2", distro), c.healthy("n3", distro), yes=True)[-1]
@@ -196,14 +197,14 @@ def test_three_req_timeouts_are_waited_where_they_are_longer() -> None:
 
 
 def test_what_a_restart_has_begun_has_as_long_as_a_start_takes() -> None:
-    """One host refused a step, the others were started: RKE2 needs up to 81 s for that."""
+    """One host refused a step and the others were started. RKE2 needs up to 81 s to start."""
     gone = frozenset({(Rung.RESTART_ALL, host) for host in ("", *c.HOSTS)})
     facts = [c.down(host, Distro.RKE2, unit_state="activating") for host in c.HOSTS]
-    assert c.decided(*facts, tried=gone)[0].stages[0].wait_s == 120.0  # type: ignore[union-attr]
+    assert c.decided(*facts, attempted=gone)[0].stages[0].wait_s == 120.0  # type: ignore[union-attr]
 
 
 def test_who_is_only_silent_is_asked_for_longer_by_the_recovery_itself() -> None:
-    """A diagnosis that proves it would send back to a recovery that does not know of it."""
+    """`diagnose --prove` would not help, because a later recovery does not see its proof."""
     facts = (c.silent("n1"), c.silent("n2"), c.leaderless("n3"))
     assert c.decided(*facts)[-1].next_command == "stressor recover --prove"  # type: ignore[union-attr]
     proven = c.silent("n1", linearizable=(Try(None, 9.0),) * 3, counters=still())
@@ -222,7 +223,7 @@ def test_the_wait_says_which_command_brings_proof() -> None:
 
 
 def test_without_a_quorum_silence_proves_nothing_and_people_are_told_what_is_left() -> None:
-    """A longer look has found no sign: no machine ends them, and none sends back to itself."""
+    """--prove found no evidence: nothing is killed, and --prove is not suggested again."""
     tried: dict[str, Any] = {"linearizable": (Try(None, 9.0),) * 3, "counters": still()}
     for quiet in ({}, tried):
         decisions = c.decided(*(c.silent(host, **quiet) for host in c.HOSTS), prove=True)
@@ -230,14 +231,14 @@ def test_without_a_quorum_silence_proves_nothing_and_people_are_told_what_is_lef
         refusal = decisions[-1]
         assert isinstance(refusal, Refusal)
         assert "--prove" not in refusal.next_command
-        assert any("without a quorum no peer goes on" in line for line in refusal.reasons)
+        assert any("timeouts prove nothing without a quorum" in line for line in refusal.reasons)
         commands = [one.command for one in refusal.by_hand]
         assert commands[0].startswith("tail ")
         assert commands[-3:] == ["kill 812"] * 3
 
 
 def test_a_longer_look_that_finds_a_sign_has_a_way_on() -> None:
-    """Peers come every few seconds: a queue in front of a deaf member grows while one looks."""
+    """Peers reconnect every few seconds, so an unresponsive member's accept queue grows during the observation."""
     full: dict[str, Any] = {
         "listeners": (Listener(2380, 2, 812), Listener(2379, 0, 812)),
         "queued_again": (Listener(2380, 9, 812), Listener(2379, 0, 812)),
@@ -256,6 +257,7 @@ def test_a_lost_host_has_to_be_given_up_by_name() -> None:
     facts = (c.stopped("n1"), c.leaderless("n2"), c.away("n3"))
     last = c.decided(*facts)[-1]
     assert isinstance(last, Refusal)
+    assert last.code == "member-unreachable"
     assert last.next_command == "stressor recover --without n3"
     assert Rung.RESTART_ALL not in rungs(c.decided(*facts))
     assert Rung.RESTART_ALL in rungs(c.decided(*facts, without=frozenset({"n3"})))
@@ -265,12 +267,13 @@ def test_no_minority_is_restarted_whatever_is_given_up() -> None:
     facts = (c.stopped("n1"), c.away("n2"), c.away("n3"))
     (refusal,) = c.decided(*facts, without=frozenset({"n2", "n3"}))
     assert isinstance(refusal, Refusal)
-    assert refusal.reasons[0] == "1 of 3 members are left, 2 are needed"
-    assert "no majority" in str(c.decided(*facts)[-1])
+    assert refusal.code == "too-many-excluded"
+    assert refusal.reasons[0] == "1 of 3 members remain, and a quorum needs 2"
+    assert c.decided(*facts)[-1].code == "majority-unreachable"
 
 
 def test_voters_that_no_host_is_known_for_count() -> None:
-    """Five in the member list, three hosts known: those three are asked to do it alone."""
+    """The member list has five voters and three hosts are known, so all three are needed."""
     rows = (*LIST, ListedMember("44", "n4", ("u",)), ListedMember("55", "n5", ("u",)))
     facts = (c.stopped("n1"), c.leaderless("n2", members=rows), c.leaderless("n3", members=rows))
     assert Rung.RESTART_ALL in rungs(c.decided(*facts))
@@ -281,18 +284,17 @@ def test_voters_that_no_host_is_known_for_count() -> None:
 def test_where_nobody_can_be_asked_nobody_waits() -> None:
     (refusal,) = c.decided(*(c.away(host) for host in c.HOSTS))
     assert isinstance(refusal, Refusal)
-    assert refusal.reasons[0] == "n1 cannot be asked: no route to host"
+    assert refusal.reasons[0] == "n1 is unreachable: no route to host"
 
 
 def test_nobody_is_ended_while_the_others_are_no_majority() -> None:
-    """A read was answered, and three of five are not known to serve: somebody's word is old."""
+    """A read succeeded, but three of five members are not known to serve, so some data is stale."""
     facts = (c.healthy("n1"), c.healthy("n2"), c.away("n3"), c.away("n4"), c.stopped("n5"))
     assert ended(c.decided(*facts)) == set()
 
 
 def test_i7_a_deaf_member_may_be_half_of_the_quorum() -> None:
-    """Out of file descriptors it takes no connection, and replicates over those that it has; the
-    third one refuses all certificates, because its clock is wrong."""
+    """n2 is out of file descriptors but replicates over its existing connections. n3 has a wrong clock."""
     full = (Listener(2379, 4, 812), Listener(2380, 9, 812))
     deaf = c.silent("n2", queued_again=full, listeners=(Listener(2380, 2, 812),))
     line = "x509: certificate has expired or is not yet valid"
@@ -307,7 +309,7 @@ def test_i7_a_deaf_member_may_be_half_of_the_quorum() -> None:
 
 
 def test_i7_a_quorum_that_only_the_health_page_shows_is_one() -> None:
-    """etcd does not take the certificate that we have: all reads fail, and /health is well."""
+    """etcd rejects our certificate, so all reads fail while /health passes."""
     refused: Any = {"linearizable": (Try(False, 0.0, "tls: bad certificate"),), "status": ()}
     facts = (c.healthy("n1", **refused), c.healthy("n2", **refused), c.down("n3"))
     assert rungs(c.decided(*facts)) == [Rung.RESTART_ONE]
@@ -317,25 +319,27 @@ def test_nothing_is_stopped_where_no_quorum_can_come_of_it() -> None:
     silent = [c.silent(host) for host in ("n3", "n4", "n5")]
     decisions = c.decided(c.stopped("n1"), c.leaderless("n2"), *silent)
     assert ended(decisions) == set()
-    assert "2 of 5 members can be brought to serve, 3 are needed" in str(decisions[-1])
+    assert "2 of 5 members can be recovered, and a quorum needs 3" in str(decisions[-1])
     rows = (*LIST, *(ListedMember(f"{n}{n}", f"n{n}", ("u",)) for n in range(4, 8)))
     few = (c.stopped("n1"), c.stopped("n2"), c.leaderless("n3", members=rows))
-    assert "3 of 7 members can be brought to serve, 4 are needed" in str(c.decided(*few)[-1])
+    assert "3 of 7 members can be recovered, and a quorum needs 4" in str(c.decided(*few)[-1])
 
 
 def test_a_mistyped_host_is_no_host() -> None:
     (refusal,) = c.decided(c.stopped("n1"), without=frozenset({"n9"}))
     assert isinstance(refusal, Refusal)
+    assert refusal.code == "invalid-exclusion"
     assert refusal.reasons == ("--without n9: no host and no member has that name or id",)
 
 
 def test_the_restore_is_shown_to_who_types_the_name_and_vouches() -> None:
     facts = (c.stopped("n1"), c.away("n2"), c.away("n3"))
     lost = frozenset({"n2", "n3"})
-    for options in ({"typed_cluster": "prod"}, {"majority_gone": True}, {"typed_cluster": "x"}):
+    for options in ({"confirmed_cluster": "prod"}, {"majority_gone": True}, {"confirmed_cluster": "x"}):
         assert c.decided(*facts, without=lost, **options)[-1].by_hand == ()  # type: ignore[union-attr]
-    shown = c.decided(*facts, without=lost, typed_cluster="prod", majority_gone=True)[-1]
+    shown = c.decided(*facts, without=lost, confirmed_cluster="prod", majority_gone=True)[-1]
     assert isinstance(shown, Refusal)
+    assert shown.code == "restore-required"
     assert "snapshot restore" in str(shown.by_hand)
 
 
@@ -350,6 +354,7 @@ def test_defragmenting_is_asked_for() -> None:
     facts = [c.healthy(host, alarms=(("22", Alarm.NOSPACE),)) for host in c.HOSTS]
     (refusal,) = c.decided(*facts)
     assert isinstance(refusal, Refusal)
+    assert refusal.code == "quota-repair-needs-yes"
     assert refusal.next_command == "stressor recover --yes"
 
 
@@ -366,7 +371,7 @@ def test_an_api_server_that_is_not_proven_is_left_and_its_wait_is_named() -> Non
     plan = c.decided(*facts)[1]
     assert isinstance(plan, Plan)
     assert Action.END_API not in {step.action for step in plan.steps}
-    assert "an API server left without etcd may hold up the kubelet for 34 s" in plan.notes
+    assert "an API server left without etcd may delay the kubelet by 34 s" in plan.notes
 
 
 def test_only_the_shim_of_a_dead_runtime_is_ended() -> None:
@@ -385,6 +390,5 @@ def test_no_step_outlasts_the_timer_that_starts_its_unit() -> None:
 
 
 def test_signs_come_with_the_findings() -> None:
-    """The builder's wedged members are what it says they are."""
     found = c.diagnosed(c.stopped("n1"), c.piped("n2"), c.down("n3")).members
     assert [one.signs for one in found] == [(Sign.STOPPED,), (Sign.PIPE_WRITE,), ()]

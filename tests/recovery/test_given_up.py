@@ -1,4 +1,4 @@
-"""Who is meant by `--without NAME`, where hosts and members are called differently."""
+"""Resolution of `--without NAME` when host and member names differ."""
 
 from dataclasses import replace
 
@@ -13,7 +13,7 @@ LIST = tuple(ListedMember(f"{n}{n}", f"etcd-{n}", (f"https://10.0.0.{n}:2380",))
 
 
 def seen(host: str) -> MemberFacts:
-    """It knows its own id, so it is known which member it is."""
+    """Return a member that reports its id."""
     return c.leaderless(host, members=LIST)
 
 
@@ -27,7 +27,7 @@ TWO_LEFT = (seen("n1"), c.away("n2"), c.away("n3"))
 
 @pytest.mark.parametrize("names", [["n3"], ["etcd-3"], ["33"], ["n3", "etcd-3"]])
 def test_a_host_and_its_member_are_one(names: list[str]) -> None:
-    """The other two know which members they are: what is left is the third."""
+    """The other two report their ids, so the remaining entry is the third host's."""
     assert meant(*names, facts=LEFT) == GivenUp(frozenset({"n3"}))
     facts = (c.stopped("n1", member_name="etcd-1"), seen("n2"), c.away("n3"))
     decisions = c.decided(*facts, without=frozenset(names))
@@ -46,7 +46,7 @@ def test_a_member_that_may_be_on_either_of_two_hosts_is_refused() -> None:
 
 
 def test_a_name_that_two_hosts_bear_is_refused() -> None:
-    """On n1 runs the member n2, and the other way round."""
+    """n1 runs the member named n2, and vice versa."""
     crossed = (replace(LIST[0], name="n2"), replace(LIST[1], name="n1"), LIST[2])
     facts = tuple(c.leaderless(host, members=crossed) for host in c.HOSTS)
     assert meant("n2", facts=facts).mistakes

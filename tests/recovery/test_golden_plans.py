@@ -1,7 +1,7 @@
-"""Facts of whole clusters in, whole plans out, as reviewed text in plans/*.yaml.
+"""Complete recovery plans, compared with the reviewed files in plans/*.yaml.
 
-After a wanted change: `STRESSOR_WRITE_PLANS=1 pytest tests/recovery/test_golden_plans.py`, and read
-the difference line by line: these are the commands that operators run on their worst day.
+After an intended change, run this file with `STRESSOR_WRITE_PLANS=1` and review the diff line by line: operators run
+these commands during an outage.
 """
 
 import os
@@ -59,14 +59,14 @@ def test_the_plan_is_the_reviewed_one(name: str) -> None:
 
 
 def text(decisions: Sequence[Decision]) -> str:
-    """Each decision as a YAML document, in the order in which they would follow each other."""
+    """Render each decision as a YAML document, in order."""
     return yaml.safe_dump_all([_told(one) for one in decisions], sort_keys=False, width=10_000, explicit_start=True)
 
 
 def _told(one: Decision) -> dict[str, object]:
     if not isinstance(one, Plan):
         kept = {name: getattr(one, name) for name in one.__slots__}
-        hands = [f"{hand.where}: {hand.command}" for hand in kept.pop("by_hand", ())]
+        hands = [f"{hand.where}: {hand.command}" for hand in kept.pop("manual_steps", ())]
         reasons = [_without_evidence(reason) for reason in kept.pop("reasons", ())]
         return {type(one).__name__: {"reasons": reasons, **kept, "by_hand": hands}}
     stages = [
@@ -86,6 +86,6 @@ def _told(one: Decision) -> dict[str, object]:
 
 
 def _without_evidence(line: str) -> str:
-    """How a diagnosis words its evidence is not what these plans are about."""
+    """Strip the evidence text, which the diagnosis tests cover."""
     found = re.match(rf"(\w+: (?:{'|'.join(map(re.escape, MemberState))})): ", line)
     return found[1] if found else line

@@ -1,4 +1,4 @@
-"""One member is replaced: what that stands on, in which order it goes, and where it goes on."""
+"""Member replacement: preconditions, step order and resumption."""
 
 from dataclasses import replace
 from typing import Any
@@ -45,7 +45,7 @@ def plan_of(*facts: MemberFacts, **changes: Any) -> Plan:
 
 
 def why_not(*facts: MemberFacts, **changes: Any) -> str:
-    """The refusal, where nothing of a replacement is done."""
+    """Assert that no replacement is planned, and return the refusal's reasons."""
     decisions = decided(*facts, **changes)
     plans = [one.rung for one in decisions if isinstance(one, Plan)]
     assert Rung.REPLACE not in plans
@@ -88,6 +88,7 @@ def test_it_is_asked_for() -> None:
     (refusal,) = decided(c.known("n1"), bad(), c.known("n3"), yes=False)
     assert isinstance(refusal, Refusal)
     assert refusal.next_command == "stressor recover --yes"
+    assert refusal.code == "replacement-needs-yes"
 
 
 def test_load_is_ended_first() -> None:
@@ -97,20 +98,21 @@ def test_load_is_ended_first() -> None:
 
 
 def test_one_replacement_in_a_recovery() -> None:
-    """The next one stands on a diagnosis of its own, and on the operator's word."""
+    """A second replacement needs a new diagnosis and a new confirmation."""
     whole = (c.known("n1"), bad(), c.known("n3"))
     gone = frozenset({(Rung.REPLACE, "n2"), (Rung.REPLACE, "")})
-    assert "one replacement in a recovery" in why_not(*whole, tried=gone)
+    assert decided(*whole, attempted=gone)[-1].code == "replacement-already-attempted"
+    assert "only one replacement" in why_not(*whole, attempted=gone)
 
 
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"manifest": None}, "not known who starts it"),
-        ({"unit": None}, "not known who starts it"),
-        ({"data_dir": None}, "not known who starts it"),
-        ({"storage": None}, "not known whether its disk has room"),
-        ({"storage": Storage(2**24)}, "no room beside its old data: 16 MiB are free, 19 are"),
+        ({"manifest": None}, "unit, manifest or data directory is unknown"),
+        ({"unit": None}, "unit, manifest or data directory is unknown"),
+        ({"data_dir": None}, "unit, manifest or data directory is unknown"),
+        ({"storage": None}, "free disk space or db size is unknown"),
+        ({"storage": Storage(2**24)}, "16 MiB free, 19 MiB needed"),
     ],
 )
 def test_what_is_not_known_of_it_is_no_yes(changes: dict[str, Any], reason: str) -> None:
@@ -120,10 +122,10 @@ def test_what_is_not_known_of_it_is_no_yes(changes: dict[str, Any], reason: str)
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"client_files": None}, "not known which members the others are"),
-        ({"status": ()}, "not known which members the others are"),
-        ({"linearizable": ()}, "not all others are well: n3 ("),
-        ({"clock_offset_s": 30.0}, "not all others are well: n3 ("),
+        ({"client_files": None}, "of the other members are unknown"),
+        ({"status": ()}, "of the other members are unknown"),
+        ({"linearizable": ()}, "other members are unhealthy: n3 ("),
+        ({"clock_offset_s": 30.0}, "other members are unhealthy: n3 ("),
     ],
 )
 def test_every_other_member_is_known_and_well(changes: dict[str, Any], reason: str) -> None:
@@ -137,13 +139,13 @@ def listing(*rows: ListedMember) -> tuple[MemberFacts, MemberFacts]:
 @pytest.mark.parametrize(
     ("rows", "reason"),
     [
-        ((*LIST, ListedMember("44", "n4", ("https://10.0.0.4:2380",))), "2 members of the list"),
-        ((LIST[0], replace(LIST[1], is_learner=True), LIST[2]), "1 members of the list could be"),
+        ((*LIST, ListedMember("44", "n4", ("https://10.0.0.4:2380",))), "2 entries of the member list"),
+        ((LIST[0], replace(LIST[1], is_learner=True), LIST[2]), "1 entries of the member list"),
         ((replace(LIST[0], is_learner=True), *LIST[1:]), "the member list has a learner"),
-        ((LIST[0], replace(LIST[1], name="n2 --x"), LIST[2]), "not a plain one"),
-        ((LIST[0], replace(LIST[1], name=""), LIST[2]), "not a plain one"),
-        ((LIST[0], replace(LIST[1], peer_urls=("https://a$b:1",)), LIST[2]), "not a plain one"),
-        ((LIST[0], LIST[2]), "0 members of the list could be it"),
+        ((LIST[0], replace(LIST[1], name="n2 --x"), LIST[2]), "unsupported characters"),
+        ((LIST[0], replace(LIST[1], name=""), LIST[2]), "unsupported characters"),
+        ((LIST[0], replace(LIST[1], peer_urls=("https://a$b:1",)), LIST[2]), "unsupported characters"),
+        ((LIST[0], LIST[2]), "0 entries of the member list"),
     ],
 )
 def test_whose_place_it_is_follows_from_all_others(rows: tuple[ListedMember, ...], reason: str) -> None:
@@ -152,14 +154,14 @@ def test_whose_place_it_is_follows_from_all_others(rows: tuple[ListedMember, ...
 
 
 def test_a_second_bad_member_keeps_both() -> None:
-    """Of five, three carry the quorum; what ails two may ail the third."""
+    """Three of five hold the quorum, but a fault on two members may also affect a third."""
     five = (c.known("n1"), bad(), c.known("n3"), c.damaged("n4"), c.known("n5"))
-    assert "not all others are well: n4 (" in why_not(*five)
+    assert "other members are unhealthy: n4 (" in why_not(*five)
 
 
 def test_a_snapshot_comes_first_or_a_reason_in_writing() -> None:
     whole = (c.known("n1"), bad(), c.known("n3"))
-    assert "--accept 'snapshot=WHY' goes without" in why_not(*whole, snapshot=())
+    assert "--accept 'snapshot=REASON'" in why_not(*whole, snapshot=())
     plan = plan_of(*whole, snapshot=(), no_snapshot="taken an hour ago")
     assert Action.SNAPSHOT not in {step.action for step in plan.steps}
     assert "no snapshot is taken first: taken an hour ago" in plan.notes
@@ -170,7 +172,8 @@ def test_who_writes_the_flags_anew_at_each_start_is_replaced_by_hand(distro: Dis
     facts = (c.known("n1", distro), bad(distro), c.known("n3", distro))
     last = decided(*facts)[-1]
     assert isinstance(last, Refusal)
-    assert "writes etcd's flags anew at each start" in last.reasons[1]
+    assert last.code == "replacement-unsupported"
+    assert "regenerates etcd's flags at each start" in last.reasons[1]
     assert [one.command for one in last.by_hand][:2] == [
         f"systemctl stop {c.CHANGES[distro]['unit']}",
         "etcdctl member remove 16",
@@ -205,14 +208,14 @@ def test_who_leads_is_asked_to_change_the_list() -> None:
 
 
 def test_cut_off_after_it_was_removed() -> None:
-    """Nobody lists it any more: nothing but the note says whose place that is."""
+    """No member lists it any more, so only the marker file identifies it."""
     first, last = listing(LIST[0], LIST[2])
     plan = plan_of(first, bad(log_tail=(), replacing=SEAT), last)
     assert actions(plan) == WHOLE[1:]
 
 
 def test_cut_off_after_the_new_member_was_added() -> None:
-    """Its data is a member's from now on: it is not moved again."""
+    """The data now belongs to the new member and is not moved again."""
     first, last = listing(LIST[0], NEW, LIST[2])
     plan = plan_of(first, bad(log_tail=(), replacing=SEAT, client_files=FILES), last)
     assert actions(plan) == [("n2", Action.HOLD), *WHOLE[-5:]]
@@ -228,7 +231,7 @@ def test_cut_off_when_all_was_done_but_the_last_step() -> None:
 
 
 def test_cut_off_before_the_old_member_was_removed() -> None:
-    """Nothing is lost yet: what it shows now decides, as if nothing had been begun."""
+    """Nothing is lost yet, so the current state decides and the marker is ignored."""
     whole = (c.known("n1"), bad(replacing=SEAT), c.known("n3"))
     assert actions(plan_of(*whole)) == WHOLE
     first = decided(c.known("n1"), bad(log_tail=(), replacing=SEAT), c.known("n3"))[0]
@@ -237,7 +240,7 @@ def test_cut_off_before_the_old_member_was_removed() -> None:
 
 
 def test_another_member_in_need_is_not_kept_waiting() -> None:
-    """Of five members one was removed and has no data: what ails another one comes first."""
+    """One of five members was removed and has no data. A fault on another member takes priority."""
     rows = (
         LIST[0],
         *(ListedMember(str(n), f"n{n}", (f"https://10.0.0.{n}:2380",)) for n in (3, 4, 5)),
@@ -256,7 +259,7 @@ def test_another_member_in_need_is_not_kept_waiting() -> None:
 def test_a_place_that_somebody_else_has_taken_is_left_alone() -> None:
     first, last = listing(LIST[0], replace(NEW, peer_urls=("https://10.0.0.9:2380",)), LIST[2])
     told = why_not(first, bad(log_tail=(), replacing=SEAT), last)
-    assert "the member list has changed since its replacement was begun" in told
+    assert "the member list has changed since its replacement was started" in told
 
 
 def test_a_finished_replacement_leaves_nothing_to_do() -> None:
@@ -267,8 +270,8 @@ def test_a_finished_replacement_leaves_nothing_to_do() -> None:
     ("changes", "told"),
     [
         ({}, ()),
-        ({"members": LIST[:2]}, ("2 members have a vote, not 3",)),
-        ({"status": (status("n1", cluster_id="c2"),)}, ("the cluster's id is another",)),
+        ({"members": LIST[:2]}, ("the cluster has 2 voters, expected 3",)),
+        ({"status": (status("n1", cluster_id="c2"),)}, ("the cluster id changed",)),
         ({"hashes": (Hash(5, 2),)}, ("the members' data differs",)),
     ],
 )

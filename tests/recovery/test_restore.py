@@ -1,4 +1,4 @@
-"""When a restore procedure is printed, and what it says."""
+"""When a restore procedure is printed, and its content."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from stressor.report.recovery import WIDTH, text
 from tests.core.members import status
 from tests.recovery import clusters as c
 
-REQUESTED = {"typed_cluster": "prod", "majority_gone": True}
+REQUESTED = {"confirmed_cluster": "prod", "majority_gone": True}
 DESTRUCTIVE = ("restore.sh", "--recover-from", "--cluster-reset", "force-new-cluster", "etcdutl")
 LOST = (c.away("n2"), c.away("n3"))
 
@@ -41,7 +41,7 @@ def test_i11_no_restore_is_printed_while_a_quorum_holds_or_can_form(distro):
 @pytest.mark.parametrize("distro", Distro)
 def test_the_restore_needs_both_flags_and_deletes_nothing(distro):
     facts = (c.leaderless("n1", distro), *LOST)
-    for options in ({}, {"majority_gone": True}, {"typed_cluster": "prod"}):
+    for options in ({}, {"majority_gone": True}, {"confirmed_cluster": "prod"}):
         decisions = c.decided(*facts, **options)
         assert not is_destructive(decisions)
         assert "--majority-gone --confirm prod" in decisions[-1].reasons[-1]
@@ -102,7 +102,7 @@ def test_a_stopped_member_with_data_is_a_survivor_and_one_without_is_not():
 
 def test_no_prose_is_printed_outside_a_shell_comment():
     (refusal,) = c.decided(c.down("n1", Distro.RKE2), *LOST, **REQUESTED)[-1:]
-    _, _, block = text((refusal,)).partition("after reading what each does:\n")
+    _, _, block = text((refusal,)).partition("before you run it:\n")
     lines = [" ".join(line.split()) for line in block.replace("\\\n", "").splitlines()]
     commands = [line for line in lines if not line.startswith("#")]
     assert commands == [step.command for step in refusal.by_hand]

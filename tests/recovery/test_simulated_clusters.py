@@ -1,5 +1,7 @@
-"""Clusters with random faults, lost hosts and probes that lie: whatever they show, no plan deletes,
-kills without proof, starts members one after another, or acts on a split."""
+"""Clusters with random faults, unreachable hosts and wrong facts.
+
+No plan may delete data, kill without proof, start members one after another, or act on a split.
+"""
 
 import random
 from collections import Counter
@@ -60,7 +62,7 @@ def _trouble(chance: random.Random) -> dict[str, Any]:
 
 
 def _lied(own: MemberFacts, chance: random.Random) -> MemberFacts:
-    """Some facts are missing, and some are of another process."""
+    """Drop some facts, or replace them with those of another process."""
     if chance.random() < 0.6:
         return own
     other = Executable(chance.choice((1, 812, 4000)), chance.choice(("/usr/bin/etcd", "/bin/sh")), 7)
@@ -89,7 +91,7 @@ def _options(facts: tuple[MemberFacts, ...], chance: random.Random) -> Options:
 
 
 def recovered(seed: int) -> list[str]:
-    """What is decided for the cluster of this seed. Raises AssertionError."""
+    """Plan for the cluster of this seed, assert the invariants, and return the decision kinds."""
     chance = random.Random(seed)
     facts = a_cluster(chance)
     options, diagnosis = _options(facts, chance), c.diagnosed(*facts)
@@ -104,7 +106,7 @@ def test_i7_no_simulated_cluster_breaks_a_rule() -> None:
     seen: Counter[str] = Counter()
     for seed in range(SEEDS):
         seen.update(recovered(seed))
-    # A simulation that never gets as far as a rung says nothing about it.
+    # The simulation must reach every level to test it.
     assert all(seen[rung] > 20 for rung in ("R1", "R2", "R3", "R4")), seen
     assert seen["R5"] > 0
     assert seen[Refusal.__name__] > 0

@@ -1,4 +1,4 @@
-"""A diagnosis on a screen of 80 columns, for programs, and as an exit code."""
+"""Text, JSON and exit code of a diagnosis."""
 
 import json
 
@@ -31,7 +31,7 @@ def test_the_verdict_and_the_next_command_come_last() -> None:
         "next    stressor recover --cluster lab",
     ]
     assert "n2  wedged: stopped" in lines
-    assert "    may be ended: all its threads are stopped (T)" in lines
+    assert "    safe to kill: all its threads are stopped (T)" in lines
 
 
 def test_80_columns_hold_whatever_a_host_says() -> None:

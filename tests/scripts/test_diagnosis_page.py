@@ -1,4 +1,4 @@
-"""The page of `make experiment NAME=diagnosis`, from figures; and the load that it is about."""
+"""The evidence page of `make experiment NAME=diagnosis`, and the experiment's load cases."""
 
 from collections import Counter
 from random import Random
@@ -30,8 +30,8 @@ def test_what_was_not_answered_is_neither_right_nor_wrong() -> None:
     page = render(_document(WELL, STARVED)).splitlines()
     assert "| slow fsyncs | 2 | healthy 2, slow 1 | 0 | 1 | 19 s | 30 s |" in page
     assert any(" 2 times" in line for line in page)
-    assert "1 answered runs without a wedged member and 0 with one." in page
-    assert any(line.startswith("**0 members were wrongly called wedged**") for line in page)
+    assert "1 conclusive runs without a wedged member and 0 with one." in page
+    assert any(line.startswith("**0 members were wrongly reported as wedged**") for line in page)
 
 
 def test_who_was_wrongly_accused_is_named() -> None:

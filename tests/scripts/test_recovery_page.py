@@ -1,4 +1,4 @@
-"""The page of recoveries says what its evidence has."""
+"""The evidence page for recoveries."""
 
 from scripts.pages import recovery as recovery_page
 
