@@ -1,5 +1,4 @@
-"""One seed of the simulation: a run, what can be asked of it when it is over, a restart and an
-abort on the hosts that it has left, an abort of hosts that lie, and a recovery."""
+"""Everything that one simulation seed covers: a run and its checks, a restart, two aborts and a recovery."""
 
 import random
 
@@ -18,11 +17,11 @@ from tests.sim_aborts import aborted
 
 
 def trial(seed: int) -> SimCluster:
-    """Raises AssertionError, with the command that does it again."""
+    """Raises AssertionError with the command that replays the seed."""
     sim = SimCluster.seeded(seed)
     sim.run()
     try:
-        assert _is_decided_alike(sim), "the same events, other effects (I9)"
+        assert _is_decided_alike(sim), "replaying the events gave different effects (I9)"
         assert _is_reported(sim), "the report is better than the run (I8)"
         if sim.left:
             restarted(sim)
@@ -36,7 +35,7 @@ def trial(seed: int) -> SimCluster:
 
 
 def restarted(sim: SimCluster) -> SimCluster:
-    """The same run begun again, as a supervisor would after its death. Raises AssertionError."""
+    """Start the same run again, as a supervisor would after its death. Raises AssertionError."""
     again = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, found=sim.left)
     code = again.run()
     if any(isinstance(item, fx.StartLoad) for _, item in sim.history):

@@ -1,5 +1,3 @@
-"""The cluster as its API shows it, against the inventory: nobody missing, no stranger."""
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -15,7 +13,7 @@ BYSTANDERS = "bystanders"
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A node of the cluster. `control_plane` includes etcd-only nodes. `ready` None: unknown."""
+    """A Kubernetes node. `control_plane` includes etcd-only nodes. `ready` is None if unknown."""
 
     name: str
     addresses: tuple[str, ...]
@@ -25,7 +23,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """What one API server answered to /readyz. `status` None: nothing, and `problem` says why."""
+    """An API server's /readyz response. `status` is None if there was none; `problem` gives the reason."""
 
     host: str
     status: int | None
@@ -34,13 +32,15 @@ class Endpoint:
 
 
 def judge_nodes(inventory: Inventory, members: Sequence[Member]) -> tuple[Finding, ...]:
-    """Every control-plane node must be in the inventory: one that is not is watched by nobody and
-    reached by no abort. A host that claims to be a node and is none: FAIL, for load on it would
-    never appear. A worker that the inventory leaves out carries no load: WARN."""
+    """Compare the cluster's nodes with the inventory.
+
+    An unlisted control-plane node fails, because it is not monitored and abort cannot reach it. A listed node that is
+    not in the cluster fails, because load would never start on it. An unlisted worker only warns.
+    """
     if not members:
-        return (unknown(NODES, "", Level.FAIL, "the API names no node", "kubectl get nodes"),)
+        return (unknown(NODES, "", Level.FAIL, "the API lists no nodes", "kubectl get nodes", code="no-nodes"),)
     found = (*_missing(inventory, members), *_strangers(inventory, members), *_unready(members))
-    text = f"all {len(members)} nodes are in the inventory, and ready"
+    text = f"all {len(members)} nodes are in the inventory and Ready"
     return found or (Finding(NODES, "", Level.PASS, text),)
 
 
@@ -51,60 +51,68 @@ def _missing(inventory: Inventory, members: Sequence[Member]) -> Iterator[Findin
             where = "the group control_plane" if hosts else "the inventory"
             text = f"control-plane node {member.name} is not in {where}"
             remedy = f"add {member.name} to the group control_plane"
-            yield Finding(NODES, "", Level.FAIL, text, remedy)
+            yield Finding(NODES, "", Level.FAIL, text, remedy, code="control-plane-node-not-listed")
         elif not hosts:
             text = f"node {member.name} is not in the inventory"
-            yield Finding(NODES, "", Level.WARN, text, f"add {member.name} to the group workers")
+            yield Finding(
+                NODES, "", Level.WARN, text, f"add {member.name} to the group workers", code="node-not-listed"
+            )
 
 
 def _strangers(inventory: Inventory, members: Sequence[Member]) -> Iterator[Finding]:
     for host in inventory.hosts:
         claims = host.roles & {Role.CONTROL_PLANE, Role.WORKER}
         if claims and not any(is_node(host, m.name, m.addresses) for m in members):
-            text = "no node of this cluster has its name or address"
+            text = "no node in this cluster has this host's name or address"
             remedy = "move it to the group bystanders (another cluster's host) or etcd (not a node)"
-            yield Finding(NODES, host.name, Level.FAIL, text, remedy)
+            yield Finding(NODES, host.name, Level.FAIL, text, remedy, code="host-not-a-node")
 
 
 def _unready(members: Sequence[Member]) -> Iterator[Finding]:
     for member in members:
         remedy = f"kubectl describe node {member.name}"
         if member.ready is None:
-            yield unknown(NODES, "", Level.FAIL, f"is {member.name} ready?", remedy)
+            yield unknown(
+                NODES, "", Level.FAIL, f"readiness of node {member.name}", remedy, code="node-readiness-unknown"
+            )
         elif not member.ready:
-            yield Finding(NODES, "", Level.FAIL, f"node {member.name} is not ready", remedy)
+            yield Finding(NODES, "", Level.FAIL, f"node {member.name} is not ready", remedy, code="node-not-ready")
 
 
 def judge_endpoints(endpoints: Iterable[Endpoint]) -> tuple[Finding, ...]:
-    """Each API server that a gate watches must answer and be ready before load starts."""
+    """Check that every API server that a gate monitors is ready before load starts."""
     found = tuple(map(_endpoint, endpoints))
-    why = "no host of the inventory names its API server"
-    return found or (unknown(API, "", Level.FAIL, why, "apiserver_url: https://ADDRESS:6443"),)
+    why, remedy = "no inventory host has an apiserver_url", "set apiserver_url: https://ADDRESS:6443"
+    return found or (unknown(API, "", Level.FAIL, why, remedy, code="apiserver-url-missing"),)
 
 
 def _endpoint(endpoint: Endpoint) -> Finding:
-    remedy = "crictl ps -a | grep kube-apiserver; its log"
+    remedy = "run crictl ps -a | grep kube-apiserver on the host and read the container's log"
     if endpoint.status is None:
-        return unknown(API, endpoint.host, Level.FAIL, f"/readyz: {endpoint.problem}", remedy)
+        return unknown(
+            API, endpoint.host, Level.FAIL, f"/readyz: {endpoint.problem}", remedy, code="apiserver-unreachable"
+        )
     if endpoint.status != 200:
-        text = f"/readyz answered {endpoint.status}"
-        return Finding(API, endpoint.host, Level.FAIL, text, remedy)
+        text = f"/readyz returned HTTP {endpoint.status}"
+        return Finding(API, endpoint.host, Level.FAIL, text, remedy, code="apiserver-not-ready")
     return Finding(API, endpoint.host, Level.PASS, f"ready in {endpoint.took_s or 0.0:.2f} s")
 
 
 def judge_bystanders(inventory: Inventory, *, needed: bool = False) -> tuple[Finding, ...]:
-    """Whether somebody has answered which other clusters may share disks or hosts with this one.
-    `needed`: the load goes on for hours, and nobody may start it without that."""
+    """Check that the inventory declares which other clusters' hosts may share disks or hypervisors with this one.
+
+    With `required` (load that runs for hours), a missing declaration fails instead of warning.
+    """
     named = inventory.with_role(Role.BYSTANDER)
     if named:
         return tuple(_evaluate_listed_bystanders(named))
     if inventory.bystanders_none_reason:
         text = f"none: {inventory.bystanders_none_reason}"
         return (Finding(BYSTANDERS, "", Level.PASS, text),)
-    text = "nobody has said which neighbours may share storage"
-    remedy = "group bystanders, or stressor_bystanders_none: WHY"
+    text = "no bystanders are configured (hosts of other clusters that may share storage)"
+    remedy = "list them in the group bystanders, or set stressor_bystanders_none: REASON"
     level = Level.FAIL if needed else Level.WARN
-    return (Finding(BYSTANDERS, "", level, text, remedy),)
+    return (Finding(BYSTANDERS, "", level, text, remedy, code="bystanders-not-configured"),)
 
 
 def _evaluate_listed_bystanders(bystanders: Sequence[Host]) -> Iterator[Finding]:
@@ -118,4 +126,4 @@ def _evaluate_listed_bystanders(bystanders: Sequence[Host]) -> Iterator[Finding]
             yield Finding(BYSTANDERS, "", Level.PASS, text)
         elif not is_watched(host):
             text = f"no gate reads the etcd of {host.name}: it has no usable etcd_metrics_url"
-            yield Finding(BYSTANDERS, "", Level.FAIL, text, suggest_variables(host))
+            yield Finding(BYSTANDERS, "", Level.FAIL, text, suggest_variables(host), code="bystander-etcd-not-watched")

@@ -1,30 +1,32 @@
-"""Whether the API belongs to the cluster that the inventory means.
+"""Checks that the API server belongs to the inventory's cluster, and that nodes and inventory agree.
 
-Contexts are renamed and addresses handed on; the UID of the namespace kube-system names a cluster
-for its whole life. An inventory that pins it cannot put load on another cluster by a wrong context.
+Context names and addresses get reused, but the UID of the kube-system namespace identifies a cluster for life. Pinning
+it in the inventory prevents a wrong context from sending load to another cluster.
 """
 
 from stressor.checks.base import Finding, Level, unknown
 
 NAME = "pin"
-REMEDY = "check stressor_kubeconfig, stressor_context and the server"
+REMEDY = "check stressor_kubeconfig, stressor_context and the API server address"
 
 
 def judge(asked: str | None, pinned: str | None, problem: str = "", *, known: str | None = None) -> tuple[Finding, ...]:
-    """`asked`: the UID by the API's word, None when there was no answer and `problem` says why;
-    `pinned`: the inventory's; `known`: the one that its name has meant so far, which counts where
-    none is pinned. Another cluster, or an unknown one: FAIL. Not pinned: WARN."""
+    """Compare the cluster's UID with the pinned one or, if none is pinned, the remembered one.
+
+    `actual` is None if the API did not answer; `problem` gives the reason. A different or unknown UID fails. An
+    unpinned UID warns.
+    """
     if not asked:
-        why = problem or "the API gave no UID of kube-system"
-        return (unknown(NAME, "", Level.FAIL, why, REMEDY),)
+        why = problem or "the API returned no UID for kube-system"
+        return (unknown(NAME, "", Level.FAIL, why, REMEDY, code="cluster-uid-unknown"),)
     if pinned is None and known not in (None, asked):
-        text = f"another cluster: its UID is {asked}, so far it was {known}"
-        remedy = f"{REMEDY}; made anew? stressor_cluster_uid: {asked}"
-        return (Finding(NAME, "", Level.FAIL, text, remedy),)
+        text = f"wrong cluster: UID is {asked}, but earlier runs used {known}"
+        remedy = f"{REMEDY}; if the cluster was rebuilt, set stressor_cluster_uid: {asked}"
+        return (Finding(NAME, "", Level.FAIL, text, remedy, code="cluster-uid-changed"),)
     if pinned is None:
-        remedy = f"stressor_cluster_uid: {asked}"
-        return (Finding(NAME, "", Level.WARN, f"its UID {asked} is not pinned", remedy),)
+        text, remedy = f"cluster UID {asked} is not pinned", f"set stressor_cluster_uid: {asked}"
+        return (Finding(NAME, "", Level.WARN, text, remedy, code="cluster-uid-not-pinned"),)
     if asked != pinned:
-        text = f"another cluster: its UID is {asked}, pinned is {pinned}"
-        return (Finding(NAME, "", Level.FAIL, text, REMEDY),)
-    return (Finding(NAME, "", Level.PASS, f"its UID is the pinned one, {asked}"),)
+        text = f"wrong cluster: UID is {asked}, but the inventory pins {pinned}"
+        return (Finding(NAME, "", Level.FAIL, text, REMEDY, code="cluster-uid-mismatch"),)
+    return (Finding(NAME, "", Level.PASS, f"cluster UID matches the pinned UID {asked}"),)

@@ -1,9 +1,8 @@
-"""What a run does when its breach may have left etcd without a quorum: it has `stressor recover`
-look, or recover where the phase file says so.
+"""The steps after a run: check etcd quorum, reclaim etcd space, evaluate the results and record the verdict.
 
-The run is over by then: every host is proven clean, and the exit code is in the journal. Nothing
-here changes it. The verb is a child, the same that a person would start: so this process imports
-nothing of a recovery, opens no file for it, and outlives whatever goes wrong with it.
+If a breach may have cost etcd its quorum, `stressor recover` diagnoses it, and recovers it if the phase file allows
+that. This never changes the exit code. Each step runs the operator's own subcommand as a child process, so the run
+imports none of its code and survives its failures.
 """
 
 import json
@@ -23,12 +22,11 @@ from stressor.report import read
 from stressor.report.facts import RecoveryFact
 
 LOOK_S = 60.0
-"""For a look of 20 s, the start of a program on a busy machine before it, and its end."""
+"""A 20 s diagnosis, plus process startup and exit on a busy machine."""
 HOLD_S = 300.0
-"""For so long a recovery watches the quorum at most, as when a person starts it."""
+"""The longest time that a recovery watches the quorum, as in a manual one."""
 OVERRUN_S = 180.0
-"""Past its time a recovery begins nothing; the longest step that it may be in takes 125 s, and then
-stopped units are started."""
+"""A recovery starts no step after its budget. Its longest step takes 125 s, and stopped units are then restarted."""
 _BY_HAND = frozenset({StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE})
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
@@ -37,14 +35,14 @@ Follow = Callable[[tuple[str, ...], float, Callable[[str], None]], Said]
 
 @dataclass(slots=True)
 class Witness:
-    """Sees what the loop sees: each signal's newest value, and who wanted the load stopped."""
+    """Records each signal's latest value and the reasons for which the load was stopped."""
 
     newest: dict[tuple[str, str], Sample] = field(default_factory=dict)
     stopped: bool = False
     reasons: set[StopReason] = field(default_factory=set)
 
     def watched(self, watch: Watch) -> Watch:
-        """`watch`, and after it the same event for this witness."""
+        """Wrap `observer` to record each event after it."""
 
         def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             watch(state, event, effects)
@@ -53,7 +51,6 @@ class Witness:
         return both
 
     def see(self, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-        """One event and what was decided on it."""
         if isinstance(event, ev.SampleTaken) and event.sample.value is not None:
             self.newest[event.sample.signal, event.sample.source] = event.sample
         if isinstance(event, ev.StopRequested):
@@ -66,8 +63,8 @@ class Witness:
 
 @dataclass(frozen=True, slots=True)
 class Aftercare:
-    """`now_s` is the run's clock. `note` writes to its journal, `say` a line to the screen, `show`
-    a text as it stands. `disk_hangs`: this machine's disk took nothing at the run's end."""
+    """Diagnoses or recovers etcd after a stopped run. `disk_hangs`: the local disk accepted no write at the
+    run's end."""
 
     plan: Plan
     inventory: Inventory
@@ -79,7 +76,7 @@ class Aftercare:
     follow: Follow = follow
 
     def attend(self, finish: Finish, witness: Witness) -> RecoveryFact | None:
-        """Look after etcd, if a stopped run has not seen its quorum at the end. None: no need."""
+        """Run `stressor recover` if a stopped run could not confirm quorum. Return None if that is not needed."""
         members = [host.name for host in etcd_hosts(self.inventory.hosts)]
         seen = sight(members, witness.newest, self.plan.periods_s, self.now_s())
         if not witness.stopped or seen.quorum is Quorum.HOLDS:
@@ -87,26 +84,26 @@ class Aftercare:
         left = self._left_to_people(finish, witness)
         fact = self._begin(seen, left)
         if left:
-            return self._end(fact, {"verdict": f"not looked at: {left}"})
+            return self._end(fact, {"verdict": f"not checked: {left}"})
         try:
             return self._end(fact, self._recover(fact))
-        except Exception as error:  # noqa: BLE001  the exit code of the abort stands, whatever fails
-            told = f"not looked at: {type(error).__name__} {error}".rstrip()
+        except Exception as error:  # noqa: BLE001  the abort's exit code must survive any failure
+            told = f"not checked: {type(error).__name__} {error}".rstrip()
             return self._end(fact, {"verdict": told})
 
     def _left_to_people(self, finish: Finish, witness: Witness) -> str:
-        """Why nothing is done by itself; empty where something is."""
+        """Return why nothing is done automatically, or ""."""
         if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
-            # Somebody is paged by this exit code, and must not wait for it.
-            return "load may be alive, abort first"
+            # This exit code pages an operator and must not be delayed.
+            return "load may still be running, abort first"
         if witness.reasons & _BY_HAND:
-            return "somebody stopped the run"
+            return "an operator stopped the run"
         if self.disk_hangs or StopReason.LATE_JOURNAL in witness.reasons:
-            return "the disk of this machine hangs"
+            return "the local disk is not responding"
         return ""
 
     def _begin(self, seen: Sight, left: str) -> RecoveryFact:
-        """In the journal before anything is done."""
+        """Journal the decision before acting on it."""
         allowed = not left and may_recover(self.inventory)
         verb = "diagnose" if left else "recover"
         data: dict[str, object] = {
@@ -124,9 +121,9 @@ class Aftercare:
 
     def _recover(self, fact: RecoveryFact) -> Mapping[str, object]:
         budget_s = fact.budget_s
-        what = "looking" if budget_s is None else f"recovering it, {budget_s:.0f} s at most"
+        what = "diagnosing etcd" if budget_s is None else f"recovering etcd (limit {budget_s:.0f} s)"
         self.say(f"quorum {fact.quorum}: {fact.why}")
-        self.say(f"{what}; Ctrl-C ends that, the load is gone")
+        self.say(f"{what}; the load has stopped, Ctrl-C cancels this step")
         limit_s = LOOK_S if budget_s is None else budget_s + OVERRUN_S
         said = self.follow(argv_of(self.plan.cluster, budget_s), limit_s, self._hear)
         answer = _answer(said.stdout)
@@ -139,8 +136,8 @@ class Aftercare:
 
 
 def argv_of(cluster: str, budget_s: float | None) -> tuple[str, ...]:
-    """The verb as a person would type it. Nobody says --yes or --majority-gone here, so that it
-    never goes beyond R4. A third of the time is for watching the quorum afterwards."""
+    """Never passes --yes or --majority-gone, so recovery stops at level R4. A third of the budget watches the
+    quorum."""
     argv = (sys.executable, "-m", "stressor", "recover", "--cluster", cluster, "--output", "json")
     if budget_s is None:
         return argv
@@ -150,23 +147,23 @@ def argv_of(cluster: str, budget_s: float | None) -> tuple[str, ...]:
 
 
 def outcome(said: Said, answer: Mapping[str, object]) -> dict[str, object]:
-    """What the journal keeps of it. Without an answer its last line has to do."""
+    """Return the journal record. Without JSON output, the child's last line serves as the verdict."""
     members = read.part(answer, "members")
-    silence = "interrupted" if said.interrupted else said.last or "it gave no answer"
+    silence = "interrupted" if said.interrupted else said.last or "no output"
     data: dict[str, object] = {
         "exit_code": said.exit_code,
         "verdict": read.text(answer, "verdict") or silence,
         "members": [f"{host}: {state}" for host, state in members.items()],
         "rungs": [_rung(one) for one in read.parts(answer, "performed")],
     }
-    # What was to be typed before it began still is, where it did not come to an end.
+    # If the recovery did not finish, the command suggested at its start still applies.
     return {**data, "next_command": answer["next_command"]} if "next_command" in answer else data
 
 
 def _rung(performed: Mapping[str, object]) -> str:
     plan = read.part(performed, "plan")
     hosts = ", ".join(read.texts(plan, "hosts"))
-    ended = "done" if performed.get("whole") is True else "not whole"
+    ended = "done" if performed.get("whole") is True else "incomplete"
     return f"{read.text(plan, 'rung')} {hosts}: {ended}"
 
 

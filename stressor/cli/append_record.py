@@ -1,7 +1,6 @@
-"""Appends one record to a journal whose writer has closed it.
+"""Append one record to a journal whose writer has closed it.
 
-Run as a child process, `python -m stressor.cli.append_record PATH KIND JSON`, so that a disk that
-hangs cannot keep the caller from exiting.
+Runs as a child process with the arguments PATH KIND JSON, so that a hung disk cannot keep the caller from exiting.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""`stressor cleanup`: what a run left in the cluster and on its hosts."""
+"""`stressor cleanup`: remove what a run left in the cluster and on its hosts."""
 
 import json
 import os
@@ -31,9 +31,8 @@ SCHEMA_VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a clean-up found and what it could not take away. `troubles` are the remains of each
-    host, None: tidied; `deleted` counts objects of the API, None: it did not say; `left` are its
-    objects that would not go, and keys in etcd."""
+    """The result of a cleanup. `host_problems` is None for a cleaned host. `deleted` counts API objects, or is None if
+    the API did not answer. `leftovers` are remaining API objects and etcd keys."""
 
     cluster: str
     run: str
@@ -43,7 +42,7 @@ class Outcome:
 
     @property
     def remains(self) -> tuple[str, ...]:
-        """A line for each thing that is left or may be."""
+        """One line for each thing that remains or may remain."""
         return (*(text for text in self.troubles.values() if text is not None), *self.left)
 
     @property
@@ -57,19 +56,24 @@ class Outcome:
 
 
 @click.command()
-@click.option("--run", "run_name", required=True, help="The run whose remains are to go.")
-@click.option("--suspend", is_flag=True, help="Only suspend its Jobs in the API; touch no host.")
-@click.option("--dry-run", is_flag=True, help="Only list what would go; asks the API and no host.")
-@click.option("--keep-lock", is_flag=True, hidden=True, help="The run still needs it.")
-@click.option("--timeout", default=60.0, show_default=True, help="Seconds for the API's part.")
+@click.option("--run", "run_name", required=True, help="Name of the run to clean up.")
+@click.option("--suspend", is_flag=True, help="Only suspend the run's Jobs; do not connect to hosts.")
+@click.option("--dry-run", is_flag=True, help="List what would be removed. Queries only the API.")
+@click.option("--keep-lock", is_flag=True, hidden=True, help="Keep the cluster lock, which the run still needs.")
+@click.option("--timeout", default=60.0, show_default=True, help="Time limit for API deletions, in seconds.")
 @output_option
 def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
     """Remove what a run left in the cluster and on its hosts.
 
-    Hosts are killed and proven first, and only proven ones are tidied. Exit 0: nothing is left.
+    Kills the run's load on each host first, and removes files only from hosts that are proven clean.
+    Exits with 0 if nothing is left.
+
+    \b
+    Example:
+      stressor cleanup --run r4f09c2 --dry-run
     """
     if dry_run and suspend:
-        raise click.UsageError("--dry-run is of a whole clean-up, not of --suspend")
+        raise click.UsageError("--dry-run cannot be combined with --suspend")
     cluster, entry = entry_of(run_name)
     if dry_run:
         _preview(cluster, entry, timeout, output)
@@ -86,7 +90,7 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
 
 
 def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
-    """An API that does not answer is an error: an empty list would read as "nothing is left"."""
+    """List what would be removed. API errors propagate, because an empty list would read as clean."""
     found = open_cluster_of(entry).leftovers(entry.run, deadline_s=timeout)
     objects = [f"{one.kind} {one.namespace}/{one.name}".replace(" /", " ") for one in found]
     next_command = f"stressor cleanup --run {entry.run}"
@@ -97,7 +101,7 @@ def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
     lines = (
         *(f"host   {name}: its load, units, folder and scratch files" for name in entry.hosts),
         *(f"api    {one}" for one in objects or ("nothing found",)),
-        "also   its lock, and its keys in etcd, where it has left any",
+        "also   the run's lock and etcd keys, if any",
         "DRY    nothing was changed",
         f"NEXT   {next_command}",
     )
@@ -105,10 +109,12 @@ def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
 
 
 def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
-    """Suspended Jobs start no other pod, and the pods that they have are deleted: those that wait
-    for a kubelet never start, though the Jobs' controller may be away. Nothing here is evidence of
-    death, so the verdict says what the API did and nothing of the load. An abort calls this: no
-    config file is read and no log opened."""
+    """Suspend the run's Jobs and delete their pods, so that waiting pods never start even if the Job controller is
+    down.
+
+    This is not proof that load has stopped, so the verdict is unknown. Abort calls this, so it reads no config file and
+    opens no log.
+    """
     kube, end_s = open_cluster_of(entry), time.monotonic() + timeout
     names = kube.suspend_jobs(entry.run, deadline_s=timeout)
     pods = kube.delete_pods(entry.run, deadline_s=max(0.1, end_s - time.monotonic()))
@@ -127,12 +133,12 @@ def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
 
 def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: bool) -> Outcome:
     troubles = _tidy_hosts(cluster, entry, log)
-    # As in `unlock`: the lock stays while load may be alive. It expires by itself.
+    # As in `unlock`, keep the lock while load may be alive. It expires on its own.
     keep_lock = keep_lock or any(troubles.values())
     deleted, left = _delete(cluster, entry, timeout, keep_lock)
     log.info("api cleaned", deleted=deleted, left=left)
     hosts = read(path_of(state_dir(os.environ), cluster)).hosts
-    # Here and not above: an abort suspends by this verb, and pays for nothing else.
+    # Imported late to keep `cleanup --suspend`, which abort calls, fast.
     from stressor.cli.hosted import remove_keys
 
     keys = remove_keys(entry.run, Path(entry.journal_path), hosts)
@@ -140,50 +146,50 @@ def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: b
 
 
 def _tidy_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | None]:
-    """For each host of the run what is wrong there; None where it was proven and tidied."""
+    """Return each host's problem, or None if it was proven clean and its files were removed."""
     lifeline = read(path_of(state_dir(os.environ), cluster))
     hosts = tuple(host for host in lifeline.hosts if host.name in entry.hosts)
     lost = sorted(set(entry.hosts) - {host.name for host in hosts})
     with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
         said = tuple(pool.map(lambda host: _tidy_host(host, entry.run, log), hosts))
     told = {host.name: text for host, text in zip(hosts, said, strict=True)}
-    return told | {name: f"{name}: no route in the lifeline file; not tidied" for name in lost}
+    return told | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in lost}
 
 
 def _tidy_host(host: Host, run: str, log: Log) -> str | None:
     here = log.bind(node=host.name)
     proof = wiring_ssh.cold_killer().kill(host, run, "cleanup", 0.0)
-    here.info("host asked", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
+    here.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
     if proof.state not in PROVEN:
-        return f"{host.name} {proof.state}: {proof.detail}; not tidied"
+        return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"
     remote = connect(host)
     try:
         trouble = tidy(remote, host, run)
     finally:
         remote.close()
-    here.info("host tidied" if trouble is None else "host not tidied", detail=trouble or "")
+    here.info("host cleaned up" if trouble is None else "host not cleaned up", detail=trouble or "")
     return trouble
 
 
 def _require_same(cluster: str, kube: Kube) -> None:
-    """Another cluster has nothing of the run either, and that is not `clean`. Raises KubeError."""
+    """Raise KubeError for a different cluster, which would look clean because it never had the run."""
     state = state_dir(os.environ)
     if (known := known_uid(state, cluster)) is None:
         return
     if (uid := kube.cluster_uid(deadline_s=API_DEADLINE_S)) != known:
-        gone = f"if that one is gone, remove {file_of(state, cluster)}"
-        raise KubeError(f"cluster {uid} answers, and {cluster} was {known}; {gone}")
+        gone = f"if that cluster no longer exists, remove {file_of(state, cluster)}"
+        raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {known}; {gone}")
 
 
 def _unlock(kube: Kube, run: str) -> None:
-    """Give back the cluster's lock where a killed process of this run still holds it."""
+    """Release the cluster lock if a killed process of this run still holds it."""
     lease = kube.read_lease(deadline_s=API_DEADLINE_S)
     if lease is not None and lease.run == run:
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
 
 
 def _delete(cluster: str, entry: RunEntry, timeout: float, keep_lock: bool) -> tuple[int | None, tuple[str, ...]]:
-    """How many objects the API had of the run, and what would not go."""
+    """Return the number of objects found, and descriptions of those that remain."""
     try:
         kube = open_cluster_of(entry)
         deletion = kube.delete_run(entry.run, deadline_s=timeout)
@@ -198,7 +204,7 @@ def _delete(cluster: str, entry: RunEntry, timeout: float, keep_lock: bool) -> t
 
 
 def as_text(outcome: Outcome) -> str:
-    """Plain lines. A run that cleans up after itself keeps the first LEFT and the last one."""
+    """A run that calls cleanup itself keeps the first LEFT line and the last line."""
     lines = []
     if outcome.deleted is not None:
         found = f"{outcome.deleted} objects deleted" if outcome.deleted else "nothing found"
@@ -210,7 +216,6 @@ def as_text(outcome: Outcome) -> str:
 
 
 def as_json(outcome: Outcome) -> str:
-    """One JSON object, ending in a newline."""
     data = {
         "cluster": outcome.cluster,
         "run": outcome.run,

@@ -1,4 +1,4 @@
-"""The API that an inventory means, found as kubectl would find it."""
+"""Connect to an inventory's Kubernetes API, resolving the kubeconfig as kubectl does."""
 
 import os
 
@@ -12,23 +12,21 @@ from stressor.model import Inventory
 
 
 def kubeconfig_for(inventory: Inventory) -> Kubeconfig:
-    """What kubectl would use for this inventory. Raises ConfigError as `load_kubeconfig`."""
+    """Load the kubeconfig that kubectl would use for this inventory. Raises ConfigError."""
     return load_kubeconfig(inventory.kubeconfig_path, os.environ, context=inventory.context)
 
 
 def login_for(inventory: Inventory) -> Login:
-    """The login for it. Raises ConfigError."""
+    """Raises ConfigError."""
     return login_of(kubeconfig_for(inventory))
 
 
 def open_cluster(inventory: Inventory) -> Kube:
-    """Its API. Nothing is sent yet. Raises ConfigError for what the files say wrongly and KubeError
-    for what cannot be used."""
+    """Create an API client without sending a request. Raises ConfigError or KubeError."""
     return connect(login_for(inventory))
 
 
 def open_cluster_of(entry: RunEntry) -> Kube:
-    """The API that a run used, wherever this shell's own kubeconfig points. Raises as
-    `open_cluster`."""
+    """Create a client for the cluster that a run used, whatever the current context. Raises as `open_cluster`."""
     env = {**os.environ, "KUBECONFIG": entry.kubeconfig_path or os.environ.get("KUBECONFIG", "")}
     return connect(login_of(load_kubeconfig(None, env, context=entry.context)))

@@ -1,6 +1,6 @@
-"""`stressor drill`: every way of an abort, tried on something harmless before it is needed.
+"""`stressor drill`: test every abort method on a harmless process.
 
-Hosts are rehearsed over SSH alone; what needs the Kubernetes client is imported for the real Job.
+Hosts are tested over SSH only. The Kubernetes client is imported only for the Job test.
 """
 
 import contextlib
@@ -49,8 +49,6 @@ from stressor.report.lines import ascii_only, row
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """The options of a drill as they were typed."""
-
     inventory: str | None
     names: tuple[str, ...]
     backstops: bool
@@ -59,14 +57,14 @@ class Asked:
 
 
 def _export_path(_ctx: click.Context, _param: click.Parameter, typed: str | None) -> Path | None:
-    """A stick that is not mounted must not become a file of its name."""
+    """Reject a missing directory, so that an unmounted USB stick does not become a file."""
     if typed is not None and typed.endswith("/") and not Path(typed).is_dir():
-        raise click.BadParameter(f"{typed} is no folder")
+        raise click.BadParameter(f"{typed} is not a directory")
     return None if typed is None else Path(typed)
 
 
 def _options(command: Any) -> Any:
-    """The options of `drill` and of `drill abort`, which are the same verb."""
+    """Add the options shared by `drill` and its alias `drill abort`."""
     for option in (
         output_option,
         click.option(
@@ -74,15 +72,17 @@ def _options(command: Any) -> Any:
             type=click.Path(),
             callback=_export_path,
             metavar="PATH",
-            help="Write abort-CLUSTER.sh there as well, for another machine.",
+            help="Also write abort-CLUSTER.sh to PATH, for use on another machine.",
         ),
         click.option(
             "--backstops",
             is_flag=True,
-            help="Each backstop, the fence check and a real Job, too: about a minute.",
+            help="Also test each backstop, the fence check and a real Job (about a minute).",
         ),
-        click.option("--host", "names", multiple=True, metavar="NAME", help="Only this host; repeatable."),
-        click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY."),
+        click.option(
+            "--host", "names", multiple=True, metavar="NAME", help="Test only this inventory host. Repeatable."
+        ),
+        click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY."),
     ):
         command = option(command)
     return command
@@ -92,22 +92,28 @@ def _options(command: Any) -> Any:
 @_options
 @click.pass_context
 def drill(ctx: click.Context, /, **words: Any) -> None:
-    """Kill a marked sleep on every host: by guard, by cold abort, by the abort script.
+    """Test that load can be killed on every host.
 
-    Each is proven and timed. A host whose ways are all proven is noted in the lifeline file, which
-    preflight asks for. Exit 0: all proven; 4: some way on some host is not; 5: a run holds a host;
-    6: something could not be tried.
+    Starts a harmless canary process on each host and kills it in three ways: by the guard, over a new
+    SSH connection, and with the abort script. Hosts that pass are recorded in the lifeline file;
+    preflight requires that record.
+
+    Exit codes: 0 all proven; 4 a test failed; 5 a run holds a host; 6 a test could not be run.
+
+    \b
+    Example:
+      stressor drill --backstops
     """
     if ctx.invoked_subcommand is None:
         _rehearse(Asked(**words))
     elif any(words[name] for name in ("inventory", "names", "backstops", "export_sh")):
-        raise click.UsageError(f"options go behind the word: drill {ctx.invoked_subcommand} ...")
+        raise click.UsageError(f"put options after the subcommand: drill {ctx.invoked_subcommand} ...")
 
 
-@drill.command()
+@drill.command("abort")
 @_options
 def abort(**words: Any) -> None:
-    """The same as `stressor drill`."""
+    """Same as `stressor drill`."""
     _rehearse(Asked(**words))
 
 
@@ -116,7 +122,7 @@ drill.add_command(lifeline)
 
 @dataclass(slots=True)
 class Results:
-    """What came out so far; each is shown when it is known."""
+    """Collects results and prints each as it arrives."""
 
     output: str
     trials: list[Trial] = field(default_factory=list)
@@ -188,7 +194,7 @@ def _drill(
         results.rehearsal(one)
     for one in drill_fence.rehearse(hosts, fence.rehearse, crew):
         results.rehearsal(one)
-    # Not before it is asked for: this is what imports the Kubernetes client.
+    # Imported late because it loads the Kubernetes client.
     from stressor.cli.drill_job import rehearse_job
 
     for one in rehearse_job(site, hosts, name, crew, state):
@@ -201,7 +207,7 @@ def _hosts(site: Inventory, names: tuple[str, ...]) -> tuple[Host, ...]:
         raise ConfigError((f"not in the inventory: {', '.join(unknown)}",))
     chosen = tuple(host for host in site.hosts if not names or host.name in names)
     if not chosen:
-        raise ConfigError(("the inventory names no host: there is nothing to drill",))
+        raise ConfigError(("the inventory has no hosts to drill",))
     return chosen
 
 
@@ -215,12 +221,12 @@ def _end(site: Inventory, hosts: Sequence[Host], results: Results) -> None:
 
 
 class Terminated(KeyboardInterrupt):
-    """SIGTERM or a terminal that hung up: the same as Ctrl-C."""
+    """SIGTERM or SIGHUP, handled like Ctrl-C."""
 
 
 @contextlib.contextmanager
 def _terminated() -> Iterator[None]:
-    """SIGTERM and SIGHUP interrupt, too: a drill that is ended in any way kills what it started."""
+    """Turn SIGTERM and SIGHUP into an interrupt, so that the drill kills what it started."""
 
     def interrupt(_signal: int, _frame: object) -> None:
         raise Terminated
@@ -238,17 +244,17 @@ def _code_of(how: KeyboardInterrupt) -> ExitCode:
 
 
 def _interrupted(crew: Crew) -> None:
-    """Kill what was begun, and say what may live. Once more leaves at once."""
+    """Kill the canaries and report any that may remain. A second interrupt exits immediately."""
     try:
-        _say("INTERRUPTED: killing what was started; once more leaves at once")
+        _say("INTERRUPTED: killing the canaries; interrupt again to exit immediately")
         for host, proof in crew.stop(wiring_ssh.cold_killer().kill, _end_sleep):
             _say(_left(host, proof))
     except KeyboardInterrupt:
-        _say(f"left: what was started ends by itself within {SLEEP_S} s")
+        _say(f"exiting: remaining canaries expire within {SLEEP_S} s")
 
 
 def _end_sleep(sleeper: Sleeper) -> bool | None:
-    """Over a connection of its own: the drill's may be what hangs."""
+    """Use a new connection, because the drill's own may be hung."""
     remote = connect(sleeper.host)
     try:
         return sleeping.end(remote, sleeper)
@@ -258,12 +264,12 @@ def _end_sleep(sleeper: Sleeper) -> bool | None:
 
 def _left(host: str, proof: HostProof | None) -> str:
     if proof is not None and proof.state in PROVEN:
-        return f"  {ascii_only(host):<14} {proof.state:<12} nothing of it is left"
+        return f"  {ascii_only(host):<14} {proof.state:<12} no canary left"
     state = "UNVERIFIED" if proof is None else str(proof.state)
-    return f"  {ascii_only(host):<14} {state:<12} a sleep there ends within {SLEEP_S} s"
+    return f"  {ascii_only(host):<14} {state:<12} its canary expires within {SLEEP_S} s"
 
 
 def _say(line: str) -> None:
-    """A terminal that is gone must not keep a kill from its work."""
+    """Ignore a closed terminal, which must not stop the kill."""
     with contextlib.suppress(OSError):
         click.echo(line, err=True)

@@ -1,5 +1,3 @@
-"""The real Job of a drill: the only part of it that needs the Kubernetes client."""
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
@@ -20,7 +18,7 @@ API_DEADLINE_S = 5.0
 
 
 def rehearse_job(site: Inventory, hosts: Sequence[Host], name: str, crew: Crew, state: Path) -> Iterable[Rehearsal]:
-    """On each of `hosts` that carries load. Whatever the API lacks is said of each of them."""
+    """Test each load host. API errors are reported as an unknown result for every host."""
     workers = [host for host in hosts if Role.WORKER in host.roles]
     if not workers:
         return ()

@@ -1,5 +1,4 @@
-"""`stressor drill lifeline`: is the file that an abort would use right, and does each route lead to
-root? Nothing is started, killed or written, and no API is asked."""
+"""`stressor drill lifeline` starts, kills and writes nothing, and does not use the API."""
 
 import json
 import os
@@ -32,8 +31,7 @@ SCHEMA_VERSION = 1
 @wire.names("host routes proven reach_s")
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """What an abort would need to get to a host. `reach_s`: until the first route that leads to
-    root, those before it included; None where none does."""
+    """`reach_s` is the time until a route reaches root, including failed routes before it. None if none does."""
 
     host: str
     routes: int
@@ -41,19 +39,19 @@ class Reached:
     reach_s: float | None
 
 
-@click.command()
-@click.option("--cluster", help="The cluster; needed only when several are known.")
-@click.option("--inventory", help="The inventory to compare with. Also $STRESSOR_INVENTORY.")
+@click.command("lifeline")
+@click.option("--cluster", help="Cluster name. Required only if several have a lifeline file.")
+@click.option("--inventory", help="Inventory to compare the lifeline file with. Default: $STRESSOR_INVENTORY.")
 @output_option
 def lifeline(cluster: str | None, inventory: str | None, output: str) -> None:
-    """Dial every route of every host as an abort would: from the lifeline file alone.
+    """Log in over every route in the lifeline file, as an abort would.
 
-    Exit 0: every route led to root. 4: some did not, or the inventory has other hosts by now.
+    Exit codes: 0 every route reaches root; 4 a route failed, or the file no longer matches the inventory.
     """
     chosen = choose(state_dir(os.environ), cluster, None, time.time())
     path, known = chosen.path, chosen.lifeline
     if not known.hosts:
-        raise ConfigError((f"{path} names no host: run stressor preflight",))
+        raise ConfigError((f"{path} has no hosts: run stressor preflight",))
     preload()
     dialled: list[Dialled] = []
     try:
@@ -76,7 +74,7 @@ def lifeline(cluster: str | None, inventory: str | None, output: str) -> None:
 
 def _line(one: Dialled) -> str:
     state = "ROOT" if one.why is None else "FAILED"
-    text = "" if one.pinned else "; its key is in a known_hosts file"
+    text = "" if one.pinned else "; host key is only in a known_hosts file"
     text = f"{one.route}{text}" if one.why is None else f"{one.route}: {one.why}"
     head = f"{one.took_s:4.1f}s  {ascii_only(one.host):<14} route {one.number:<2} {state:<7} "
     return head + ascii_only(text)
@@ -93,7 +91,7 @@ def _reached(host: Host, dialled: Sequence[Dialled]) -> Reached:
 
 
 def _compared(path: Path, known: Lifeline, inventory: str | None) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """In what the file is out of date, and what else is worth a line."""
+    """Return the differences from the inventory, and other warnings."""
     warning = permission_warning(path)
     notes = () if warning is None else (f"the lifeline file {warning}",)
     try:
@@ -103,22 +101,22 @@ def _compared(path: Path, known: Lifeline, inventory: str | None) -> tuple[tuple
         why = str(error).partition("\n")[0]
         return (), (*notes, f"unknown: not compared with an inventory: {why}")
     if site.cluster != known.cluster:
-        text = f"unknown: not compared: the inventory is that of cluster {site.cluster}"
+        text = f"unknown: not compared: the inventory is for cluster {site.cluster}"
         return (), (*notes, text)
     changed = changes(known, site)
     newer = chosen.exists() and chosen.stat().st_mtime > known.written_unix_s
     if newer and not changed:
-        notes = (*notes, "the inventory is newer than the lifeline file, and names the same")
+        notes = (*notes, "the inventory is newer than the lifeline file, but has the same hosts and routes")
     return changed, notes
 
 
 def changes(known: Lifeline, site: Inventory) -> tuple[str, ...]:
-    """In what an abort by this file would go elsewhere than the inventory says."""
+    """Describe where the lifeline file differs from the inventory."""
     filed = {host.name: host for host in known.hosts}
     missing = [host.name for host in site.hosts if host.name not in filed]
     moved = [host.name for host in site.hosts if host.name in filed and access_of(filed[host.name]) != access_of(host)]
-    texts = [f"the lifeline file lacks {name}: an abort would not go there" for name in missing]
-    texts += [f"{name}: routes, keys or sudo are others in the inventory" for name in moved]
+    texts = [f"the lifeline file lacks {name}: an abort would skip it" for name in missing]
+    texts += [f"{name}: routes, keys or sudo differ from the inventory" for name in moved]
     return tuple(texts)
 
 
@@ -131,14 +129,14 @@ def _ending(
 ) -> str:
     lines = [RULE]
     for host in reached:
-        took = "never" if host.reach_s is None else f"after {host.reach_s:.1f} s"
-        word = f"{host.host}: an abort is there {took}, by {host.proven} of {host.routes} routes"
-        lines += row("REACHED" if host.reach_s is not None else "FAILED", word)
+        took = "not reachable" if host.reach_s is None else f"reachable in {host.reach_s:.1f} s"
+        detail = f"{host.host}: {took}, {host.proven} of {host.routes} routes work"
+        lines += row("REACHED" if host.reach_s is not None else "FAILED", detail)
     for text in said:
         lines += row("WARNING", text)
     good = sum(one.why is None for one in dialled)
     word = "PASS" if code is ExitCode.PASS else "FAIL"
-    text = f"cluster {known.cluster}: {good} of {len(dialled)} routes lead to root"
+    text = f"cluster {known.cluster}: {good} of {len(dialled)} routes reach root"
     lines += row(word, text)
     return "\n".join([*lines, *row("NEXT", _next(said, code))])
 
@@ -146,7 +144,7 @@ def _ending(
 def _next(said: Sequence[str], code: ExitCode) -> str:
     if code is ExitCode.PASS:
         return "stressor drill"
-    outdated = any("lifeline file lacks" in text or "are others in" in text for text in said)
+    outdated = any("lifeline file lacks" in text or "differ from the inventory" in text for text in said)
     return "stressor preflight" if outdated else "stressor preflight --only login"
 
 

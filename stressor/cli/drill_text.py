@@ -1,4 +1,4 @@
-"""What `stressor drill` says: a line for each result, the ending, and the JSON document."""
+"""Text and JSON output of `stressor drill`."""
 
 import json
 from collections.abc import Sequence
@@ -20,8 +20,7 @@ _WORDS = {
 
 
 def code_of(hosts: Sequence[Host], trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]) -> ExitCode:
-    """False beats unknown beats true: something that was tried and is not proven, something that
-    could not be tried, or neither."""
+    """A failure takes precedence over an unknown result, and that over a pass."""
     proven = {(trial.host, trial.way) for trial in trials if trial.proven}
     whole = all((host.name, way) in proven for host in hosts for way in Way)
     found = {one.evidence for one in rehearsals}
@@ -31,14 +30,12 @@ def code_of(hosts: Sequence[Host], trials: Sequence[Trial], rehearsals: Sequence
 
 
 def trial_line(trial: Trial) -> str:
-    """A way's result on one host."""
     state = "PROVEN" if trial.proven else "FAILED"
     text = _killed(trial) if trial.proven else trial.detail
     return f"{_took(trial.took_s)}  {ascii_only(trial.host):<14} {trial.way:<7} {state:<7} {ascii_only(text)}"
 
 
 def rehearsal_line(one: Rehearsal) -> str:
-    """A route's or backstop's result on one host."""
     text = ", ".join(ascii_only(text) for text in (one.of, one.detail) if text)
     line = f"{_took(one.took_s)}  {ascii_only(one.host):<14} {one.what:<8} "
     return f"{line}{one.evidence.upper():<7} {text}".rstrip()
@@ -49,12 +46,12 @@ def _took(took_s: float | None) -> str:
 
 
 def _killed(trial: Trial) -> str:
-    where = " (no scope here)" if trial.place is Place.NAMESPACE else ""
+    where = " (no systemd scope)" if trial.place is Place.NAMESPACE else ""
     return f"{trial.stopped} processes killed, none left{where}"
 
 
 def ending(site: Inventory, trials: Sequence[Trial], rehearsals: Sequence[Rehearsal], code: ExitCode) -> str:
-    """What went wrong, how long an abort takes on each host, the verdict, and what comes next."""
+    """List the failures, the verdict and the next command."""
     bad = [trial for trial in trials if not trial.proven]
     lines = [RULE]
     for trial in bad:
@@ -82,7 +79,7 @@ def document(
     code: ExitCode,
     rehearsals: Sequence[Rehearsal] = (),
 ) -> str:
-    """All of it for programs. `hosts` has the seconds of everything that was timed on each."""
+    """`hosts` holds the duration in seconds of every test on each host."""
     data = {
         "schema_version": SCHEMA_VERSION,
         "verdict": _WORDS[code][1],

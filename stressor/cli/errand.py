@@ -1,7 +1,4 @@
-"""A verb of this program as a child that is followed: each line as it comes, the answer at its end.
-
-Nobody waits for it without bound: not for its start, which a disk may hold up, and not for its end.
-"""
+"""Run a subcommand as a child process, with time limits on both its start (a disk may hang) and its end."""
 
 import contextlib
 import selectors
@@ -16,17 +13,17 @@ from stressor.remote.deadline import Attempt, Deadline
 from stressor.remote.lines import LineBuffer
 
 START_S = 5.0
-"""A disk that works gives an interpreter in a hundredth of that."""
+"""A healthy disk starts an interpreter in a hundredth of this."""
 BACK_S = 45.0
-"""After an interrupt: a recovery starts the units that it has stopped, a login and 15 s. Who is not
-through by then is ended, and the hosts' own timers start the units."""
+"""Time for an interrupted recovery to restart the units that it stopped (a login plus 15 s). After that it is killed,
+and the hosts' timers restart the units."""
 _TURN_S = 0.5
-"""How late an interrupt or the child's end is noticed at most."""
+"""The longest delay in noticing an interrupt or the child's exit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Said:
-    """What came of it. `exit_code` None: it was ended. `last` is its last line on stderr."""
+    """`exit_code` is None if the child was killed. `last_line` is from stderr."""
 
     exit_code: int | None
     stdout: bytes
@@ -35,11 +32,10 @@ class Said:
 
 
 def follow(argv: Sequence[str], limit_s: float, hear: Callable[[str], None]) -> Said:
-    """Run `argv`; each line of its stderr goes to `hear`. SIGINT and SIGTERM to this process are a
-    Ctrl-C for the child, and so is the end of `limit_s`. Called in the main thread only.
+    """Run `argv`, passing each stderr line to `on_line`. Main thread only.
 
-    Raises Overrun, OSError or RuntimeError where it cannot be started, and ChannelClosed for a line
-    without an end.
+    SIGINT, SIGTERM and the expiry of `limit_s` all send the child SIGINT. Raises Overrun, OSError or RuntimeError if it
+    cannot be started, and ChannelClosed for an overlong line.
     """
     errand = _Errand(hear, Deadline.after(limit_s))
     with _taking_signals(errand.interrupt):
@@ -73,7 +69,7 @@ class _Errand:
     _last: str = field(default="", init=False)
 
     def interrupt(self) -> None:
-        """Also in a signal handler, and before the child is there: as Ctrl-C at its terminal."""
+        """Send the child SIGINT. Safe in a signal handler and before the child exists."""
         if not self.interrupted:
             self.deadline = Deadline.after(BACK_S)
         self.interrupted = True
@@ -81,7 +77,7 @@ class _Errand:
             self._child.send_signal(signal.SIGINT)
 
     def run(self, child: Child) -> Said:
-        """Hear the child out."""
+        """Read the child's output until it exits."""
         assert child.stdout is not None
         assert child.stderr is not None
         self._child = child
@@ -95,15 +91,15 @@ class _Errand:
                 for key, _ in ready:
                     _take(selector, key)
                 if not ready and child.poll() is not None:
-                    break  # Somebody else, whom it has left, holds its pipes.
+                    break  # A descendant still holds the pipes.
         with contextlib.suppress(subprocess.TimeoutExpired):
             child.wait(_TURN_S)
-        # Below 0: a signal has ended it.
+        # A negative code means death by signal.
         code = None if child.returncode is None or child.returncode < 0 else child.returncode
         return Said(code, bytes(self._out), self._last, self.interrupted)
 
     def _over(self) -> bool:
-        """Past its time it is interrupted first, and then has BACK_S."""
+        """Interrupt the child at its deadline. Return True once the grace period has also passed."""
         if not self.deadline.passed():
             return False
         if not self.interrupted:

@@ -1,9 +1,5 @@
-"""Giving back the room that a load's writes have taken in etcd's db, where the phase file says so.
-
-The run is over by then, and nothing here changes its exit code. The verbs are children, the same
-that a person would start: each member has to be healthy before the next one pauses, the leader
-last.
-"""
+"""Reclaim the etcd space that a load's writes used, if the phase file asks for it. Members are processed one at a time,
+each after the previous one is healthy, and the leader last."""
 
 import json
 import sys
@@ -20,7 +16,7 @@ from stressor.remote.deadline import Overrun
 from stressor.report import read
 
 LIMIT_S = 900.0
-"""For each verb. Past it nobody else's turn begins; a member that is at it goes on to its end."""
+"""Per subcommand. After it no further member starts; one in progress finishes."""
 
 Follow = Callable[[tuple[str, ...], float, Callable[[str], None]], Said]
 Note = Callable[[int, str, Mapping[str, object]], None]
@@ -28,7 +24,7 @@ Note = Callable[[int, str, Mapping[str, object]], None]
 
 @dataclass(frozen=True, slots=True)
 class GivingBack:
-    """`note` keeps a fact of a step in the journal, `say` writes a line to the screen."""
+    """Compacts and defragments etcd after a run."""
 
     plan: Plan
     note: Note
@@ -36,8 +32,8 @@ class GivingBack:
     follow: Follow = follow
 
     def attend(self, finish: Finish) -> None:
-        """Compact, defragment, and note how large the files are then. Not after a run that was
-        stopped: whatever stopped it is looked at first."""
+        """Compact, defragment and record the database sizes. Skipped after a stop, whose cause needs attention
+        first."""
         steps = [step.index for step in writing(self.plan) if step.params.get("defrag") is True]
         if not steps or finish.exit_code != ExitCode.PASS:
             return
@@ -46,12 +42,12 @@ class GivingBack:
                 members = list(_sizes(self._asked("status").stdout))
                 self.note(steps[-1], DB_GIVEN_BACK, {"members": members})
         except (StressorError, Overrun, OSError, RuntimeError) as error:
-            self.say(f"no room given back: {type(error).__name__} {error}".rstrip())
+            self.say(f"space was not reclaimed: {type(error).__name__} {error}".rstrip())
 
     def _done(self, verb: str) -> bool:
         said = self._asked(verb, "--confirm", self.plan.cluster)
         if said.exit_code != ExitCode.PASS:
-            self.say(f"{verb} did not come to its end: stressor etcd {verb}")
+            self.say(f"{verb} did not finish; run stressor etcd {verb}")
         return said.exit_code == ExitCode.PASS
 
     def _asked(self, verb: str, *words: str) -> Said:
@@ -60,7 +56,7 @@ class GivingBack:
 
 
 def _sizes(stdout: bytes) -> Iterator[dict[str, object]]:
-    """Of the members in the answer of `stressor etcd status`."""
+    """Yield each member's sizes from the output of `stressor etcd status`."""
     try:
         answer = json.loads(stdout)
     except ValueError:

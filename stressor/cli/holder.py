@@ -1,10 +1,8 @@
-"""Who holds the locks of this process, for somebody whom they refuse."""
-
 import getpass
 import os
 import socket
 
 
 def holder() -> str:
-    """As USER@HOST:PID."""
+    """Return USER@HOST:PID, which is shown to anyone whom this process's locks block."""
     return f"{getpass.getuser()}@{socket.gethostname()}:{os.getpid()}"

@@ -1,4 +1,4 @@
-"""No verb changes a cluster whose UID is neither the pinned one nor that of the first contact."""
+"""Refuse to change a cluster whose UID is neither pinned nor remembered from first contact."""
 
 from pathlib import Path
 
@@ -14,9 +14,11 @@ API_DEADLINE_S = 5.0
 
 
 def refuse_stranger(state: Path, site: Inventory, kube: Kube) -> None:
-    """Raises Refused unless `kube` is the cluster that `site` means, which is then remembered.
-    Without pin and memory that is one that has nodes of the inventory: a wrong context is not
-    remembered. Raises KubeError and ConfigError, too."""
+    """Raise Refused unless `kube` is the inventory's cluster, then remember its UID.
+
+    On first contact without a pin, the cluster must contain an inventory node, so that a wrong context is never
+    remembered. Also raises KubeError and ConfigError.
+    """
     uid, known = kube.cluster_uid(deadline_s=API_DEADLINE_S), first_uid(state, site)
     (found,) = pin.judge(uid, site.cluster_uid, known=known)
     if found.level is Level.FAIL:
@@ -25,7 +27,7 @@ def refuse_stranger(state: Path, site: Inventory, kube: Kube) -> None:
     first = site.cluster_uid is None and known is None
     if first and not nodes_of(site.hosts, kube.nodes(deadline_s=API_DEADLINE_S)):
         raise Refused(
-            f"REFUSED: unknown cluster {uid}: it is not pinned, and has no node of the inventory\n  {pin.REMEDY}"
+            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n  {pin.REMEDY}"
         )
     if uid != known:
         remember(state, site.cluster, uid)

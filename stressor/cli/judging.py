@@ -1,8 +1,4 @@
-"""What a run measured, judged at its end: by `stressor report` as a child, from the journal.
-
-A run that was stopped has its exit code already. One that came through carried its load, which is
-not yet to say that it measured anything, or that what it measured is enough.
-"""
+"""Evaluate a completed run's measurements with `stressor report`. A stopped run already has its exit code."""
 
 import contextlib
 import json
@@ -25,18 +21,20 @@ from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
 
 RECORD_LIMIT_S = 5.0
 _SILENT = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupError, TypeError)
-"""What it is not to get an answer, or not a whole one."""
+"""Errors that mean that the report is missing or incomplete."""
 LIMIT_S = 60.0
 SHARE = 0.1
-"""The child has LIMIT_S, and this share of `length_s`, the run's own: the journal of 200 hosts is
-read in about half of that, going by that of ten (docs/scale.md)."""
+"""The report may take REPORT_LIMIT_S plus this share of the run's length. Extrapolating from ten hosts, a journal of
+200 needs about half of that."""
 
 
 def judged(
     run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0
 ) -> tuple[Finish, tuple[PhaseResult, ...]]:
-    """`finish` with the exit code that its phases give it, and what they came to. Without an answer
-    a run is inconclusive, or as bad as it was: its journal is there to be judged again."""
+    """Return `finish` with the exit code that the phase results imply, and those results.
+
+    Without a report the run is inconclusive, or stays failed. The journal can be evaluated again later.
+    """
     if finish.exit_code not in COMPLETED:
         return finish, ()
     try:
@@ -45,7 +43,7 @@ def judged(
         summary = read.text(report, "summary") or finish.summary
         return replace(finish, exit_code=code, summary=summary), phases
     except _SILENT as error:
-        why = f"{finish.summary}; not judged: {type(error).__name__} {error}"
+        why = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
         failed = finish.exit_code == ExitCode.FAILED
         code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
         return replace(finish, exit_code=code, summary=why), ()
@@ -62,8 +60,8 @@ def record_verdict(journal: Path, finish: Finish) -> bool:
 
 
 def reported(run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0) -> bytes:
-    """The run's report as JSON, which a child makes, too: neither a disk that hangs nor a journal
-    that cannot be read or judged may keep the exit code back. Without it there is the verdict."""
+    """Return the JSON report, or only the verdict if it is unavailable. A child process builds it, so that a hung disk
+    or a damaged journal cannot delay the exit code."""
     with contextlib.suppress(*_SILENT):
         said = follow(_argv(run), LIMIT_S + SHARE * length_s, _unheard)
         if json.loads(said.stdout)["exit_code"] == finish.exit_code:
@@ -85,4 +83,4 @@ def _argv(run: str) -> tuple[str, ...]:
 
 
 def _unheard(_: str) -> None:
-    """Its narration is nobody's business here."""
+    """Ignore the child's progress output."""

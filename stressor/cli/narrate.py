@@ -1,7 +1,7 @@
-"""What a run says while it runs: one plain line for each thing that matters, on stderr.
+"""A run's progress lines on stderr, and its structured log.
 
-The journal is the record; a terminal that goes away stops nothing. On a terminal long lines are
-folded below themselves; in a file each stays whole, for grep.
+The journal is the record, so losing the terminal stops nothing. Long lines wrap on a terminal and stay whole in a file,
+for grep.
 """
 
 import sys
@@ -25,35 +25,33 @@ from stressor.workloads import on_host
 
 PULSE_S = 5.0
 HEARTBEAT_S = 60.0
-"""Between two pulses off a terminal, once a stage has lasted as long: a soak fills no CI log."""
+"""Status interval outside a terminal once a stage has lasted this long, so that a soak does not flood a CI log."""
 _OVER = frozenset({Stage.CLEANING, Stage.ENDED})
 INDENT = 27
-"""Columns before the text of a line: wall-clock time, run time, and its first word."""
+"""Columns before a line's text: wall-clock time, run time and label."""
 
 
 class Unwaited:
-    """A stream that nobody waits for: the decider tells people what it does, and a terminal that
-    was stopped, or whose phone has lost its way, must keep it from nothing."""
+    """An output stream that never blocks, so that a suspended or disconnected terminal cannot stall the controller."""
 
     def __init__(self, to: TextIO | None) -> None:
         self._sink = stream(to)
 
     def write(self, text: str, /) -> None:
-        """Returns at once, also in a signal handler."""
+        """Safe in a signal handler."""
         self._sink.put(text)
 
     def flush(self) -> None:
-        """Nothing is held back."""
+        """Do nothing: writes are already queued."""
 
     def drain(self) -> None:
-        """Give it a last chance to take what was said."""
+        """Wait briefly for queued output to be written."""
         self._sink.drained(DRAIN_S)
 
 
 @dataclass(slots=True)
 class Narrator:
-    """Shown every state and event of the loop. `fold`: the reader is a terminal. `screen`: where to
-    say it."""
+    """Prints one line for each notable event or effect. Set `wrap_lines` for a terminal."""
 
     anchor_unix_s: float
     fold: bool = False
@@ -64,7 +62,7 @@ class Narrator:
     _told: set[str] = field(default_factory=set, init=False)
 
     def say(self, at_s: float, text: str) -> None:
-        """One line with the wall-clock time of `at_s`."""
+        """Print a line stamped with the wall-clock time of `at_s`."""
         if self.muted:
             return
         stamp = time.strftime("%H:%M:%SZ", time.gmtime(self.anchor_unix_s + at_s))
@@ -77,17 +75,17 @@ class Narrator:
             self.muted = True
 
     def leave(self) -> None:
-        """Say nothing more: the run goes on, and so does its verification."""
-        self.say(0.0, "left the screen; the abort goes on: stressor status")
+        """Stop printing. The run and its verification continue."""
+        self.say(0.0, "display closed; the abort continues, see stressor status")
         self.muted = True
 
     def warn(self, breach: Breach) -> None:
-        value = "no good value" if breach.value is None else format_number(breach.value, 4)
+        value = "no valid sample" if breach.value is None else format_number(breach.value, 4)
         limit = f"{breach.gate.comparison} {format_number(breach.gate.limit)}"
         self.say(breach.at_s, f"WARN   {breach.gate.signal} at {breach.source}: {value} ({limit})")
 
     def watch(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-        """Say what changed with `event`."""
+        """Print what changed with `event`."""
         text = _event_line(event)
         if text is not None and not self._known(state, event, text):
             self.say(event.at_s, text)
@@ -98,10 +96,9 @@ class Narrator:
         self._stage_line(state, event.at_s)
 
     def _known(self, state: RunState, event: ev.Event, text: str) -> bool:
-        """Whether a line would tell nothing new. A guard refuses every beat after its trip. And a
-        clean-up kills once more before it removes anything: its tombstone trips every guard, whose
-        word is no news of a load that was proven dead before."""
-        # The stage in which it arrived: the last proof of an abort is what ends that.
+        """Whether a line would add nothing. A tripped guard repeats its trip on every heartbeat, and cleanup's extra
+        kill trips every guard again after the load was proven dead."""
+        # Use the stage in which the event arrived: the last proof of an abort ends that stage.
         if (self._stage or state.stage) in _OVER:
             survived = isinstance(event, ev.HostProven) and event.proof.survivors
             return isinstance(event, ev.GuardTripped | ev.HostProven) and not survived
@@ -124,10 +121,10 @@ class Narrator:
                 self.say(at_s, f"LOAD   {on}{_left(state, at_s)}")
             if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
-                self.say(at_s, f"abort  jobs may still arrive: last proof in {wait_s:.0f} s")
+                self.say(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
             if state.stage is Stage.PROVING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
-                self.say(at_s, f"wait   not all load was seen, and may yet begin for {wait_s:.0f} s")
+                self.say(at_s, f"wait   not all load was seen; it may still start within {wait_s:.0f} s")
             if state.stage is Stage.BASELINE:
                 self.say(at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s")
         elif self._pulse_is_due(state, at_s) and state.stop is None and state.stage not in _OVER:
@@ -136,22 +133,20 @@ class Narrator:
 
 
 def _left(state: RunState, at_s: float) -> str:
-    """How long phase and run are planned to go on, at the end of a line."""
     found = left(state, at_s)
     if found is None:
         return ""
-    return f"; left {clock(found.phase_s)} of {state.step.phase}, {clock(found.run_s)} in all"
+    return f"; {clock(found.phase_s)} left in {state.step.phase}, {clock(found.run_s)} in total"
 
 
 def late_lines(late_s: Mapping[str, float], now_unix_s: float) -> Iterator[str]:
-    """What a stopped run leaves on its hosts, by their own word: for how long each goes on killing
-    load that starts late. Nothing after a run without a kill."""
+    """Report how long the hosts keep killing load that starts late. Yields nothing after a run without a kill."""
     staying = [left_s for left_s in late_s.values() if left_s > 0]
     if staying:
         until = time.strftime("%H:%M:%SZ", time.gmtime(now_unix_s + min(staying)))
-        yield f"killer on {len(staying)} of {len(late_s)} hosts until {until}"
+        yield f"{len(staying)} of {len(late_s)} hosts keep killing late load until {until}"
     elif late_s:
-        yield "no killer stays behind"
+        yield "no host is watching for late load"
 
 
 def _worst(state: RunState, at_s: float) -> str:
@@ -161,7 +156,7 @@ def _worst(state: RunState, at_s: float) -> str:
             if judge(watch, at_s) is wanted:
                 value = "-" if watch.value is None else format_number(watch.value, 4)
                 return f"{watch.gate.signal} at {watch.source} {wanted} ({value})"
-    return f"{len(state.watches)} gates quiet"
+    return f"{len(state.watches)} gates ok"
 
 
 def _event_line(event: ev.Event) -> str | None:
@@ -178,8 +173,8 @@ def _event_line(event: ev.Event) -> str | None:
             return f"result {event.result.node}: {event.result.verdict} {_figures(event)}"
         case ev.LeaderMoved():
             if not event.problem:
-                return f"leader {event.now} leads etcd, by the word of every member"
-            now = f"{event.now or 'nobody knows who'} leads"
+                return f"leader {event.now} is etcd leader, confirmed by all members"
+            now = f"leader is {event.now or 'unknown'}"
             return f"leader NOT moved to {event.to}: {event.problem}; {now}"
         case ev.HostProven():
             proof = event.proof
@@ -207,11 +202,11 @@ def _effect_line(effect: fx.Effect) -> str | None:
             what = "without pods" if on_host(step) else f"{len(step.nodes)} jobs"
             return f"START  phase {step.phase} ({step.kind}), {what}"
         case fx.MoveLeader():
-            return f"LEADER etcd is to be led by {effect.to}; no load is on"
+            return f"LEADER transferring etcd leadership to {effect.to}; no load is running"
         case fx.StopLoad():
             return f"ABORT  {effect.reason}: {effect.detail}"
         case fx.ColdKill():
-            why = effect.unseen_load or "no proof yet, going in by a new connection"
+            why = effect.unseen_load or "no proof yet, killing over a new SSH connection"
             return f"abort  {effect.host}: {why}"
         case fx.SkipPhase():
             return f"SKIP   phase {effect.phase}: {effect.why}"

@@ -1,7 +1,7 @@
-"""`stressor run` as a child that is waited for, however long it takes.
+"""Run `stressor run` as a child process and wait for it without a time limit.
 
-It has its own way to stop, and nothing here takes part in that: no limit of time, no pipe that
-could fill up, no disk. What it prints goes to where this process prints.
+The run has its own stop path, and nothing here may interfere: no timeout, no pipe that could fill and no disk. It
+shares this process's stderr.
 """
 
 import json
@@ -25,9 +25,8 @@ _ASK_S = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """`run` is its name; empty: it ended before it had one, or did not say it. `pid`: what its
-    process was called; 0: not known. `told_to_end`: a signal was passed on to it. One that comes
-    when its load is over changes its exit code no more."""
+    """The outcome of a child run. `run` is empty and `pid` is 0 if unknown. `was_signalled`: a signal was forwarded;
+    one that arrives after the load has ended does not change the exit code."""
 
     exit_code: int
     run: str
@@ -38,16 +37,17 @@ class Ran:
 
 @contextmanager
 def followed(argv: Sequence[str], env: Mapping[str, str], stopped: Callable[[], bool] = lambda: False) -> Iterator[Ran]:
-    """Run `argv`, a `stressor run` that reports as JSON, to its end; then what is to be done with
-    it. Signals that would end this process go to the run while there is one, and afterwards end the
-    block by SystemExit. `stopped` is asked all the while: a yes is like a SIGTERM. Called in the
-    main thread only."""
+    """Run `argv`, a `stressor run` with JSON output, to completion and yield its result. Main thread only.
+
+    Termination signals go to the child while it runs, and raise SystemExit afterwards. `should_stop` is polled; True
+    acts like SIGTERM.
+    """
     began_s = time.monotonic()
     with _Passing().taking_signals() as passing:
-        # Memory: of a disk that hangs, the run's last words could not get rid.
+        # Use memory: on a hung disk the run could not write its final report.
         with open(memory_file("stressor-run"), "r+b") as out:
-            # In a session of its own: else a Ctrl-C at the terminal would reach it twice, and the
-            # second one leaves more than the first: units of etcd that a recovery has stopped.
+            # Use a new session, or a terminal's Ctrl-C would arrive twice. A second one abandons a recovery and leaves
+            # etcd units stopped.
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)
             code = passing.wait(child, stopped)
             out.seek(0)
@@ -59,8 +59,7 @@ def followed(argv: Sequence[str], env: Mapping[str, str], stopped: Callable[[], 
 
 @contextmanager
 def keeping(code: int) -> Iterator[None]:
-    """Whatever fails after a run that did not come through, or ends what is done then, its exit
-    code reaches the caller."""
+    """Make sure that a failed run's exit code reaches the caller, whatever fails or exits afterwards."""
     try:
         yield
     except SystemExit as end:
@@ -73,13 +72,12 @@ def keeping(code: int) -> Iterator[None]:
 
 
 def warn(text: str) -> None:
-    """Say it to people. A terminal that is gone changes nothing."""
+    """Print to stderr, ignoring a closed terminal."""
     with suppress(OSError):
         click.echo(text, err=True)
 
 
 def argv_of(words: Sequence[str]) -> tuple[str, ...]:
-    """The command line of the child."""
     return (sys.executable, "-m", "stressor", "run", *words, "--output", "json")
 
 
@@ -93,7 +91,7 @@ def _name(report: bytes) -> str:
 
 @dataclass(slots=True)
 class _Passing:
-    """Passes signals on to the run, also those that come before it is there."""
+    """Forwards signals to the run, including those that arrive before it starts."""
 
     early: list[int] = field(default_factory=list)
     child: subprocess.Popen[bytes] | None = None
@@ -102,7 +100,7 @@ class _Passing:
 
     @contextmanager
     def taking_signals(self) -> Iterator["_Passing"]:
-        """A terminal that hangs up ends neither the run nor what comes after it."""
+        """Install the handlers. SIGHUP ends neither the run nor the work after it."""
         kept = {number: signal.signal(number, self._pass) for number in PASSED}
         kept[signal.SIGHUP] = signal.signal(signal.SIGHUP, _go_on)
         try:
@@ -112,7 +110,7 @@ class _Passing:
                 signal.signal(number, handler)
 
     def wait(self, child: subprocess.Popen[bytes], stopped: Callable[[], bool]) -> int:
-        """Its exit code, below 0 for a signal."""
+        """Return the child's exit code, which is negative after a signal."""
         self.child = child
         while self.early:
             child.send_signal(self.early.pop())
@@ -133,4 +131,4 @@ class _Passing:
 
 
 def _go_on(_number: int, _frame: object) -> None:
-    """A handler, and not SIG_IGN, which the child would inherit."""
+    """Do nothing. Unlike SIG_IGN, a handler is not inherited by the child."""

@@ -1,5 +1,3 @@
-"""`stressor pull`: the load image on the nodes before a run, with the time that each pull took."""
-
 import json
 import os
 import secrets
@@ -31,22 +29,30 @@ SCHEMA_VERSION = 1
 
 
 @click.command()
-@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
-@click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
-@click.option("--host", multiple=True, metavar="NAME", help="May be repeated. Default: workers.")
-@click.option("--timeout", type=click.IntRange(1, 3600), default=300, help="For each node, s. Default: 300.")
+@click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
+@click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
+@click.option(
+    "--host", multiple=True, metavar="NAME", help="Inventory host to pull on. Repeatable. Default: all workers."
+)
+@click.option(
+    "--timeout", type=click.IntRange(1, 3600), default=300, help="Time limit per node in seconds. Default: 300."
+)
 @output_option
 def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str) -> None:
-    """Start the load image once on each node, one after the other, and say how long its pull took.
+    """Pull the load image on each node, one at a time, and report how long it took.
 
-    Exit 0: every node has it, and nothing is left in the cluster. 4: not so, or not known.
+    Exit codes: 0 every node has the image and nothing is left in the cluster; 4 otherwise, or unknown.
+
+    \b
+    Example:
+      stressor pull --host worker-1
     """
     chosen = settings(os.environ, inventory_flag=inventory, flags={})
     site = open_inventory(chosen.inventory_path)
     refuse_protected(site.cluster, site.hosts)
     image = image or site.load_image
     if image is None:
-        raise ConfigError(("no load image: --image, or stressor_load_image in the inventory",))
+        raise ConfigError(("no load image: pass --image, or set stressor_load_image in the inventory",))
     kube = open_cluster(site)
     refuse_stranger(chosen.state_dir, site, kube)
     nodes = nodes_for(site, host, kube)
@@ -59,12 +65,12 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
         click.echo(_json(image, found, left, code))
     else:
         have = sum(not one.problem for one in found)
-        click.echo("\n".join((RULE, *row("IMAGE", f"{image} started on {have} of {len(found)}"))))
+        click.echo("\n".join((RULE, *row("IMAGE", f"{image} started on {have} of {len(found)} nodes"))))
     sys.exit(int(code))
 
 
 def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
-    """The label of each wanted host's node. Raises Refused for what is no node."""
+    """Return the hostname label of each selected host. Raises Refused for a host that is not a node."""
     wanted = names or [host.name for host in site.with_role(Role.WORKER)]
     nodes = nodes_of(site.hosts, kube.nodes(deadline_s=API_DEADLINE_S))
     if not wanted:
@@ -77,8 +83,10 @@ def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str,
 def pulled(
     puller: Puller, nodes: Mapping[str, str], say: Callable[[str], None]
 ) -> tuple[tuple[Pull, ...], tuple[str, ...]]:
-    """What became of each node, and what is left in the cluster. With the cluster's lock: a pull
-    would spoil what a run measures. Raises LockHeld and KubeError."""
+    """Pull while holding the cluster lock, because a pull would distort a run's measurements.
+
+    Return each node's result and any leftover objects. Raises LockHeld or KubeError.
+    """
     lock = ClusterLock.take(puller.kube, holder(), puller.run, lambda _topic, _text: None)
     found = list[Pull]()
     try:
@@ -97,10 +105,10 @@ def _words(one: Pull) -> str:
     if one.problem:
         return one.problem
     if one.image is Image.THERE:
-        return "was there already"
+        return "already present"
     if one.image is Image.UNKNOWN:
-        return "is there; whether it was pulled is unknown: no event of its kubelet was read"
-    return "pulled, in an unknown time" if one.pull_s is None else f"pulled in {one.pull_s:.1f} s"
+        return "present; no kubelet event shows whether it was pulled"
+    return "pulled, duration unknown" if one.pull_s is None else f"pulled in {one.pull_s:.1f} s"
 
 
 def _left(namespace: str, left: Sequence[str]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Who reads the etcds and API servers of a run, and by which adapter."""
+"""Start a run's etcd and API server monitors, and record request and memory statistics from their scrapes."""
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
@@ -24,7 +24,7 @@ def start_readers(
     kept: Accounts,
     see: Callable[[str, Mapping[str, int]], None],
 ) -> None:
-    """`see` is shown how many requests wait at each API server, by priority level."""
+    """`on_queue_lengths` receives each API server's queued requests by priority level."""
     for host in hosts:
         if host.etcd_metrics_url is not None:
             page = kept.of_etcd(host.name, scrape_of(host))
@@ -40,8 +40,7 @@ def start_readers(
 
 
 def scrape_of(host: Host) -> Callable[[float], bytes]:
-    """Reads the metrics of this host's etcd, by whatever way works: a call takes a deadline in
-    seconds, gives the page, and raises RemoteError."""
+    """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
     assert host.etcd_metrics_url is not None
     problem = find_url_problem(host.etcd_metrics_url)
     scraper = None if problem else scrape.Scraper(connect_any(host), host.etcd_metrics_url)
@@ -53,7 +52,7 @@ def scrape_of(host: Host) -> Callable[[float], bytes]:
         if isinstance(fetched, scrape.Page) and fetched.status == 200:
             return fetched.body
         if isinstance(fetched, scrape.Page):
-            raise RemoteError(f"{host.etcd_metrics_url} answered {fetched.status}")
+            raise RemoteError(f"{host.etcd_metrics_url} returned HTTP {fetched.status}")
         raise RemoteError(f"{host.name}: {fetched}")
 
     return fetch

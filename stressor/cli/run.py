@@ -1,4 +1,4 @@
-"""`stressor run`: read, plan, check, and hand over to the engine."""
+"""`stressor run`: load the suite, run preflight, build the plan and execute it."""
 
 import contextlib
 import os
@@ -60,8 +60,6 @@ API_DEADLINE_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The command line, as it was typed."""
-
     phasefile: Path
     inventory: str | None
     image: str | None
@@ -80,32 +78,44 @@ class Options:
 
 @click.command()
 @click.argument("phasefile", type=PHASE_FILE)
-@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
-@click.option("--image", help="The load image. Default: stressor_load_image of the inventory.")
-@click.option("--reason", default="", help="Why you run this; kept in the journal.")
-@click.option("--accept-unknown-storage", metavar="REASON", help="Why unknown storage is not shared.")
+@click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
+@click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
+@click.option("--reason", default="", help="Reason for the run, recorded in the journal.")
+@click.option(
+    "--accept-unknown-storage",
+    metavar="REASON",
+    help="Allow disk load although storage isolation from etcd is unverified. State why it is safe.",
+)
 @click.option(
     "--accept",
     multiple=True,
     metavar="CHECK=REASON",
-    help="Start in spite of this failure of preflight.",
+    help="Start although this preflight check fails. Repeatable.",
 )
-@click.option("--election-timeout", type=float, help=f"etcd's, s. Default: {ELECTION_TIMEOUT_S:g}.")
-@click.option("--phases", metavar="NAME,NAME", help="Only these phases, in the file's order.")
-@click.option("--max-duration", metavar="2h", help="Refuse when the worst-case end is later.")
-@click.option("--levels-from", multiple=True, metavar="RUN", help="A soak's levels: what RUN bore.")
-@click.option("--resume", metavar="RUN", help="Go on after the last phase that RUN began.")
-@click.option("-d", "--detach", is_flag=True, help="Return once it is armed; it goes on by itself.")
-@click.option("--plain", is_flag=True, help="Lines instead of a screen, as in a pipe.")
+@click.option(
+    "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."
+)
+@click.option("--phases", metavar="NAME,NAME", help="Run only these phases, in file order.")
+@click.option("--max-duration", metavar="2h", help="Refuse to start if the worst-case duration is longer.")
+@click.option(
+    "--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN. Repeatable."
+)
+@click.option("--resume", metavar="RUN", help="Continue after the last phase that RUN started.")
+@click.option("-d", "--detach", is_flag=True, help="Run in the background; return once the guards are armed.")
+@click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
 @output_option
 @click.option("--debug-hang-after", type=float, hidden=True)
 def run(detach: bool, **words: Any) -> None:
-    """Run PHASEFILE, or a plan file: guards armed first, load as Jobs, stopped over SSH when a
-    limit breaks. A plan is refused when what it stands on has changed.
+    """Run a load test, and stop it over SSH if a limit is breached.
 
-    PHASEFILE is a path, or the name of a built-in suite such as smoke or cpu.
+    PHASEFILE is a phase file, a saved plan, or the name of a built-in suite such as smoke or cpu. Guards
+    are armed on the hosts before any Job starts. A saved plan is refused if its inputs have changed.
 
-    Ctrl-C aborts and verifies; from any other terminal: stressor abort.
+    To stop the load, press Ctrl-C or run `stressor abort` in any terminal.
+
+    \b
+    Example:
+      stressor run cpu --reason "kernel upgrade"
     """
     if detach:
         sys.exit(run_detached(click.get_current_context(), as_json=words["output"] == "json"))
@@ -137,7 +147,7 @@ def _execute(request: wiring.Request, screen: Unwaited, *, plain: bool) -> tuple
 
 
 def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source]:
-    """Read, check and plan. Raises ConfigError, Refused and LockHeld; nothing is started."""
+    """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
     reasons = accepted(options.accept)
     limits = (options.election_timeout, options.phases, options.max_duration)
     asked = Asked(options.inventory, options.image, *limits, options.levels_from)
@@ -148,7 +158,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
     for text in source.notes:
         _say(f"NOTE  {text}")
     hosts, suite = source.inventory, source.suite
-    # From here on `stressor abort` works from here too, also against somebody else's run.
+    # From now on `stressor abort` works on this machine, even against another operator's run.
     lifeline = publish(state, hosts.cluster, hosts.hosts, time.time()).lifeline
     refuse_protected(hosts.cluster, hosts.hosts)
     refuse_held_hosts(hosts.hosts, connect)
@@ -197,15 +207,14 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
 
 
 def _warn_of_lifeline(path: Path) -> None:
-    """Before the run writes the file anew, with its own mode: what others put in may be kept."""
+    """Warn before the run rewrites the file and resets its mode: entries that others added may be kept."""
     warning = permission_warning(path)
     if warning is not None:
         _say(f"WARNING  {path} {warning}")
 
 
 def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isolation.Isolation:
-    """Raises Refused unless storage load may start (design rule 1). Without storage load there is
-    nothing to judge."""
+    """Raise Refused if the suite has storage load that may share a device with etcd."""
     kinds = storage_kinds()
     if not placement.touches_storage(suite, kinds):
         return isolation.Isolation((), placement.Judgement((), ()))
@@ -214,17 +223,17 @@ def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isol
         _say("\n".join(row("STORAGE", note)))
     if found.judgement.refusals:
         lines = "\n".join(f"  {refusal}" for refusal in found.judgement.refusals)
-        raise Refused(f"REFUSED: storage load beside an etcd. Nothing was started.\n{lines}")
+        raise Refused(f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}")
     return found
 
 
 def _nodes(suite: Suite, hosts: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
-    """By host the label that load is placed by, and all nodes."""
+    """Refuse load hosts that are not Ready nodes. Return each host's hostname label, and all nodes."""
     names = wiring.hostnames(hosts, kube, API_DEADLINE_S)
     wanted = {node for phase in suite.phases for node in phase.nodes}
     missing = sorted(wanted - names.keys())
     if missing:
-        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}")
+        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}. Check the inventory.")
     nodes = kube.nodes(deadline_s=API_DEADLINE_S)
     ready = {node.hostname: node.ready for node in nodes}
     unready = sorted(node for node in wanted if ready.get(names[node]) is not True)
@@ -236,7 +245,7 @@ def _nodes(suite: Suite, hosts: Inventory, kube: Kube) -> tuple[dict[str, str], 
 def _announce(plan: Plan, continued: Continued | None) -> None:
     _say(f"RUN {plan.run}  suite {plan.suite}  cluster {plan.cluster}")
     if continued is not None:
-        _say(f"  goes on from run {continued.run}")
+        _say(f"  continues run {continued.run}")
         for one in continued.skipped:
             _say(f"  skipped: phase {one.phase}: {one.why}")
     for step in plan.steps:
@@ -253,6 +262,6 @@ def _announce(plan: Plan, continued: Continued | None) -> None:
 
 
 def _say(text: str) -> None:
-    """A terminal that is gone changes neither what the run does nor its exit code."""
+    """Ignore a closed terminal, which must not affect the run or its exit code."""
     with contextlib.suppress(OSError):
         click.echo(text, err=True)

@@ -1,8 +1,5 @@
-"""A run in the log: a line for each thing that happened, with run, phase and node bound to it.
-
-The narrator tells the operator, the journal is the record; this is for grep and for whoever ships
-logs. Called by the loop between two ticks: it makes lines and waits for nothing.
-"""
+"""The structured log: one entry per event, bound to run, phase and node. Called from the event loop, so it never
+blocks."""
 
 from collections.abc import Callable
 
@@ -18,7 +15,7 @@ _BEFORE_LOAD = frozenset({Stage.ARMING, Stage.BASELINE})
 
 
 def logged(log: Log, run: str, watch: Watch) -> Watch:
-    """`watch`, and after it the same event in the log, whose lines carry `run`."""
+    """Wrap `observer` to log each event and its effects after it."""
     bound = log.bind(run=run)
 
     def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
@@ -32,7 +29,7 @@ def logged(log: Log, run: str, watch: Watch) -> Watch:
 
 
 def say_event(log: Log, event: ev.Event) -> None:
-    """Ticks and acknowledged beats are the journal's; each sample is a line of the DEBUG level."""
+    """Ticks and acknowledgements go only to the journal. Samples are logged at DEBUG."""
     match event:
         case ev.SampleTaken():
             sample = event.sample
@@ -47,7 +44,7 @@ def say_event(log: Log, event: ev.Event) -> None:
         case ev.LeaderMoved():
             say = log.warning if event.problem else log.info
             seen = {"to": event.to, "was": event.was, "now": event.now}
-            say("etcd's leader", **seen, problem=event.problem)
+            say("etcd leader transfer", **seen, problem=event.problem)
         case ev.HostProven():
             _say_proof(log, event)
         case ev.StopRequested():
@@ -105,22 +102,22 @@ def _say_proof(log: Log, event: ev.HostProven) -> None:
 
 
 def say_effect(log: Log, effect: fx.Effect) -> None:
-    """Orders that change what goes on; beats and looks are the journal's."""
+    """Log the effects that change what is running. Heartbeats and scans are omitted."""
     match effect:
         case fx.StartLoad():
             step = effect.step
-            log.info("load ordered", step=step.index, kind=step.kind, nodes=step.nodes)
+            log.info("load requested", step=step.index, kind=step.kind, nodes=step.nodes)
         case fx.MoveLeader():
-            log.info("leader ordered", to=effect.to)
+            log.info("leader transfer requested", to=effect.to)
         case fx.SkipPhase():
             log.warning("phase skipped", skipped=effect.phase, why=effect.why)
         case fx.WarnOperator():
-            log.warning("gate warns", **_breach(effect.breach))
+            log.warning("gate warning", **_breach(effect.breach))
         case fx.StopLoad():
             cause = {} if effect.breach is None else _breach(effect.breach)
-            log.error("load is stopped", reason=effect.reason, detail=effect.detail, **cause)
+            log.error("stopping load", reason=effect.reason, detail=effect.detail, **cause)
         case fx.ColdKill():
-            log.warning("cold kill", node=effect.host)
+            log.warning("kill over new SSH connection", node=effect.host)
         case fx.Finish():
             log.info("run ended", exit_code=effect.exit_code, summary=effect.summary)
         case _:

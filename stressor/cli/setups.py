@@ -1,5 +1,7 @@
-"""What a run notes of how its cluster is set up: what preflight hears anyway, and what each API
-server says of itself meanwhile. Nothing here refuses a run; what has not come is not known."""
+"""Collect the cluster's configuration from preflight results and from each API server.
+
+Collection never blocks a run: anything that does not arrive in time is recorded as unknown.
+"""
 
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,7 +23,7 @@ from stressor.remote.deadline import Deadline
 
 API_DEADLINE_S = 5.0
 PATIENCE_S = 0.25
-"""How long a run that could begin waits for API servers that are still answering."""
+"""How long a run that is ready to start waits for outstanding API server responses."""
 _VERSION_BYTES = 64 * 1024
 _LABELS = {
     "node.kubernetes.io/instance-type": "instance type",
@@ -32,7 +34,7 @@ _LABELS = {
 
 @dataclass(frozen=True, slots=True)
 class Notebook:
-    """Takes what is heard, from any thread. Equal settings are held once."""
+    """Thread-safe collector of settings. Identical settings are stored once."""
 
     _heard: dict[tuple[Topic, Settings], list[str]] = field(default_factory=dict)
     _asking: list[threading.Thread] = field(default_factory=list)
@@ -40,14 +42,14 @@ class Notebook:
     _closed: threading.Event = field(default_factory=threading.Event)
 
     def note(self, topic: Topic, host: str, values: Mapping[str, str] | None) -> None:
-        """What the host so called in the inventory has; None: not known."""
+        """Record the settings of an inventory host. None means unknown."""
         settings = None if values is None else settings_of(values)
         if settings is not None:
             with self._lock:
                 self._heard.setdefault((topic, settings), []).append(host)
 
     def note_images(self, nodes: Iterable[NodeRequests]) -> None:
-        """Of the whole cluster: where a pod of the system runs is chance."""
+        """Record system images for the whole cluster, because pod placement is arbitrary."""
         found = dict[str, set[str]]()
         for name, image in (pair for node in nodes for pair in node.images):
             found.setdefault(name, set()).add(image)
@@ -55,7 +57,7 @@ class Notebook:
         self.note(Topic.IMAGES, CLUSTER, images)
 
     def ask_api_servers(self, inventory: Inventory) -> None:
-        """Returns at once; the asking is over within API_DEADLINE_S."""
+        """Query the API servers in background threads, which finish within API_DEADLINE_S."""
         try:
             login = credentials(login_for(inventory))
         except (ConfigError, KubeError):
@@ -69,7 +71,7 @@ class Notebook:
                     self._asking.append(thread)
 
     def close(self, inventory: Inventory, nodes: Sequence[NodeFacts]) -> Setup:
-        """All that is known by now. A host that is a node goes by the node's name."""
+        """Return the snapshot collected so far. Hosts that are nodes appear under their node name."""
         end = Deadline.after(PATIENCE_S)
         for thread in self._asking:
             thread.join(end.remaining_s())
@@ -87,7 +89,7 @@ class Notebook:
             )
 
     def _ask(self, host: str, url: str, login: Credentials) -> None:
-        """Anybody may read /version; /metrics is what the run reads under load."""
+        """Read /version, which needs no permissions, and /metrics, which the run reads anyway."""
         end = Deadline.after(API_DEADLINE_S)
         with suppress(KubeError):
             with answering(url, "/version", login, end.remaining_s(), "application/json") as answer:
@@ -98,10 +100,10 @@ class Notebook:
                     self.note(Topic.API_GATES, host, probe.gates(self._while_open(lines)))
 
     def _while_open(self, lines: Iterable[bytes]) -> Iterator[bytes]:
-        """A long page is not read on while the run measures."""
+        """Stop reading a long response once the run has started to measure."""
         for line in lines:
             if self._closed.is_set():
-                raise KubeError("the run has begun")
+                raise KubeError("the run has started")
             yield line
 
 

@@ -1,5 +1,3 @@
-"""What a running `stressor run` does with signals: one stop path, and its cause in the journal."""
-
 import signal
 import threading
 from collections.abc import Callable
@@ -11,9 +9,10 @@ from stressor.model import StopReason
 
 
 def on_signals(clock: Clock, events: EventQueue, leave: Callable[[], None]) -> None:
-    """Ctrl-C and SIGTERM stop the run and verify; a second Ctrl-C calls `leave`, which leaves the
-    screen only: the kill and its proof go on. A terminal that hangs up changes nothing: whoever
-    lost it stops the run from another one."""
+    """Make Ctrl-C and SIGTERM stop the run and verify the kill. Ignore SIGHUP.
+
+    A second Ctrl-C only calls `leave_screen`; the kill and its proof continue.
+    """
     asked = threading.Event()
 
     def interrupt(_signal: int, _frame: object) -> None:
@@ -21,7 +20,7 @@ def on_signals(clock: Clock, events: EventQueue, leave: Callable[[], None]) -> N
             leave()
             return
         asked.set()
-        why = "Ctrl-C (once more leaves the screen only)"
+        why = "Ctrl-C (a second Ctrl-C only closes the display)"
         events.put(ev.StopRequested(clock.now_s(), StopReason.OPERATOR, why))
 
     def terminate(_signal: int, _frame: object) -> None:

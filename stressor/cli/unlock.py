@@ -1,7 +1,7 @@
-"""`stressor unlock RUN`: give back the cluster's lock of a run that is proven over.
+"""`stressor unlock RUN`: release the cluster lock of a run that is proven to be over.
 
-The hosts decide: while a guard of the run lives there, or nobody has proven its load dead, the lock
-stays, for it is true. The Lease expires by itself; this is for those who cannot wait.
+The lock stays while the run's guard is alive on a host or its load is not proven dead. The Lease also expires on its
+own; this command avoids the wait.
 """
 
 import json
@@ -31,13 +31,12 @@ from stressor.report.lines import RULE, ascii_only, moment, row
 
 SCHEMA_VERSION = 1
 CLOCKS_APART_S = 60.0
-"""A Lease expires by the API server's clock, which this machine's may be ahead of by as much."""
+"""A Lease expires by the API server's clock, and the local clock may be ahead by this much."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What became of the lock, and why. `lease`: as it was found; None where it was not looked at,
-    or is not there."""
+    """`lease` is the Lease as found, or None if it is absent or was not read."""
 
     code: ExitCode
     text: str
@@ -47,7 +46,7 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """The hosts of a run, those of them that nobody here has a route to, and the API."""
+    """A run's hosts, the names of those without a known route, and its API client."""
 
     hosts: tuple[Host, ...]
     lost: tuple[str, ...]
@@ -56,13 +55,13 @@ class Site:
 
 @click.command()
 @click.argument("run", metavar="RUN")
-@click.option("--inventory", help="The cluster, where this machine does not know the run.")
+@click.option("--inventory", help="Inventory of the cluster. Needed if the run was started on another machine.")
 @output_option
 def unlock(run: str, inventory: str | None, output: str) -> None:
-    """Give back the lock that RUN has left in the cluster, once it is proven over.
+    """Release the cluster lock that RUN left behind, if the run is proven to be over.
 
-    Exit 0: free. 4: some host or the API did not answer, or load is not proven dead. 5: RUN still
-    lives, or another run holds the lock.
+    Exit codes: 0 the lock is free; 4 a host or the API did not answer, or load is not proven dead;
+    5 RUN is still active, or another run holds the lock.
     """
     site = _site(run, inventory)
     found = holds(site.hosts, run, connect) | dict.fromkeys(site.lost)
@@ -75,8 +74,8 @@ def unlock(run: str, inventory: str | None, output: str) -> None:
 
 
 def _site(run: str, inventory: str | None) -> Site:
-    """The hosts and the API of the run's cluster; what keeps the API from being used is a value,
-    for the hosts can be asked without it."""
+    """Find the run's hosts and API. An API error is returned as a value, because the hosts can be checked
+    without it."""
     if inventory is not None:
         site = open_inventory(Path(inventory))
         return Site(site.hosts, (), _opened(lambda: open_cluster(site)))
@@ -97,10 +96,10 @@ def _opened(open_: Callable[[], Kube]) -> Kube | KubeError:
 
 
 def _hosts_say(run: str, found: Mapping[str, Hold | None]) -> Outcome | None:
-    """Why the lock must stay, by the hosts' own word; None when it may go."""
+    """Return why the lock must stay, or None if the hosts allow its release."""
     abort = f"stressor abort --run {run}"
     for hold, code, text in (
-        (Hold.HELD, ExitCode.LOCK_HELD, "the run lives: its guard is on"),
+        (Hold.HELD, ExitCode.LOCK_HELD, "the run is active: its guard is running on"),
         (Hold.UNPROVEN, ExitCode.UNVERIFIED_HOSTS, "its load is not proven dead on"),
         (None, ExitCode.UNVERIFIED_HOSTS, "unknown: no answer from"),
     ):
@@ -108,7 +107,7 @@ def _hosts_say(run: str, found: Mapping[str, Hold | None]) -> Outcome | None:
         if names:
             return Outcome(code, f"{text} {', '.join(names)}", abort)
     if not found:
-        return Outcome(ExitCode.UNVERIFIED_HOSTS, "no host is known: nothing is proven", abort)
+        return Outcome(ExitCode.UNVERIFIED_HOSTS, "no hosts are known, so nothing can be proven", abort)
     return None
 
 
@@ -118,18 +117,18 @@ def _lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Outcome:
             raise kube
         lease = kube.read_lease(deadline_s=API_DEADLINE_S)
         if lease is None:
-            return Outcome(ExitCode.PASS, "free: nobody holds the cluster", "stressor preflight")
+            return Outcome(ExitCode.PASS, "free: the cluster is not locked", "stressor preflight")
         if lease.run != run:
             return _of_another(lease, now_unix_s)
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
-        # Renewed between reading and deleting, it stays: only its absence says that it is gone.
+        # A Lease that was renewed since it was read is not deleted, so confirm that it is gone.
         left = kube.read_lease(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        end = f"it expires by itself, at {moment(now_unix_s + EXPIRES_S)} if its holder is gone"
-        text = f"hosts are free, the Lease is unknown; {end}: {error}"
+        end = f"it expires at {moment(now_unix_s + EXPIRES_S)} if its holder is gone"
+        text = f"the hosts are free, but the Lease could not be checked; {end}: {error}"
         return Outcome(ExitCode.UNVERIFIED_HOSTS, text, f"stressor unlock {run}")
     if left is not None and left.run == run:
-        text = f"{_holder(left)} is still there and has renewed it"
+        text = f"{_holder(left)} is still active and has renewed the Lease"
         return Outcome(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", left)
     return Outcome(ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease)
 
@@ -140,13 +139,13 @@ def _of_another(lease: Lease, now_unix_s: float) -> Outcome:
         text = f"free: the Lease of run {lease.run} expired at {end}; a new run takes it over"
         return Outcome(ExitCode.PASS, text, "stressor preflight", lease)
     since = moment(lease.acquired_unix_s)
-    text = f"{_holder(lease)} holds it since {since}, until {end} if it is not renewed"
+    text = f"{_holder(lease)} has held the lock since {since}; it expires at {end} unless renewed"
     abort = lease.abort_command or shlex.join(("stressor", "unlock", lease.run))
     return Outcome(ExitCode.LOCK_HELD, text, abort, lease)
 
 
 def _holder(lease: Lease) -> str:
-    return f"run {lease.run or '(unnamed)'} of {lease.holder or 'somebody'}"
+    return f"run {lease.run or '(unnamed)'} of {lease.holder or 'an unknown user'}"
 
 
 def _lines(run: str, found: Mapping[str, Hold | None], outcome: Outcome) -> Iterator[str]:
@@ -163,7 +162,7 @@ _VERDICTS: Mapping[ExitCode, str] = MappingProxyType(
 
 
 def _lease_json(lease: Lease) -> dict[str, str]:
-    """Times as UTC; `?` for one that is not known."""
+    """Times are UTC, or `?` if unknown."""
     return {
         "holder": lease.holder,
         "run": lease.run,

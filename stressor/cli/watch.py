@@ -1,4 +1,4 @@
-"""`stressor watch`: a run, live, from its journal alone. It changes nothing and needs no API."""
+"""`stressor watch`: follow a run from its journal alone. It changes nothing and needs no API."""
 
 import json
 import os
@@ -21,32 +21,38 @@ from stressor.report.ending import ending
 from stressor.report.lines import RULE, ascii_only, row
 from stressor.report.screen.frame import heartbeat, stamp
 
-KEYS = "to stop load: stressor abort     Ctrl-C: leave, the run goes on"
+KEYS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"
 LAST_S = 3.0
-"""How long a page is served after the run's end: an open one asks every 2 s."""
+"""How long the page is served after the run ends. An open page polls every 2 s."""
 GONE_S = 30.0
-"""A run that has written nothing for so long is waited for no more: the longest time for which
-guards wait for it (model.GuardRules)."""
+"""Give up on a run that has written nothing for this long, which is the guards' maximum heartbeat timeout."""
 
 
 @click.command()
 @click.argument("run", required=False)
-@click.option("--once", is_flag=True, help="Print one frame, and end.")
-@click.option("--exit-code", is_flag=True, help="End with the run's exit code; 98 if it is gone.")
-@click.option("--plain", is_flag=True, help="Lines instead of a screen, as in a pipe.")
-@click.option("--serve", is_flag=True, help="Show it as a page, too: on loopback, by a secret link.")
-@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Of --serve. Default: any.")
+@click.option("--once", is_flag=True, help="Print the current status and exit.")
+@click.option("--exit-code", is_flag=True, help="Exit with the run's exit code, or 98 if the run has died.")
+@click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
+@click.option("--serve", is_flag=True, help="Also serve a live web page on localhost, at a secret URL.")
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port for --serve. Default: any free port.")
 @click.option(
     "-o",
     "--output",
     type=click.Choice(["text", "table", "wide", "jsonl"]),
     default="text",
-    help="wide: each gate at each host. jsonl: an object for each event.",
+    help="Output format. wide: every gate on every host. jsonl: one object per event.",
 )
 def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool, port: int, output: str) -> None:
-    """Follow RUN (default: the newest; or a journal's path) to its end. Ctrl-C stops no load."""
+    """Follow a run until it ends. Ctrl-C exits without stopping the load.
+
+    RUN is a run name or a journal path. Default: the latest run.
+
+    \b
+    Example:
+      stressor watch --serve
+    """
     if once and (serve or exit_code or output == "jsonl"):
-        raise click.UsageError("--once goes without --serve, --exit-code and -o jsonl")
+        raise click.UsageError("--once cannot be combined with --serve, --exit-code or -o jsonl")
     watched, wide = Watched(journal_of(run)), output == "wide"
     if once:
         watched.look()
@@ -54,9 +60,9 @@ def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool
         if watched.board.finish is not None:
             click.echo("\n".join(row("NEXT", f"stressor report {name_of(watched.path)}")))
         return
-    # The run has the same CPU, and at its end both have the journal judged.
+    # Yield the CPU to the run, which also evaluates the journal at its end.
     os.nice(10)
-    # So that the terminal is left as it was found.
+    # Exit through the cleanup handlers, which restore the terminal.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(ExitCode.TERMINATED))
     with ExitStack() as stack:
         keys = _serve(stack, watched, port) if serve else KEYS
@@ -79,7 +85,7 @@ def _serve(stack: ExitStack, watched: Watched, port: int) -> str:
 
 
 def _looks(watched: Watched) -> Iterator[None]:
-    """One a second at most, to the run's end. A slow terminal gets fewer, and none that is old."""
+    """Yield at most once per second until the run ends. A slow terminal gets fewer updates, never stale ones."""
     while True:
         watched.look()
         yield
@@ -106,7 +112,7 @@ def _print_frame(watched: Watched, wide: bool) -> None:
 
 
 def _tell(watched: Watched, *, as_json: bool) -> None:
-    """Each event, and a heartbeat with each new stage and each minute."""
+    """Print each event, and a status line for each new stage and each minute."""
     count, last, board = 0, None, watched.board
     for _ in _looks(watched):
         if (header := watched.header) is None:
@@ -128,9 +134,9 @@ def _say(kind: str, at_s: float, text: str, as_json: bool, **more: object) -> No
 
 
 def _end(watched: Watched, *, as_json: bool) -> int:
-    """Say the verdict; the run's exit code."""
+    """Print the verdict and return the run's exit code."""
     if watched.board.finish is None or watched.header is None:
-        code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run has no end, and writes no more"
+        code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run stopped writing its journal without finishing"
         lines = [RULE, *row("SILENT", summary), *row("NEXT", "stressor abort")]
     else:
         finish, phases = judged(str(watched.path), watched.board.finish)

@@ -1,4 +1,4 @@
-"""The run side's parts, put together: with `readers` it picks the adapters for `stressor run`."""
+"""Assemble the components of a run and execute it."""
 
 import getpass
 import os
@@ -67,7 +67,7 @@ CONTROL_CLOSE_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """The cluster's API, how it is logged in to, and the files and context that said so."""
+    """The API client, its credentials, and the kubeconfig files and context that they came from."""
 
     kube: Kube
     login: Login
@@ -77,12 +77,12 @@ class Api:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What the operator asked for, read and planned. `hostnames` maps an inventory name to the
-    node's kubernetes.io/hostname label. `log` gets a line for what the narrator tells on `screen`,
-    which must not keep anybody waiting. `etcdctls` are for the hosts whose load is no pod, and for
-    all members where the plan says who leads. `continued`: the run that this one goes on from.
-    `seats`: each host's hypervisor by Nova's word, as `core.fabric` compares it. `versions`: what
-    each node runs, by component; `setup`: what else was heard of how the cluster is set up."""
+    """Everything needed to execute a planned run.
+
+    `hostnames` maps inventory names to kubernetes.io/hostname labels. `screen` must never block. `etcdctls` cover the
+    hosts with non-pod load, and all members if the plan transfers leadership. `hypervisors` are as Nova reports them.
+    `versions` lists each node's component versions.
+    """
 
     plan: Plan
     inventory: Inventory
@@ -100,17 +100,16 @@ class Request:
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     setup: Setup = ()
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
-    """Of each node, by its hostname label."""
+    """By hostname label."""
 
 
 def new_run() -> str:
-    """A run's name: short enough for a phone at night."""
+    """Return a random name that is short enough to type on a phone."""
     return f"r{secrets.token_hex(3)}"
 
 
 def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
-    """Run to the end; its exit code and what it came to, and what became of etcd where that was in
-    question."""
+    """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
     state = state_dir(os.environ)
     clock = BootClock.start()
     started_unix_s = clock.unix_s()
@@ -130,11 +129,11 @@ def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
         try:
             deaf = control.listen(socket_path(path))
             if deaf is not None:
-                note("control", f"no control socket, an abort goes cold: {deaf}")
+                note("control", f"no control socket; abort will use new SSH connections: {deaf}")
             record_run(state, plan.cluster, _entry(request, path, started_unix_s))
             finish = _drive(request, clock, journal, note, control, witness)
             control.close(CONTROL_CLOSE_S)
-            # With the lock still held: nobody starts load on an etcd that is being recovered.
+            # Keep the lock, so that no other run loads an etcd that is being recovered.
             recovery = _look_after(request, clock, journal, control.events, witness, finish)
             _give_back(request, clock, journal, finish)
         finally:
@@ -176,12 +175,12 @@ def _look_after(
     witness: Witness,
     finish: Finish,
 ) -> RecoveryFact | None:
-    """The run is over. That is noted first, so that a recovery has no load to end."""
+    """Mark the run as closed, so that a recovery has no load to stop, then check etcd quorum."""
     plan, hangs = request.plan, False
     if finish.exit_code != ExitCode.NOT_PROVEN_DEAD:
         hangs = close_aside(state_dir(os.environ), plan.cluster, plan.run) is None
     while not events.empty():
-        # What came after the last decision: a Ctrl-C, for one.
+        # Events after the last decision, such as a Ctrl-C.
         witness.see(events.get(), ())
     anchor_unix_s = clock.unix_s() - clock.now_s()
     narrator = Narrator(anchor_unix_s, sys.stderr.isatty(), request.screen)
@@ -197,7 +196,7 @@ def _look_after(
     fact = aftercare.attend(finish, witness)
     if fact is not None:
         log = request.log.bind(run=plan.run)
-        log.warning("etcd looked after", quorum=fact.quorum, verdict=fact.verdict)
+        log.warning("etcd quorum checked after run", quorum=fact.quorum, verdict=fact.verdict)
     return fact
 
 
@@ -308,7 +307,7 @@ def _drive(
 
 
 def _looking(request: Request, fact: Note, by: Starter, watch: Watch) -> Watch:
-    """`watch`, and the looks at nodes that the judgements of some kinds of load need."""
+    """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
     watch = Looks(hosts, hostname, kube, connect_any, fact).watched(watch)
@@ -318,17 +317,16 @@ def _looking(request: Request, fact: Note, by: Starter, watch: Watch) -> Watch:
 
 
 def _aloud(note: Callable[[str, str], None], say: Callable[[str], None]) -> Callable[[str, str], None]:
-    """A run that gets no results ends at its deadline, and one whose pods do not start ends
-    sooner: why is said, once."""
+    """Also print the notes that explain why a run stalls: unreadable results (once) and pods that do not start."""
     unsaid = {"results"}
 
     def both(topic: str, text: str) -> None:
         note(topic, text)
         if topic in unsaid:
             unsaid.remove(topic)
-            say(f"api    results cannot be read, and are asked for again: {text}")
+            say(f"api    cannot read results, retrying: {text}")
         elif topic == "waiting":
-            say(f"api    a pod does not start on {text}")
+            say(f"api    pod is not starting on {text}")
 
     return both
 
@@ -370,7 +368,7 @@ def _cleanup_argv(run: str, suspend_only: bool) -> tuple[str, ...]:
 
 
 def hostnames(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
-    """The kubernetes.io/hostname label of each host that is a node, matched by address or name."""
+    """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
     hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
     found = nodes_of(hosts, kube.nodes(deadline_s=deadline_s))
     return {name: node.hostname for name, node in found.items()}

@@ -1,7 +1,6 @@
-"""API load: requests that the run itself makes, no faster than its decider grants them (I2). They
-go to API servers, or as writes to the JSON API of etcd.
+"""Rate limit for requests that the run itself sends to API servers or to etcd's JSON API.
 
-Pure: how many are due by when, and in which order they ask for what.
+Requests are sent only as the controller grants them (I2).
 """
 
 import math
@@ -15,37 +14,35 @@ from stressor.model import ApiVerb, ParamValue, Step
 
 KIND = "api"
 RATE_PER_S = 10
-"""Unless a phase says otherwise: what a small controller asks of its server."""
+"""Roughly the request rate of a small Kubernetes controller."""
 CREDIT_S = 1.0
-"""How long a grant is good for: four ticks. A decider that is later than this stops the run
-(core.run.LATENESS_LIMIT_S)."""
+"""Four ticks. A longer controller delay stops the run (`controller.machine.LATENESS_LIMIT_S`)."""
 
 
 def is_api(step: Step) -> bool:
-    """Whether the load of a step is made of requests that the decider grants, to whichever API."""
+    """Whether the step's load consists of granted requests, to either API."""
     return asks_api_servers(step) or by_gateway(step.params)
 
 
 def asks_api_servers(step: Step) -> bool:
-    """Whether they go to those of Kubernetes."""
     return step.kind == KIND
 
 
 def rate_per_s(params: Mapping[str, ParamValue]) -> int:
-    """Requests a second to each server."""
+    """Return requests per second per server."""
     if by_gateway(params):
         return LOADS[load_of(params)].writes_per_s
     return int(params.get("requests_per_s", RATE_PER_S))
 
 
 def total(step: Step) -> int:
-    """How many requests each server of the step is to get."""
+    """Return the step's total number of requests per server."""
     return max(1, round(rate_per_s(step.params) * step.hold_s))
 
 
 def grant(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
-    """What has come due since the grant before, while load is on. What a late tick has missed is
-    lost beyond the requests of CREDIT_S: load is not made up for in a burst."""
+    """Grant the requests due since the last grant. After a late tick, any backlog beyond GRANT_LIFETIME_S is dropped to
+    avoid a burst."""
     step, elapsed_s = state.step, at_s - state.stage_since_s
     whole = total(step)
     over = elapsed_s >= step.hold_s
@@ -59,8 +56,7 @@ def grant(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, 
 
 
 def cycle(lists: float, watches: float) -> tuple[ApiVerb | None, ...]:
-    """What each of a hundred requests asks for, evenly mixed, by the shares of lists and watches.
-    None is a write: its client creates an object, or deletes the one that it has."""
+    """Return 100 evenly interleaved request types. None is a write: the client creates or deletes its object."""
     shares = {ApiVerb.LIST: lists, ApiVerb.WATCH: watches, None: 1.0 - lists - watches}
     owed = dict.fromkeys(shares, 0.0)
     found = list[ApiVerb | None]()

@@ -1,9 +1,7 @@
-"""Arms of one load against each other, each in its turns: beside the leader, beside a follower,
-spread over all nodes.
+"""Counterbalanced comparison of load placements (arms): on the leader, on a follower, or spread over all nodes.
 
-A block has every arm twice, in an order drawn by lot and then in that order backwards (ABBA,
-ABCCBA): whatever drifts steadily through a block falls on all of its arms alike. The block is the
-unit: what was measured in one is one pair, however many samples there are.
+A block runs every arm twice, in random order and then reversed (ABBA, ABCCBA), so steady drift affects all arms
+equally. Each block yields one pair, whatever the number of samples.
 """
 
 from collections.abc import Sequence
@@ -18,7 +16,7 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """What one arm showed in one turn. None: nothing that counts (the leader moved meanwhile)."""
+    """One arm's latency in one round. None if invalid, for example because the leader changed."""
 
     arm: str
     latency_s: float | None
@@ -26,8 +24,7 @@ class Turn:
 
 @dataclass(frozen=True, slots=True)
 class Contrast:
-    """`arm` against `against`. `void` blocks had a turn of one of them that does not count; `ratio`
-    is None where no block is left."""
+    """`arm` relative to `reference`. `ratio` is None if every block was invalid."""
 
     arm: str
     against: str
@@ -36,20 +33,18 @@ class Contrast:
 
     @property
     def shown(self) -> bool:
-        """Whether the two differ beyond chance."""
         return self.ratio is not None and self.ratio.p <= ALPHA
 
 
 def plan(arms: Sequence[_T], blocks: int, seed: int) -> tuple[tuple[_T, ...], ...]:
-    """Which arm has its turn when, block by block. The same seed gives the same plan."""
+    """Return the order of arms in each block. The same seed gives the same order."""
     return tuple((*order, *reversed(order)) for order in orders(arms, blocks, seed))
 
 
 def contrast(blocks: Sequence[Sequence[Turn]], arm: str, against: str) -> Contrast:
-    """How many times slower `arm` is than `against`, from the blocks in which both count whole.
+    """Estimate how many times slower `arm` is than `reference`, from the blocks in which both are valid.
 
-    For the one question that the measurement was made for: of three comparisons among three arms
-    one is beyond chance three times as easily.
+    Use it for one planned comparison only: there is no correction for multiple comparisons.
     """
     found = [_pair(block, arm, against) for block in blocks]
     pairs = [pair for pair in found if pair is not None]
@@ -57,14 +52,13 @@ def contrast(blocks: Sequence[Sequence[Turn]], arm: str, against: str) -> Contra
 
 
 def told(contrast: Contrast) -> str:
-    """One line: the ratio with its interval, whether chance explains it, and, where so few blocks
-    could not have shown anything, that."""
+    """Format the ratio, its confidence interval and its significance as one line."""
     ratio, names = contrast.ratio, f"{contrast.arm} against {contrast.against}"
-    void = f"; {contrast.void} void" if contrast.void else ""
+    void = f"; {contrast.void} invalid" if contrast.void else ""
     if ratio is None:
-        return f"{names}: unknown, no whole block{void}"
+        return f"{names}: unknown, no valid block{void}"
     text = f"{names}: {ratio.ratio:.2f} times, {ratio.low:.2f} to {ratio.high:.2f}"
-    sure = f"{ratio.confidence:.0%} confidence, p = {ratio.p:.2g} of {ratio.pairs} blocks{void}"
+    sure = f"{ratio.confidence:.0%} confidence, p = {ratio.p:.2g} from {ratio.pairs} blocks{void}"
     return f"{text} ({sure}); {_meaning(contrast, ratio)}"
 
 
@@ -72,8 +66,8 @@ def _meaning(contrast: Contrast, ratio: Ratio) -> str:
     least = least_p(ratio.pairs)
     if least > ALPHA:
         needed = pairs_needed()
-        return f"so few blocks cannot show p below {least:.2g}: {needed} are needed"
-    return "beyond chance" if contrast.shown else "chance explains it"
+        return f"too few blocks for p below {least:.2g}: {needed} are needed"
+    return "significant" if contrast.shown else "not significant"
 
 
 def _pair(block: Sequence[Turn], arm: str, against: str) -> tuple[float, float] | None:
@@ -82,7 +76,7 @@ def _pair(block: Sequence[Turn], arm: str, against: str) -> tuple[float, float] 
 
 
 def _latency(block: Sequence[Turn], arm: str) -> float | None:
-    """The geometric mean of the arm's two turns: what drifts by a factor cancels out."""
+    """Return the geometric mean of the arm's two samples, which cancels multiplicative drift."""
     turns = [turn.latency_s for turn in block if turn.arm == arm]
     if len(turns) != 2:
         return None

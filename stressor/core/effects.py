@@ -1,5 +1,4 @@
-"""What the decider wants done. Effects are values: `engine.perform` carries them out, the journal
-stores them before they act, and tests read them without any I/O."""
+"""Actions that the controller requests. They are plain values: journaled first, then run by the executor."""
 
 from dataclasses import dataclass
 
@@ -18,13 +17,13 @@ class ArmGuards:
 @wire.names(tag="Beat")
 @dataclass(frozen=True, slots=True)
 class Beat:
-    """Tell all guards that this decider is alive. Only a finished step emits it."""
+    """Send a heartbeat to all guards. Emitted only after a tick was fully processed."""
 
 
 @wire.names("hosts", tag="WatchLoad")
 @dataclass(frozen=True, slots=True)
 class WatchLoad:
-    """Have guards look for the run's marked processes."""
+    """Have the guards scan for the run's marked processes."""
 
     hosts: tuple[str, ...]
 
@@ -32,7 +31,7 @@ class WatchLoad:
 @wire.names("step issued_at_s", tag="StartLoad")
 @dataclass(frozen=True, slots=True)
 class StartLoad:
-    """Start a step's Jobs, after a round trip to all guards; void 2 s after `issued_at_s`."""
+    """Start a step's Jobs after a round trip to all guards. Expires 2 s after `issued_at_s`."""
 
     step: Step
     issued_at_s: float
@@ -41,8 +40,10 @@ class StartLoad:
 @wire.names("step count until_s last", tag="GrantRequests")
 @dataclass(frozen=True, slots=True)
 class GrantRequests:
-    """Make up to `count` requests to each API server that step `step` loads. What is not begun at
-    `until_s` is not made: a decider that hangs grants nothing more. `last`: no grant follows."""
+    """Allow up to `count` requests to each API server that step `step` loads.
+
+    Requests not started by `until_s` are dropped, so a hung controller stops the load. `last` marks the final grant.
+    """
 
     step: int
     count: int
@@ -53,8 +54,7 @@ class GrantRequests:
 @wire.names("to issued_at_s", tag="MoveLeader")
 @dataclass(frozen=True, slots=True)
 class MoveLeader:
-    """Have the etcd of host `to` lead. Only while no load is on; void `leadership.ORDER_S` after
-    `issued_at_s`."""
+    """Transfer etcd leadership to host `to`, only while no load runs. Expires TRANSFER_EXPIRY_S after `issued_at_s`."""
 
     to: str
     issued_at_s: float
@@ -63,8 +63,7 @@ class MoveLeader:
 @wire.names("phase kind why", tag="SkipPhase")
 @dataclass(frozen=True, slots=True)
 class SkipPhase:
-    """Pass over a phase, or what is left of it: one that it needs came to no good result, or etcd
-    is not led as it needs it. Nothing is done for it."""
+    """Record that the rest of a phase is skipped: a dependency did not pass, or a leader transfer failed."""
 
     phase: str
     kind: str
@@ -82,7 +81,7 @@ class ProveClean:
 @wire.names("breach", tag="WarnOperator")
 @dataclass(frozen=True, slots=True)
 class WarnOperator:
-    """Say that a warning gate fired."""
+    """Report that a warning gate fired."""
 
     breach: Breach
 
@@ -100,10 +99,11 @@ class StopLoad:
 @wire.names("host unseen_load? pod_uids? unverified_s?", tag="ColdKill")
 @dataclass(frozen=True, slots=True)
 class ColdKill:
-    """Kill on one host through a new connection: its guard has not acknowledged, or no proof.
+    """Kill on one host over a new SSH connection, because its guard gave no acknowledgement or no proof.
 
-    `unseen_load` is why no scan of this host counts as proof in this run; empty if scans count. The
-    host also kills the pods with `pod_uids`, and answers UNVERIFIED for the next `unverified_s`."""
+    `unseen_load` is the reason why scans of this host are not proof in this run, or empty. The host also kills the pods
+    with `pod_uids`, and answers UNVERIFIED for the next `unverified_s`.
+    """
 
     host: str
     unseen_load: str = ""
@@ -122,8 +122,8 @@ class CleanUp:
 @wire.names(tag="Disarm")
 @dataclass(frozen=True, slots=True)
 class Disarm:
-    """Tell all guards to quit; their host timers are stopped. After a kill the tombstones stay, and
-    a loop that kills late-comers until the deadline."""
+    """Stop all guards and their host timers. After a kill, the tombstones remain, as does a loop that kills
+    late-starting load until the deadline."""
 
 
 @wire.names("exit_code summary", tag="Finish")

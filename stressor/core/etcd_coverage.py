@@ -1,4 +1,4 @@
-"""Whether the gates can read every etcd that load may harm, judged from the inventory alone."""
+"""Check, from the inventory alone, that the gates can read every etcd that load may harm."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass

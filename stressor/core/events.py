@@ -1,5 +1,8 @@
-"""What the decider is told. Each event carries the time it arrived (`at_s`, boot-time seconds since
-the run's anchor); the journal stores events as they are, so a run can be decided again later."""
+"""Inputs of the controller.
+
+`at_s` is the arrival time, in boot-time seconds since the run's anchor. The journal stores events unchanged, so a run
+can be replayed.
+"""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -11,7 +14,7 @@ from stressor.model import HostProof, LoadResult, Sample, StopReason
 @wire.names("at_s lateness_s", tag="Tick")
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """The loop's own pulse. `lateness_s`: how much later than due it came."""
+    """The event loop's periodic timer. `lateness_s` is its delay."""
 
     at_s: float
     lateness_s: float
@@ -50,7 +53,7 @@ class GuardRefused:
 @wire.names("at_s host verb round_trip_s", tag="GuardAcknowledged")
 @dataclass(frozen=True, slots=True)
 class GuardAcknowledged:
-    """A guard answered `verb`; `round_trip_s` is from our send to the arrival of the answer."""
+    """A guard acknowledged `command`, `round_trip_s` after it was sent."""
 
     at_s: float
     host: str
@@ -61,7 +64,7 @@ class GuardAcknowledged:
 @wire.names("at_s host reason", tag="GuardLost")
 @dataclass(frozen=True, slots=True)
 class GuardLost:
-    """A guard's channel broke. The host's dead-man is expected to kill the load there."""
+    """A guard's channel broke. The host's dead-man switch is expected to kill the load there."""
 
     at_s: float
     host: str
@@ -71,7 +74,7 @@ class GuardLost:
 @wire.names("at_s host reason", tag="GuardTripped")
 @dataclass(frozen=True, slots=True)
 class GuardTripped:
-    """A guard killed load on its own: its beat, deadline, or a tombstone laid by somebody."""
+    """A guard killed the load itself: missed heartbeat, deadline, local limit or tombstone."""
 
     at_s: float
     host: str
@@ -81,7 +84,7 @@ class GuardTripped:
 @wire.names("at_s step pods", tag="LoadCreated")
 @dataclass(frozen=True, slots=True)
 class LoadCreated:
-    """All Jobs of a step were accepted by the API. `pods`: how many each of its nodes gets."""
+    """The API accepted all Jobs of a step. `pods` is the number per node."""
 
     at_s: float
     step: int
@@ -91,7 +94,7 @@ class LoadCreated:
 @wire.names("at_s step reason created", tag="StartDropped")
 @dataclass(frozen=True, slots=True)
 class StartDropped:
-    """A start effect was not carried out, or only in part: `created` Jobs exist of it."""
+    """A start was abandoned after `created` Jobs had been created."""
 
     at_s: float
     step: int
@@ -148,7 +151,7 @@ class PodsChecked:
 @wire.names("at_s host processes commands", tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
-    """A guard looked for the run's load: `processes` marked ones are alive on the host."""
+    """A guard's scan found `processes` live marked processes on the host."""
 
     at_s: float
     host: str
@@ -169,9 +172,11 @@ class LoadFinished:
 @wire.names("at_s to was now problem", tag="LeaderMoved")
 @dataclass(frozen=True, slots=True)
 class LeaderMoved:
-    """What came of the order to have the etcd of `to` lead. `was` led before it and `now` does, by
-    the word of every member; None: they did not all say the same. `problem`: why `to` is not seen
-    to lead; empty: it is."""
+    """The result of a leader transfer to `to`.
+
+    `previous` and `current` are the leaders before and after, or None if the members disagreed. `problem` is empty if
+    `to` is confirmed as leader.
+    """
 
     at_s: float
     to: str
@@ -183,7 +188,7 @@ class LeaderMoved:
 @wire.names("at_s proof cold", tag="HostProven")
 @dataclass(frozen=True, slots=True)
 class HostProven:
-    """A host's evidence after a kill or a proof order. `cold`: by a connection of its own."""
+    """A host's scan result after a kill or a proof request."""
 
     at_s: float
     proof: HostProof
@@ -193,7 +198,7 @@ class HostProven:
 @wire.names("at_s reason detail", tag="StopRequested")
 @dataclass(frozen=True, slots=True)
 class StopRequested:
-    """Somebody or something outside the gates wants the load stopped."""
+    """A stop was requested by something other than a gate."""
 
     at_s: float
     reason: StopReason
@@ -203,7 +208,7 @@ class StopRequested:
 @wire.names("at_s ok detail", tag="CleanupDone")
 @dataclass(frozen=True, slots=True)
 class CleanupDone:
-    """The API side was cleaned, or could not be: never part of the proof of death."""
+    """API cleanup finished or failed. It is never part of the proof that load has stopped."""
 
     at_s: float
     ok: bool

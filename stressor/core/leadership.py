@@ -1,7 +1,7 @@
-"""What a run does to etcd's leadership: it is moved between steps, and given back afterwards.
+"""Track etcd leader transfers between steps, and the restoration of the original leader.
 
-Only while no load is on, and never after a stop: an abort leaves it where it is, and says so. A
-change of leader that was ordered is no breach; any other one still is.
+Transfers happen only without load and never after a stop: an abort leaves the leader as it is and reports that. A
+requested leader change is not a breach; any other still is.
 """
 
 from dataclasses import dataclass, replace
@@ -11,26 +11,23 @@ from stressor.model import Sample
 
 CHANGES = "etcd_leader_changes_count"
 ORDER_S = 10.0
-"""An order that is older is void: what it was decided on may be true no longer."""
+"""An older transfer request is dropped, because the state that it was based on may have changed."""
 ANSWER_S = 30.0
-"""Asking all members over new connections, moving (5 s at most, as etcdctl allows), and looking
-whether it was done. Longer without a word, and whoever carries it out is lost."""
+"""Covers querying all members over new connections, the transfer (at most 5 s, as in etcdctl) and verification."""
 SETTLE_S = 8.0
-"""Watched without load under the leader of a step before it starts. Writes that a follower sends on
-while the leader changes are lost, and whoever waits for one hears of it after 7 s (etcd's
-config.go, ReqTimeout: 5 s and two election time-outs). Its signals are renewed by then, too."""
+"""Idle time under the new leader before a step starts. Writes forwarded during a leader change are lost and time out
+after 7 s (ReqTimeout in etcd's config.go: 5 s plus two election timeouts). Signals are also fresh by then."""
 MOST_S = ANSWER_S + SETTLE_S
-"""What it takes before a step, at worst."""
+"""Worst-case delay before a step."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lead:
-    """Who leads, as far as this run has to do with it.
+    """The run's view of etcd leadership.
 
-    `first` led before the run moved anything, and `now` does by the last answer; None: not known.
-    `wanted` is the host that is to lead; empty: nothing was ever ordered. `back`: because it did
-    before. `pending`: there is no answer yet. `since_s`: when `wanted` was seen to lead; None: it
-    was not. `excused` are the members whose next change of leader is the one that was ordered.
+    `original` led before the first transfer and `current` leads now; None means unknown. `target` is the requested
+    leader, or empty if there was no transfer. `pending` means that there is no result yet. `since_s` is when `target`
+    was confirmed. `expecting_change` holds the members that have yet to report the requested change.
     """
 
     first: str | None = None
@@ -43,24 +40,24 @@ class Lead:
 
     @property
     def owed(self) -> str:
-        """Who is to have it back; empty: nobody, or it was tried."""
+        """The host to return leadership to. Empty if there is none or it was already attempted."""
         return "" if self.back or self.first is None or self.first == self.now else self.first
 
     @property
     def whole(self) -> bool:
-        """Whether etcd is known to be led as it was before the run."""
+        """Whether etcd is known to have the same leader as before the run."""
         known = self.first is not None and self.first == self.now and not self.pending
         return known or not self.wanted
 
     def ordered(self, to: str, members: tuple[str, ...], *, back: bool = False) -> "Lead":
-        """After the order to have `to` lead, which each of the `members` will notice once. Whoever
-        got it back may have lost it since: then it is somebody else's."""
+        """Expect one leader change on each member. After a restore the original leader is determined again, because it
+        may have changed since."""
         first = None if self.back and self.whole else self.first
         known = (first, self.now, to, back)
         return Lead(*known, pending=True, excused=frozenset(members))
 
     def answered(self, event: LeaderMoved) -> "Lead":
-        """After the answer. Where nothing was moved, no change is excused."""
+        """Apply a transfer's result. If leadership did not move, no change is expected."""
         known = (self.first or event.was, event.now, self.wanted, self.back)
         if event.problem:
             return Lead(*known)
@@ -68,29 +65,28 @@ class Lead:
         return Lead(*known, since_s=event.at_s, excused=excused)
 
     def unanswered(self) -> "Lead":
-        """After an order of which nothing was heard in time."""
         return Lead(self.first, None, self.wanted, self.back)
 
     def settled(self) -> "Lead":
-        """From here on every change of leader counts."""
+        """Count every leader change from now on."""
         return replace(self, excused=frozenset())
 
     def told(self) -> str:
-        """How the run leaves it, in words; empty where it had nothing to do with it."""
-        before = f", and was by {self.first} before this run" if self.first else ""
+        """Describe where the run leaves leadership. Empty if it requested no transfer."""
+        before = f" ({self.first} was leader before this run)" if self.first else ""
         if not self.wanted:
             return ""
         if self.whole:
-            return f"etcd is led by {self.now}, as before"
+            return f"etcd leader is {self.now}, as before"
         if self.pending:
-            return f"etcd may be led by {self.wanted} by now{before}"
+            return f"etcd leader may now be {self.wanted}{before}"
         if self.now is None:
-            return f"nobody knows who leads etcd{f'; {self.first} did before' if self.first else ''}"
-        return f"etcd is led by {self.now} by now{before}"
+            return f"etcd leader unknown{before}"
+        return f"etcd leader is now {self.now}{before}"
 
 
 def excuse(lead: Lead, sample: Sample) -> tuple[Lead, Sample]:
-    """The sample without the one change of leader that was ordered, where it shows that."""
+    """Subtract the requested leader change from the sample, if it contains it."""
     ours = sample.signal == CHANGES and sample.source in lead.excused
     if not ours or sample.value is None or sample.value < 1.0:
         return lead, sample
@@ -99,8 +95,7 @@ def excuse(lead: Lead, sample: Sample) -> tuple[Lead, Sample]:
 
 
 def not_ordered(lead: Lead, members: tuple[str, ...], event: LeaderMoved) -> tuple[Sample, ...]:
-    """The changes that were taken for the ordered one while `event` was awaited, by which nothing
-    was moved: who led before it still does, or nobody knows who, and etcd was not even asked."""
+    """Return the changes that were discounted while waiting for a transfer that, as `event` shows, moved nothing."""
     if event.was != event.now:
         return ()
     spent = (member for member in members if member not in lead.excused)

@@ -1,8 +1,7 @@
-"""Phases that need others: which of them are passed over, and why.
+"""Dependencies between phases: which phases are skipped, and which load levels a soak inherits.
 
-While a run is on, a phase is known by the verdicts of its load alone: what it measured is judged
-afterwards. A run that goes on from another one knows what that one's phases had measured. So a run
-ends before a phase that must not start without that.
+During a run only load verdicts are known; measurements are evaluated afterwards. A resumed run has the evaluated
+results of the run that it continues, so a run ends before any phase that depends on such results.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -21,8 +20,8 @@ _SAID = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 @wire.names("run phases skipped borne")
 @dataclass(frozen=True, slots=True)
 class Continued:
-    """The run that another one goes on from: what its phases had come to by then, and which of the
-    phases that were left are passed over for it. `borne`: what they give a soak."""
+    """The earlier run that a run continues: its phase results, the remaining phases that those results rule out, and
+    the loads that it sustained."""
 
     run: str
     phases: tuple[PhaseResult, ...]
@@ -31,21 +30,22 @@ class Continued:
 
 
 def unmet(needs: Iterable[str], came_to: Mapping[str, Verdict]) -> str:
-    """Why a phase is passed over; empty: it is not. A phase that nobody knows of was left out on
-    purpose, and is not asked for."""
+    """Return the reason to skip a phase, or "". A needed phase without a verdict was deselected and is ignored."""
     found = {name: came_to.get(name, Verdict.PASS) for name in needs}
     return ", ".join(f"{name} {_SAID[v]}" for name, v in found.items() if v is not Verdict.PASS)
 
 
 def held_back(phase: Phase | Later, came_to: Mapping[str, Verdict]) -> str:
-    """`unmet` by what was measured: of the phases that it stands on only one that failed counts."""
+    """Like `describe_unmet_needs`, but also skip a phase if the source of its load level failed."""
     failed = (name for name in phase.stands_on if came_to.get(name) is Verdict.FAIL)
     return unmet((*phase.needs, *failed), came_to)
 
 
 def parted(phases: Sequence[Phase], soaks: Collection[str]) -> tuple[tuple[Phase, ...], tuple[Later, ...]]:
-    """The phases of one run, and those after its end: from the first on that stands on a phase of
-    this run, or is of one of the kinds `soaks` and needs one."""
+    """Split `phases` into this run's and the deferred ones.
+
+    Deferral starts at the first phase that takes its level from a phase of this run, or is a soak that needs one.
+    """
     for at, phase in enumerate(phases):
         judged = (*phase.stands_on, *(phase.needs if phase.kind in soaks else ()))
         if any(one.name in judged for one in phases[:at]):
@@ -55,8 +55,7 @@ def parted(phases: Sequence[Phase], soaks: Collection[str]) -> tuple[tuple[Phase
 
 
 def pass_over(plan: Plan, verdicts: tuple[Verdict, ...]) -> tuple[tuple[Verdict, ...], tuple[SkipPhase, ...]]:
-    """`verdicts`, one for each step so far, and after them UNKNOWN for each step that is passed
-    over before the next one that may run; and the phases so skipped."""
+    """Append UNKNOWN to `verdicts` for each step skipped before the next runnable one; also return the skips."""
     skipped: list[SkipPhase] = []
     while len(verdicts) < len(plan.steps):
         step = plan.steps[len(verdicts)]
@@ -69,14 +68,14 @@ def pass_over(plan: Plan, verdicts: tuple[Verdict, ...]) -> tuple[tuple[Verdict,
 
 
 def give_up(plan: Plan, verdicts: tuple[Verdict, ...], why: str) -> tuple[tuple[Verdict, ...], SkipPhase]:
-    """`verdicts` with UNKNOWN for each step that is left of the phase whose turn it is, and why."""
+    """Append UNKNOWN to `verdicts` for each remaining step of the current phase."""
     first = plan.steps[len(verdicts)]
     steps = sum(one.phase == first.phase for one in plan.steps[len(verdicts) :])
     return (*verdicts, *(Verdict.UNKNOWN,) * steps), SkipPhase(first.phase, first.kind, why)
 
 
 def left(phases: Sequence[PhaseResult], begun: Iterable[str]) -> tuple[str, ...]:
-    """The phases after the last one that began, in the order of their plan."""
+    """Return the phases after the last one that started, in plan order."""
     known = frozenset(begun)
     last = max((at for at, one in enumerate(phases) if one.phase in known), default=-1)
     return tuple(one.phase for one in phases[last + 1 :])
@@ -85,8 +84,7 @@ def left(phases: Sequence[PhaseResult], begun: Iterable[str]) -> tuple[str, ...]
 def go_on(
     phases: Iterable[Phase | Later], came_to: Mapping[str, Verdict]
 ) -> tuple[tuple[str, ...], tuple[SkipPhase, ...]]:
-    """Which of the phases that are left may run after what others had come to, and which are
-    passed over."""
+    """Split the remaining phases into runnable and skipped ones, given the earlier verdicts."""
     known, wanted, skipped = dict(came_to), list[str](), list[SkipPhase]()
     for phase in phases:
         why = held_back(phase, known)

@@ -1,7 +1,7 @@
-"""Decides when pods that Kubernetes cannot start end a step.
+"""Decide when pods that Kubernetes cannot start end a step.
 
-The run stops only on a report that confirms an earlier one, never on a timer. An API that stops
-answering therefore leaves the step to its other limits (`core.run.APPEARING_LIMIT_S`).
+The run stops only on a report that confirms an earlier one, never on a timer. If the API stops answering, the step's
+other limits apply (`controller.machine.APPEARING_LIMIT_S`).
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,7 @@
-"""Orders the reports of one host by when the host observed them (I11).
+"""Decide which host scans count as proof that load has stopped (I11).
 
-Reports travel over several connections, and any of them can stall, so the order of arrival means
-nothing. The controller, `stressor abort` and the report all use this rule.
+Reports travel over several connections, any of which can stall, so they are ordered by scan time and not by arrival.
+The controller, `stressor abort` and the report all use this rule.
 """
 
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
-"""From the API's word that a step's load has ended to the hosts' proof of it (I5).
+"""Proving: from the API's report that a step's load has ended to each host's proof of it (I5).
 
-The API also calls a pod ended whose node is silent, and that node may yet start it. So where load
-has not shown that it ran, no proof counts before its last moment to begin.
+The API also reports a pod as ended if its node is silent, and that node may still start it. So unless the load is known
+to have run, no proof counts before its start deadline.
 """
 
 from dataclasses import replace
@@ -17,27 +17,27 @@ from stressor.core.verdict import merge
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
 
 PROVING_LIMIT_S = 10.0
-"""A container that ended by itself is torn down in well under this; what is left then is killed."""
+"""A finished container is torn down well within this time. Anything still running then is killed."""
 LOOK_PERIOD_S = 1.0
-"""Between two looks for what is awaited: load that is to appear, or to be gone."""
+"""Scan interval while waiting for load to appear or disappear."""
 
 
 def begin(state: RunState, at_s: float) -> Decision:
-    """On to the proof when the load of all nodes is said to have ended by itself."""
+    """Enter the proving stage once the load of every node is reported as finished."""
     if not {r.node for r in state.finished} >= set(state.step.nodes):
         return state, ()
     if state.stage not in (Stage.APPEARING, Stage.LOADING):
         return state, ()
     verdict = merge(_seen_verdict(state, r.node, r.verdict) for r in state.finished)
     state = replace(state, verdicts=(*state.verdicts, verdict), looked_s=at_s)
-    # A guard has seen the first pod of a node. Of the others there is their output, if they pass.
+    # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
     if state.arrivals_until_s is None or verdict is Verdict.PASS:
         return _ask(state, at_s)
     return replace(state.entering(Stage.PROVING, at_s), proofs_since_s=at_s), ()
 
 
 def _seen_verdict(state: RunState, node: str, verdict: Verdict) -> Verdict:
-    """A load that no guard ever saw proves nothing, whatever its output says (I4)."""
+    """Load that no guard saw cannot pass, whatever its output (I4)."""
     return verdict if node in state.seen or verdict is Verdict.FAIL else Verdict.UNKNOWN
 
 
@@ -47,25 +47,25 @@ def _ask(state: RunState, at_s: float) -> Decision:
 
 
 def seen(state: RunState, event: ev.LoadSeen) -> Decision:
-    """A guard sees load while late pods are waited for. What was seen before has its time to go,
-    within the step's deadline; and the answer to a look from before the end is no news."""
+    """Handle load seen while waiting for late pods. Load seen earlier gets time to exit, within the step's deadline.
+    The result of a scan from before the end is ignored."""
     grace_s = PROVING_LIMIT_S if event.host in state.seen else LOOK_PERIOD_S
     gone_by_s = min(_deadline_s(state), state.stage_since_s + grace_s)
     if state.arrivals_until_s is None or event.at_s < gone_by_s:
         return state, ()
-    why = f"load runs on {event.host}, though the API has called it ended"
+    why = f"load is still running on {event.host}, although the API reports it as ended"
     return stop(state, event.at_s, StopReason.LEFTOVERS, why)
 
 
 def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
-    """A host's word; with the last one the step is over."""
+    """Record a host's proof. The last one completes the step."""
     quiet = state.stage in (Stage.COOLING, Stage.MOVING)
     if quiet and has_survivors(proof):
-        why = f"load was found on {proof.host} after its proof of death"
+        why = f"load was found on {proof.host} after the host was proven clean"
         return stop(state, at_s, StopReason.LEFTOVERS, why)
     overdue = state.stage is Stage.PROVING and at_s >= _deadline_s(state)
     if overdue and has_survivors(proof):
-        why = f"load runs on {proof.host} beyond its deadline, though the API has called it ended"
+        why = f"load on {proof.host} is past its deadline, although the API reports it as ended"
         return stop(state, at_s, StopReason.LEFTOVERS, why)
     asked = state.stage is Stage.PROVING and state.arrivals_until_s is None
     if not asked or not state.counts(proof, at_s):
@@ -79,7 +79,7 @@ def take(state: RunState, proof: HostProof, at_s: float) -> Decision:
 
 
 def go_on(state: RunState, at_s: float) -> Decision:
-    """A tick: look for late pods, or ask again where a host was not clean."""
+    """On a tick, scan for late pods or repeat the proof request to hosts that were not clean."""
     if state.arrivals_until_s is None and at_s > _proven_by_s(state):
         hosts = ", ".join(state.unproven(state.plan.guarded))
         why = f"load ended, but {hosts} could not be proven clean"
@@ -92,15 +92,17 @@ def go_on(state: RunState, at_s: float) -> Decision:
         return state, (fx.ProveClean(doubtful),) if doubtful else ()
     if at_s >= state.arrivals_until_s:
         return _ask(state, at_s)
-    # A look that finds nothing proves nothing (I4), and at the deadline that matters (I2).
+    # An empty scan is not proof (I4), so request real proofs around the deadline (I2).
     due = 0.0 <= at_s - _deadline_s(state) <= 2 * LOOK_PERIOD_S
     return state, ((fx.ProveClean if due else fx.WatchLoad)(state.step.nodes),)
 
 
 def _proven_by_s(state: RunState) -> float:
-    """Waiting for proofs must not keep load alive beyond the step's deadline (I2): survivors are
-    killed then, and a host that has not said is given the time for one answer. Hosts that were
-    first asked after it have been looked at each second until then."""
+    """Return when to stop waiting for proofs, which must not keep load alive past the step's deadline (I2).
+
+    Survivors are killed at the deadline; a silent host gets time for one answer. Hosts first asked after the deadline
+    were scanned every second until then.
+    """
     limit_s, deadline_s = state.stage_since_s + PROVING_LIMIT_S, _deadline_s(state)
     if any(proof.state is HostState.SURVIVORS for proof in state.proofs.values()):
         return min(limit_s, deadline_s)
@@ -114,8 +116,7 @@ def _deadline_s(state: RunState) -> float:
 
 
 def cool(state: RunState, at_s: float) -> Decision:
-    """What comes next is known from here on: its gates are watched, so that they have good values
-    before it."""
+    """Enter the cool-down and start monitoring the next step's gates, so that they have samples before it starts."""
     verdicts, skipped = pass_over(state.plan, state.verdicts)
     state = replace(state, verdicts=verdicts)
     gates = dict.fromkeys((*state.step.gates, *(g for s in state.upcoming for g in s.gates)))

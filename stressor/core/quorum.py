@@ -1,6 +1,6 @@
-"""Had etcd a quorum when the run ended? By what the run's own probes said last; nothing is asked.
+"""Assess etcd quorum at the end of a run from the run's latest samples, without further queries.
 
-Only a word that is fresh counts. What is missing, or too old, is unknown, and never a quorum (I4).
+Missing or stale samples make the result unknown, never a quorum (I4).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,16 +12,13 @@ from stressor.model import Host, Inventory, Role, Sample
 
 LEADER = "etcd_has_leader"
 WRITES = "etcd_wal_fsync_mean_s"
-"""Has a value only where a write was finished: a leader whose disk hangs goes on calling itself
-leader, and its followers believe it (etcd #13527)."""
+"""Has a value only if a write completed. A leader with a hung disk still claims leadership (etcd #13527)."""
 
 Newest = Mapping[tuple[str, str], Sample]
-"""The newest sample with a value of each signal and source."""
+"""The latest sample with a value, by signal and source."""
 
 
 class Quorum(StrEnum):
-    """What the run can say of the quorum at its end."""
-
     HOLDS = "holds"
     LOST = "lost"
     UNKNOWN = "unknown"
@@ -29,7 +26,7 @@ class Quorum(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Sight:
-    """The answer, and the members that speak against a quorum, in words."""
+    """The quorum status. `reason` lists the unhealthy members."""
 
     quorum: Quorum
     why: str
@@ -50,8 +47,8 @@ def etcd_hosts(hosts: Iterable[Host]) -> tuple[Host, ...]:
 
 
 def sight(members: Sequence[str], newest: Newest, periods_s: Mapping[str, float], at_s: float) -> Sight:
-    """What `newest` says at `at_s` of the quorum of `members`. A majority has to know a leader and
-    to write; where too few are left for that by their own word, it is lost."""
+    """Assess quorum at `at_s`. It holds if a majority has a leader and completes writes. It is lost if the members that
+    report no leader rule out a majority."""
 
     def fresh(signal: str, member: str) -> Sample | None:
         sample = newest.get((signal, member))
@@ -63,10 +60,10 @@ def sight(members: Sequence[str], newest: Newest, periods_s: Mapping[str, float]
     silent = [name for name, one in leaders.items() if one is None]
     idle = [name for name in members if name not in (*lost, *silent) and fresh(WRITES, name) is None]
     needed = len(members) // 2 + 1
-    told = ((lost, "without a leader"), (silent, "silent"), (idle, "not seen to write"))
+    told = ((lost, "without a leader"), (silent, "not responding"), (idle, "not completing writes"))
     why = "; ".join(f"{', '.join(names)} {what}" for names, what in told if names)
     if not members:
-        return Sight(Quorum.UNKNOWN, "no member is known")
+        return Sight(Quorum.UNKNOWN, "no etcd members are known")
     if len(members) - len(lost) < needed:
         return Sight(Quorum.LOST, why)
     holds = len(members) - len(lost) - len(silent) - len(idle) >= needed
@@ -74,5 +71,4 @@ def sight(members: Sequence[str], newest: Newest, periods_s: Mapping[str, float]
 
 
 def may_recover(inventory: Inventory) -> bool:
-    """Whether a run may recover the etcd of this cluster while nobody looks."""
     return inventory.disposable or inventory.recover_unattended

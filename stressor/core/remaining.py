@@ -1,5 +1,3 @@
-"""How long a run still has to go, for whoever waits for it."""
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -10,15 +8,15 @@ from stressor.model import Step
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """Planned seconds until the phase that is on, or comes next, is over, and until the run is.
-    What it takes to move etcd's leader, to start load and to prove it dead comes on top of them."""
+    """Planned seconds until the end of the current phase and of the run. Excludes leader transfers, load startup and
+    proving."""
 
     phase_s: float
     run_s: float
 
 
 def left(state: RunState, at_s: float) -> Left | None:
-    """None: nobody knows, for the run has not begun to measure, or was stopped."""
+    """Return None while arming and after a stop."""
     if state.stage is Stage.ARMING or state.stage in STOPPED:
         return None
     now_s = _step_s(state, at_s)
@@ -28,13 +26,13 @@ def left(state: RunState, at_s: float) -> Left | None:
 
 
 def _step_s(state: RunState, at_s: float) -> float:
-    """What is left of the step itself, and of the baseline where it has not begun."""
+    """Include the rest of the baseline if the step has not started."""
     step, elapsed_s = state.step, at_s - state.stage_since_s
     load_s = step.warm_up_s + step.hold_s
     match state.stage:
         case Stage.BASELINE:
             return max(0.0, state.plan.baseline_s - elapsed_s) + _planned_s((step,))
-        case Stage.MOVING:  # Given back: the step is over.
+        case Stage.MOVING:  # A restore comes after the step.
             return 0.0 if state.lead.back else _planned_s((step,))
         case Stage.LOADING:
             return max(0.0, load_s - elapsed_s) + step.cool_down_s

@@ -1,9 +1,9 @@
-"""The decider: `step(state, event) -> (state, effects)`, pure (I9).
+"""The controller: the pure state machine `handle_event(state, event) -> (state, effects)` (I9).
 
-A run goes arming → baseline → for each step: starting → appearing → loading → proving → cooling →
-cleaning → ended; and through moving before a step that says who is to lead etcd, and after the
-last of them. Anything wrong leads to `core.stopping`, and no way leads back to load (I3). Times are
-seconds of the run's clock and come in with the events.
+A run passes through arming → baseline → (for each step) starting → appearing → loading → proving → cooling, then
+cleaning → ended. The moving stage precedes a step that needs a specific etcd leader, and follows the last such step.
+Any failure leads to `controller.stop`, from which no transition restarts load (I3). Times are seconds on the run's
+clock and arrive with the events.
 """
 
 import math
@@ -17,6 +17,7 @@ from stressor.core import events as ev
 from stressor.core.needs import give_up
 from stressor.core.schedule import flaws
 from stressor.core.state import STOPPED, RunState, Stage
+from stressor.core.stopping import Decision
 from stressor.core.thresholds import Watch, breach, observe, observed
 from stressor.core.trips import described
 from stressor.core.verdict import worse
@@ -27,33 +28,28 @@ from stressor.model import (
     StopReason,
 )
 
-Decision = tuple[RunState, tuple[fx.Effect, ...]]
-
 ARMING_LIMIT_S = 45.0
-"""Two tries of a 15 s handshake and a round trip each: more is an unreachable host."""
+"""Allows two attempts, each a 15 s handshake and a round trip. A slower host counts as unreachable."""
 ARMING_EACH_S = 0.5
-"""For each host, where that comes to more: 200 took a minute on two cores (bench/abort). The run's
-deadline does not move for it."""
+"""Applies if the total is larger: 200 hosts took a minute on two cores (bench/abort). The run's deadline is not
+extended."""
 STARTING_LIMIT_S = 55.0
-"""A start is void after 2 s; then each of its API requests is given up within 5 s, and load that
-needs the address of its peer waits 30 s at most for it. Longer without a word, and whoever carries
-it out is lost."""
+"""A start expires after 2 s, each API request times out after 5 s, and load waits at most 30 s for its peer's address.
+After this limit the launcher is presumed hung."""
 APPEARING_LIMIT_S = 45.0
-"""Jobs that show no process on their host this long after creation have failed to start. Image
-pulls do not count: images are present before a run. A late kubelet took up to 30 s. Of several pods
-on a host the first is enough: how late the others come is for a judgement to say."""
+"""Time from Job creation to the first load process on each host. Images are pulled beforehand; a slow kubelet took up
+to 30 s. One pod per host is enough: the analysis reports on late ones."""
 SILENCE_LIMIT_S = 3.0
-"""Three unanswered 1 Hz beats: a frozen peer was seen after 3.9 s by TCP keepalives at best."""
+"""Three missed 1 Hz heartbeats. TCP keepalives needed at least 3.9 s to detect a frozen peer."""
 LATENESS_LIMIT_S = 1.0
-"""A decider that is later than one tick may be a suspended laptop (design.md, Beat)."""
+"""A longer delay may mean that the operator's machine was suspended."""
 LOADING_LOOK_PERIOD_S = 10.0
-"""Between two looks at load that all hosts have shown. A look costs a host 20 to 90 ms of CPU
-(docs/guard-protocol.md), and watching may take 1 % of a core (I10)."""
+"""Scan interval once load runs on all hosts. A scan costs a host 20 to 90 ms of CPU, and monitoring may use 1 % of a
+core (I10)."""
 
 
 def begin(plan: Plan) -> Decision:
-    """The first state of a run at its time 0, and the order to arm; a plan that could not be
-    watched or stopped ends there."""
+    """Return the initial state and the request to arm the guards. Refuse a plan that cannot be monitored or stopped."""
     state = RunState(plan, Stage.ARMING, 0.0)
     found = flaws(plan)
     if found:
@@ -62,7 +58,7 @@ def begin(plan: Plan) -> Decision:
 
 
 def step(state: RunState, event: ev.Event) -> Decision:
-    """What changes and what is to be done when `event` arrives. Total: no event raises."""
+    """Return the next state and the effects to run. No event raises."""
     if state.stage is Stage.ENDED:
         return state, ()
     state = unseen.record_evidence(state, event)
@@ -139,8 +135,8 @@ def _armed(state: RunState, event: ev.GuardArmed) -> Decision:
 
 
 def _sample(state: RunState, sample: Sample, at_s: float) -> Decision:
-    """Only the gates of its source are judged; ticks find those that fell silent. All of them for
-    each sample would cost the square of the number of hosts (docs/scale.md)."""
+    """Evaluate only the gates of the sample's source; ticks detect stale ones. Evaluating all gates for every sample
+    would be quadratic in the number of hosts."""
     lead, sample = leadership.excuse(state.lead, sample)
     watches, own = observed(state.watches, sample)
     return _judge(replace(state, lead=lead, watches=watches), own, at_s)
@@ -158,12 +154,12 @@ def _judge(state: RunState, watches: Iterable[Watch], at_s: float) -> Decision:
     return replace(state, warned=warned), tuple(fx.WarnOperator(b) for b in fresh)
 
 
-# --- the pulse
+# --- ticks
 
 
 def _tick(state: RunState, event: ev.Tick) -> Decision:
     if event.lateness_s > LATENESS_LIMIT_S and state.stage is not Stage.ARMING:
-        why = f"this process was {event.lateness_s:.1f} s late"
+        why = f"the controller was {event.lateness_s:.1f} s late (limit {LATENESS_LIMIT_S:g} s)"
         return stopping.stop(state, event.at_s, StopReason.LATE_TICK, why)
     silent = state.silent(event.at_s - SILENCE_LIMIT_S)
     if silent and state.stage is not Stage.ARMING:
@@ -200,16 +196,16 @@ def _advance(state: RunState, at_s: float) -> Decision:
 
 
 def _all_measured(state: RunState) -> bool:
-    """No load before each stopping gate has seen a good value at each of its sources."""
+    """Whether every stopping gate has a valid sample from each source. Load must not start before that."""
     stops = (w for w in state.watches if w.gate.action is GateAction.STOP)
     return all(w.last_good_s is not None for w in stops)
 
 
-# --- who leads etcd
+# --- etcd leader transfer
 
 
 def _begin(state: RunState, at_s: float) -> Decision:
-    """The next step, under the leader that it wants."""
+    """Start the current step, after a leader transfer if it needs one."""
     to = state.step.leader
     return _move(state, to, at_s) if to else _start(state, at_s)
 
@@ -224,7 +220,7 @@ def _led(state: RunState, event: ev.LeaderMoved) -> Decision:
         return state, ()
     watches = state.watches
     for sample in leadership.not_ordered(state.lead, state.plan.members, event):
-        # The next tick judges them, before it lets anything begin.
+        # The next tick evaluates these before it starts anything.
         watches = tuple(observe(watch, sample) for watch in watches)
     state = replace(state, lead=state.lead.answered(event), watches=watches)
     return _not_led(state, event.at_s, event.problem) if event.problem else (state, ())
@@ -235,7 +231,7 @@ def _settle(state: RunState, at_s: float) -> Decision:
     if lead.since_s is None:
         if at_s - state.stage_since_s <= leadership.ANSWER_S:
             return state, ()
-        why = f"nobody said within {leadership.ANSWER_S:.0f} s who leads"
+        why = f"no transfer result within {leadership.ANSWER_S:.0f} s"
         return _not_led(replace(state, lead=lead.unanswered()), at_s, why)
     if at_s - lead.since_s < leadership.SETTLE_S or not _all_measured(state):
         return state, ()
@@ -244,11 +240,10 @@ def _settle(state: RunState, at_s: float) -> Decision:
 
 
 def _not_led(state: RunState, at_s: float, why: str) -> Decision:
-    """The step is void, and so is what is left of its phase: an etcd that did not follow once is
-    not asked for more. What cannot be given back is told at the end."""
+    """Skip the rest of the phase rather than retry. A failed restore is reported at the end of the run."""
     if state.lead.back:
         return _next(state, at_s)
-    why = f"{state.lead.wanted} was to lead etcd: {why}"
+    why = f"etcd leader transfer to {state.lead.wanted} failed: {why}"
     verdicts, given_up = give_up(state.plan, state.verdicts, why)
     state, effects = proving.cool(replace(state, verdicts=verdicts), at_s)
     return state, (given_up, *effects)
@@ -261,7 +256,7 @@ def _start(state: RunState, at_s: float) -> Decision:
     state = replace(state.entering(Stage.STARTING, at_s), started=True, seen=frozenset())
     state = replace(state, finished=(), proofs={}, load_since_s=at_s, looked_s=None)
     state = replace(unseen.expect_pods(state), pending_pods=(), blocked_since_s={})
-    # Requests come from here: none arrives at a host behind anybody's back.
+    # This process sends API load itself, so none can start late on a host.
     until_s = None if api_load.is_api(state.step) else at_s + stopping.START_BY_S
     state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
     return state.watching(state.step.gates, at_s), (fx.StartLoad(state.step, at_s),)
@@ -282,7 +277,7 @@ def _supervise(state: RunState, at_s: float) -> Decision:
         why = f"phase {state.step.phase} is past its deadline of {state.step.deadline_s:g} s"
         return stopping.stop(state, at_s, StopReason.DEADLINE, why)
     if state.stage is Stage.STARTING and elapsed_s > STARTING_LIMIT_S:
-        why = f"nobody said within {STARTING_LIMIT_S:.0f} s whether Jobs were created"
+        why = f"Job creation was not confirmed within {STARTING_LIMIT_S:.0f} s"
         return stopping.stop(state, at_s, StopReason.START_FAILED, why)
     if state.stage is Stage.APPEARING and elapsed_s > APPEARING_LIMIT_S:
         why = pod_start.describe_timeout(state, APPEARING_LIMIT_S)
@@ -303,7 +298,7 @@ def _load(state: RunState, event: ev.LoadCreated | ev.StartDropped | ev.LoadSeen
     ours = isinstance(event, ev.LoadSeen) or event.step == state.step.index
     match event:
         case ev.LoadCreated() if state.stage is Stage.STARTING and ours and api_load.is_api(state.step):
-            # Nothing will appear on a host: what is asked for is what the decider grants.
+            # API load starts no process on a host, so there is nothing to wait for.
             state = replace(state, seen=frozenset(state.step.nodes))
             return proving.begin(state.entering(Stage.LOADING, event.at_s), event.at_s)
         case ev.LoadCreated() if state.stage is Stage.STARTING and ours:
@@ -325,19 +320,18 @@ def _load(state: RunState, event: ev.LoadCreated | ev.StartDropped | ev.LoadSeen
 def _seen(state: RunState, event: ev.LoadSeen) -> Decision:
     state = replace(state, seen=state.seen | {event.host})
     if state.seen >= frozenset(state.step.nodes):
-        # The first of several pods says nothing of the last.
+        # With several pods per node, others may still start after the first.
         until_s = None if state.pods == 1 else state.arrivals_until_s
         state = replace(state.entering(Stage.LOADING, event.at_s), arrivals_until_s=until_s)
     return state, ()
 
 
 def _next(state: RunState, at_s: float) -> Decision:
-    """The next step, or the end. What was moved of etcd is given back before the first step that
-    does not move it itself."""
+    """Begin the next step or finish. Restore the original etcd leader first, unless the next step transfers it."""
     if state.lead.owed and not any(step.leader for step in state.upcoming):
         return _move(state, state.lead.owed, at_s, back=True)
     if state.upcoming:
         return _begin(replace(state, step_index=state.following), at_s)
     if not state.started:
-        return stopping.refuse(state, at_s, f"no phase could begin; {state.lead.told()}")
+        return stopping.refuse(state, at_s, f"no phase could start; {state.lead.told()}")
     return state.entering(Stage.CLEANING, at_s), (fx.CleanUp(suspend_only=False),)

@@ -1,5 +1,7 @@
-"""From a suite and an inventory to a plan: every step, host, source and deadline, before anything
-is touched. Pure: the run's name comes in, and all times are relative to the run's anchor."""
+"""Build a plan from a suite and an inventory: every step, host, signal source and deadline.
+
+All times are relative to the run's anchor.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -27,10 +29,9 @@ from stressor.model import (
 )
 
 START_MARGIN_S = 60.0
-"""Between the order to start and the last moment at which the entry point starts load (design.md).
-"""
+"""Time from the start request to the last moment at which the entry point may start load."""
 SETTLING_S = 60.0
-"""Arming, appearing and proving, per step, at worst (limits of core.run)."""
+"""Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
 
 
 def plan(
@@ -45,9 +46,8 @@ def plan(
     storage_notes: tuple[str, ...] = (),
     slow_fsync_s: float = 0.5,
 ) -> Plan:
-    """The whole run as one value. `safety_gates` hold for every phase and `kind_gates` for those of
-    a kind, unless the phase has gates of its own on the same signal with the same action.
-    `slow_fsync_s` is half of etcd's election time-out, 1 s by default."""
+    """Build the plan. `safety_gates` apply to every phase and `kind_gates` to phases of that kind, unless the phase has
+    a gate with the same signal and action. `slow_fsync_s` is half of etcd's election timeout (default 1 s)."""
     specs = tuple(signals)
     members = tuple(host.name for host in etcd_hosts(inventory.hosts))
     loads = ((phase, load) for phase in suite.phases for load in _loads(phase, members))
@@ -79,8 +79,7 @@ def plan(
 
 
 def _rested(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
-    """Each phase begins as the first one does, with the baseline's time without load before it:
-    what it measures is compared with that."""
+    """Give every phase an idle period as long as the baseline, to compare its measurements with."""
     rested = (
         replace(step, cool_down_s=max(step.cool_down_s, baseline_s)) if step.phase != following.phase else step
         for step, following in pairwise(steps)
@@ -89,7 +88,7 @@ def _rested(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
 
 
 def trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:
-    """The limits with a value each: that of fsyncs is `slow_fsync_s` where nobody gave one."""
+    """Use `slow_fsync_s` for limits without a value."""
     return tuple(replace(one, above=slow_fsync_s) if one.above is None else one for one in limits)
 
 
@@ -104,14 +103,13 @@ def guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str,
 def sources(
     signals: Iterable[SignalSpec], inventory: Inventory, guarded: tuple[str, ...]
 ) -> Mapping[str, tuple[str, ...]]:
-    """For each signal the guarded hosts that must report it."""
+    """Return the guarded hosts that must report each signal."""
     hosts = [host for host in inventory.hosts if host.name in guarded]
     return {spec.name: tuple(h.name for h in hosts if _reports(h, spec.subject)) for spec in signals}
 
 
 def worst_case_end_s(baseline_s: float, steps: Iterable[Step]) -> float:
-    """When the last load is gone at the latest, seconds from the run's anchor: guards and host
-    timers are armed for this moment (I2)."""
+    """Return the latest time at which load can end. Guards and host timers are armed for it (I2)."""
     known = tuple(steps)
     spans = (step.deadline_s + step.cool_down_s for step in known)
     back_s = leadership.MOST_S if known and known[-1].leader else 0.0
@@ -119,8 +117,7 @@ def worst_case_end_s(baseline_s: float, steps: Iterable[Step]) -> float:
 
 
 def step_ends_s(baseline_s: float, steps: Sequence[Step]) -> tuple[float, ...]:
-    """When each step's load is gone at the latest by its own clocks, seconds from the run's anchor.
-    The last one is earlier than `worst_case_end_s`, which adds an abort with its whole budget."""
+    """Return the latest time at which each step's load ends. The run's deadline adds the abort budget to the last."""
     ends_s = []
     at_s = SETTLING_S + baseline_s
     for step, before_s in zip(steps, _before_s(steps), strict=True):
@@ -131,8 +128,7 @@ def step_ends_s(baseline_s: float, steps: Sequence[Step]) -> tuple[float, ...]:
 
 
 def _before_s(steps: Sequence[Step]) -> Iterator[float]:
-    """What each step may take beside its own load and its cool-down: etcd's leadership is moved for
-    it, or given back before it."""
+    """Yield the worst-case overhead before each step, including a leader transfer or restore."""
     led = False
     for step in steps:
         yield SETTLING_S + (leadership.MOST_S if step.leader or led else 0.0)
@@ -140,29 +136,32 @@ def _before_s(steps: Sequence[Step]) -> Iterator[float]:
 
 
 def load_bounds_unix_s(ordered_unix_s: float, deadline_s: float) -> tuple[int, int]:
-    """When load starts at the latest, and when it ends, whatever held it up on its way. Both count
-    from the decider's order, as the decider itself does: it takes hosts for clean for good
-    `stopping.START_BY_S` after it."""
+    """Return the latest start and the end of a step's load.
+
+    Both count from the controller's start request, because the controller treats clean scans as final
+    `controller.stop.START_BY_S` after that request.
+    """
     end_by = int(ordered_unix_s + deadline_s)
     return min(int(ordered_unix_s + START_MARGIN_S), end_by - 1), end_by
 
 
 def late_flaws(plan: Plan, max_duration_s: float | None) -> tuple[str, ...]:
-    """Why the plan may take too long: its worst-case end is later than `max_duration_s` after its
-    start. Empty when it is not, and when nobody set a limit."""
+    """Return an error if the plan's worst-case duration exceeds `max_duration_s`."""
     if max_duration_s is None or plan.deadline_s <= max_duration_s:
         return ()
     over_s = plan.deadline_s - max_duration_s
     return (
         f"the worst-case end is {format_number(plan.deadline_s)} s after the start,"
         f" --max-duration allows {format_number(max_duration_s)} s:"
-        f" {format_number(over_s)} s too late; choose fewer --phases or shorter deadlines",
+        f" {format_number(over_s)} s over the limit; select fewer --phases or shorten their deadlines",
     )
 
 
 def flaws(plan: Plan) -> tuple[str, ...]:
-    """Why load of this plan could not be watched or stopped (I1); empty for a sound plan. A plan
-    may come from a file, so it is judged again before a run touches anything."""
+    """Return the reasons why the plan's load could not be monitored or stopped (I1).
+
+    Plans can come from files, so every run validates its plan again.
+    """
     if not plan.steps:
         return ("the plan has no steps",)
     return tuple(
@@ -179,7 +178,7 @@ def _step_flaws(plan: Plan, position: int, step: Step) -> Iterable[str]:
         yield "it has no nodes"
     for node in step.nodes:
         if node not in plan.guarded:
-            yield f"{node} is to carry load, but is not guarded"
+            yield f"{node} would run load but has no guard"
 
 
 def _gate_flaws(plan: Plan, step: Step) -> Iterable[str]:
@@ -188,10 +187,10 @@ def _gate_flaws(plan: Plan, step: Step) -> Iterable[str]:
         yield "no gate can stop it"
     for gate in stops:
         if not plan.sources.get(gate.signal):
-            yield f"no host reports {gate.signal}, on which a stopping gate hangs"
+            yield f"the stopping gate {gate.signal} has no source; set its URL on a host in the inventory"
     for gate in step.gates:
         if plan.sources.get(gate.signal) and gate.signal not in plan.periods_s:
-            yield f"nothing says how often {gate.signal} is reported"
+            yield f"{gate.signal} has no sampling period"
 
 
 def _reports(host: Host, subject: Subject) -> bool:
@@ -206,8 +205,7 @@ def _reports(host: Host, subject: Subject) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Load:
-    """Where a step's load lies, what it changes in the phase's parameters, and who is to lead etcd
-    meanwhile."""
+    """A step's nodes, its parameter overrides and the etcd leader that it needs."""
 
     nodes: tuple[str, ...]
     params: Mapping[str, ParamValue]
@@ -215,7 +213,7 @@ class _Load:
 
 
 def _loads(phase: Phase, members: Sequence[str]) -> Iterator[_Load]:
-    """That of each of its steps. `members`: the hosts of the cluster's etcd."""
+    """Yield one placement per step of the phase. `members` are the etcd hosts."""
     if phase.turns is None:
         yield from (_Load(phase.nodes, step) for step in phase.steps)
         return
@@ -229,8 +227,11 @@ def _loads(phase: Phase, members: Sequence[str]) -> Iterator[_Load]:
 
 
 def _led(phase: Phase, members: Sequence[str]) -> Iterator[_Load]:
-    """The load's own node leads, or another one; that is another one in each block, so that no
-    member's own speed stands for all. There must be one: `config.turn_rules` sees to it."""
+    """Alternate the leader between the load's node and another member.
+
+    The other member rotates by block, so that no single member's speed biases the result. Phase validation guarantees
+    that one exists.
+    """
     (own,), asked = phase.nodes, phase.turns
     assert asked is not None
     others = [member for member in members if member != own]

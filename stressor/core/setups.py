@@ -1,7 +1,7 @@
-"""How a cluster was set up when a run began, and what of that was otherwise in another run.
+"""Snapshots of a cluster's configuration at the start of a run: parsing, storage, diff and rendering.
 
-Nodes that say the same of a topic are kept together, so that thousands cost little more than their
-names. What one of two runs has not recorded is not known, and never a change.
+Nodes with identical settings for a topic are grouped, so thousands of nodes cost little more than their names. A
+setting that only one of two runs recorded is unknown, never a change.
 """
 
 import zlib
@@ -12,25 +12,25 @@ from enum import StrEnum
 from stressor import wire
 
 CLUSTER = ""
-"""In the place of a node's name: what is said of no single one."""
+"""Used in place of a node name for cluster-wide settings."""
 UNSET = "(not set)"
 MOST_SETTINGS = 1000
-"""Of one node and topic. Kubelet and API server 1.34 have less than 300 each."""
+"""Per node and topic. The kubelet and API server 1.34 have fewer than 300 each."""
 LONGEST = 200
-"""Letters of a name or a value: an image with registry and digest has about 130."""
+"""Characters in a name or value. An image with registry and digest has about 130."""
 TOPIC_LETTERS = 128 * 1024
-"""Of all settings of a topic. Where nodes differ in more, the rarest kinds are left out."""
+"""Characters in all settings of a topic. Beyond this, the smallest node groups are dropped."""
 MOST_CHANGES = 100
-"""Of a topic; further ones are counted."""
+"""Per topic. Further changes are only counted."""
 NAMED = 9
-"""Nodes that a change names; all are counted."""
+"""Nodes that a change lists by name. All are counted."""
 
 Settings = tuple[tuple[str, str], ...]
-"""Names and values, by name."""
+"""Name and value pairs, sorted by name."""
 
 
 class Topic(StrEnum):
-    """What settings are of, in the order in which they are told."""
+    """Categories of settings, in report order."""
 
     CLUSTER = "cluster"
     API_SERVER = "apiserver"
@@ -46,13 +46,13 @@ class Topic(StrEnum):
 
 
 WHOLE = frozenset({Topic.API_GATES, Topic.KUBELET, Topic.IMAGES})
-"""Read whole or not at all: what such a list lacks was not set. Of other topics it was not read."""
+"""Topics that are read completely or not at all, so a missing setting is unset rather than unread."""
 
 
 @wire.names("topic nodes settings")
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Nodes that have the same settings of a topic."""
+    """Nodes with identical settings for a topic."""
 
     topic: Topic
     nodes: tuple[str, ...]
@@ -65,8 +65,8 @@ Setup = tuple[Group, ...]
 @wire.names("topic name before after nodes count")
 @dataclass(frozen=True, slots=True)
 class Altered:
-    """A setting that had another value on `count` nodes, of which `nodes` are the first NAMED; none
-    for one of the cluster. `name` is empty where the topic is a single setting."""
+    """A setting that changed on `count` nodes. `nodes` lists the first MAX_NAMED_NODES, and is empty for a cluster-wide
+    setting. `name` is empty if the topic is a single setting."""
 
     topic: Topic
     name: str
@@ -79,7 +79,7 @@ class Altered:
 @wire.names("topic nodes count")
 @dataclass(frozen=True, slots=True)
 class Unrecorded:
-    """Only one of the runs knows all of a topic on these nodes; they are told as in Altered."""
+    """A topic that only one of the two runs recorded completely on these nodes."""
 
     topic: Topic
     nodes: tuple[str, ...]
@@ -89,7 +89,7 @@ class Unrecorded:
 @wire.names("changed more not_known")
 @dataclass(frozen=True, slots=True)
 class Differences:
-    """`more`: topics, and how many changes each has beyond those that are `changed`."""
+    """The difference between two snapshots. `omitted` counts, per topic, the changes beyond those in `changed`."""
 
     changed: tuple[Altered, ...] = ()
     more: tuple[tuple[Topic, int], ...] = ()
@@ -100,21 +100,21 @@ SAME = Differences()
 
 
 def settings_of(values: Mapping[str, str]) -> Settings | None:
-    """As they are kept. None: they are too many, and a part would look like the whole."""
+    """Sort and truncate settings. Return None if there are too many, because a subset would look complete."""
     if len(values) > MOST_SETTINGS:
         return None
     return tuple(sorted((_short(name), _short(value)) for name, value in values.items()))
 
 
 def _short(text: str) -> str:
-    """Long texts that differ only at their ends still differ."""
+    """Truncate with a checksum, so that texts that differ only near the end still differ."""
     if len(text) <= LONGEST:
         return text
     return f"{text[: LONGEST - 11]}...{zlib.crc32(text.encode('utf-8', 'replace')):08x}"
 
 
 def bounded(groups: Iterable[Group]) -> Setup:
-    """By topic, the largest groups first, as far as TOPIC_LETTERS go."""
+    """Keep the largest groups of each topic, up to MAX_TOPIC_LENGTH."""
     left, kept = dict.fromkeys(Topic, TOPIC_LETTERS), list[Group]()
     for one in sorted(groups, key=lambda one: (one.topic, -len(one.nodes), one.nodes)):
         left[one.topic] -= sum(len(name) + len(value) for name, value in one.settings)
@@ -124,7 +124,7 @@ def bounded(groups: Iterable[Group]) -> Setup:
 
 
 def written(setup: Setup) -> dict[str, object]:
-    """As JSON has it: each node's name once, and in a group its number."""
+    """Convert to JSON data. Node names are stored once, and groups refer to them by index."""
     names = sorted({node for one in setup for node in one.nodes})
     number = {name: at for at, name in enumerate(names)}
     groups = [
@@ -134,7 +134,7 @@ def written(setup: Setup) -> dict[str, object]:
 
 
 def setup_of(data: object) -> Setup:
-    """What `written` has made. A group that is damaged, or of a later program, is left out."""
+    """Read serialized data, skipping groups that are damaged or from a newer version."""
     told = data if isinstance(data, Mapping) else {}
     names, groups = told.get("nodes"), told.get("groups")
     if not isinstance(names, list) or not isinstance(groups, list):
@@ -155,7 +155,7 @@ def _group(data: object, names: Mapping[int, str]) -> Group | None:
 
 
 def differences(before: Setup, after: Setup) -> Differences:
-    """Values that became others come before those that came or went, then the commonest first."""
+    """Compare two snapshots. Changed values sort before added or removed ones, then by node count."""
     changed, more, not_known = list[Altered](), list[tuple[Topic, int]](), list[Unrecorded]()
     old_nodes, new_nodes = ({n for one in setup for n in one.nodes} for setup in (before, after))
     for topic in Topic:
@@ -174,13 +174,13 @@ def differences(before: Setup, after: Setup) -> Differences:
 
 
 _Move = tuple[str, str, str]
-"""A setting's name, its value before and after."""
+"""A setting's name, old value and new value."""
 
 
 def _compared(
     topic: Topic, old: list[Group], new: list[Group], old_nodes: set[str], new_nodes: set[str]
 ) -> tuple[dict[_Move, list[str]], set[str]]:
-    """What moved on which nodes, and the nodes of both runs of which not all can be said."""
+    """Return the nodes affected by each change, and the nodes of both runs whose data is incomplete."""
     was = {node: at for at, one in enumerate(old) for node in one.nodes}
     now = {node for one in new for node in one.nodes}
     unknown = (was.keys() ^ now) & old_nodes & new_nodes
@@ -205,7 +205,7 @@ def _moves(topic: Topic, old: Mapping[str, str], new: Mapping[str, str]) -> Iter
 
 
 def _usual(topic: Topic, groups: list[Group]) -> dict[str, set[str]]:
-    """The values that each setting had on any node. A new node may stand anywhere."""
+    """Return the values that each setting had on any node. Hypervisors are excluded: a new node can land on any."""
     found = dict[str, set[str]]()
     for one in () if topic is Topic.HYPERVISOR else groups:
         for name, value in one.settings:
@@ -214,7 +214,7 @@ def _usual(topic: Topic, groups: list[Group]) -> dict[str, set[str]]:
 
 
 def _novel(usual: Mapping[str, set[str]], values: Mapping[str, str]) -> Iterator[_Move]:
-    """What a new node has that no node had: many clusters are changed by replacing their nodes."""
+    """Yield a new node's values that no earlier node had. Many clusters are reconfigured by replacing nodes."""
     for name, value in values.items():
         if name in usual and value not in usual[name]:
             yield name, _short(" and ".join(sorted(usual[name]))), value

@@ -1,4 +1,4 @@
-"""The run as one value, and the small questions that the decider asks of it."""
+"""The controller's immutable state, and the estimate of a run's remaining time."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -21,7 +21,7 @@ from stressor.model import (
 
 
 class Stage(StrEnum):
-    """Where a run stands. ABORTING is absorbing: only CLEANING and ENDED come after it (I3)."""
+    """The stages of a run. Only CLEANING and ENDED can follow ABORTING (I3)."""
 
     ARMING = "arming"
     BASELINE = "baseline"
@@ -37,14 +37,14 @@ class Stage(StrEnum):
 
 
 ORDER_SLACK_S = 0.01
-"""Rounding of `took_s` in reports; far below any two orders to one host."""
+"""Rounding of `took_s` in reports. Far less than the interval between two requests to one host."""
 
 STOPPED = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Why and when the load was ordered to stop."""
+    """When and why the load was stopped."""
 
     at_s: float
     reason: StopReason
@@ -62,23 +62,21 @@ class UnseenLoad:
 
 @dataclass(frozen=True, slots=True)
 class RunState:
-    """Everything that the decider knows.
+    """The complete state of the controller.
 
-    `started` is true from the moment a StartLoad was issued: from then on nobody can know without
-    proof that no load exists. `seen` are the nodes of the current step whose guard saw the load,
-    `finished` the results of the current step, `verdicts` those of all steps so far, one a step in
-    the plan's order; a step that was passed over is UNKNOWN. Proofs ordered
-    before `proofs_since_s` say nothing of the load in question. Until `arrivals_until_s` (None: all
-    of it was seen, or none was created) load that was ordered may still appear on its hosts. `pods`
-    is how many pods each node of the current step gets. API load has none that a guard could see:
-    `seen` are all of its nodes from its start on, and `granted` is how many requests each of their
-    servers was to get by now. `lead` is what became of etcd's leadership. `cold_s` is when each
-    host was last ordered a cold kill, `cold_open` those whose answer is still to come; `cleaned`:
-    the last clean-up of the API side has ended. `survivor_scans`: by host, the scans that found
-    survivors since its last clean proof. `pending_pods` is the API's last report on pods of the
-    current step that have not started; `blocked_since_s` is when each node was first blocked.
-    `unseen` are the nodes that may have a pod of this step which no scan or kill has found, and
-    `pod_checks` is what the API showed of them. Hosts in `unseen_load` stay unproven in this run.
+    `started`: a StartLoad was issued, so only proof can show that no load exists.
+    `seen`: nodes of this step whose guard saw the load; all of its nodes for API load.
+    `finished`: this step's results. `verdicts`: one per step so far, UNKNOWN if skipped.
+    `proofs_since_s`: proofs requested earlier do not cover the current load.
+    `survivor_scans`: by host, the scans that found survivors since its last clean proof.
+    `arrivals_until_s`: load may still start until then. None if all was seen or none was created.
+    `pods`: pods per node in this step. `granted`: requests granted per server so far.
+    `pending_pods`: the API's last report on pods that have not started.
+    `blocked_since_s`: when each node's pod was first reported as blocked.
+    `unseen`: nodes that may have a pod that no scan or kill has found.
+    `pod_checks`: what the API showed of those pods. `unseen_load`: hosts that stay unproven.
+    `ssh_kill_sent_s`: when each host was last sent a kill over a new SSH connection.
+    `cleaned`: the last API cleanup has ended.
     """
 
     plan: Plan
@@ -120,30 +118,29 @@ class RunState:
 
     @property
     def following(self) -> int:
-        """Index of the next step without a verdict: none is ever done twice."""
+        """Index of the next step without a verdict. No step runs twice."""
         return max(self.step_index + 1, len(self.verdicts))
 
     @property
     def upcoming(self) -> tuple[Step, ...]:
-        """The next step; nothing after the last."""
+        """The next step, or an empty tuple after the last."""
         return self.plan.steps[self.following : self.following + 1]
 
     def entering(self, stage: Stage, at_s: float) -> "RunState":
-        """The same run in `stage`, from `at_s` on."""
         return replace(self, stage=stage, stage_since_s=at_s)
 
     def watching(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
-        """The same run with these gates; those that it had keep what they have seen."""
+        """Switch to these gates. Gates that were already monitored keep their history."""
         sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
         return replace(self, watches=watches(gates, sources, periods_s, at_s, self.watches))
 
     def silent(self, since_s: float) -> tuple[str, ...]:
-        """The hosts whose guards have answered nothing since then."""
+        """Return the hosts whose guards have not answered since `since_s`."""
         return tuple(h for h in self.plan.guarded if self.last_ack_s.get(h, 0.0) < since_s)
 
     def counts(self, proof: HostProof, at_s: float) -> bool:
-        """Whether a proof that arrived at `at_s` is evidence on the load in question: bad news
-        always is, good news only as an answer to an order that was given late enough."""
+        """Whether a proof applies to the current load. A failure always does; a clean result only if it was requested
+        late enough."""
         if proof.state not in PROVEN:
             return True
         if proof.took_s is None:
@@ -157,7 +154,7 @@ class RunState:
         return proof.state in PROVEN and not all(map(scan.is_after, survivors))
 
     def noting(self, proof: HostProof, at_s: float) -> "RunState":
-        """The same run with `proof`, which arrived at `at_s`, as the word of its host."""
+        """Store `proof`, received at `at_s`, as its host's current status."""
         scans = () if proof.state in PROVEN else self.survivor_scans.get(proof.host, ())
         if has_survivors(proof):
             scans = (*scans, ScanTime.from_proof(proof, at_s))
@@ -165,7 +162,7 @@ class RunState:
         return replace(self, proofs=proofs, survivor_scans={**self.survivor_scans, proof.host: scans})
 
     def unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
-        """Those of `hosts` without proof that their load is dead (I5)."""
+        """Return those of `hosts` without proof that their load is dead (I5)."""
         return tuple(h for h in hosts if h in self.unseen_load or not self._has_clean_scan(h))
 
     def _has_clean_scan(self, host: str) -> bool:

@@ -1,9 +1,7 @@
-"""The one stop path: threshold, hand, deadline, lost guard, late tick all go through `stop`.
+"""The single stop path: breaches, operator requests, deadlines, lost guards and late ticks all use `stop_run`.
 
-ABORTING never leads back to load (I3). Before the first start effect a stop is a refusal: guards
-are told to quit, and nothing was started. After it, load may exist whatever anybody believes, so
-hosts are killed and proven first; only then the API side is cleaned, which never changes the
-verdict.
+ABORTING never leads back to load (I3). Before the first start effect, a stop is a refusal and the guards are disarmed.
+After it, load may exist, so hosts are killed and proven clean first. API cleanup follows and never changes the verdict.
 """
 
 from dataclasses import replace
@@ -21,32 +19,30 @@ from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
 Decision = tuple[RunState, tuple[fx.Effect, ...]]
 
 COLD_AFTER_S = 0.5
-"""A host whose guard has not acknowledged the kill by then is also reached by a new connection
-(an armed guard answered within 0.1 s on 200 hosts; notes/ssh-abort)."""
+"""If a guard has not acknowledged the kill by then, also kill over a new SSH connection. Armed guards answered within
+0.1 s on 200 hosts."""
 PROOF_AFTER_S = 3.0
-"""An acknowledged kill without proof by then: the guard's two scans take under a second."""
+"""The same for an acknowledged kill without proof. The guard's two scans take under a second."""
 COLD_AGAIN_S = 8.0
-"""Between two cold tries: a try has 7 s of its own."""
+"""Interval between attempts. One attempt takes up to 7 s."""
 COLD_AT_ONCE = 32
-"""As many as shake hands at once (`engine.dialling`). Beyond that a try waits for its turn, and a
-second one for the same host only lengthens the queue: 200 hosts were sent 733."""
+"""The limit on concurrent SSH handshakes. Beyond it, retries only lengthen the queue (733 kills for 200 hosts)."""
 BUDGET_S = 30.0
-"""After this the verdict is given with what is known; `stressor abort` may be repeated."""
+"""After this time the verdict uses the evidence so far. `stressor abort` can be repeated."""
 START_BY_S = 62.0
-"""A start is void 2 s after its order, and the entry point refuses to start load 60 s after the
-creation of its Job (design.md): until then, a host that is clean may still receive load."""
+"""A clean host may still receive load until then: a start expires 2 s after its request, and the entry point refuses to
+start load 60 s after Job creation."""
 POD_CHECK_S = 6.0
 """After START_BY_S, for the API to show that a Job had no pod: one poll and two requests of 2 s."""
 CLEANING_LIMIT_S = 40.0
-"""The clean-up child has its own, shorter budget; this only bounds a child that cannot be ended."""
+"""Bounds a cleanup process that cannot be killed. The process has its own, shorter timeout."""
 
 
 def stop(state: RunState, at_s: float, reason: StopReason, detail: str, breach: Breach | None = None) -> Decision:
-    """Stop the run for `reason`. Before any start effect: refuse. Afterwards: kill and prove.
+    """Stop the run: refuse if no load was started, otherwise kill and prove.
 
-    Where load may still arrive, the API side is asked at once to hold it back; the proof waits
-    for its last possible moment all the same, because the API may be dead. Who leads etcd is told
-    where that was moved, and not changed any more.
+    If load may still start, its Jobs are suspended at once. The proof still waits for the start deadline, because the
+    API may be down. A transferred etcd leader is reported but not restored.
     """
     if state.stop is not None:
         return state, ()
@@ -69,15 +65,15 @@ def breached(state: RunState, at_s: float, breach: Breach) -> Decision:
 
 
 def dropped(state: RunState, event: ev.StartDropped) -> Decision:
-    """A start was not carried out. If no Job of this run ever existed, that is a refusal."""
-    # Steps may have been passed over before it; none has ended whose load was to be proven dead.
+    """Stop after a failed start. It counts as a refusal if the run never created a Job."""
+    # Earlier steps may have been skipped, but none has reached its proof.
     first = state.proofs_since_s == 0.0 and event.created == 0
     state = replace(_none_created(state, event), started=not first)
     return stop(state, event.at_s, StopReason.START_FAILED, f"load not started: {event.reason}")
 
 
 def lock_held(state: RunState, at_s: float, detail: str) -> Decision:
-    """Another run's guard lives on a host."""
+    """Stop because another run's guard is alive on a host."""
     if state.started or state.stop is not None:
         return stop(state, at_s, StopReason.GUARD_LOST, detail)
     state = replace(state, stop=Stop(at_s, StopReason.GUARD_LOST, detail))
@@ -85,10 +81,10 @@ def lock_held(state: RunState, at_s: float, detail: str) -> Decision:
 
 
 def step(state: RunState, event: ev.Event) -> Decision:
-    """What happens from the stop on: proofs are collected, cold kills pressed, the end found.
+    """Collect proofs, send kills over SSH and decide when the run ends.
 
-    A run whose steps all ended by themselves comes here too, to be cleaned up: its load is gone and
-    proven so, and a guard lost now or an operator who stops now finds nothing left to kill.
+    A run whose steps all completed also comes here for cleanup. Its load is already proven dead, so a lost guard or a
+    stop request changes nothing.
     """
     again: tuple[fx.Effect, ...] = ()
     match event:
@@ -96,7 +92,7 @@ def step(state: RunState, event: ev.Event) -> Decision:
             state = replace(state, kill_acked=state.kill_acked | {event.host})
         case ev.HostProven():
             if state.is_outdated(event.proof, event.at_s):
-                # It may be true all the same, and the next cold kill is seconds away.
+                # The proof may still be true, and the next SSH kill is seconds away.
                 again = (fx.ProveClean((event.proof.host,)),)
             state = _note(state, event.proof, event.at_s)
             if event.cold:
@@ -113,8 +109,8 @@ def step(state: RunState, event: ev.Event) -> Decision:
 
 
 def _flag_unseen_load(state: RunState, at_s: float) -> Decision:
-    """Give up the proof of hosts whose scans may miss a pod, and inform them by a cold kill. An
-    unmarked pod counts at once, the others when no evidence is to be expected any more."""
+    """Mark hosts whose scans may miss a pod as unprovable, and inform them with an SSH kill. An unmarked pod counts at
+    once; the others count when no more evidence can arrive."""
     is_final = state.arrivals_until_s is None and at_s - state.stage_since_s > POD_CHECK_S
     loads = (unseen.find_unseen_load if is_final else unseen.find_unmarked_load)(state)
     changed = {host: load for host, load in loads.items() if state.unseen_load.get(host) != load}
@@ -125,8 +121,10 @@ def _flag_unseen_load(state: RunState, at_s: float) -> Decision:
 
 
 def finish(state: RunState, at_s: float) -> Decision:
-    """The end, with the exit code that the evidence allows (I5). Guards stay on the watch where
-    anything is unproven: without a word from here they kill again, until the run's deadline."""
+    """End the run with the exit code that the evidence supports (I5).
+
+    If any host is unproven, the guards stay armed and keep killing until the run's deadline.
+    """
     code, summary = _verdict(state)
     ended = replace(state, stage=Stage.ENDED, stage_since_s=at_s)
     disarm = () if state.unproven(state.plan.guarded) else (fx.Disarm(),)
@@ -134,12 +132,12 @@ def finish(state: RunState, at_s: float) -> Decision:
 
 
 def refuse(state: RunState, at_s: float, detail: str) -> Decision:
-    """The end of a run that must not begin."""
+    """End a run that must not start."""
     return _refuse(state, at_s, int(ExitCode.REFUSED), detail)
 
 
 def _onward(state: RunState, event: ev.Event) -> Decision:
-    """Every event carries the time, so that a want of ticks cannot hold up an abort."""
+    """Advance on every event, so that missing ticks cannot delay an abort."""
     if state.stage is Stage.ABORTING:
         return _press(state, event.at_s)
     if event.at_s - state.stage_since_s > CLEANING_LIMIT_S:
@@ -152,8 +150,7 @@ def _onward(state: RunState, event: ev.Event) -> Decision:
 
 
 def _close(state: RunState, at_s: float) -> Decision:
-    """Survivors that are told only while the API side is cleaned get their cold kill, too, and the
-    end waits for its answer."""
+    """Kill survivors that are first reported during API cleanup, and wait for the result before ending."""
     unproven = state.unproven(state.plan.guarded)
     state, kills = _go_cold(state, tuple(h for h in unproven if h not in state.cold_s), at_s)
     awaited = (h in state.cold_open and state.cold_s[h] >= state.stage_since_s for h in unproven)
@@ -171,8 +168,8 @@ def _none_created(state: RunState, event: ev.StartDropped) -> RunState:
 
 
 def _note(state: RunState, proof: HostProof, at_s: float) -> RunState:
-    """Newer evidence replaces older; silence never replaces proof, nor does "nothing here" replace
-    what the first kill counted. Survivors after a proof are a new case for a cold kill."""
+    """Replace older evidence with newer. A missing answer never replaces a proof, and an empty scan never replaces a
+    kill count. Survivors after a proof trigger a new SSH kill."""
     if not state.counts(proof, at_s):
         return state
     old = state.proofs.get(proof.host)
@@ -221,8 +218,8 @@ def _build_cold_kill(state: RunState, host: str, at_s: float) -> fx.ColdKill:
 
 
 def _prove_again(state: RunState, at_s: float) -> Decision:
-    """No load can arrive any more: what was clean before says nothing where it could have: where
-    none was seen, and everywhere where there were to be several pods."""
+    """The start deadline has passed. Discard the proofs of nodes where load could have started late: those where none
+    was seen, or all nodes if each had several pods."""
     hosts = tuple(h for h in state.step.nodes if state.pods > 1 or h not in state.seen)
     kept = {h: proof for h, proof in state.proofs.items() if h not in hosts}
     state = replace(state, arrivals_until_s=None, stage_since_s=at_s)
@@ -241,13 +238,13 @@ def _needs_cold(state: RunState, host: str, at_s: float) -> bool:
 def _verdict(state: RunState) -> tuple[int, str]:
     missing = state.unproven(state.plan.guarded)
     if missing:
-        why = "load showed up after all steps had ended" if state.stop is None else state.stop.detail
+        why = "load appeared after all steps had ended" if state.stop is None else state.stop.detail
         cause = unseen.describe_unseen_load(dict(state.unseen_load)) if state.unseen_load else ""
         why = why if cause in why else f"{why}; {cause}"
         return int(ExitCode.NOT_PROVEN_DEAD), f"NOT PROVEN DEAD on {', '.join(missing)}: {why}"
     if state.stop is None:
         verdict = merge((*state.verdicts, *(() if state.lead.whole else (Verdict.UNKNOWN,))))
-        summary = f"all steps ended by themselves: {verdict}"
+        summary = f"all steps completed: {verdict}"
         return int(exit_code(verdict)), "; ".join(filter(None, (summary, state.lead.told())))
     code = int(stop_code(state.stop.reason, proven=True))
     return code, f"stopped, every host proven clean: {state.stop.detail}"
@@ -256,7 +253,7 @@ def _verdict(state: RunState) -> tuple[int, str]:
 def _describe(breach: Breach, at_s: float) -> str:
     gate = breach.gate
     if breach.value is None:
-        return f"{gate.signal} at {breach.source}: no good value for {at_s - breach.since_s:.1f} s"
+        return f"{gate.signal} at {breach.source}: no valid sample for {at_s - breach.since_s:.1f} s"
     held = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
     return (
         f"{gate.signal} at {breach.source} is {format_number(breach.value)}, {gate.comparison} "

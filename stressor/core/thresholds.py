@@ -1,8 +1,7 @@
-"""Gates against samples: inactive, pending, firing, stale. Pure; the time is an argument.
+"""Evaluate gates against samples.
 
-A `Watch` is one gate at one source. It is advanced by samples and judged at any time; a signal
-that nobody delivers is judged too, because missing data fires like a breach (I4). The states follow
-Prometheus' alerting rules (inactive, pending, firing, with a hold duration); stale is added.
+The states are those of Prometheus alerting rules (inactive, pending, firing, with a hold duration) plus stale, because
+missing data counts as a breach (I4).
 """
 
 import math
@@ -13,11 +12,11 @@ from enum import StrEnum
 from stressor.model import Breach, Comparison, Gate, Sample
 
 STALE_PERIODS = 3.0
-"""A signal is stale when its newest good sample is older than this many periods (design.md)."""
+"""A signal is stale when its latest valid sample is older than this many sampling periods."""
 
 
 class GateState(StrEnum):
-    """Where a gate stands at one source."""
+    """The state of a gate at one source."""
 
     INACTIVE = "inactive"
     PENDING = "pending"
@@ -27,8 +26,8 @@ class GateState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """One gate at one source. `since_s` is when watching began: staleness counts from there until
-    the first good sample. `window` holds (at_s, value) of the last `gate.window_s`."""
+    """One gate at one source. Staleness counts from `since_s` until the first valid sample. `window` holds the (at_s,
+    value) pairs of the last `gate.window_s`."""
 
     gate: Gate
     source: str
@@ -47,10 +46,9 @@ def watches(
     at_s: float,
     known: tuple[Watch, ...] = (),
 ) -> tuple[Watch, ...]:
-    """A watch for each gate at each source that must report its signal.
+    """Return a monitor for each gate and source, reusing those in `existing` with their history.
 
-    A watch in `known` for the same gate and source goes on with what it has seen. A gate on a
-    signal without sources has no watch: `schedule.flaws` refuses plans whose stops hang on one.
+    A gate without sources gets no monitor; `validate_plan` rejects that for stopping gates.
     """
     old = {(watch.gate, watch.source): watch for watch in known}
     return tuple(
@@ -61,8 +59,7 @@ def watches(
 
 
 def observe(watch: Watch, sample: Sample) -> Watch:
-    """The watch after `sample`. A sample without a value, or with one that compares with nothing
-    (NaN), changes nothing: it is not good news."""
+    """Update a monitor. A missing or NaN value changes nothing, so the signal goes stale."""
     if sample.signal != watch.gate.signal or sample.source != watch.source:
         return watch
     if sample.value is None or math.isnan(sample.value):
@@ -80,7 +77,7 @@ def observe(watch: Watch, sample: Sample) -> Watch:
 
 
 def observed(known: Iterable[Watch], sample: Sample) -> tuple[tuple[Watch, ...], list[Watch]]:
-    """All watches after `sample`, and those of them that are at its source."""
+    """Return all monitors after `sample`, and those at its source."""
     after, source = list(known), sample.source
     own = [at for at, watch in enumerate(after) if watch.source == source]
     for at in own:
@@ -89,7 +86,6 @@ def observed(known: Iterable[Watch], sample: Sample) -> tuple[tuple[Watch, ...],
 
 
 def judge(watch: Watch, at_s: float) -> GateState:
-    """Where the gate stands at `at_s`."""
     if at_s - _newest(watch) > STALE_PERIODS * watch.period_s:
         return GateState.STALE
     if watch.bad_since_s is None:
@@ -99,7 +95,7 @@ def judge(watch: Watch, at_s: float) -> GateState:
 
 
 def breach(watch: Watch, at_s: float) -> Breach | None:
-    """The breach that the watch stands for at `at_s`, if its gate fires or is stale."""
+    """Return the breach if the gate is firing or stale at `at_s`."""
     state = judge(watch, at_s)
     if state is GateState.STALE:
         return Breach(at_s, watch.gate, watch.source, None, _newest(watch), stale=True)

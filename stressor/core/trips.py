@@ -1,4 +1,4 @@
-"""A guard's own reason for a kill, in words for journal and verdict."""
+"""Descriptions of the guard's trip reasons."""
 
 from types import MappingProxyType
 
@@ -9,28 +9,28 @@ _LIMITS = MappingProxyType(
         "psi_io_full": "all tasks waited for I/O for {} % of the time",
         "psi_memory_some": "tasks waited for memory for {} % of the time",
         "psi_memory_full": "all tasks waited for memory for {} % of the time",
-        "flush": "a flush took {} ms in the mean, on {}",
-        "etcd_fsync": "{} of etcd's fsyncs took longer than half its election time-out",
+        "flush": "mean flush time was {} ms on {}",
+        "etcd_fsync": "{} etcd fsyncs took longer than half the election timeout",
     }
 )
 _PLAIN = MappingProxyType(
     {
-        "beat": "no beat came in time",
-        "eof": "its channel ended",
-        "deadline": "the run's deadline has come",
-        "watcher": "one of its own processes died or hung",
-        "etcd_silent": "etcd no longer gave its metrics",
-        "etcd_reader": "its reader of etcd's metrics died",
-        "guard-exit": "its shell ended",
+        "beat": "heartbeat timed out",
+        "eof": "its SSH channel closed",
+        "deadline": "the run's deadline passed",
+        "watcher": "a guard process died or hung",
+        "etcd_silent": "etcd stopped serving metrics",
+        "etcd_reader": "its etcd metrics reader died",
+        "guard-exit": "its shell exited",
     }
 )
 
 
 def described(reason: str) -> str:
-    """`reason`, the word of a guard, and what it means; one that is not known stands for itself."""
+    """Append an explanation to a guard's trip reason. Return unknown reasons unchanged."""
     name, *values = reason.split(":")
     if values == ["unread"] and name in _LIMITS:
-        return f"{reason} (what it watches could not be read any more)"
+        return f"{reason} (the signal became unreadable)"
     meaning = _LIMITS.get(name) if values else _PLAIN.get(name)
     if meaning is None or meaning.count("{}") != len(values):
         return reason

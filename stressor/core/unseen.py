@@ -1,9 +1,5 @@
-"""Decides whether a host's scans cover the pods that were ordered for it (I11).
-
-A scan finds load by its marks, so a clean scan proves nothing about a pod that lost them. It counts
-only if the guard has seen the step's load, the API has listed the pods with a mark, or the Job
-never had a pod.
-"""
+"""A scan finds load by its marks, so a clean scan proves nothing about a pod that lost them. It counts only if the
+guard has seen the step's load, the API has listed the pods with a mark, or the Job never had a pod."""
 
 from dataclasses import replace
 

@@ -1,8 +1,8 @@
-"""What is kept of the pages of metrics that a run reads anyway, beyond their signals: the requests
-of each API server by verb and scope, and in a soak how much memory it and each etcd hold.
+"""Statistics taken from scrapes that a run makes anyway (I10): API requests by verb and scope, and during a soak the
+memory of each API server and etcd.
 
-They are facts of the steps that are judged by them, and no signals: no gate could use them, and
-every run would pay for them in its journal and on its page. Nobody is asked anything more (I10).
+They are recorded as step facts rather than signals: no gate could use them, and signals would enlarge every journal and
+report.
 """
 
 import threading
@@ -21,16 +21,16 @@ from stressor.workloads import SOAKS, api, cpu
 
 BY_VERB = frozenset({api.KIND, cpu.KIND})
 MOST_WAITING = 36
-"""Windows that are kept for a step that has not begun: two minutes of three servers."""
+"""Windows buffered for a step that has not started: two minutes of three servers."""
 MOST_RECORDS = 120
-"""Of memory in one step, however long it is."""
+"""Per step, whatever its length."""
 LEAST_PERIOD_S = 10.0
-"""Between two of them: an API server's page is read no more often."""
+"""API servers are not scraped more often than this."""
 
 
 @dataclass(slots=True)
 class Accounts:
-    """Samplers' threads show it their pages; only the decider writes anything down."""
+    """Collects from the sampler threads, and writes to the journal only from the controller's thread."""
 
     now_s: Callable[[], float]
     fact: Fact
@@ -42,7 +42,7 @@ class Accounts:
     _since_s: float = field(default=0.0, init=False)
 
     def of_etcd(self, host: str, scrape: Callable[[float], bytes]) -> Callable[[float], bytes]:
-        """`scrape`, read over its shoulder."""
+        """Wrap `scrape` to track etcd's memory."""
 
         def read(deadline_s: float) -> bytes:
             page = scrape(deadline_s)
@@ -52,7 +52,7 @@ class Accounts:
         return read
 
     def of_api(self, host: str, scrape: Callable[[float], ApiScrape | str]) -> Callable[[float], ApiScrape | str]:
-        """The same for an API server. A page is as old as the question for it."""
+        """Wrap `scrape` to track memory and requests. A scrape is timestamped when it is requested."""
         last: tuple[float, ApiScrape] | None = None
 
         def read(deadline_s: float) -> ApiScrape | str:
@@ -70,7 +70,7 @@ class Accounts:
         return read
 
     def watched(self, watch: Watch) -> Watch:
-        """`watch`, and at each tick the facts that are due."""
+        """Wrap `observer` to record the facts that are due on each tick."""
 
         def keep(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             if isinstance(event, ev.Tick):
@@ -81,14 +81,14 @@ class Accounts:
         return keep
 
     def _holds(self, program: str, host: str, size_bytes: float | None) -> None:
-        """The least counts: what a collector of garbage gives back is no leak."""
+        """Keep the minimum, because memory that the garbage collector returns is not a leak."""
         if size_bytes:
             with self._lock:
                 key = program, host
                 self._least[key] = min(size_bytes, self._least.get(key, size_bytes))
 
     def _keep_verbs(self, state: RunState) -> None:
-        """Windows that began in a cool-down wait for the next step, as the quiet before it."""
+        """Windows that began during a cool-down are held back as the next step's baseline."""
         begun = state.stage in (Stage.LOADING, Stage.PROVING, Stage.COOLING)
         if not begun or state.step.kind not in BY_VERB:
             return

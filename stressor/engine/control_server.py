@@ -1,5 +1,4 @@
-"""The local control socket of a running orchestrator, as the run serves it (engine.control says
-what is spoken there, and why)."""
+"""The server side of a run's local control socket, through which `stressor abort` stops the run."""
 
 import contextlib
 import os
@@ -34,7 +33,7 @@ Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 @dataclass(slots=True)
 class Caller:
-    """One abort that listens. Events before `asked_s` answer somebody else's order."""
+    """A connected `stressor abort`. Events from before `requested_s` answer an earlier request."""
 
     asked_s: float
     events: "queue.SimpleQueue[ev.Event | None]" = field(default_factory=queue.SimpleQueue)
@@ -42,8 +41,7 @@ class Caller:
 
 @dataclass(slots=True)
 class Control:
-    """Listens for the aborts of one run. All of it is made before arming: later on no file is
-    opened and no module is imported (I6)."""
+    """Accepts abort requests for one run. Created before arming, so it opens and imports nothing later (I6)."""
 
     run: str
     clock: Clock
@@ -55,7 +53,7 @@ class Control:
     _threads: list[threading.Thread] = field(default_factory=list, init=False)
 
     def listen(self, path: Path) -> str | None:
-        """Listen at `path`. None, or why not: a run without this socket is aborted cold."""
+        """Start listening. Return the error, if any; abort then falls back to new SSH connections."""
         try:
             server = _listening(path)
         except OSError as error:
@@ -65,7 +63,7 @@ class Control:
         return None
 
     def watched(self, watch: Watch) -> Watch:
-        """`watch`, and after it the same event for everybody who listens; it waits for nobody."""
+        """Return an observer that also forwards acknowledgements and proofs to all clients, without blocking."""
 
         def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             watch(state, event, effects)
@@ -76,7 +74,7 @@ class Control:
         return both
 
     def close(self, deadline_s: float) -> None:
-        """Say goodbye to those who listen, for at most `deadline_s`, and take the socket away."""
+        """Disconnect the clients, waiting at most `deadline_s`, and remove the socket."""
         server, self._server = self._server, None
         if server is None:
             return
@@ -90,7 +88,7 @@ class Control:
         server.close()
         assert self._path is not None
         remove = ("rm", "-f", "--", str(self._path))
-        # Not by ourselves: the disk under the state folder may hang. A socket that stays is deaf.
+        # Use a child process, because the state directory's disk may hang. A stale socket is harmless.
         with contextlib.suppress(Overrun, OSError, RuntimeError):
             ended = Attempt(lambda: run_child(remove, b"", Deadline.after(deadline_s)))
             ended.wait(Deadline.after(deadline_s))
@@ -100,7 +98,7 @@ class Control:
             try:
                 connection, _ = server.accept()
             except OSError:
-                # No descriptor left, or a caller that went away: the next one may fare better.
+                # Out of descriptors, or the client disconnected. The next accept may succeed.
                 time.sleep(0.05)
                 continue
             self._threads = [thread for thread in self._threads if thread.is_alive()]
@@ -111,10 +109,10 @@ class Control:
             try:
                 thread.start()
             except RuntimeError:
-                # No thread is left: the caller goes in cold.
+                # Out of threads. The client falls back to SSH.
                 connection.close()
                 continue
-            # Not before: `close` would raise for a thread that has not begun.
+            # Append only after the start: `close` cannot join an unstarted thread.
             self._threads.append(thread)
 
     def _answer(self, connection: socket.socket) -> None:
@@ -127,7 +125,8 @@ class Control:
                 self._stop_for(request, connection)
 
     def _stop_for(self, request: Request, connection: socket.socket) -> None:
-        """The same reason as when a tombstone tells the run: which comes first is chance."""
+        """Stop the run and stream the results. The stop reason is the same as for a tombstone, which may arrive
+        first."""
         caller = Caller(self.clock.now_s())
         with self._lock:
             self._callers = (*self._callers, caller)
@@ -145,8 +144,8 @@ class Control:
 
 
 def _told(event: ev.Event, asked_s: float) -> Mapping[str, object] | None:
-    """What a caller who asked at `asked_s` is told of an event. Proofs count from orders after its
-    own: an older one says nothing of what it saw. Survivors are always passed on."""
+    """Return the message for a client, or None. Proofs requested before `requested_s` are withheld, unless they report
+    survivors."""
     match event:
         case ev.GuardAcknowledged(verb="kill"):
             return {"acknowledged": event.host}
@@ -161,8 +160,7 @@ def _told(event: ev.Event, asked_s: float) -> Mapping[str, object] | None:
 
 
 def _listening(path: Path) -> socket.socket:
-    """A socket at `path`, for its owner alone from the first moment on: nobody can connect before
-    `listen`. Raises OSError."""
+    """Create a socket that only its owner can use; the mode is set before `listen`. Raises OSError."""
     server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         with short(path) as name:
@@ -184,6 +182,6 @@ def _request(line: bytes) -> Request | None:
 
 
 def _plain(value: object) -> str:
-    """One line of ASCII: it goes to the journal and to a screen."""
+    """Reduce to one line of ASCII, for the journal and the screen."""
     text = value if isinstance(value, str) else "?"
     return "".join(c if " " <= c <= "~" else "?" for c in text[:WORD_LIMIT]) or "?"

@@ -1,10 +1,9 @@
-"""A drill: a harmless marked sleep on each host, killed in every way that an abort may go.
+"""Run a drill: kill a canary on every host with each abort method, and test the fence commands.
 
-Three ways, one after the other, on all hosts at once: by an armed guard, by a cold abort on a new
-connection, and by the script beside the lifeline file. Each has a run of its own, for the tombstone
-of the one before would make a guard refuse. A way is proven when the host says that something was
-killed and nothing is left, and a look from outside finds the sleep gone: a kill that finds nothing
-has rehearsed nothing. A guard has to have seen the sleep before it is told to kill.
+The three methods run in sequence, on all hosts at once: an armed guard, a new SSH connection, and the abort script.
+Each uses its own run ID, because a tombstone would make the next guard refuse. A method is proven when the host reports
+that it killed something and nothing is left, and an independent check finds the canary gone. A guard must have seen the
+canary before the kill.
 """
 
 import queue
@@ -29,25 +28,25 @@ from stressor.model import PROVEN, Host
 from stressor.remote.base import Remote
 
 BEAT_S = float(SLEEP_S)
-"""The guards of a drill get no beats: nobody decides anything. What takes longer trips them."""
+"""Drills send no heartbeats, so a guard trips if the drill takes longer than this."""
 ARM_WAIT_S = 25.0
 SEE_WAIT_S = 6.0
-"""A guard answers a look within 2 s (docs/guard-protocol.md); three looks."""
+"""Three scans. A guard answers each within 2 s."""
 LOOK_AGAIN_S = 2.0
 PROOF_WAIT_S = 10.0
 """A guard reports survivors for the last time 5 s after its kill."""
 QUIT_WAIT_S = 12.0
 SCRIPT_WAIT_S = float(SLEEP_S)
-"""Nothing is left to kill after it. The script gives each route of a host 20 s at most."""
+"""All canaries have expired by then. The script gives each route at most 20 s."""
 WAY_WAIT_S = 180.0
-"""No way takes so long; what has not answered then is said as such."""
+"""Longer than any method takes. Hosts that have not answered by then are reported as unverified."""
 HASTE_S = 1.0
-"""For guards to answer a quit when the drill is interrupted: living ones need milliseconds."""
+"""Time for guards to acknowledge a quit after an interrupt. A live guard needs milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Drill:
-    """Drills hosts under runs that begin with `name`; `script` is the file of the third way."""
+    """Tests the kill methods under run IDs that begin with `name`. `script` is the abort script."""
 
     name: str
     connect: Callable[[Host], Remote]
@@ -59,8 +58,7 @@ class Drill:
     crew: Crew = field(default_factory=Crew)
 
     def run(self, hosts: Sequence[Host]) -> Iterator[Trial]:
-        """Every trial when it is known, way by way. What the drill itself left on proven hosts is
-        removed last."""
+        """Yield results as they arrive, method by method. Finally remove the drill's files from proven hosts."""
         proven: list[Trial] = []
         for trials in (
             self._guarded(hosts),
@@ -76,7 +74,7 @@ class Drill:
         return f"{self.name}{way[0]}"
 
     def _way(self, hosts: Sequence[Host], way: Way, kill: Callable[[Sequence[Sleeper], Told], None]) -> Iterator[Trial]:
-        """Something to kill on each host, the kill, and the look afterwards."""
+        """Start a canary on each host, kill it and verify the kill."""
         begun = self.crew.each(lambda host: self._sleep(host, self._run_of(way)), hosts)
         for host, sleeper in zip(hosts, begun, strict=True):
             if isinstance(sleeper, str):
@@ -91,7 +89,7 @@ class Drill:
         sleepers: Sequence[Sleeper],
         kill: Callable[[Sequence[Sleeper], Told], None],
     ) -> Iterator[Trial]:
-        """A trial for each sleeper: a host that hangs holds up nobody else's."""
+        """Yield one result per canary. A hung host does not delay the others."""
         waiting = {sleeper.host.name: sleeper for sleeper in sleepers}
         trials = queue.SimpleQueue[Trial]()
 
@@ -108,7 +106,7 @@ class Drill:
                 kill(sleepers, tell)
             finally:
                 for host in tuple(waiting):
-                    tell(Kill(silent(host, "no proof came"), None))
+                    tell(Kill(silent(host, "no proof arrived"), None))
 
         working = self.crew.start(work)
         yield from self._collected(trials, way, sleepers)
@@ -126,10 +124,10 @@ class Drill:
             del missing[trial.host]
             yield trial
         for host, sleeper in missing.items():
-            yield judge(way, Kill(silent(host, "no answer at all"), None), None, sleeper)
+            yield judge(way, Kill(silent(host, "the host did not answer"), None), None, sleeper)
 
     def _guarded(self, hosts: Sequence[Host]) -> Iterator[Trial]:
-        """All guards in one fleet, as in a run: armed, shown something to kill, and told to."""
+        """Arm all guards in one pool, as a run does, then have them kill their canaries."""
         events = queue.SimpleQueue[ev.Event]()
         fleet = Fleet(
             self._run_of(Way.GUARD),
@@ -159,7 +157,7 @@ class Drill:
             fleet.close()
 
     def _arming(self, events: EventQueue, hosts: Sequence[Host]) -> dict[str, Trial]:
-        """Wait until every host is armed or has refused: a trial for each that is not armed."""
+        """Wait until every host is armed or has refused. Return a failed result for each unarmed host."""
         waiting = {host.name for host in hosts}
         refused: dict[str, Trial] = {}
         until_s = self.clock.now_s() + ARM_WAIT_S
@@ -169,11 +167,11 @@ class Drill:
             elif isinstance(event, ev.GuardRefused | ev.GuardLost) and event.host in waiting:
                 waiting.discard(event.host)
                 refused[event.host] = _unarmed(event.host, event.reason)
-        return refused | {name: _unarmed(name, "it did not arm in time") for name in waiting}
+        return refused | {name: _unarmed(name, "the guard did not arm in time") for name in waiting}
 
     def _order(self, fleet: Fleet, events: EventQueue, sleepers: Sequence[Sleeper], tell: Told) -> None:
-        """The kill order to all at once, after each guard has seen its sleep; a proof as it comes,
-        and the last word of a host that was not proven."""
+        """Send the kill once every guard has seen its canary. Report each proof on arrival, and the last status of
+        unproven hosts at the end."""
         hosts = tuple(sleeper.host.name for sleeper in sleepers)
         seen = self._seen(fleet, events, hosts)
         began_s, last = self.clock.now_s(), dict[str, Kill]()
@@ -191,7 +189,7 @@ class Drill:
             tell(last[host])
 
     def _seen(self, fleet: Fleet, events: EventQueue, hosts: Sequence[str]) -> frozenset[str]:
-        """The hosts whose guard sees something of its run. A kill is no rehearsal elsewhere."""
+        """Return the hosts whose guard sees the canary. A kill proves nothing on the others."""
         unseen = set(hosts)
         until_s = self.clock.now_s() + self.see_wait_s
         while unseen and self.clock.now_s() < until_s:
@@ -203,7 +201,7 @@ class Drill:
         return frozenset(hosts) - unseen
 
     def _next(self, events: EventQueue, until_s: float) -> ev.Event | None:
-        """The next event, also one that waits already; None at `until_s`."""
+        """Return the next event, even after `until_s` if it is already queued, or None on timeout."""
         try:
             return events.get(timeout=max(0.01, until_s - self.clock.now_s()))
         except queue.Empty:
@@ -218,7 +216,7 @@ class Drill:
         self.crew.each(kill, sleepers)
 
     def _call_script(self, sleepers: Sequence[Sleeper], tell: Told) -> None:
-        """One call for all hosts. It kills on every host of the lifeline file, drilled or not."""
+        """Call the script once. It kills on every host in the lifeline file, whether drilled or not."""
         began_s = self.clock.now_s()
         until_s = began_s + SCRIPT_WAIT_S
         waiting = [sleeper.host.name for sleeper in sleepers]
@@ -250,8 +248,7 @@ class Drill:
         return gone
 
     def _tidy(self, hosts: Sequence[Host], proven: Sequence[Trial]) -> None:
-        """Remove the folders of the drill's own runs. One that stays is a tombstone of a run that
-        nobody will start: preflight shows it, and nothing stands on it."""
+        """Remove the drill's run directories. Any that remain are harmless tombstones, which preflight lists."""
         by_name = {host.name: host for host in hosts}
 
         def one(trial: Trial) -> None:

@@ -1,8 +1,8 @@
-"""The backstops of a host, each rehearsed on a marked sleep with nothing else to kill it in time.
+"""Test each backstop of a host on a canary that nothing else can kill in time.
 
-A sleep that is gone proves a backstop only while it could not have ended by itself, and only when
-what else might have killed it was out of the way: the timer is stopped where the guard's deadline
-is tried, and the guard is ended where the timer is. What cannot be tried is unknown (I4).
+A dead canary proves a backstop only if it cannot have expired and the other mechanisms were disabled: the timer is
+stopped to test the guard's deadline, and the guard is killed to test the timer. A backstop that cannot be tested is
+unknown (I4).
 """
 
 import time
@@ -26,10 +26,10 @@ from stressor.remote.base import Completed, Remote
 LOOK_S = 0.3
 END_DEADLINE_S = 10.0
 MARGIN_S = 5.0
-"""A sleep found gone so shortly before its own end may have ended by itself."""
+"""A canary found dead this close to its timeout may simply have expired."""
 
-# Stopped first, so that none of the guard's processes sees another one's end and kills for it: then
-# the timer is alone with the sleep. Pid and start time are the guard's own words.
+# Stop all of the guard's processes before killing them, so that none notices another's exit and kills the canary. The
+# pid and start time come from the guard's pid file.
 _END_GUARD = """\
 run=$1 pid='' start=''
 { read -r pid start <"/run/stressor/$run/guard.pid"; } 2>/dev/null
@@ -61,12 +61,14 @@ fi
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """Seconds. `dead_man_s`: after the channel's end; a run's guard without beats takes 5. The
-    guard's deadline and the timer are set `deadline_s` and `timer_s` ahead: long enough to arm and
-    to end a guard. `slack_s`: from the timer's moment to the death; it is exact to 0.1 s and a kill
-    takes 2 s.
-    `proof_s`: a guard reports for the last time 5 s after its kill.
-    `late_s`: late-comers are looked for every 5 s, and every 20 s where a scan is slow."""
+    """Timeouts in seconds.
+
+    `dead_man_s`: from channel close to kill. A run's guard takes 5 s without heartbeats.
+    `deadline_s`, `timer_s`: lead times, long enough to arm a guard and to kill it.
+    `slack_s`: from timer expiry to death. The timer is accurate to 0.1 s and a kill takes 2 s.
+    `proof_s`: a guard's last report comes 5 s after its kill.
+    `late_s`: late load is scanned for every 5 s, or every 20 s if scans are slow.
+    """
 
     arm_s: float = 25.0
     see_s: float = SEE_WAIT_S
@@ -83,7 +85,7 @@ Found = tuple[Evidence, float | None, str]
 
 @dataclass(frozen=True, slots=True)
 class Asleep:
-    """A sleep and when it was begun, by our clock, at the earliest."""
+    """A canary and its earliest possible start time on the local clock."""
 
     sleeper: Sleeper
     begun_s: float
@@ -91,7 +93,7 @@ class Asleep:
 
 @dataclass(frozen=True, slots=True)
 class Backstops:
-    """Rehearses under runs that begin with `name`. `connect` makes a Remote of a host."""
+    """Tests backstops under run IDs that begin with `name`."""
 
     name: str
     connect: Callable[[Host], Remote]
@@ -103,8 +105,8 @@ class Backstops:
     pause: Callable[[float], None] = time.sleep
 
     def run(self, hosts: Sequence[Host]) -> Iterator[Rehearsal]:
-        """Every rehearsal when it is known. On each host those with a guard go one after the other,
-        because a host has one guard at a time; beside them those without."""
+        """Yield results as they arrive. A host has one guard at a time, so tests that need it run in sequence, in
+        parallel with the others."""
         lanes = (self._with_guard, self._without)
         work = [partial(lane, host) for host in hosts for lane in lanes]
         yield from self.crew.stream(lambda one: one(), work)
@@ -124,13 +126,13 @@ class Backstops:
             try:
                 found = work(remote, run)
             except NotTried as why:
-                found = Evidence.UNKNOWN, None, f"not rehearsed: {why}"
+                found = Evidence.UNKNOWN, None, f"not tested: {why}"
             if not self.crew.stopping:
                 self._clear(remote, run, killed=found[0] is Evidence.PROVEN)
         return Rehearsal(host.name, what, *found)
 
     def _dead_man(self, remote: Remote, run: str) -> Found:
-        """The channel ends without a word, as when the orchestrator dies."""
+        """Close the channel without notice, as when the stressor process dies."""
         asleep, guard = self._armed(remote, run, 2.0 * SLEEP_S)
         try:
             guard.see(self.bounds.see_s)
@@ -138,12 +140,12 @@ class Backstops:
             guard.channel.close()
             return self._until_gone(remote, asleep, since_s, self.bounds.dead_man_s)
         finally:
-            # A guard without a channel looks for late-comers, and holds the host, until its end.
+            # Without a channel, a guard holds the host lock and scans for late load until its deadline.
             guard.channel.close()
             self._end_guard(remote, run)
 
     def _deadline(self, remote: Remote, run: str) -> Found:
-        """The host timer is stopped, the channel stays, no beat is due: the deadline alone."""
+        """Test the guard's deadline alone: timer stopped, channel open, no heartbeat due."""
         asleep, guard = self._armed(remote, run, self.bounds.deadline_s)
         try:
             remote.run(("systemctl", "stop", f"stressor-{run}.timer"), deadline_s=END_DEADLINE_S)
@@ -152,13 +154,13 @@ class Backstops:
         finally:
             guard.quit()
         if proof is None:
-            return Evidence.FAILED, None, "no proof came at the guard's deadline"
+            return Evidence.FAILED, None, "no proof arrived at the guard's deadline"
         if guard.tripped not in (None, "deadline"):
-            raise NotTried(f"the guard tripped before: {guard.tripped}")
+            raise NotTried(f"the guard tripped early: {guard.tripped}")
         return _judged(Kill(proof, took_s), self._gone(remote, asleep.sleeper))
 
     def _timer(self, remote: Remote, run: str) -> Found:
-        """Guard and channel are gone: PID 1 alone."""
+        """Test the systemd timer alone, with guard and channel gone."""
         asleep, guard = self._armed(remote, run, self.bounds.timer_s)
         if "timer=ok" not in guard.facts:
             guard.quit()
@@ -166,15 +168,15 @@ class Backstops:
         ended = self._end_guard(remote, run)
         guard.channel.close()
         if not ended:
-            raise NotTried("the guard could not be ended first")
+            raise NotTried("the guard could not be stopped before the test")
         if self._gone(remote, asleep.sleeper) is not False:
-            raise NotTried("the sleep was gone before its timer was due")
+            raise NotTried("the canary was gone before its timer was due")
         if self.clock.now_s() >= guard.ends_s:
-            raise NotTried("too slow here: the timer was due before the guard was gone")
+            raise NotTried("host too slow: the timer was due before the guard was gone")
         return self._until_gone(remote, asleep, guard.ends_s, self.bounds.slack_s)
 
     def _console(self, remote: Remote, run: str) -> Found:
-        """What a guard or an abort leaves on the host, run by hand."""
+        """Run the kill script that a guard or an abort leaves on the host."""
         self._killed_first(remote, run, 0.0)
         asleep, began_s = self._sleep(remote, run, again=True), self.clock.now_s()
         argv = ("sh", f"{STATE_DIR}/{run}/kill.sh")
@@ -183,21 +185,21 @@ class Backstops:
         return _judged(Kill(proof, took_s), self._gone(remote, asleep.sleeper))
 
     def _late(self, remote: Remote, run: str) -> Found:
-        """What starts after an abort is killed by what the abort left behind."""
+        """Check that load that starts after an abort is killed too."""
         self._killed_first(remote, run, SLEEP_S / 2)
         asleep = self._sleep(remote, run, again=True)
         return self._until_gone(remote, asleep, self.clock.now_s(), self.bounds.late_s)
 
     def _killed_first(self, remote: Remote, run: str, left_s: float) -> None:
-        """A cold abort with something to kill. Raises NotTried when it does not do that."""
+        """Start a canary and abort it over a new SSH connection. Raises NotTestedError if that fails."""
         asleep = self._sleep(remote, run)
         proof = self.killer.kill(remote.host, run, "drill", left_s)
         why = flaw(Kill(proof, None), self._gone(remote, asleep.sleeper))
         if why:
-            raise NotTried(f"the abort before it was not proven: {why}")
+            raise NotTried(f"the preceding abort was not proven: {why}")
 
     def _armed(self, remote: Remote, run: str, left_s: float) -> tuple[Asleep, DrillGuard]:
-        """The sleep comes first: a guard's deadline does not wait for it."""
+        """Start the canary first, because the guard's deadline runs from arming."""
         asleep = self._sleep(remote, run)
         return asleep, arm(remote, run, left_s, self.holder, self.clock, self.bounds.arm_s)
 
@@ -215,21 +217,21 @@ class Backstops:
         return sleeping.gone(remote, sleeper)
 
     def _until_gone(self, remote: Remote, asleep: Asleep, since_s: float, bound_s: float) -> Found:
-        """Look until it is gone, at most `bound_s` after `since_s`."""
+        """Poll until the canary is gone, for at most `timeout_s` after `since_s`."""
         while True:
             gone = self._gone(remote, asleep.sleeper)
             now_s = self.clock.now_s()
             took_s = max(0.0, now_s - since_s)
             if gone and now_s - asleep.begun_s > SLEEP_S - MARGIN_S:
-                raise NotTried("too slow here: the sleep may have ended by itself")
+                raise NotTried("host too slow: the canary may have expired")
             if gone:
                 return Evidence.PROVEN, took_s, ""
             if took_s > bound_s:
                 break
             self.pause(LOOK_S)
         if gone is None:
-            raise NotTried("no answer to whether the sleep is gone")
-        return Evidence.FAILED, took_s, f"the sleep lives {took_s:.1f} s later"
+            raise NotTried("could not confirm that the canary is gone")
+        return Evidence.FAILED, took_s, f"the canary is still running after {took_s:.1f} s (limit {bound_s:g} s)"
 
     def _end_guard(self, remote: Remote, run: str) -> bool:
         argv = script_argv("drill", _END_GUARD, run)
@@ -240,8 +242,8 @@ class Backstops:
         return facts is not None and facts.one("guard") in ("ended", "none")
 
     def _clear(self, remote: Remote, run: str, *, killed: bool) -> None:
-        """Leave nothing. What was not proven gone is killed once more, and keeps its tombstone when
-        that is not proven either."""
+        """Remove the test's files. Kill again unless the canary is proven dead, and keep the tombstone if that
+        fails."""
         if killed or self.killer.kill(remote.host, run, "drill", 0.0).state in PROVEN:
             self.crew.ended(remote.host, run)
             tidy(remote, remote.host, run)

@@ -1,9 +1,5 @@
-"""The threads of a drill, and what they have begun: a drill that is interrupted waits for nobody.
-
-Pools of the standard library are joined when the interpreter ends, so a host that hangs would hold
-up a Ctrl-C for as long as it hangs. These threads are daemons. What they started is remembered
-before it is started, so that whoever interrupts them knows what to kill.
-"""
+"""Worker threads. Standard library pools are joined at exit, so a hung host would block Ctrl-C; these threads are
+daemons. Each canary is registered before it starts, so that an interrupt knows what to kill."""
 
 import threading
 import time
@@ -18,11 +14,11 @@ from stressor.model import Host, HostProof, HostState
 from stressor.remote.base import Remote
 
 AT_ONCE = 32
-"""Logins at the same time, as an abort has them at most for one jump host's sake."""
+"""The same limit as an abort uses to protect a jump host."""
 STOP_WAIT_S = 10.0
-"""A kill has 8 s for each route (engine.abort); whoever interrupts has no more patience."""
+"""A kill takes up to 8 s per route, and an operator who interrupts will not wait much longer."""
 LATE_S = 10.0
-"""What a login that was on its way starts after the kill dies within so long, too."""
+"""A canary that an in-flight login starts within this time after the kill is killed too."""
 
 INTERRUPTED = "the drill was interrupted"
 
@@ -33,7 +29,7 @@ Ends = Callable[[Sleeper], bool | None]
 
 
 class Crew:
-    """Does work in daemon threads. Thread-safe."""
+    """Runs drill tasks in daemon threads and tracks what they start. Thread-safe."""
 
     def __init__(self) -> None:
         self._turns = threading.Semaphore(AT_ONCE)
@@ -49,14 +45,14 @@ class Crew:
         return self._stopping.is_set()
 
     def start(self, work: Callable[[], T]) -> "Future[T]":
-        """Do `work` in a thread of its own, now."""
+        """Run `work` in a new thread immediately."""
         future: Future[T] = Future()
         thread = threading.Thread(target=_fulfil, args=(future, work), name="drill", daemon=True)
         thread.start()
         return future
 
     def queue(self, work: Callable[[], T]) -> "Future[T]":
-        """Do `work` when fewer than AT_ONCE others of this kind are at it."""
+        """Run `work` once fewer than MAX_PARALLEL_LOGINS submitted tasks are running."""
 
         def in_turn() -> T:
             with self._turns:
@@ -65,12 +61,12 @@ class Crew:
         return self.start(in_turn)
 
     def each(self, work: Callable[[A], T], items: Iterable[A]) -> tuple[T, ...]:
-        """`work` done for all items, AT_ONCE at the same time; the results in their order."""
+        """Apply `work` to all items concurrently and return the results in order."""
         futures = [self.queue(_bound(work, item)) for item in items]
         return tuple(future.result() for future in futures)
 
     def stream(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
-        """What `work` yields for any of the items, as it comes. What it raises is raised here."""
+        """Yield what `work` yields for any item, as it arrives. Exceptions propagate."""
         said: SimpleQueue[T | Future[None]] = SimpleQueue()
 
         def run(item: A) -> None:
@@ -91,7 +87,7 @@ class Crew:
 
     @contextmanager
     def visit(self, remote: Remote) -> Iterator[Remote]:
-        """`remote`, closed at the end or when the drill is interrupted."""
+        """Close `remote` on exit, or when the drill is interrupted."""
         with self._lock:
             self._remotes.add(remote)
         try:
@@ -102,8 +98,7 @@ class Crew:
             remote.close()
 
     def begin(self, host: Host, run: str) -> bool:
-        """From now on something of `run` may live on `host`. False when the drill was interrupted:
-        nothing may be started any more."""
+        """Record that `run` may have processes on `host`. Return False after an interrupt: start nothing then."""
         with self._lock:
             if self.stopping:
                 return False
@@ -111,20 +106,22 @@ class Crew:
             return True
 
     def asleep(self, sleeper: Sleeper) -> None:
-        """This is what was begun: it can be ended by its pid."""
+        """Record a started canary, so that it can be killed by pid."""
         with self._lock:
             self._asleep[sleeper.host.name, sleeper.run] = sleeper
 
     def ended(self, host: Host, run: str) -> None:
-        """Nothing of `run` lives on `host`, by evidence from there."""
+        """Record that `host` has shown that nothing of `run` is left."""
         with self._lock:
             self._begun.pop((host.name, run), None)
             self._asleep.pop((host.name, run), None)
 
     def stop(self, kill: Kills, end: Ends, wait_s: float = STOP_WAIT_S) -> tuple[tuple[str, HostProof | None], ...]:
-        """End what was begun and is not known to have ended, on all hosts at once, for `wait_s` at
-        most: a sleep by its pid, and what is not known so well, or does not end so, by its marks.
-        For each host and run the host's name and its proof; None: it came too late."""
+        """Kill everything still registered, on all hosts at once, waiting at most `wait_s`.
+
+        Canaries are killed by pid, with a kill by marks as the fallback. Return the host name and proof for each host
+        and run; the proof is None on timeout.
+        """
         with self._lock:
             self._stopping.set()
             remotes, begun, asleep = tuple(self._remotes), dict(self._begun), dict(self._asleep)
@@ -141,7 +138,7 @@ class Crew:
                 said.put((key, kill(begun[key], key[1], "interrupted", LATE_S)))
 
         for key in begun:
-            # Not in turn: whoever hangs has all the turns.
+            # Bypass the slots: hung tasks may hold all of them.
             self.start(_bound(work, key))
         proofs: dict[tuple[str, str], HostProof | None] = dict.fromkeys(begun)
         until_s = time.monotonic() + wait_s
@@ -159,5 +156,5 @@ def _bound(work: Callable[[A], T], item: A) -> Callable[[], T]:
 def _fulfil(future: "Future[T]", work: Callable[[], T]) -> None:
     try:
         future.set_result(work())
-    except BaseException as error:  # noqa: BLE001 - carried to whoever waits for the result
+    except BaseException as error:  # noqa: BLE001 - re-raised by future.result()
         future.set_exception(error)

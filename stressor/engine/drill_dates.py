@@ -1,5 +1,3 @@
-"""What a drill leaves in the lifeline file: a date for each way, route and backstop. Pure."""
-
 from collections.abc import Iterable, Sequence
 
 from stressor.engine.drill_routes import label
@@ -18,8 +16,8 @@ _OF_LOAD_HOSTS = (Backstop.JOB, Backstop.ENTRY)
 
 
 def expected(host: Host) -> tuple[tuple[str, str], ...]:
-    """The names of all that should be rehearsed on `host` beside the ways that a run stands on,
-    each with the digest of the ways in that its date is bound to."""
+    """Return each backstop and route to test on `host`, with the digest of the access settings that its date is valid
+    for."""
     kinds = list(_OF_ANY_HOST)
     kinds += _OF_LOAD_HOSTS if Role.WORKER in host.roles else ()
     kinds += [Backstop.FENCE] if host.fence else []
@@ -28,7 +26,7 @@ def expected(host: Host) -> tuple[tuple[str, str], ...]:
 
 
 def _routes(host: Host) -> tuple[tuple[str, str], ...]:
-    """None where there is one route alone: the cold way has gone it."""
+    """A single route needs no separate test, because the kill over a new connection uses it."""
     if host.transport is Transport.LOCAL or len(host.routes) < 2:
         return ()
     return tuple(
@@ -37,7 +35,7 @@ def _routes(host: Host) -> tuple[tuple[str, str], ...]:
 
 
 def called(one: Rehearsal) -> str:
-    """The name that its date has."""
+    """Return the name under which the lifeline file stores the result's date."""
     return f"{one.what} {one.of}" if one.of else str(one.what)
 
 
@@ -47,8 +45,8 @@ def entries(
     rehearsals: Sequence[Rehearsal],
     now_unix_s: float,
 ) -> tuple[DrillEntry, ...]:
-    """What is new of each host. The ways get a date only where all of them were proven: half a
-    drill must not take the place of a whole one."""
+    """Build each host's new record. Kill methods get a date only if all were proven, so that a partial drill never
+    replaces a complete one."""
     made = (_entry(host, trials, rehearsals, now_unix_s) for host in hosts)
     bad = failed(rehearsals)
     return tuple(one for one in made if one.ways or one.rehearsed or one.host in bad)
@@ -67,7 +65,7 @@ def _entry(host: Host, trials: Iterable[Trial], rehearsals: Iterable[Rehearsal],
 
 
 def failed(rehearsals: Iterable[Rehearsal]) -> dict[str, frozenset[str]]:
-    """By host, what was tried and did not work: an older date of it says nothing any more."""
+    """Return the failed tests by host. Their earlier dates are no longer valid."""
     found: dict[str, frozenset[str]] = {}
     for one in rehearsals:
         if one.evidence is Evidence.FAILED:

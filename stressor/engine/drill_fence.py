@@ -1,4 +1,4 @@
-"""The fence command in its harmless form: is the way to a host's power open?"""
+"""Test each host's fence command in its harmless form."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol
@@ -8,11 +8,11 @@ from stressor.engine.drill_trial import Backstop, Evidence, Rehearsal
 from stressor.model import Host
 
 DEADLINE_S = 30.0
-"""ipmitool gives up after 4 tries of some seconds; a cloud's client asks for a token first."""
+"""ipmitool makes 4 attempts of a few seconds each; a cloud client fetches a token first."""
 
 
 class FenceWord(Protocol):
-    """What a try amounts to. `works` None: there was nothing to try."""
+    """The result of a fence check. `works` is None if there was nothing to test."""
 
     @property
     def works(self) -> bool | None: ...
@@ -25,15 +25,15 @@ class FenceWord(Protocol):
 
 
 FenceCheck = Callable[[Host, float], FenceWord]
-"""Tries the harmless form of a host's fence command for so many seconds. Raises nothing."""
+"""Runs a host's fence check with a timeout in seconds. Never raises."""
 
 
 def rehearse(hosts: Sequence[Host], check: FenceCheck | None, crew: Crew) -> Iterator[Rehearsal]:
-    """One rehearsal for each host that has a fence command. `check` None: nobody can try it."""
+    """Yield a result for each host that has a fence command. All are unknown if `check` is None."""
 
     def one(host: Host) -> Iterable[Rehearsal]:
         if check is None:
-            why = "not rehearsed: nothing here tries fence commands"
+            why = "not tested: no fence check is available"
             return (Rehearsal(host.name, Backstop.FENCE, Evidence.UNKNOWN, detail=why),)
         word = check(host, DEADLINE_S)
         evidence = {True: Evidence.PROVEN, False: Evidence.FAILED, None: Evidence.UNKNOWN}

@@ -1,4 +1,4 @@
-"""One guard of a drill, at the end of a channel of its own, spoken to by whoever waits for it."""
+"""A single guard on its own channel, driven synchronously."""
 
 import selectors
 from collections import deque
@@ -14,19 +14,19 @@ from stressor.model import PROVEN, HostProof, Survivor
 from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
 
 SEE_WAIT_S = 6.0
-"""A guard answers a look within 2 s (docs/guard-protocol.md); three looks."""
+"""Three scans. A guard answers each within 2 s."""
 LOOK_AGAIN_S = 2.0
 BEAT_S = 60.0
-"""Nobody beats: what is rehearsed must be the only thing that can trip."""
+"""Drills send no heartbeats, and only the mechanism under test may trip the guard."""
 
 
 class NotTried(Exception):
-    """Why something could not be rehearsed; it says nothing of whether it works."""
+    """A mechanism could not be tested, so it is unknown whether it works."""
 
 
 @dataclass(slots=True)
 class DrillGuard:
-    """An armed guard. `facts` are what it said of itself, `ends_s` its deadline by our clock."""
+    """An armed guard. `facts` come from its acknowledgement; `deadline_s` is on the local clock."""
 
     host: str
     channel: Channel
@@ -38,7 +38,7 @@ class DrillGuard:
     _heard: deque[protocol.Message] = field(default_factory=deque)
 
     def order(self, words: str) -> None:
-        """Send it. Raises NotTried when the channel is no more."""
+        """Raises NotTestedError if the channel is closed."""
         self._sequence += 1
         try:
             self.channel.send(f"{self._sequence} {words}")
@@ -46,17 +46,17 @@ class DrillGuard:
             raise NotTried(f"the guard was lost: {error}") from error
 
     def see(self, wait_s: float = SEE_WAIT_S) -> None:
-        """Wait until it sees something of its run. Raises NotTried when it does not."""
+        """Wait until the guard sees a process of its run. Raises NotTestedError on timeout."""
         until_s = self.clock.now_s() + wait_s
         while self.clock.now_s() < until_s:
             self.order("watch")
             for message in self.messages(min(until_s, self.clock.now_s() + LOOK_AGAIN_S)):
                 if isinstance(message, protocol.WatchReport) and (message.processes or 0) > 0:
                     return
-        raise NotTried("the guard did not see the sleep")
+        raise NotTried("the guard did not see the canary")
 
     def proof(self, until_s: float) -> HostProof | None:
-        """The first proof of death that it gives, or its last word until then; None: no word."""
+        """Return the first proof of death, or else the last report before `until_s`, if any."""
         survivors: list[Survivor] = []
         last = None
         for message in self.messages(until_s):
@@ -70,8 +70,8 @@ class DrillGuard:
         return last
 
     def messages(self, until_s: float) -> Iterator[protocol.Message]:
-        """What it says, as it comes, until then or until the channel ends; what waits already is
-        heard in any case. What is not taken stays for the next who asks."""
+        """Yield messages until `until_s` or channel close, always including buffered ones. Unread messages stay
+        queued."""
         with selectors.DefaultSelector() as selector:
             selector.register(self.channel.fileno(), selectors.EVENT_READ)
             over = False
@@ -93,7 +93,7 @@ class DrillGuard:
             self._heard.append(message)
 
     def quit(self) -> None:
-        """Tell it to leave, and do not care whether it heard."""
+        """Ask the guard to exit, ignoring a closed channel."""
         try:
             self.order("quit")
         except NotTried:
@@ -101,7 +101,7 @@ class DrillGuard:
 
 
 def arm(remote: Remote, run: str, left_s: float, holder: str, clock: Clock, wait_s: float) -> DrillGuard:
-    """A guard of `run` on the host, armed for `left_s` seconds. Raises NotTried with the reason."""
+    """Start a guard and arm it for `lifetime_s`. Raises NotTestedError."""
     channel = remote.open_channel(guard_argv(), deadline_s=ARM_DEADLINE_S)
     if isinstance(channel, Unreachable):
         raise NotTried(f"no guard: {channel.reason}: {channel.detail}")

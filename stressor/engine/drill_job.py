@@ -1,10 +1,8 @@
-"""A real load Job on each load host, killed by a guard over SSH, and one that ends itself.
+"""Drill with real Jobs on each load host: one killed by the guard, one ended by the image's entry point.
 
-A sleep in a scope is not a container: here the marks come from a pod, and the kill meets a
-container runtime. Load is what it is, so it starts as a run's does: the cluster's lock held, every
-host armed, a namespace of its own, deadlines of every kind. A second Job is left alone until the
-entry point of the load image ends it. The namespace goes at the end. Where the API does not answer
-nothing was rehearsed, and that is said.
+Unlike a canary, this tests pod marks and the container runtime. The Jobs start as in a run: cluster lock held, every
+host armed, a separate namespace and all deadlines set. The namespace is deleted afterwards. If the API does not answer,
+the result is unknown.
 """
 
 import time
@@ -30,16 +28,18 @@ from stressor.workloads.job import job_manifest, job_name, namespace_manifests
 from stressor.workloads.needs import Needs
 
 KILLED, ENDING = 0, 1
-"""The step of the Job that is killed, and of the one that its entry point ends."""
+"""Step indexes of the Job that is killed and of the Job that its entry point ends."""
 ENDED_BY_TIMEOUT = frozenset({124, 143})
-"""timeout(1) of coreutils, and of busybox."""
+"""Exit codes of timeout(1) in coreutils and in busybox."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobBounds:
-    """Seconds. `pod_s`: from the creation of a Job to its process seen by the guard. `entry_s`:
-    until the entry point's end, long enough for a pod to start. `load_s`: the Jobs' deadline.
-    `delete_s`: a namespace goes in its controller's own time."""
+    """Timeouts in seconds.
+
+    `pod_s`: from Job creation until the guard sees its process. `entry_s`: the entry point's timeout, long enough for a
+    pod to start. `load_s`: the Jobs' deadline. `delete_s`: namespace deletion.
+    """
 
     api_s: float = 5.0
     arm_s: float = 25.0
@@ -54,8 +54,7 @@ class JobBounds:
 
 @dataclass(frozen=True, slots=True)
 class JobDrill:
-    """`hostname` maps an inventory name to the node's kubernetes.io/hostname label; `cluster_uid`
-    is the cluster that is meant (None: nobody said)."""
+    """`hostname` maps inventory names to kubernetes.io/hostname labels. `cluster_uid` is the pinned UID, if any."""
 
     name: str
     kube: Kube
@@ -75,7 +74,7 @@ class JobDrill:
         return f"{self.name}j"
 
     def run(self, hosts: Sequence[Host]) -> Iterator[Rehearsal]:
-        """Two rehearsals for each host, at the end."""
+        """Yield two results per host."""
         nodes = [host for host in hosts if host.name in self.hostname]
         yield from unknown([h for h in hosts if h not in nodes], "it is not a node of the cluster")
         if not nodes:
@@ -94,7 +93,7 @@ class JobDrill:
     def _require_cluster(self) -> None:
         uid = self.kube.cluster_uid(deadline_s=self.bounds.api_s)
         if self.cluster_uid not in (None, uid):
-            raise KubeError(f"cluster {uid} answers, and the inventory means {self.cluster_uid}")
+            raise KubeError(f"wrong cluster: UID is {uid}, but the inventory pins {self.cluster_uid}")
 
     def _locked(self, hosts: Sequence[Host]) -> tuple[Rehearsal, ...]:
         with ExitStack() as stack:
@@ -118,7 +117,7 @@ class JobDrill:
     def _arm(
         self, hosts: Sequence[Host], remotes: Mapping[str, Remote], guards: dict[str, DrillGuard]
     ) -> tuple[Rehearsal, ...]:
-        """I1: no Job before the guards of all its hosts answered."""
+        """Arm all guards. No Job may be created before they have answered (I1)."""
 
         def one(host: Host) -> str | None:
             if not self.crew.begin(host, self._run):
@@ -146,7 +145,7 @@ class JobDrill:
         return (*ended, *killed)
 
     def _create(self, hosts: Sequence[Host]) -> int:
-        """Both Jobs for each host; the end of those that end themselves, in Unix seconds."""
+        """Create both Jobs on each host. Return the Unix time at which the expiring ones end."""
         run, bounds = self._run, self.bounds
         tolerations = fetch_node_tolerations(self.kube, bounds.api_s)
         manifests = namespace_manifests(run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False)
@@ -186,7 +185,7 @@ class JobDrill:
         self.kube.create_job(manifest, deadline_s=self.bounds.api_s)
 
     def _ended(self, hosts: Sequence[Host], end_by_unix_s: int) -> Iterator[Rehearsal]:
-        """What became of the Jobs that nobody kills; a trial as soon as all have ended."""
+        """Wait for the Jobs that their entry point must end, and yield their results."""
         jobs = {job_name(self._run, ENDING, self.hostname[host.name]): host for host in hosts}
         took_s: dict[str, float] = {}
         pods: dict[str, PodFacts] = {}
@@ -202,26 +201,26 @@ class JobDrill:
             yield _entry(host, pods.get(job), took_s.get(job))
 
     def _killed(self, host: Host, guard: DrillGuard) -> Rehearsal:
-        """The kill by the guard, and the look afterwards by an abort of its own."""
+        """Kill through the guard, then verify with an independent kill over a new SSH connection."""
         found = Rehearsal(host.name, Backstop.JOB, Evidence.UNKNOWN)
         try:
             guard.see(self.bounds.pod_s)
         except NotTried:
-            return replace(found, detail=f"not rehearsed: {self._why_not_seen(host)}")
+            return replace(found, detail=f"not tested: {self._why_not_seen(host)}")
         try:
             guard.order("kill drill")
         except NotTried as error:
-            return replace(found, detail=f"not rehearsed: {error}")
+            return replace(found, detail=f"not tested: {error}")
         began_s = self.clock.now_s()
         proof = guard.proof(began_s + self.bounds.proof_s)
         took_s = self.clock.now_s() - began_s
         if proof is None:
-            return replace(found, evidence=Evidence.FAILED, detail="no proof came")
+            return replace(found, evidence=Evidence.FAILED, detail="no proof arrived")
         again = self.killer.kill(host, self._run, "drill", 0.0).state
         gone = {HostState.CLEAN: True, HostState.STOPPED: False}.get(again)
         why = flaw(Kill(proof, took_s), gone)
         if gone is None:
-            return replace(found, took_s=took_s, detail=f"not rehearsed: {why}")
+            return replace(found, took_s=took_s, detail=f"not tested: {why}")
         evidence = Evidence.FAILED if why else Evidence.PROVEN
         return replace(found, evidence=evidence, took_s=took_s, detail=why)
 
@@ -237,7 +236,7 @@ class JobDrill:
         return f"the guard saw no pod within {self.bounds.pod_s:.0f} s: {status}"
 
     def _delete(self, deadline_s: float) -> str | None:
-        """Remove what the API has of it; None, or what is left there."""
+        """Delete the drill's API objects. Return a description of what remains, or None."""
         try:
             left = self.kube.delete_run(self._run, deadline_s=deadline_s).left
         except KubeError as error:
@@ -245,8 +244,7 @@ class JobDrill:
         return ", ".join(f"{one.kind} {one.name}" for one in left) or None
 
     def _tidy(self, host: Host, remote: Remote, found: Sequence[Rehearsal]) -> None:
-        """Nothing of it may be left there, whatever was found: one kill more where it was not
-        proven."""
+        """Remove the drill's files from the host, killing again first unless the kill was proven."""
         mine = [one for one in found if (one.host, one.what) == (host.name, Backstop.JOB)]
         proven = bool(mine) and mine[0].evidence is Evidence.PROVEN
         if proven or self.killer.kill(host, self._run, "drill", 0.0).state in PROVEN:
@@ -255,8 +253,7 @@ class JobDrill:
 
 
 def unknown(hosts: Sequence[Host], why: str) -> tuple[Rehearsal, ...]:
-    """What was rehearsed on no host, and why."""
-    text = f"not rehearsed: {why}"
+    text = f"not tested: {why}"
     return tuple(
         Rehearsal(host.name, what, Evidence.UNKNOWN, detail=text)
         for host in hosts
@@ -265,19 +262,19 @@ def unknown(hosts: Sequence[Host], why: str) -> tuple[Rehearsal, ...]:
 
 
 def _entry(host: Host, pod: PodFacts | None, took_s: float | None) -> Rehearsal:
-    """What the end of a pod says of its entry point's own time-out."""
+    """Decide from the pod's exit whether the entry point's timeout works."""
     found = Rehearsal(host.name, Backstop.ENTRY, Evidence.UNKNOWN)
     if pod is None or pod.phase == "Pending":
-        return replace(found, detail="not rehearsed: no pod started in time")
+        return replace(found, detail="not tested: no pod started in time")
     if pod.exit_code is None:
-        return replace(found, evidence=Evidence.FAILED, detail="it had not ended by its end")
+        return replace(found, evidence=Evidence.FAILED, detail="the pod was still running after its timeout")
     if pod.exit_code in ENDED_BY_TIMEOUT:
         return replace(found, evidence=Evidence.PROVEN, took_s=took_s)
-    return replace(found, detail=f"not rehearsed: it ended with {pod.exit_code} {pod.reason}")
+    return replace(found, detail=f"not tested: the pod exited with {pod.exit_code} {pod.reason}")
 
 
 def _unclean(one: Rehearsal, left: str) -> Rehearsal:
-    """Whatever was proven: what is left in the cluster is a failure of the drill."""
+    """Objects left in the cluster fail the Job test even if the kill was proven."""
     if one.what is not Backstop.JOB:
         return one
     text = f"{one.detail}; " if one.detail else ""

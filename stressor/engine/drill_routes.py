@@ -1,7 +1,6 @@
-"""Every route of every host: killed over by an abort, or only dialled.
+"""Test every SSH route of every host, with a kill or (`stressor drill lifeline`) with a login only.
 
-An abort takes the first route that answers, so a second one that leads nowhere shows only on the
-night when the first is gone.
+An abort uses the first route that answers, so a broken fallback route stays unnoticed until it is needed.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,7 +18,7 @@ from stressor.remote.fault import hops
 
 
 def label(route: Route) -> str:
-    """USER@ADDRESS:PORT, behind what it is reached through."""
+    """Format as USER@ADDRESS:PORT, preceded by any jump hosts."""
     return " > ".join(f"{hop.user}@{_literal(hop.address)}:{hop.port}" for hop in hops(route))
 
 
@@ -28,7 +27,7 @@ def _literal(address: str) -> str:
 
 
 def by_routes(host: Host) -> tuple[Host, ...]:
-    """The host once for each of its routes, with that one alone; none for this very machine."""
+    """Return one copy of the host per route, or none for the local machine."""
     if host.transport is Transport.LOCAL:
         return ()
     return tuple(replace(host, routes=(route,)) for route in host.routes)
@@ -36,8 +35,7 @@ def by_routes(host: Host) -> tuple[Host, ...]:
 
 @dataclass(frozen=True, slots=True)
 class RouteDrill:
-    """Kills a sleep over each route of the hosts that have several. The only one of a host is
-    proven by the cold way."""
+    """Kills a canary over each route of the hosts that have several."""
 
     name: str
     killer: ColdKiller
@@ -45,7 +43,7 @@ class RouteDrill:
     crew: Crew = field(default_factory=Crew)
 
     def run(self, hosts: Sequence[Host]) -> Iterator[Rehearsal]:
-        """Hosts at once, the routes of one after the other: they may end at the same sshd."""
+        """Test hosts in parallel, but a host's routes in sequence, because they may share an sshd."""
         yield from self.crew.stream(self._host, [host for host in hosts if len(host.routes) > 1])
 
     def _host(self, host: Host) -> Iterable[Rehearsal]:
@@ -53,7 +51,7 @@ class RouteDrill:
             yield self._route(single, f"{self.name}r{number}")
 
     def _route(self, single: Host, run: str) -> Rehearsal:
-        """Begun, killed and looked at over this route."""
+        """Start, kill and check the canary over this route only."""
         found = Rehearsal(single.name, Backstop.ROUTE, Evidence.FAILED, of=label(single.routes[0]))
         if not self.crew.begin(single, run):
             return replace(found, evidence=Evidence.UNKNOWN, detail=INTERRUPTED)
@@ -78,8 +76,8 @@ class RouteDrill:
 @wire.names("host number route why took_s pinned")
 @dataclass(frozen=True, slots=True)
 class Dialled:
-    """A login over one route, as an abort would make it. `why` None: it led to root. `pinned`: all
-    host keys on the way stand in the lifeline file; else a known_hosts file has to be there."""
+    """The result of a login over one route. `problem` is None if it reached root. `pinned` means that all host keys are
+    in the lifeline file, so no known_hosts file is needed."""
 
     host: str
     number: int
@@ -90,7 +88,7 @@ class Dialled:
 
 
 def dial(hosts: Sequence[Host], killer: ColdKiller, clock: Clock, crew: Crew) -> Iterator[Dialled]:
-    """Every route of every host, hosts at once. Nothing is started or killed."""
+    """Log in over every route of every host. Nothing is started or killed."""
 
     def routes(host: Host) -> Iterable[Dialled]:
         for number, single in enumerate(by_routes(host), 1):

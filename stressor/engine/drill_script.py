@@ -1,4 +1,4 @@
-"""Calling the abort script as a child, and reading what it says of each host."""
+"""Run the abort script and parse its output."""
 
 import re
 import selectors
@@ -11,17 +11,17 @@ from stressor.model import HostProof, HostState
 from stressor.remote import child
 
 LOOK_S = 0.25
-"""How often the time that is left is asked for: a drill that is interrupted has none."""
+"""How often the remaining time is checked. It drops to zero on an interrupt."""
 
 
 def script_proof(host: str, said: str) -> HostProof:
-    """What the script's line for `host` says; UNVERIFIED when there is none."""
+    """Return the proof for `host`, or UNVERIFIED if the output has no line for it."""
     proofs = (proof_in(host, line) for line in said.splitlines())
-    return next(filter(None, proofs), silent(host, "the script has no line for it"))
+    return next(filter(None, proofs), silent(host, "the abort script did not report on this host"))
 
 
 def proof_in(host: str, line: str) -> HostProof | None:
-    """What a line of the script says of `host`; None when it is not about it."""
+    """Return None if the line is not about `host`."""
     start = f"  {shown(host):<14} "
     state, _, rest = line.removeprefix(start).partition(" ")
     if not line.startswith(start) or state not in tuple(HostState):
@@ -32,9 +32,10 @@ def proof_in(host: str, line: str) -> HostProof | None:
 
 
 def script_lines(argv: Sequence[str], left_s: Callable[[], float]) -> Iterator[str]:
-    """The lines that a child says, as they come. When no time is left it is killed, and all that
-    it has started: whoever holds its output would keep us waiting. Raises RemoteError when it
-    cannot be started."""
+    """Yield a child's output lines. On timeout, kill it and its descendants, which could hold the pipe open.
+
+    Raises RemoteError if it cannot be started.
+    """
     try:
         channel = child.PipeChannel(child.start(argv), kill=True)
     except OSError as error:

@@ -1,4 +1,4 @@
-"""What a drill finds out: of a way of an abort, of a route, of a backstop. Values alone."""
+"""Drill results for kill methods, routes and backstops, and the records that they leave in the lifeline file."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from stressor.model import PROVEN, HostProof, HostState
 
 
 class Way(StrEnum):
-    """How the sleep is killed. No host may be loaded before each of them was proven there."""
+    """How the canary is killed. A host gets no load until every method is proven on it."""
 
     GUARD = "guard"
     COLD = "cold"
@@ -18,7 +18,7 @@ class Way(StrEnum):
 
 
 class Backstop(StrEnum):
-    """What else is rehearsed, each with a date of its own (docs/drill.md)."""
+    """Additional mechanisms that a drill tests. Each has its own date in the lifeline file."""
 
     ROUTE = "route"
     DEAD_MAN = "dead-man"
@@ -32,7 +32,7 @@ class Backstop(StrEnum):
 
 
 class Evidence(StrEnum):
-    """What a rehearsal amounts to. UNKNOWN: it could not be tried here, which is no pass (I4)."""
+    """UNKNOWN means that the test could not be run, which is not a pass (I4)."""
 
     PROVEN = "proven"
     FAILED = "failed"
@@ -42,8 +42,8 @@ class Evidence(StrEnum):
 @wire.names("host what evidence took_s detail of")
 @dataclass(frozen=True, slots=True)
 class Rehearsal:
-    """What a route or a backstop did on one host. `took_s`: from what set it off to the sleep found
-    gone; None where it did not come to that. `of` says which route. `detail` says why not."""
+    """The result of one route or backstop test on one host. `took_s` runs from the trigger until the canary was found
+    dead. `detail` explains a failure."""
 
     host: str
     what: Backstop
@@ -55,8 +55,8 @@ class Rehearsal:
 
 @dataclass(frozen=True, slots=True)
 class Kill:
-    """What a way says of a host: the proof, how many seconds after the order it came (None: it did
-    not), and whether the sleep was seen before."""
+    """A host's proof, the seconds from the kill request to it (None if none arrived), and whether the canary was seen
+    before the kill."""
 
     proof: HostProof
     took_s: float | None
@@ -66,10 +66,12 @@ class Kill:
 @wire.names("host way proven state stopped took_s detail place pid")
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """What one way did on one host. `proven`: the host's own proof that something died, and the
-    look from outside. `took_s`: from the order to the proof; None where there was none. `place`:
-    where the sleep ran, None where there was none. `pid` of a sleep that was not found gone: it
-    ends by itself."""
+    """The result of one kill method on one host.
+
+    `proven` requires the host's proof that something died and an independent check. `took_s` runs from the request to
+    the proof. `isolation` is None if no canary started. `pid` is set if the canary was not confirmed dead; it expires
+    on its own.
+    """
 
     host: str
     way: Way
@@ -83,15 +85,15 @@ class Trial:
 
 
 Told = Callable[[Kill], None]
-"""Where a way says what it knows of a host, at the moment it knows it."""
+"""Receives each host's report as soon as it is available."""
 
 
 def judge(way: Way, kill: Kill, gone: bool | None, sleeper: Sleeper) -> Trial:
-    """What a kill and the look afterwards amount to. `gone` None: the look gave no answer."""
+    """Combine a kill report with the independent check. `gone` is None if that check got no answer."""
     proof, pid = kill.proof, None if gone else sleeper.pid
     why = flaw(kill, gone)
     if pid is not None:
-        why += f"; pid {pid} ends by itself within {SLEEP_S} s"
+        why += f"; pid {pid} expires within {SLEEP_S} s"
     return Trial(
         proof.host,
         way,
@@ -106,19 +108,18 @@ def judge(way: Way, kill: Kill, gone: bool | None, sleeper: Sleeper) -> Trial:
 
 
 def flaw(kill: Kill, gone: bool | None) -> str:
-    """What a whole proof lacks here; empty when it lacks nothing."""
+    """Return why the kill is not proven, or ""."""
     proof = kill.proof
     if proof.state not in PROVEN:
         return proof.detail or "not proven"
     if proof.stopped == 0:
-        return "it found nothing to kill: the sleep was not seen"
+        return "nothing was killed: the canary was not found"
     if not kill.seen:
-        return "the guard had not seen the sleep before its kill"
+        return "the guard did not see the canary before the kill"
     if gone is None:
-        return "no answer to whether the sleep is gone"
-    return "" if gone else "the sleep is alive beside a proof of death"
+        return "could not confirm that the canary is gone"
+    return "" if gone else "the canary is still running, although the host reported it dead"
 
 
 def silent(host: str, why: str) -> HostProof:
-    """The proof of a host that gave none."""
     return HostProof(host, HostState.UNVERIFIED, detail=why)

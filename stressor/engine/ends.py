@@ -1,5 +1,3 @@
-"""Whether a load pod ended by itself: no load passes that something else has ended."""
-
 from dataclasses import replace
 
 from stressor.core.verdict import merge
@@ -7,12 +5,11 @@ from stressor.kube.base import PodFacts
 from stressor.model import LoadResult, Verdict
 
 _BY_ITSELF = frozenset({"", "Completed", "Error"})
-"""Reasons of a container whose program has ended, well or not."""
+"""Reasons of a container whose program exited, successfully or not."""
 
 
 def judged(result: LoadResult, pod: PodFacts) -> LoadResult:
-    """`result`, unless something else has ended the pod: then that is the first of its problems,
-    and it is unknown at best."""
+    """Make the result UNKNOWN at best if the pod was terminated externally, and list the cause first."""
     why = causes(pod)
     if not why:
         return result
@@ -21,10 +18,9 @@ def judged(result: LoadResult, pod: PodFacts) -> LoadResult:
 
 
 def causes(pod: PodFacts) -> tuple[str, ...]:
-    """Why a pod did not end by itself, in the API's words: OOMKilled, Evicted. Empty: it did.
+    """Return the API's reasons for an external termination, such as OOMKilled or Evicted.
 
-    containerd also says OOMKilled of a container that went on without the process that the kernel
-    killed, and ended with 0.
+    containerd also reports OOMKilled for a container that outlived the killed process and exited with 0.
     """
     own = () if pod.reason in _BY_ITSELF or pod.ended_by.startswith(pod.reason) else (pod.reason,)
     return tuple(filter(None, (*own, pod.ended_by)))

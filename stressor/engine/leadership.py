@@ -1,9 +1,7 @@
-"""Moving etcd's leadership for a run, by `etcdctl move-leader`: the member that leads is asked, on
-its own host, to hand over to another one.
+"""Transfer etcd leadership for a run, with `etcdctl move-leader` on the current leader's host.
 
-Who leads is what all members say of it, each on its own host; that a request was answered proves
-nothing. A stop keeps back every request that was not yet sent. One that was sent is at its end
-within seconds, by etcdctl's own time-out.
+A transfer counts only when every member, queried on its own host, reports the new leader. A stop cancels unsent
+requests; a sent one ends within etcdctl's timeout.
 """
 
 import threading
@@ -25,18 +23,18 @@ from stressor.probes.etcdctl import Seat
 from stressor.remote.base import Completed, Outcome, Remote
 
 MOVE_S = 5
-"""What etcdctl itself allows. etcd gives a transfer up after one election time-out, and refuses
-writes until then (raft.go, leadTransferee). Measured: 0.1 to 0.2 s, and 2 s with a second vote."""
+"""etcdctl's default. etcd abandons a transfer after one election timeout and refuses writes until then (leadTransferee
+in raft.go). Measured: 0.1 to 0.2 s, or 2 s with a second vote."""
 LOOK_S = 0.5
 LOOKING_S = 20.0
-"""From the order on: for the last member to hear of its new leader."""
+"""Time from the request until the last member must report the new leader."""
 
 Members = Mapping[str, tuple[Etcdctl, Remote]]
 
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """Who leads, by host; None: not known, and `why`. `seats` are those of the members, by host."""
+    """The leader's host, or None with the `problem`. `statuses` holds each member's status by host."""
 
     leader: str | None
     why: str = ""
@@ -45,8 +43,7 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """Carries out the orders of one run. `etcdctls` are those of all members of its etcd, by host.
-    Once `halted` is set nothing more is asked for."""
+    """Runs the leader transfers of one run. `etcdctls` covers all members. Nothing is sent once `halted` is set."""
 
     clock: Clock
     events: EventQueue
@@ -56,7 +53,7 @@ class Leadership:
     halted: threading.Event
 
     def move(self, effect: fx.MoveLeader) -> None:
-        """Carry out `effect` in a thread that ends with a LeaderMoved."""
+        """Transfer in a thread, which sends a LeaderMoved."""
         if not in_thread(partial(self._run, effect), "leader"):
             self.events.put(ev.LeaderMoved(self.clock.now_s(), effect.to, None, None, NO_THREAD))
 
@@ -71,7 +68,7 @@ class Leadership:
             self.events.put(ev.LeaderMoved(self.clock.now_s(), effect.to, was.leader, now.leader, problem))
 
     def _moved(self, effect: fx.MoveLeader, members: Members) -> tuple[Seen, Seen, str]:
-        """Who leads now, who did before, and why it is not the one that was wanted."""
+        """Return the leader after and before, and the problem if the target does not lead."""
         was = look(members)
         if was.leader == effect.to:
             return was, was, ""
@@ -83,25 +80,25 @@ class Leadership:
         words = (f"--command-timeout={MOVE_S}s", "move-leader", target)
         said = _refusal(asked(remote, ctl, MOVE_S + 1, *words))
         now = self._followed(effect, members)
-        return now, was, "" if now.leader == effect.to else said or now.why or "it does not lead"
+        return now, was, "" if now.leader == effect.to else said or now.why or "it did not become leader"
 
     def _held_back(self, effect: fx.MoveLeader, was: Seen) -> str:
-        """Why etcd is not even asked; empty: it is."""
+        """Return the reason not to attempt the transfer, or ""."""
         target = was.seats.get(effect.to)
         if target is None:
             return f"no member of this etcd is known on {effect.to}"
         if target.unfit:
-            return f"it is not fit to: {target.unfit}"
+            return f"it cannot become leader: {target.unfit}"
         if not self.journal.sync(START_AGE_LIMIT_S):
-            return "the journal is not on disk"
+            return "the journal could not be synced to disk"
         age_s = self.clock.now_s() - effect.issued_at_s
         if age_s > ORDER_S:
-            return f"the order is {age_s:.0f} s old"
-        return "the run was stopped meanwhile" if self.halted.is_set() else ""
+            return f"the request is {age_s:.0f} s old (limit {ORDER_S:g} s)"
+        return "the run was stopped" if self.halted.is_set() else ""
 
     def _followed(self, effect: fx.MoveLeader, members: Members) -> Seen:
-        """Who leads, once all say that it is the one that was wanted, or too late. Also after a no:
-        etcdctl may have given up before the members did."""
+        """Poll until all members report the target, or until the timeout. Do so after an error too, because etcdctl may
+        give up before the members do."""
         while True:
             now = look(members)
             late = self.clock.now_s() - effect.issued_at_s > LOOKING_S
@@ -110,26 +107,24 @@ class Leadership:
 
 
 def look(members: Members) -> Seen:
-    """Who leads by the word of every member. One that is silent may have another leader, and is no
-    member to move anything past."""
+    """Return the leader that all members agree on. It is unknown if any member does not answer."""
     seats = {}
     for name, (ctl, remote) in members.items():
         own = seat(remote, ctl)
         if own is None:
-            return Seen(None, f"the etcd of {name} gives no answer")
+            return Seen(None, f"etcd on {name} does not answer")
         seats[name] = own
     leaders = {one.leader for one in seats.values()}
     if len(leaders) != 1:
-        return Seen(None, "its members do not agree on who leads", seats)
+        return Seen(None, "the members disagree on the leader", seats)
     found = next((name for name, one in seats.items() if one.member in leaders), None)
-    return Seen(found, "" if found else "no member that is known leads", seats)
+    return Seen(found, "" if found else "the leader is not a known member", seats)
 
 
 def _refusal(outcome: Outcome) -> str:
-    """What etcdctl said against it; empty where it did not."""
     if not isinstance(outcome, Completed):
         return f"no answer to move-leader: {outcome}"
     if outcome.returncode == 0:
         return ""
     said = outcome.stderr.decode("utf-8", "replace").strip().splitlines()
-    return f"refused: {said[-1][:200] if said else f'etcdctl ended with {outcome.returncode}'}"
+    return f"refused: {said[-1][:200] if said else f'etcdctl exited with {outcome.returncode}'}"

@@ -1,6 +1,6 @@
-"""The cluster's lock while a run is on: a Lease, renewed; on the hosts the guards are the lock.
+"""The lock that allows one run per cluster: a renewed Lease in the API, and the guards on the hosts.
 
-With the API dead the hosts' lock decides, so a renewal that fails changes nothing but a note.
+The host lock still works when the API is down, so a failed Lease renewal is only logged.
 """
 
 import threading
@@ -23,10 +23,9 @@ AT_ONCE = 32
 
 
 def refuse_held_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> None:
-    """Raise LockHeld when another run's guard lives on one of `hosts`, by that host's own word.
+    """Raise LockHeld if another run's guard is alive on any of `hosts`.
 
-    Asked over SSH, so that it is seen with the API down, too. A host that does not answer is passed
-    over here: arming it will fail, and arming looks again.
+    Uses SSH, so it works when the API is down. Unreachable hosts are skipped: arming repeats the check.
     """
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
         told = tuple(pool.map(lambda host: _owners(host, connect), hosts))
@@ -41,11 +40,11 @@ def refuse_held_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) 
             f"run {run} of {who[run]} holds {', '.join(names)}: {leftovers.abort_command(run)}"
             for run, names in held.items()
         )
-        raise LockHeld("\n".join(("another run is on; nothing was started", *lines)))
+        raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)))
 
 
 def holds(hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]) -> dict[str, leftovers.Hold | None]:
-    """What `run` is to each host, by that host's own word; None: it gave none."""
+    """Return the status of `run` on each host, or None for a host that did not answer."""
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
         readings = tuple(pool.map(lambda host: _reading(host, connect), hosts))
     return {name: None if reading is None else leftovers.hold(reading, run) for name, reading in readings}
@@ -74,7 +73,7 @@ def _reading(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, Readin
 
 @dataclass(slots=True)
 class ClusterLock:
-    """Holds the lease of one run."""
+    """Holds and renews the Lease of one run."""
 
     kube: Kube
     lease: Lease
@@ -83,7 +82,7 @@ class ClusterLock:
 
     @classmethod
     def take(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> "ClusterLock":
-        """Take the lock and keep it. Raises LockHeld or KubeError."""
+        """Acquire the Lease and renew it in the background. Raises LockHeld or KubeError."""
         lease = kube.acquire_lease(
             holder=holder,
             run=run,
@@ -96,7 +95,7 @@ class ClusterLock:
         return lock
 
     def release(self) -> None:
-        """Give it back; a lease that cannot be given back expires by itself."""
+        """Release the Lease. If that fails, it expires on its own."""
         self._stopping.set()
         try:
             self.kube.release_lease(self.lease, deadline_s=API_DEADLINE_S)

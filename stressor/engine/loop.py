@@ -1,8 +1,7 @@
-"""The one deciding loop: events in, `core.run.step`, journal, effects out.
+"""A run's event loop and signal handlers: pass events to the controller, journal them, execute the effects.
 
-Beats are effects of a finished step, so a loop that hangs anywhere stops beating and the hosts'
-guards kill the load on their own. The loop never waits for a disk, a host or the API: everything
-slow happens in `engine.perform`'s threads, which answer with events.
+Heartbeats are effects, so a hung loop stops sending them and the guards kill the load. The loop never waits for a disk,
+a host or the API: slow work runs in the executor's threads.
 """
 
 import contextlib
@@ -23,24 +22,21 @@ from stressor.errors import NotProvenDead, StressorError
 from stressor.model import Plan, StopReason
 
 TICK_S = 0.25
-"""Four decisions a second: half of COLD_AFTER_S, so that no limit is noticed late by more than
-that. Beats go out once a second."""
+"""Half of SSH_KILL_AFTER_S, so that no limit is noticed later than that."""
 BEAT_S = 1.0
 JOURNAL_LIMIT_S = 2.0
-"""A journal write older than this is a breach (design.md)."""
+"""The run stops if a journal write takes longer."""
 
 EventQueue = queue.SimpleQueue[ev.Event]
 
 
 class Performer(Protocol):
-    """Carries out effects without blocking."""
+    """Executes effects without blocking."""
 
     def perform(self, effect: fx.Effect) -> None: ...
 
 
 class Recorder(Protocol):
-    """What the loop needs of the journal."""
-
     def append(self, kind: str, t: float, data: object) -> None: ...
 
     def oldest_unwritten_age_s(self, now_s: float) -> float: ...
@@ -48,8 +44,8 @@ class Recorder(Protocol):
 
 @dataclass(slots=True)
 class Loop:
-    """Drives one run to its end. `watch` is shown every state and event, for narration only;
-    `hang_after_s` is a debug hook: the loop stops deciding then, as a hung decider would."""
+    """Drives one run to its end. `observe` sees every state and event but cannot influence them. `hang_after_s` is a
+    debug hook that simulates a hung controller."""
 
     plan: Plan
     clock: Clock
@@ -66,8 +62,8 @@ class Loop:
     _started: bool = field(default=False, init=False)
 
     def run(self) -> fx.Finish:
-        """Run to the end; the effect that was its last. Raises NotProvenDead when the decider fails
-        after load was ordered, whatever the cause: its beats end, and guards kill the load."""
+        """Return the final effect. Any exception after load was requested becomes NotProvenDead: heartbeats stop and
+        the guards kill the load."""
         try:
             return self._run()
         except Exception as error:
@@ -98,8 +94,8 @@ class Loop:
             self.journal.append("note.Text", self.clock.now_s(), {"topic": "bug", "text": text})
 
     def _next_event(self) -> ev.Event:
-        """A tick when one is due, else what comes first. After a tick one waiting event is taken
-        before the next: passes that take longer than a tick must not starve the queue."""
+        """Return a tick if one is due, else the next event. Take one queued event between ticks, so that slow
+        iterations cannot starve the queue."""
         wait_s = self._due_s - self.clock.now_s()
         if wait_s > 0 or self._ticked:
             self._ticked = False
@@ -134,7 +130,7 @@ class Loop:
 
     def _beat_due(self) -> bool:
         now_s = self.clock.now_s()
-        # The fourth tick comes a moment early as often as late: it must not leave it to the fifth.
+        # The fourth tick is as often early as late, so allow half a tick.
         if now_s - self._beat_s < BEAT_S - TICK_S / 2:
             return False
         self._beat_s = now_s

@@ -1,5 +1,7 @@
-"""Carrying out effects. Nothing here blocks the deciding loop: orders to guards are writes without
-waiting, everything else runs in threads that answer with events."""
+"""Execute the controller's effects without blocking the event loop.
+
+Guard commands are non-blocking writes. Everything else runs in threads that report back with events.
+"""
 
 import os
 import subprocess
@@ -21,21 +23,21 @@ from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
 
 DISARM_DEADLINE_S = 3.0
-"""A guard that has killed leaves its late loop first, which takes PID 1 a moment."""
+"""After a kill, a guard first starts its late-load loop through PID 1, which takes a moment."""
 SUSPEND_BUDGET_S = 10.0
-"""How long a stopped run waits for its clean-up child. The verdict does not depend on it."""
+"""How long a stopped run waits for its cleanup process. The verdict does not depend on it."""
 CLEANUP_BUDGET_S = 35.0
 
 
 class Leading(Protocol):
-    """What moves etcd's leadership, without blocking."""
+    """Transfers etcd leadership without blocking."""
 
     def move(self, effect: fx.MoveLeader) -> None: ...
 
 
 @dataclass(slots=True)
 class Performer:
-    """Carries out the effects of one run. `leadership` None: no step of it says who leads etcd."""
+    """Executes the effects of one run. `leader_mover` is None if no step needs a specific etcd leader."""
 
     plan: Plan
     hosts: dict[str, Host]
@@ -49,7 +51,7 @@ class Performer:
     leadership: Leading | None = None
 
     def perform(self, effect: fx.Effect) -> None:
-        """Carry out one effect without waiting for its outcome."""
+        """Start one effect without waiting for its outcome."""
         match effect:
             case fx.ArmGuards() | fx.Beat() | fx.WatchLoad() | fx.ProveClean():
                 self._tell_guards(effect)
@@ -65,7 +67,7 @@ class Performer:
             case fx.ColdKill():
                 self._go_cold(effect)
             case fx.CleanUp():
-                # Without a thread for it the decider gives it up in time.
+                # If no thread can be started, the controller's cleanup limit applies.
                 in_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
             case fx.Disarm():
                 self._disarm()
@@ -103,7 +105,7 @@ class Performer:
         self.fleet.order(f"kill {effect.reason}")
 
     def _go_cold(self, effect: fx.ColdKill) -> None:
-        """Each order gets an answer: the decider counts those that are open."""
+        """Always produce a HostProven, because the controller counts pending kills."""
         if not in_thread(partial(self._cold_kill, effect), "cold-kill"):
             proof = HostProof(effect.host, HostState.UNREACHABLE, detail=NO_THREAD)
             self.events.put(ev.HostProven(self.clock.now_s(), proof, cold=True))
@@ -130,11 +132,9 @@ class Performer:
 
 
 def run_child(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
-    """Run a child of this program for at most `budget_s`; whether it succeeded, and its last line,
-    after the first that says what is LEFT.
+    """Run a cleanup for at most `budget_s`. Return whether it succeeded, with its first LEFT line and its last line.
 
-    A child that needs longer is left to its own, shorter-lived deadline: ending it would leave the
-    API side as it is, and nothing waits for it.
+    A slower child is left to its own timeout, because killing it would leave the API objects behind.
     """
     child = subprocess.Popen(
         argv,

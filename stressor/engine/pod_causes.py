@@ -1,7 +1,7 @@
-"""Classifies why a load pod has not started, from pod status, Job status and events. No I/O.
+"""Classify why a load pod has not started, from pod status, Job status and events. No I/O.
 
-A cause is `blocked` when waiting is not expected to help. Image pulls, volume provisioning and
-anything unrecognised count as progress, so they keep the caller's normal time limit.
+A cause is `blocked` when waiting is not expected to help. Image pulls, volume provisioning and anything unrecognised
+count as progress, so the caller's normal time limit applies.
 """
 
 import re

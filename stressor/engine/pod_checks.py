@@ -1,7 +1,7 @@
-"""Compares the stored pods of the current step with what was requested, for `core.unseen`.
+"""Compare the current step's stored pods with what was requested, for `controller.proof`.
 
-It reads the caller's pod list. Its only request is a list of Jobs at the end of an abort, where a
-node never had a pod. Without an answer it reports nothing, and the host stays unproven.
+This uses the caller's pod list. Its only request lists Jobs at the end of an abort, if a node never had a pod. Without
+an answer it reports nothing, and the host stays unproven.
 """
 
 from collections.abc import Callable, Sequence

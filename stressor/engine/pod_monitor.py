@@ -1,7 +1,7 @@
-"""Finds out why Jobs have no running pod, and reports it to the controller.
+"""Report to the controller why Jobs have no running pod, and whether stored pods kept their marks.
 
-Pod status comes from the caller's own pod list. Jobs and events are listed only while a Job has no
-pod at all, so a healthy start costs no further request (I10).
+Pod status comes from the caller's pod list. Jobs and events are listed only while a Job has no pod at all, so a healthy
+start costs no further request (I10).
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -131,8 +131,9 @@ class JobInspector:
 @dataclass(slots=True)
 class PodMonitor:
     """Sends PodsPending for the nodes on which the controller waits for load, and PodsChecked.
-    `observe` runs in the controller's thread and only stores values; `report` runs in the thread
-    that polls pods."""
+
+    `observe_state` runs in the controller's thread and only stores values; `report_pods` runs in the polling thread.
+    """
 
     plan: Plan
     clock: Clock
@@ -154,7 +155,7 @@ class PodMonitor:
         self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
 
     def wrap(self, watch: Watch) -> Watch:
-        """`watch`, followed by `observe`."""
+        """Wrap `observer` to call `observe_state` after it."""
 
         def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             watch(state, event, effects)

@@ -1,7 +1,7 @@
-"""Bringing the load image to nodes before a run, and timing that by itself.
+"""`stressor pull`: pull the load image onto nodes before a run, and time each pull.
 
-A Job a node starts the image and ends at once. One node after the other: a pull writes to a disk
-that an etcd may share, and no guard can stop it.
+One Job per node starts the image and exits. Nodes go one at a time, because a pull writes to a disk that etcd may share
+and no guard can stop it.
 """
 
 import time
@@ -27,15 +27,15 @@ API_DEADLINE_S = 10.0
 DELETE_S = 60.0
 LOOK_S = 0.5
 EVENT_LOOKS = 6
-"""A kubelet's event may come after the end of its pod, or never."""
+"""A kubelet's event may arrive after its pod has ended, or never."""
 _ENDING_S = 10
 
 
 @wire.names("host problem image pull_s")
 @dataclass(frozen=True, slots=True)
 class Pull:
-    """One node. `problem` empty: the image was started there, and `image` says whether it had to be
-    pulled for that. `pull_s` is the kubelet's own figure; None: there is none."""
+    """One node's result. If `problem` is empty the image started, and `image` says whether it had to be pulled.
+    `pull_s` is as the kubelet reports it."""
 
     host: str
     problem: str = ""
@@ -45,7 +45,7 @@ class Pull:
 
 @dataclass(frozen=True, slots=True)
 class Puller:
-    """`run` names what is made in the cluster; `limit_s` is for each node."""
+    """`run` names the objects in the cluster. `limit_s` applies per node."""
 
     run: str
     kube: Kube
@@ -59,8 +59,11 @@ class Puller:
         return f"stressor-{self.run}"
 
     def pull(self, nodes: Mapping[str, str]) -> Iterator[Pull]:
-        """`nodes`: each host's kubernetes.io/hostname label. After one whose pull may still be on,
-        no other is begun. Raises KubeError. Whatever happens, `remove` has to follow."""
+        """Pull on each of `nodes` (host to hostname label). Stop after a failure, because that pull may still be
+        running.
+
+        Raises KubeError. The caller must always call `delete_objects`.
+        """
         tolerations = fetch_node_tolerations(self.kube, API_DEADLINE_S)
         manifests = namespace_manifests(run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
@@ -74,7 +77,7 @@ class Puller:
             yield result
 
     def remove(self) -> tuple[str, ...]:
-        """Delete all of it, and see it gone; what is left, or may be."""
+        """Delete the namespace and wait until it is gone. Return what remains or may remain."""
         try:
             left = self.kube.delete_run(self.run, deadline_s=DELETE_S).left
         except KubeError as error:
@@ -102,15 +105,15 @@ class Puller:
             timeout = "" if cause.blocked else f"not started within {self.limit_s:g} s: "
             return Pull(host, timeout + describe_cause(cause))
         if pod is None:
-            return Pull(host, f"no pod came within {self.limit_s:g} s")
+            return Pull(host, f"no pod was created within {self.limit_s:g} s")
         if pod.exit_code != 0:
             return Pull(host, self._problem(pod))
         message = self._message(pod)
         return Pull(host, "", image_by(message), pull_s(message))
 
     def _await_pod(self, host: str, job: str) -> tuple[PodFacts | None, PendingPod | None]:
-        """Wait until the Job's pod has ended, cannot start, or time is up. Returns the pod, and the
-        cause if it has not started. A failed pull is the answer that was asked for: no grace."""
+        """Wait until the Job's pod has ended, cannot start, or times out. Return the pod, and the cause if it has not
+        started. A failed pull gets no grace period."""
         inspector = JobInspector(self.kube, self.run, self.clock)
         unblocked_s = self.clock.now_s()
         end_s, pod, cause = unblocked_s + self.limit_s, None, None
@@ -130,13 +133,13 @@ class Puller:
     def _problem(self, pod: PodFacts) -> str:
         said = ": ".join(filter(None, (pod.reason, pod.message))) or pod.phase
         if pod.exit_code is not None:
-            return f"the image is there, and ended with {pod.exit_code}: {said}"
+            return f"the image is present, but its container exited with {pod.exit_code}: {said}"
         if pod.finished:
             return said
         return f"not started within {self.limit_s:g} s: {said}"
 
     def _message(self, pod: PodFacts) -> str:
-        """Of the pod's event Pulled; empty: there is none, or it may not be read."""
+        """Return the message of the pod's Pulled event, or "" if it is missing or unreadable."""
         with suppress(KubeError):
             for _ in range(EVENT_LOOKS):
                 for event in self.kube.events_in(self.namespace, PULLED, deadline_s=API_DEADLINE_S):

@@ -1,7 +1,7 @@
-"""Watching the Jobs of a run through the API, for their results and for pods that cannot start.
+"""Watch a run's Jobs through the API, for results and for pods that cannot start.
 
-That a pod ended, or is gone, proves nothing about its processes (I5): hosts are proven by guards.
-An API that does not answer delays results and changes no decision.
+A pod that ended or vanished proves nothing about its processes (I5); only guards prove that. An unresponsive API delays
+results but changes no decision.
 """
 
 import threading
@@ -27,13 +27,11 @@ POLL_S = 1.0
 POLL_DEADLINE_S = 2.0
 LOG_LIMIT_BYTES = 4 * 1024 * 1024
 _ON_ITS_WAY = frozenset({"", "ContainerCreating", "PodInitializing"})
-"""The kubelet's reasons for a container that waits while nothing is wrong."""
 
 
 @dataclass(slots=True)
 class Load:
-    """The load of a step on one node: `pods` of them are to come. `seen` are the UIDs of those that
-    did, `ended` what became of them. `held_up`: it was told why one of them does not start."""
+    """The Job of one step on one node. `pods` is the expected count, `seen` their UIDs and `ended` their results."""
 
     step: Step
     node: str
@@ -44,14 +42,12 @@ class Load:
 
     @property
     def whole(self) -> bool:
-        """Whether all pods have ended."""
         return len(self.ended) >= self.pods
 
 
 @dataclass(slots=True)
 class Results:
-    """Polls the run's pods once a second; when all those of a step on a node have ended, they
-    become one LoadFinished."""
+    """Polls the run's pods every second, and sends one LoadFinished when all pods of a Job have ended."""
 
     plan: Plan
     clock: Clock
@@ -87,7 +83,7 @@ class Results:
                 self.note("results", str(error))
 
     def loads(self) -> dict[str, Load]:
-        """All load of the plan, by the names of its Jobs."""
+        """Return all Jobs of the plan by name."""
         return {
             job_name(self.plan.run, step.index, self.hostname(node)): Load(step, node, pods)
             for step in self.plan.steps
@@ -96,8 +92,7 @@ class Results:
         }
 
     def look(self, loads: dict[str, Load], startups: Startups) -> None:
-        """One look at the pods of all `loads`; those that have ended are taken out. Raises
-        KubeError."""
+        """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
         found: dict[str, list[PodFacts]] = defaultdict(list)
         pods = self.kube.pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
         for pod in pods:
@@ -131,7 +126,7 @@ class Results:
                 load.ended[pod.uid] = self._result(pod, load.step, load.node)
 
     def _cut_short(self, loads: Mapping[str, Load], found: Mapping[str, Collection[PodFacts]]) -> tuple[str, ...]:
-        """The Jobs that ended before all of their pods did, and took the others with them."""
+        """Return the Jobs that ended, and deleted their remaining pods, before all pods finished."""
         idle = [job for job, load in loads.items() if load.seen and all(pod.finished for pod in found[job])]
         if not idle:
             return ()
@@ -152,8 +147,8 @@ class Results:
 
 
 def together(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:
-    """What `pods` pods on a node came to: the result of the only one, or the worst verdict of
-    several and how many had which problem. One without a result was gone before it ended."""
+    """Combine a node's pod results: the worst verdict and a count per problem. A pod without a result was deleted
+    early."""
     if pods == 1 and results:
         return next(iter(results))
     gone = pods - len(results)
@@ -161,7 +156,7 @@ def together(node: str, pods: int, results: Collection[LoadResult]) -> LoadResul
     problems = Counter(problem for result in results for problem in result.problems)
     if gone > 0:
         verdicts.append(Verdict.UNKNOWN)
-        problems["gone before it ended"] = gone
+        problems["deleted before it finished"] = gone
     passed = verdicts.count(Verdict.PASS)
     return LoadResult(
         node,

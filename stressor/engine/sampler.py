@@ -1,7 +1,6 @@
-"""Sampler threads: one for each thing that is read, each on its own deadline, answers as events.
+"""Sampler threads: one per endpoint, each with its own deadline, delivering samples as events.
 
-A sampler never decides. Whatever goes wrong while reading becomes a sample without a value, with
-the reason in words: the decider treats missing data as a state (I4).
+A read error becomes a sample with a reason and no value. The controller handles missing data (I4).
 """
 
 import threading
@@ -17,26 +16,26 @@ from stressor.probes import apiserver, apiserver_metrics, etcd
 from stressor.probes.apiserver_metrics import ApiScrape
 
 SCRAPE_DEADLINE_S = 1.0
-"""A scrape that takes longer counts as no answer (design.md, Phase file)."""
+"""A slower scrape counts as no response."""
 SCRAPE_PERIOD_S = 1.0
 """At most one request a second per endpoint (I10)."""
 METRICS_DEADLINE_S = 5.0
-"""For an API server's own metrics: megabytes, perhaps through a tunnel. Nobody waits for them."""
+"""For an API server's /metrics, which is megabytes and may pass through a tunnel. Nothing blocks on it."""
 METRICS_EVERY = 10
-"""Of so many requests to an API server one asks for its metrics: they cost it more than /readyz."""
+"""One in this many requests to an API server fetches /metrics, which costs more than /readyz."""
 METRICS_BYTES = 4_000_000
-"""A longer page is asked for more rarely. Each megabyte costs the server 17 to 20 ms of CPU: this
-much in ten seconds is 0.8 % of a core, and nine times /readyz 0.2 % (I10; docs/signals.md)."""
+"""Larger responses are fetched less often. A megabyte costs the server 17 to 20 ms of CPU, so this much per ten seconds
+is 0.8 % of a core; nine /readyz requests are 0.2 % (I10)."""
 METRICS_REST_TURNS = 5
-"""Turns left out at most after pages that did not come: what they cost nobody knows."""
+"""The most slots skipped after failed scrapes, whose cost to the server is unknown."""
 
 Reader = Callable[[float], tuple[Sample, ...]]
 
 
 @dataclass(slots=True)
 class EtcdReader:
-    """Reads one member: two scrapes make a window. `scrape` returns the exposition's bytes or
-    raises StressorError within its deadline; `slow_above_s` is half the election time-out."""
+    """Reads one etcd member. `scrape` returns the metrics or raises StressorError within its deadline. `slow_above_s`
+    is half the election timeout."""
 
     source: str
     scrape: Callable[[float], bytes]
@@ -44,7 +43,7 @@ class EtcdReader:
     _before: etcd.EtcdScrape | None = field(default=None, init=False)
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
-        """The samples of the window since the last good scrape."""
+        """Return the samples for the window since the last successful scrape."""
         try:
             after = etcd.parse(self.scrape(SCRAPE_DEADLINE_S))
         except StressorError as error:
@@ -57,24 +56,23 @@ class EtcdReader:
 
 @dataclass(slots=True)
 class Turns:
-    """One request a second to an API server, shared by two threads (I10): when a turn belongs to
-    /metrics, /readyz is left out. Their thread never waits for the page.
+    """Shares an API server's one request per second between /readyz and /metrics (I10). The /readyz thread never waits.
 
-    The second turn is the first for the metrics, so that a window is complete early in a run.
+    /metrics gets the second slot, so that its first window completes early in a run.
     """
 
     _taken: int = field(default=METRICS_EVERY - 2, init=False)
     _free: threading.Event = field(default_factory=threading.Event, init=False)
 
     def for_readyz(self) -> bool:
-        """Take the next turn, or leave it to the metrics."""
+        """Take the next slot, unless it belongs to /metrics."""
         self._taken = (self._taken + 1) % METRICS_EVERY
         if self._taken == 0:
             self._free.set()
         return self._taken != 0
 
     def for_metrics(self) -> bool:
-        """Whether a turn was left, which is taken by that."""
+        """Take the slot reserved for /metrics, if there is one."""
         if not self._free.is_set():
             return False
         self._free.clear()
@@ -83,8 +81,10 @@ class Turns:
 
 @dataclass(slots=True)
 class ApiReader:
-    """Asks one API server for /readyz. `ask` returns status, body, seconds or raises. It gives no
-    turn away while the server is unready or silent: a gate may be counting seconds."""
+    """Polls one API server's /readyz. `probe` returns status, body and seconds, or raises.
+
+    It gives up no slot while the server is unready or silent, because a gate may be counting seconds.
+    """
 
     source: str
     ask: Callable[[float], tuple[int, bytes, float]]
@@ -92,7 +92,7 @@ class ApiReader:
     _calm: bool = field(default=True, init=False)
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
-        """Both signals; nothing in a turn that belongs to the metrics."""
+        """Return both samples, or none in a slot that belongs to /metrics."""
         if self._calm and not self.turns.for_readyz():
             return ()
         self._calm = False
@@ -107,9 +107,8 @@ class ApiReader:
 
 @dataclass(slots=True)
 class ApiMetricsReader:
-    """Reads the latencies that one API server counts itself: two scrapes make a window. `scrape`
-    returns what the page came to, or why it cannot be used, or raises StressorError. Turns are left
-    out after a long page, and one more after each that did not come."""
+    """Reads one API server's latency metrics. `scrape` returns the parsed response or an error message, or raises
+    StressorError. Backs off after large responses and after failures."""
 
     source: str
     scrape: Callable[[float], ApiScrape | str]
@@ -119,7 +118,7 @@ class ApiMetricsReader:
     _rest: int = field(default=0, init=False)
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
-        """The samples of the window since the last good scrape; nothing where no turn was left."""
+        """Return the samples for the window since the last successful scrape, or none without a slot."""
         if not self.turns.for_metrics():
             return ()
         if self._rest:
@@ -143,7 +142,7 @@ class ApiMetricsReader:
 
 @dataclass(slots=True)
 class Sampler:
-    """Calls readers, each in a thread of its own, and turns samples into events."""
+    """Runs each reader in its own thread and queues its samples as events."""
 
     clock: Clock
     events: EventQueue
@@ -157,7 +156,7 @@ class Sampler:
         thread.start()
 
     def stop(self) -> None:
-        """Ask all threads to end; they are daemons and are not waited for."""
+        """Ask the daemon threads to stop, without waiting."""
         self.stopping.set()
 
     def _run(self, read: Reader) -> None:

@@ -1,7 +1,7 @@
-"""Something harmless to kill: a sleep with the marks of load, on a host, for a drill.
+"""Building blocks of a drill: the canary process, the worker threads and a single guard.
 
-Like all load outside of a pod it runs under `timeout`, and in a transient scope of its run with
-RuntimeMaxSec (I2): it ends by itself, whatever becomes of the drill.
+A canary is a harmless `sleep` that carries the marks of load. Like all load outside a pod, it runs under `timeout` and
+in a transient systemd scope with RuntimeMaxSec (I2), so it expires whatever happens to the drill.
 """
 
 from dataclasses import dataclass
@@ -12,14 +12,13 @@ from stressor.model import Host
 from stressor.remote.base import Completed, Outcome, Remote, TimedOut, Unreachable
 
 SLEEP_S = 60
-"""Longer than a drill's slowest way from the first sleep to the kill."""
+"""Longer than the slowest path from a drill's first canary to its kill."""
 COMMAND_DEADLINE_S = 20.0
-"""Login, 5 s for a systemd that hangs, and 5 s until the sleep is there."""
+"""Login, plus 5 s for a hung systemd, plus 5 s for the canary to appear."""
 
-# The scope carries the run's name, as the guard wants it of load outside of a pod. It is tried on
-# `true` first: systemd before 244 knows no RuntimeMaxSec of scopes, and a systemd that hangs must
-# not make every drill fail. Where there is none, the mark counts in a mount namespace of its own.
-# timeout(1) stays in front of the sleep, but for busybox, where it becomes the sleep.
+# The guard requires load outside a pod to be in a scope named after the run. The scope is tried on `true` first:
+# systemd before 244 has no RuntimeMaxSec for scopes, and a hung systemd must not fail every drill. Without a scope, the
+# mark counts in a separate mount namespace. timeout(1) stays the parent of sleep, except on busybox, where it execs it.
 _START = """\
 run=$1 seconds=$2 part=$3 apart='' place=namespace
 command -v setsid >/dev/null 2>&1 && apart=setsid
@@ -48,7 +47,7 @@ while [ "$tries" -lt 50 ] && [ -z "$pid" ]; do
     *' (timeout) '* | *' (sleep) '*) pid=$child ;;
     esac
 done
-[ -n "$pid" ] || echo "problem=no sleep in a $place of its own"
+[ -n "$pid" ] || echo "problem=sleep did not start in a new $place"
 echo "place=$place"
 echo "pid=$pid"
 echo "start=$(cut -d' ' -f22 "/proc/${pid:-none}/stat" 2>/dev/null)"
@@ -61,7 +60,7 @@ elif [ "$now" = "$2" ] && [ "$state" != Z ]; then echo sleep=alive
 else echo sleep=gone
 fi
 """
-# All of it is in a session of its own (setsid), and timeout(1) leads a process group in any case.
+# The canary has its own session (setsid), and timeout(1) leads a process group in any case.
 _END = (
     """\
 now=$(cut -d' ' -f22 "/proc/$1/stat" 2>/dev/null)
@@ -76,7 +75,7 @@ fi
 
 
 class Place(StrEnum):
-    """Where the sleep runs: in a transient scope of the run, or in a mount namespace alone."""
+    """Whether the canary runs in a transient scope or only in a mount namespace."""
 
     SCOPE = "scope"
     NAMESPACE = "namespace"
@@ -84,7 +83,7 @@ class Place(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Sleeper:
-    """A marked sleep on a host: its pid there, and its start time (proc(5), field 22)."""
+    """A running canary. `start` is its start time (proc(5), field 22)."""
 
     host: Host
     run: str
@@ -94,26 +93,27 @@ class Sleeper:
 
 
 def begin(remote: Remote, run: str, *, seconds: int = SLEEP_S, again: bool = False) -> Sleeper | str:
-    """Start a sleep of `run` that ends by itself after so long; why there is none, in words.
-    `again`: beside one that has died, whose scope systemd may not have collected yet."""
+    """Start a canary that expires after `seconds`, or return the error message.
+
+    `is_second` uses another unit name, because systemd may not have collected the first canary's scope yet.
+    """
     part = "_again" if again else ""
     facts = _ask(remote, script_argv("drill", _START, run, str(seconds), part))
     pid, start, place = (facts.get(key, "") for key in ("pid", "start", "place"))
     if not pid.isdecimal() or not start.isdecimal() or place not in tuple(Place):
         words = [facts[key] for key in ("scope", "problem") if facts.get(key)]
-        return f"no sleep could be started: {', '.join(words) or 'it ended at once'}"
+        return f"the canary could not be started: {', '.join(words) or 'it exited immediately'}"
     return Sleeper(remote.host, run, int(pid), start, Place(place))
 
 
 def gone(remote: Remote, sleeper: Sleeper) -> bool | None:
-    """Whether the sleep has ended, by a look of its own; None when the look gave no answer."""
+    """Check /proc on the host, independently of the guard. Return None if the host did not answer."""
     facts = _ask(remote, script_argv("drill", _LOOK, str(sleeper.pid), sleeper.start))
     return {"gone": True, "alive": False}.get(facts.get("sleep", ""))
 
 
 def end(remote: Remote, sleeper: Sleeper) -> bool | None:
-    """End the sleep by its pid and start time, without looking for marks: for a drill that is
-    interrupted, on a host where a scan may be slow. Whether it is gone, as `gone`."""
+    """Kill by pid and start time, skipping the scan for marks, which can be slow. Returns as `is_canary_gone`."""
     facts = _ask(remote, script_argv("drill", _END, str(sleeper.pid), sleeper.start))
     return {"gone": True, "alive": False}.get(facts.get("sleep", ""))
 
@@ -124,16 +124,15 @@ def _ask(remote: Remote, argv: tuple[str, ...]) -> dict[str, str]:
         return {"problem": _words(outcome)}
     facts = parse_facts("drill", outcome.stdout.decode("utf-8", "replace"))
     if facts is None:
-        return {"problem": "the answer was cut off"}
+        return {"problem": "the output was truncated"}
     return {key: facts.one(key) or "" for key in facts.values}
 
 
 def _words(outcome: Outcome) -> str:
-    """Why a host gave no answer."""
     match outcome:
         case TimedOut():
             return f"no answer within {outcome.after_s:.0f} s"
         case Unreachable():
             return f"{outcome.reason}: {outcome.detail}"
         case Completed():
-            return f"it ended with {outcome.returncode}"
+            return f"exit code {outcome.returncode}"

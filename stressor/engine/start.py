@@ -1,10 +1,8 @@
-"""Starting the load of one step: journal on disk, every guard answering, and only then the API.
+"""Start a step's load: sync the journal, confirm that every guard answers, and only then call the API.
 
-Runs in a thread of its own. Whatever happens becomes one event: LoadCreated, or StartDropped with
-the number of Jobs that may exist. A stop that comes meanwhile ends it before the next request; a
-Job whose request was already on its way is what late-comer killing and clean-up are for.
-
-Where the load has a server, its Job comes first, and the others wait for its address.
+Each start runs in a thread and produces one event: LoadCreated, or StartDropped with the number of Jobs that may exist.
+A stop takes effect before the next request; a Job already in flight is handled by late-load killing and cleanup. If the
+load has a server, its Job starts first and the clients wait for its address.
 """
 
 import threading
@@ -38,52 +36,49 @@ from stressor.workloads.job import (
 from stressor.workloads.needs import PEER, Needs
 
 START_AGE_LIMIT_S = 2.0
-"""A start effect older than this is void: what it was decided on may be true no longer."""
+"""An older start effect is dropped, because the state that it was based on may have changed."""
 API_DEADLINE_S = 5.0
 CLIENT_CLOSED_REQUEST = 499
 """The status with which some proxies report a request that they cut off."""
 PEER_LIMIT_S = 30.0
-"""For the pod that the others need to run and to have an address: a late kubelet took so long
-(core.run.APPEARING_LIMIT_S)."""
+"""Time for the server pod to run and get an address. A slow kubelet has taken this long."""
 PEER_PERIOD_S = 1.0
 PEER_DEADLINE_S = 2.0
 LEAVING_S = 10.0
-"""For the last pod to end, and for its Job's controller to see it."""
+"""Time for the last pod to exit and for the Job controller to notice."""
 
 
 class Synced(Protocol):
-    """What starting needs of the journal."""
-
     def sync(self, timeout_s: float) -> bool: ...
 
 
 class Answering(Protocol):
-    """What starting needs of the guards: who of `hosts` does not answer in time."""
+    """`round_trip` returns the hosts whose guards did not answer in time."""
 
     def round_trip(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]: ...
 
 
 class OnHosts(Protocol):
-    """What starting needs for load that is no pod: it is begun, or why not."""
+    """Starts load that does not run in a pod. Returns an error message, or None."""
 
     def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None: ...
 
 
 class Requesting(OnHosts, Protocol):
-    """The same for load that is API requests: none is made before it is granted."""
+    """Starts API request load, which sends nothing before it is granted."""
 
     def grant(self, effect: fx.GrantRequests) -> None: ...
 
 
-class Dropped(Exception):
-    """Why a start was not carried out."""
+class Dropped(Exception): ...
 
 
 @dataclass(slots=True)
 class Starter:
-    """Starts steps of one plan, for `owner`. `halted` is set for good by the first stop (I3).
-    `on_hosts` starts what is no pod, `requesting` what is API requests, `writing` the run's own
-    writes to etcd; None: the plan has no such load."""
+    """Starts the steps of one plan on behalf of `owner`. The first stop sets `halted` permanently (I3).
+
+    `host_load`, `api_load` and `etcd_write_load` are None if the plan has no such load.
+    """
 
     plan: Plan
     clock: Clock
@@ -98,7 +93,7 @@ class Starter:
     requesting: Requesting | None = None
     writing: Requesting | None = None
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
-    """Of each node, by its hostname label."""
+    """By hostname label."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
 
@@ -106,14 +101,14 @@ class Starter:
         self.idle.set()
 
     def start(self, effect: fx.StartLoad) -> None:
-        """Carry out `effect` in a thread."""
+        """Start the step's load in a thread."""
         self.idle.clear()
         if not in_thread(partial(self._run, effect), "start"):
             self.idle.set()
             self.events.put(self._dropped(effect, NO_THREAD, 0))
 
     def grant(self, effect: fx.GrantRequests) -> None:
-        """Hand on what API load may ask now. Returns at once."""
+        """Forward a request grant without blocking."""
         for carrier in (self.requesting, self.writing):
             if carrier is not None and not self.halted.is_set():
                 carrier.grant(effect)
@@ -139,7 +134,7 @@ class Starter:
             pods = workload(effect.step.kind).needs(effect.step.params).pods
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except KubeRefused as error:
-            # A server whose etcd is slow gives up waiting, and the Job is stored all the same.
+            # With a slow etcd, the API server may time out although the Job was stored.
             timed_out = error.status in (HTTPStatus.REQUEST_TIMEOUT, CLIENT_CLOSED_REQUEST)
             refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR and not timed_out
             return self._dropped(effect, str(error), created - refused)
@@ -151,11 +146,11 @@ class Starter:
 
     def _check(self, effect: fx.StartLoad) -> None:
         if not self.journal.sync(START_AGE_LIMIT_S):
-            raise Dropped("the journal is not on disk")
+            raise Dropped("the journal could not be synced to disk")
         self._guarded()
         age_s = self.clock.now_s() - effect.issued_at_s
         if age_s > START_AGE_LIMIT_S:
-            raise Dropped(f"the order to start is {age_s:.1f} s old")
+            raise Dropped(f"the start request is {age_s:.1f} s old (limit {START_AGE_LIMIT_S:g} s)")
         self._halt()
 
     def _guarded(self) -> None:
@@ -165,10 +160,10 @@ class Starter:
 
     def _halt(self) -> None:
         if self.halted.is_set():
-            raise Dropped("the run was stopped meanwhile")
+            raise Dropped("the run was stopped")
 
     def _namespace(self) -> None:
-        """Before the first load, of whichever step: those before it may have been passed over."""
+        """Create the namespace before the first load. Earlier steps may have been skipped."""
         if self._has_namespace:
             return
         steps = self.plan.steps
@@ -195,9 +190,10 @@ class Starter:
         )
 
     def _peer(self, step: Step, node: str) -> str:
-        """The address of the pod that was just started on `node`, once it runs; empty where nobody
-        needs it. Raises Dropped when there is none in time, or no guard any more: the load proper
-        begins with the next pod (I1)."""
+        """Return the address of the server pod on `node`, or "" if the load has no server.
+
+        Checks the guards again, because the real load starts with the next pod (I1). Raises StartAbandonedError.
+        """
         if not workload(step.kind).needs(step.params).server:
             return ""
         job = job_name(self.plan.run, step.index, self.hostname(node))
@@ -205,24 +201,26 @@ class Starter:
         while self.clock.now_s() < end_s:
             for pod in self._pods():
                 if pod.job == job and pod.finished:
-                    raise Dropped(f"the pod on {node} that serves the others has ended")
+                    raise Dropped(f"the server pod on {node} has exited")
                 if pod.job == job and pod.container_state == "running" and pod.ip:
                     self._guarded()
                     return pod.ip
             self.halted.wait(PEER_PERIOD_S)
             self._halt()
-        raise Dropped(f"the pod on {node} that serves the others had no address in time")
+        raise Dropped(f"the server pod on {node} had no address within {PEER_LIMIT_S:g} s")
 
     def _pods(self) -> tuple[PodFacts, ...]:
-        """Empty where the API does not say: it is asked again."""
+        """Return no pods if the API fails; the caller retries."""
         try:
             return self.kube.pods(self.plan.run, deadline_s=PEER_DEADLINE_S)
         except KubeError:
             return ()
 
     def _try_out(self, effect: fx.StartLoad) -> None:
-        """A dry run of the step's first Job: load whose marks admission has taken could not be
-        found again. Under a webhook that knows none, only the stored Job tells. Raises Dropped."""
+        """Dry-run the step's first Job, because load whose marks admission removes could not be found again.
+
+        If a webhook does not support dry runs, only the stored Job can be checked. Raises StartAbandonedError.
+        """
         if on_host(effect.step):
             return
         first = self._manifest(effect, effect.step.nodes[0], "")
@@ -258,7 +256,7 @@ class Starter:
         )
 
     def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:
-        why = "nobody here starts load on hosts"
+        why = "no driver is configured for this load"
         from_here = workload(step.kind).needs(step.params).from_here
         own = self.writing if by_gateway(step.params) else self.requesting
         carrier = own if from_here else self.on_hosts
@@ -269,8 +267,7 @@ class Starter:
 
 
 def _argv(step: Step, peer: str) -> tuple[str, ...]:
-    """What the step's next pod runs. `peer` is the address of the one that serves it; empty: there
-    is none yet, or no need of one."""
+    """Return the command of the step's next pod. `peer` is the server's address, or empty."""
     kind = workload(step.kind)
     server = kind.needs(step.params).server
     if server and not peer:
@@ -280,8 +277,8 @@ def _argv(step: Step, peer: str) -> tuple[str, ...]:
 
 
 def _job_deadline_s(step: Step, needs: Needs) -> float:
-    """Of several pods some may wait for a place on their node. When none can start any more, their
-    Job ends, so that the step does not have to wait for them until its deadline."""
+    """With several pods, some may wait for capacity. End the Job once none can start any more, before the step's
+    deadline."""
     if needs.pods == 1:
         return step.deadline_s
     longest_s = START_MARGIN_S + step.warm_up_s + step.hold_s + LEAVING_S

@@ -1,25 +1,23 @@
-"""The journal of one run: append-only JSON lines, readable while the run goes on, valid after
-SIGKILL at any byte.
+"""A run's journal: append-only JSON lines, readable during the run and valid after SIGKILL at any byte.
 
-The first line is the header with the one wall-clock anchor; each further line is a record
-`{"t": seconds since the anchor, "kind": "event.SampleTaken", "data": {...}}`. Kinds start with
-`event.`, `effect.` or `note.`; a reader keeps kinds that it does not know. The file is written by a
-thread of its own: nothing that stops load ever waits for a disk (I8). A run has a child write it: a
-process cannot end while one of its threads waits for a disk that hangs, and the exit code of a run
-is what somebody is paged by.
+The first line is the header, with the only wall-clock anchor. Every other line is a record: `{"t": seconds since the
+anchor, "kind": "event.SampleTaken", "data": {...}}`. Kinds start with `event.`, `effect.` or `note.`, and readers keep
+unknown kinds. A separate thread writes the file, so that stopping load never waits for a disk (I8). A run delegates the
+writes to a child process, because a thread blocked on a hung disk would prevent the exit, and alerts depend on the exit
+code.
 """
 
 from stressor.journal.reading import SCHEMA, Header, Journal, Record, parse, read
 from stressor.journal.writing import JournalWriter, encode, kind_of
 
 __all__ = [
-    "SCHEMA",
-    "Header",
+    "JOURNAL_SCHEMA",
     "Journal",
+    "JournalHeader",
+    "JournalRecord",
     "JournalWriter",
-    "Record",
-    "encode",
-    "kind_of",
-    "parse",
-    "read",
+    "encode_value",
+    "get_record_kind",
+    "parse_journal",
+    "read_journal",
 ]

@@ -1,4 +1,4 @@
-"""The child that writes for a run: to the descriptor whose number it is given."""
+"""The journal's writer process. Its argument is the file descriptor to write to."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""A journal as values, from bytes that may end anywhere."""
+"""Read a journal, which may be truncated at any byte."""
 
 import contextlib
 import json
@@ -14,7 +14,7 @@ from stressor.errors import JournalError
 
 SCHEMA = 1
 KEPT_BYTES = 2**22
-"""A longer journal stays on its disk: as records it takes twelve times its size (docs/scale.md)."""
+"""Larger journals are read from disk on demand, because parsed records take twelve times the file's size."""
 
 
 @wire.names(
@@ -23,10 +23,11 @@ KEPT_BYTES = 2**22
 )
 @dataclass(frozen=True, slots=True)
 class Header:
-    """Who started what, when, from where and why. `anchor_unix_s` and `anchor_boot_s` are the same
-    moment on the wall clock and on CLOCK_BOOTTIME of the host `host`; every `t` counts from it.
-    `version` is stressor's own, `revision` and `build_url` are those of the CI job that it was
-    started by; empty: not known, or none."""
+    """A run's metadata.
+
+    `anchor_unix_s` and `anchor_boot_s` are the same moment on the wall clock and on CLOCK_BOOTTIME of `host`; every `t`
+    counts from it. `version` is stressor's. `revision` and `build_url` identify the CI job, if any.
+    """
 
     run: str
     cluster: str
@@ -47,7 +48,7 @@ class Header:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One line: `t` in seconds since the anchor."""
+    """One journal line. `t` is in seconds since the anchor."""
 
     t: float
     kind: str
@@ -56,23 +57,22 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Journal:
-    """A journal as far as it was on disk. `cut`: its last line was torn, and dropped. Without a
-    header, the writer died before it did anything."""
+    """A journal's contents. `is_truncated`: an incomplete last line was dropped. `header` is None if the writer died
+    before its first write."""
 
     header: Header | None
     records: Sequence[Record]
     cut: bool
 
     def of(self, kinds: Container[str]) -> Iterator[Record]:
-        """The records of these kinds; the others are not read again."""
+        """Yield the records of these kinds without parsing the others."""
         if isinstance(self.records, _OnDisk):
             return self.records.at(n for n, kind in enumerate(self.records.kinds) if kind in kinds)
         return (record for record in self.records if record.kind in kinds)
 
 
 def read(path: Path, kept_bytes: int = KEPT_BYTES) -> Journal:
-    """The journal at `path`, as far as it goes now. A torn last line is dropped; any other damage
-    raises JournalError that names the line."""
+    """Read the journal as it is now. Drop an incomplete last line; raise JournalError for any other damage."""
     with _opened(path) as file:
         raw = file.read(kept_bytes + 1)
         if len(raw) <= kept_bytes:
@@ -85,7 +85,7 @@ def read(path: Path, kept_bytes: int = KEPT_BYTES) -> Journal:
 
 
 class _OnDisk(Sequence[Record]):
-    """Records that are read when they are asked for: only kind and place of each are kept."""
+    """Records that are read on demand. Only each record's kind and offset stay in memory."""
 
     def __init__(self, path: Path, first_byte: int) -> None:
         self._path, self._starts, self.kinds = path, array("q", (first_byte,)), list[str]()
@@ -125,7 +125,7 @@ def _opened(path: Path) -> Iterator[BinaryIO]:
 
 
 def parse(raw: bytes, name: str) -> Journal:
-    """`read` on bytes; `name` is what an error calls them."""
+    """Parse a journal from bytes. `name` appears in error messages."""
     *lines, rest = raw.split(b"\n")
     values = [_line(line, f"{name}:{number}") for number, line in enumerate(lines, 1)]
     if not values:
@@ -148,9 +148,9 @@ def _line(line: bytes, where: str) -> dict[str, object]:
 def _header(value: dict[str, object], where: str) -> Header:
     schema = value.get("schema")
     if value.pop("kind", None) != "header" or not isinstance(schema, int):
-        raise JournalError(f"{where}: damaged: the first line is no journal header")
+        raise JournalError(f"{where}: damaged: the first line is not a journal header")
     if schema > SCHEMA:
-        raise JournalError(f"{where}: schema {schema} is newer than this program ({SCHEMA})")
+        raise JournalError(f"{where}: schema {schema} is newer than this version supports ({SCHEMA}); upgrade stressor")
     kinds = {field.key: field.annotation for field in wire.get_fields(Header)}
     kept: dict[str, Any] = {name: inner for name, inner in value.items() if name in kinds}
     for name in [name for name, inner in kept.items() if not _fits(inner, kinds[name])]:
@@ -173,7 +173,7 @@ def _fits(value: object, kind: object) -> bool:
 def _record(value: dict[str, object], where: str) -> Record:
     t, kind, data = value.get("t"), value.get("kind"), value.get("data")
     if isinstance(t, bool) or not isinstance(t, int | float) or not abs(t) <= sys.float_info.max:
-        raise JournalError(f"{where}: damaged: a record without its time")
+        raise JournalError(f"{where}: damaged: a record without a valid time")
     if not isinstance(kind, str) or not isinstance(data, dict):
         raise JournalError(f"{where}: damaged: a record without kind or data")
     return Record(float(t), kind, data)

@@ -1,4 +1,4 @@
-"""Values to lines, and lines to a disk that nobody waits for."""
+"""Encode journal records and write them without blocking the caller."""
 
 import contextlib
 import json
@@ -18,15 +18,16 @@ from stressor.errors import JournalError
 from stressor.journal.reading import Header
 
 QUEUE_LIMIT = 20_000
-"""Records waiting for the disk: a minute of 64 hosts with five signals a second each."""
+"""Maximum queued records: one minute of 64 hosts with five signals per second each."""
 GATHER_S = 0.1
-"""How long records are gathered between two fsyncs when nobody waits for one: at most ten a
-second, so that the journal is no load of its own."""
+"""Batching delay unless a caller waits in `sync`. At most ten fsyncs per second keeps the journal's own I/O low."""
 
 
 def encode(value: object) -> object:
-    """Records, enums, tuples, sets and mappings as what JSON has; floats to the microsecond, or to
-    nine digits below 1. Raises JournalError for NaN, infinity and anything else."""
+    """Convert dataclasses, enums and collections to JSON data. Floats keep six decimals, or nine digits below 1.
+
+    Raises JournalError for NaN, infinity and unsupported types.
+    """
     if value is None or (isinstance(value, bool | int) and not isinstance(value, Enum)):
         return value
     if isinstance(value, Enum):
@@ -41,22 +42,21 @@ def encode(value: object) -> object:
 
 
 def kind_of(family: str, value: object) -> str:
-    """The kind of a record that holds `value`: `event.Tick` for a Tick of the family `event`."""
+    """Return, for example, `event.Tick` for a Tick in the family `event`."""
     return f"{family}.{wire.get_tag(value)}"
 
 
 def format_record(kind: str, t: float, data: object) -> bytes:
-    """One line of a journal. Raises JournalError when `data` cannot be encoded or is no record."""
+    """Format one journal line. Raises JournalError unless `data` encodes to a mapping."""
     return _dump({"t": encode(t), "kind": kind, "data": _as_dict(data)})
 
 
 class JournalWriter:
-    """Writes one journal. Thread-safe; the clock gives seconds since the anchor.
+    """Thread-safe journal writer. `clock` returns seconds since the anchor.
 
-    Opening creates the file (mode 0600, never an existing one) and has the header on disk before
-    it returns. Raises JournalError when that fails. Later failures of the disk raise nothing: they
-    show as `failure`, as an age that grows, and as a `sync` that answers False. `aside`: a child
-    writes.
+    The constructor creates a new file (mode 0600) and syncs the header, or raises JournalError. Later disk errors never
+    raise: they show as `failure`, as a growing write lag and as False from `sync`. With `use_subprocess`, a child
+    process does the writing.
     """
 
     def __init__(
@@ -89,12 +89,11 @@ class JournalWriter:
 
     @property
     def failure(self) -> str | None:
-        """Why nothing is written any more, or None."""
+        """The error that stopped writing, or None."""
         return self._failure
 
     def append(self, kind: str, t: float, data: object) -> None:
-        """Queue one record, without waiting; where that is impossible, count it as dropped. Raises
-        JournalError when `data` cannot be encoded or is no record."""
+        """Queue a record without blocking, or count it as dropped. Raises JournalError as `format_record`."""
         line = format_record(kind, t, data)
         with self._changed:
             if self._closing or self._failure or len(self._waiting) >= self._limit:
@@ -105,8 +104,7 @@ class JournalWriter:
             self._changed.notify_all()
 
     def oldest_unwritten_age_s(self, now_s: float) -> float:
-        """How long the oldest record that is not yet on disk has waited; 0 when all are. `now_s`
-        is of the writer's clock. Above 2 s the run must stop (design.md, Beat)."""
+        """Return the age of the oldest record that is not on disk yet, or 0. Above 2 s the run must stop."""
         with self._changed:
             oldest = self._oldest_in_flight
             if oldest is None and self._waiting:
@@ -114,8 +112,7 @@ class JournalWriter:
         return 0.0 if oldest is None else max(0.0, now_s - oldest)
 
     def sync(self, timeout_s: float) -> bool:
-        """Wait until everything appended so far is on disk. False: it may not be, for the time
-        passed or the disk failed."""
+        """Wait until all appended records are on disk. Return False on timeout or disk failure."""
         with self._changed:
             target = self._appended
             self._wanted = max(self._wanted, target)
@@ -124,8 +121,8 @@ class JournalWriter:
             return self._durable >= target
 
     def close(self, timeout_s: float) -> bool:
-        """Write what is left and close the file; safe to repeat. False: something did not reach
-        the disk in time; the file is left to the process's end then."""
+        """Flush and close; safe to repeat. Return False if records were not written in time. The file then stays open
+        until exit."""
         with self._changed:
             self._closing = True
             self._changed.notify_all()
@@ -158,7 +155,7 @@ class JournalWriter:
         os.fsync(self._fd)
 
     def _next_batch(self) -> tuple[bytes, ...]:
-        """The records to write next, as soon as there are some; none when closed and done."""
+        """Wait for the next records to write. Return none once the journal is closed and flushed."""
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self._closing)
             self._changed.wait_for(lambda: self._wanted > self._durable or self._closing, GATHER_S)
@@ -170,7 +167,7 @@ class JournalWriter:
 
 
 class _Scribe:
-    """A child that writes to the file `fd`, which is its own from now on."""
+    """A child process that takes over `fd` and writes to it."""
 
     def __init__(self, path: Path, fd: int) -> None:
         argv = (sys.executable, "-m", "stressor.journal", str(fd))
@@ -178,7 +175,7 @@ class _Scribe:
         try:
             self._child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, pass_fds=(fd,), start_new_session=True)
         except OSError as error:
-            raise JournalError(f"{path}: nobody to write it: {error.strerror}") from error
+            raise JournalError(f"{path}: cannot start the writer process: {error.strerror}") from error
         finally:
             os.close(fd)
 
@@ -190,17 +187,16 @@ class _Scribe:
         self._child.stdin.flush()
         said = self._child.stdout.readline().decode().strip()
         if said != "ok":
-            raise OSError(0, said or "its writer has ended")
+            raise OSError(0, said or "the writer process exited")
 
     def end(self) -> None:
-        """Let it go, and collect it."""
+        """Close the pipe and reap the child."""
         with contextlib.suppress(OSError):
             self._child.communicate()
 
 
 def write_for_others(fd: int) -> None:
-    """What the child does: a length and so many bytes, again and again, each on disk when it is
-    answered. It ends with whoever speaks to it."""
+    """Run the writer process: read length-prefixed data from stdin and reply once it is on disk. Ends at EOF."""
     said = "ok"
     while said == "ok" and (size := sys.stdin.buffer.readline()):
         data = sys.stdin.buffer.read(int(size))
@@ -215,7 +211,7 @@ def write_for_others(fd: int) -> None:
 
 def _rounded(value: float) -> float:
     if not math.isfinite(value):
-        raise JournalError(f"{value} is no value for a journal: unknown is None")
+        raise JournalError(f"{value} cannot be journaled; use None for an unknown value")
     return round(value, 6) if abs(value) >= 1 else float(f"{value:.9g}")
 
 
@@ -226,13 +222,13 @@ def _encode_many(value: object) -> object:
         return [encode(item) for item in value]
     if isinstance(value, frozenset | set):
         return sorted((encode(item) for item in value), key=str)
-    raise JournalError(f"a {type(value).__name__} has no place in a journal")
+    raise JournalError(f"a {type(value).__name__} cannot be journaled")
 
 
 def _as_dict(data: object) -> dict[str, object]:
     encoded = encode(data)
     if not isinstance(encoded, dict):
-        raise JournalError(f"a record is a mapping of names to values, not {encoded!r}")
+        raise JournalError(f"a record must be a mapping, not {encoded!r}")
     return encoded
 
 
@@ -256,7 +252,7 @@ def _create(path: Path, header: bytes) -> int:
 
 @contextlib.contextmanager
 def _own_folder(path: Path) -> Iterator[int]:
-    """Not through a link: whoever laid it would choose where the run writes."""
+    """Refuse a symlink, which would let its creator choose where the run writes."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC | os.O_NOFOLLOW)
     try:
         yield fd

@@ -1,7 +1,6 @@
-"""Signals: what is read from hosts and servers, as pure parsers from text to samples.
+"""The signals that gates can use: pure parsers from host and server output to samples, and their sampler.
 
-A signal is one module here and one folder of recorded fixtures. Nothing in this package does I/O
-or reads a clock.
+Each signal source has one module here and one folder of recorded fixtures.
 """
 
 from stressor.model import SignalSpec
@@ -16,7 +15,7 @@ SIGNALS: tuple[SignalSpec, ...] = (
 
 
 def signal(name: str) -> SignalSpec:
-    """The signal called `name`. Raises KeyError when no probe reports it."""
+    """Raises KeyError for an unknown signal."""
     for spec in SIGNALS:
         if spec.name == name:
             return spec

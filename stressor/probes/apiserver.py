@@ -1,32 +1,31 @@
-"""Whether an API server says that it is ready, from one GET of /readyz.
+"""API server signals: readiness from /readyz, and request latency from /metrics.
 
-No answer at all is unknown (`unanswered`), not "unready": the path to the server may be what is
-broken. Staleness fires like a breach, so nothing is lost by saying what is known.
+No response from /readyz means unknown rather than unready, because the network path may be at fault. A stale signal
+fires its gate anyway.
 """
 
 from stressor.model import Sample, SignalSpec, Subject
 
 PERIOD_S = 2.0
-"""A good answer is promised every two seconds, though it is asked for every second: an answer may
-take its whole deadline of 1 s, so that three of them say more about a busy machine than about the
-server. Silence fires after 6 s; a server that answers "not ready" fires by its gate's own hold."""
+"""Twice the 1 s polling interval, because a response may use its whole 1 s deadline and three slow ones may only mean a
+busy local machine. The signal goes stale after 6 s."""
 
 SIGNALS = (
     SignalSpec(
         "apiserver_ready",
         Subject.APISERVER,
         PERIOD_S,
-        "1 when /readyz answered 200, 0 when it answered otherwise",
+        "1 if /readyz returned 200, 0 for any other status",
     ),
-    SignalSpec("apiserver_readyz_s", Subject.APISERVER, PERIOD_S, "time that /readyz took to answer"),
+    SignalSpec("apiserver_readyz_s", Subject.APISERVER, PERIOD_S, "response time of /readyz"),
 )
 
-# The server refused the question, which says nothing about its health.
+# These statuses reject the request and say nothing about the server's health.
 _NOT_ASKED = frozenset({401, 403, 404})
 
 
 def parse(status: int, body: bytes | str, took_s: float, *, source: str, at_s: float) -> tuple[Sample, ...]:
-    """The two signals of an answered request: HTTP `status`, `body` and how long it took."""
+    """Convert a /readyz response to its two samples."""
     return (
         _ready(status, body, source, at_s),
         Sample(at_s, "apiserver_readyz_s", source, took_s, 1),
@@ -34,7 +33,6 @@ def parse(status: int, body: bytes | str, took_s: float, *, source: str, at_s: f
 
 
 def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    """Both signals as unknown: nothing came back within the deadline."""
     return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in SIGNALS)
 
 
@@ -42,7 +40,7 @@ def _ready(status: int, body: bytes | str, source: str, at_s: float) -> Sample:
     if status == 200:
         return Sample(at_s, "apiserver_ready", source, 1.0, 1)
     if status in _NOT_ASKED:
-        detail = f"/readyz answered {status}: not allowed to ask"
+        detail = f"/readyz returned {status}: access denied"
         return Sample(at_s, "apiserver_ready", source, None, None, detail)
     return Sample(at_s, "apiserver_ready", source, 0.0, 1, _reason(status, body))
 
@@ -50,4 +48,4 @@ def _ready(status: int, body: bytes | str, source: str, at_s: float) -> Sample:
 def _reason(status: int, body: bytes | str) -> str:
     text = body.decode("utf-8", "replace") if isinstance(body, bytes) else body
     failed = [line[3:].strip() for line in text.splitlines() if line.startswith("[-]")]
-    return f"/readyz answered {status}" + (": " + "; ".join(failed) if failed else "")
+    return f"/readyz returned {status}" + (": " + "; ".join(failed) if failed else "")

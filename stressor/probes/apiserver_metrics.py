@@ -1,19 +1,14 @@
-"""How fast an API server answers by its own account, read from its /metrics exposition.
+"""Server-side latency. Every value is the difference between two scrapes, summed over all resources.
 
-Every figure is a difference between two scrapes. Requests are put together over all resources, by
-what they ask of the server:
+Reads are GET of one object and LIST of one namespace. A cluster-wide LIST is excluded because its time depends on the
+response size (upstream allows it 30 s, against 1 s for one object).
 
-- reads: GET of one object and LIST of one namespace. A LIST of the whole cluster takes as long as
-  its answer is (upstream allows it 30 s, and one object 1 s), so it says nothing of the server.
-- writes: POST, PUT, PATCH, APPLY and DELETE of one object. Deleting a collection takes longer the
-  more objects it has; servers label it DELETE with the scope `namespace` or `cluster` (old ones:
-  DELETECOLLECTION). Reviews of access and tokens are POSTs that store nothing, like dry runs.
+Writes are POST, PUT, PATCH, APPLY and DELETE of one object. Collection deletes are excluded for the same reason;
+servers label them DELETE with scope `namespace` or `cluster` (older ones: DELETECOLLECTION). So are access and token
+reviews and dry runs, which store nothing.
 
-What lasts as long as its client likes (WATCH, CONNECT, logs, exec…) is left out, and so are health
-pages, /metrics itself and all else that is no resource: it has no scope.
-
-Beside these signals requests are kept by verb and scope, with LISTs of the whole cluster and
-deletions of collections, which disturb nothing there.
+Long-running requests (WATCH, CONNECT, logs, exec) and non-resource URLs, which have no scope, are ignored. Requests are
+also kept by verb and scope, including cluster-wide LISTs and collection deletes.
 """
 
 import math
@@ -29,9 +24,9 @@ from stressor.model import Sample, SignalSpec, Subject
 from stressor.probes import etcd
 
 PERIOD_S = 15.0
-"""A good answer is promised every 15 s: it is asked for every 10 s, and may take 5 s to arrive."""
+"""Scraped every 10 s, and a response may take 5 s."""
 MEDIAN_MIN_COUNT = 6
-"""The median of fewer lies outside of all observations in more than 5 of 100 cases: 2 · 0.5^n."""
+"""With fewer observations, the true median lies outside their range in over 5 % of cases (2 · 0.5^n)."""
 
 _DURATION = b"apiserver_request_duration_seconds"
 _WAIT = b"apiserver_flowcontrol_request_wait_duration_seconds"
@@ -51,7 +46,7 @@ _STORING_NOTHING = frozenset({b"authentication.k8s.io", b"authorization.k8s.io"}
 
 
 class Figure(StrEnum):
-    """What a series of the exposition counts towards. The value is the noun of its requests."""
+    """The aggregate that a series belongs to. The value is used as a noun in messages."""
 
     READ = "read"
     WRITE = "write"
@@ -61,22 +56,21 @@ class Figure(StrEnum):
 SIGNALS = tuple(
     SignalSpec(name, Subject.APISERVER, PERIOD_S, meaning)
     for name, meaning in (
-        ("apiserver_read_p50_s", "median of the reads, by the server's own account"),
-        ("apiserver_read_p99_s", "99th percentile of the reads"),
-        ("apiserver_read_mean_s", "mean of the reads"),
-        ("apiserver_write_p50_s", "median of the writes, by the server's own account"),
-        ("apiserver_write_p99_s", "99th percentile of the writes"),
-        ("apiserver_write_mean_s", "mean of the writes"),
-        ("apiserver_queue_wait_p99_s", "99th percentile of the waiting in flow control"),
-        ("apiserver_throttled_count", "requests refused with 429 since the reading before"),
+        ("apiserver_read_p50_s", "median server-side read latency"),
+        ("apiserver_read_p99_s", "99th percentile of read latency"),
+        ("apiserver_read_mean_s", "mean read latency"),
+        ("apiserver_write_p50_s", "median server-side write latency"),
+        ("apiserver_write_p99_s", "99th percentile of write latency"),
+        ("apiserver_write_mean_s", "mean write latency"),
+        ("apiserver_queue_wait_p99_s", "99th percentile of API Priority and Fairness queue wait"),
+        ("apiserver_throttled_count", "requests rejected with 429 since the previous scrape"),
     )
 )
 
 
 @dataclass(frozen=True, slots=True)
 class ApiScrape:
-    """One exposition, reduced to what is needed. None: the server did not say. `verbs` are by verb
-    and scope: `list_cluster`."""
+    """The relevant part of one /metrics response. None means not reported. `verbs` has keys such as `list_cluster`."""
 
     latencies: Mapping[Figure, Histogram]
     throttled: int | None = None
@@ -87,9 +81,9 @@ class ApiScrape:
 
 
 def parse(lines: Iterable[bytes]) -> ApiScrape | str:
-    """Add up the known metrics while their lines go by, or say why that cannot be done.
+    """Sum the known metrics from a stream of lines, or return an error message.
 
-    A line that cannot be read voids the whole page: a sum that lacks one is wrong, not partial.
+    One unreadable line invalidates the scrape, because a sum without it would be wrong.
     """
     tally = _Tally()
     for line in lines:
@@ -103,8 +97,8 @@ def parse(lines: Iterable[bytes]) -> ApiScrape | str:
 
 
 def difference(before: ApiScrape, after: ApiScrape, *, source: str, at_s: float) -> tuple[Sample, ...]:
-    """All signals of the window between two scrapes of one server. Without a single request of a
-    kind, and across a restart, its latencies are None."""
+    """Return all signals for the window between two scrapes. Latencies are None without requests or across a
+    restart."""
     found = {
         figure: histogram.window(
             before.latencies[figure],
@@ -124,8 +118,8 @@ def difference(before: ApiScrape, after: ApiScrape, *, source: str, at_s: float)
 
 
 def by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, Window]:
-    """The requests between two scrapes by verb and scope; none across a restart. A series appears
-    with its first request: one that is on the later page alone has counted from zero."""
+    """Return the requests between two scrapes by verb and scope, or none across a restart. A series appears with its
+    first request, so a new one counts from zero."""
     found: dict[str, Window] = {}
     for name, now in after.verbs.items():
         empty = tuple((edge, 0) for edge, _ in now.buckets)
@@ -137,15 +131,13 @@ def by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, Window]:
 
 
 def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    """All signals as unknown: the server was asked and gave no answer that counts."""
     return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in SIGNALS)
 
 
 @dataclass(slots=True)
 class _Tally:
-    """Sums over all series of a figure, or of a verb and scope: by that, part of the histogram and
-    bucket edge. `figures` remembers what each set of labels counts towards, because it stands in
-    some 25 lines."""
+    """Sums by aggregate (request class, or verb and scope), histogram part and bucket edge. `keys_by_labels` caches the
+    classification of each label set, which recurs in about 25 lines."""
 
     sums: defaultdict[tuple[str, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
     figures: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
@@ -155,7 +147,7 @@ class _Tally:
     resident_bytes: float | None = None
 
     def add(self, line: bytes) -> None:
-        """Count one line in. Raises ValueError when it cannot be read."""
+        """Raises ValueError for an unreadable line."""
         name, _, rest = line.partition(b"{")
         if not rest:
             name, _, number = line.partition(b" ")
@@ -183,7 +175,6 @@ class _Tally:
             self.sums[figure, part, edge] += value
 
     def scrape(self) -> ApiScrape | str:
-        """What the whole page came to."""
         try:
             latencies = {figure: self._histogram(figure) for figure in Figure}
             names = {name for name, _, _ in self.sums}.difference(Figure)
@@ -212,12 +203,12 @@ class _Tally:
 def _finite(text: bytes) -> float:
     value = float(text)
     if not math.isfinite(value):
-        raise ValueError(f"no number to add: {text!r}")
+        raise ValueError(f"not a finite number: {text!r}")
     return value
 
 
 def _counted_as(labels: bytes) -> tuple[str, ...]:
-    """What requests with these labels count towards; nothing: they are left out."""
+    """Return the aggregates that requests with these labels count towards, if any."""
     told = dict(_LABEL.findall(labels))
     verb, scope = told.get(b"verb", b""), told.get(b"scope", b"")
     if told.get(b"subresource") in _LASTING or told.get(b"dry_run"):
@@ -233,7 +224,7 @@ def _counted_as(labels: bytes) -> tuple[str, ...]:
 
 
 def _is_throttled(labels: bytes) -> bool:
-    """An eviction that a disruption budget forbids is answered with 429, too."""
+    """Exclude evictions, which also get 429 when a disruption budget forbids them."""
     return b'code="429"' in labels and b'subresource="eviction"' not in labels
 
 
@@ -242,7 +233,7 @@ def _latencies(figure: Figure, window: Window | str, source: str, at_s: float) -
     if isinstance(window, str):
         return tuple(Sample(at_s, name, source, None, None, window) for name in (p50, p99, mean))
     median_s = histogram.quantile(window, 0.5).value_s
-    few = f"a median of {window.count}" if window.count < MEDIAN_MIN_COUNT else ""
+    few = f"median of only {window.count} requests" if window.count < MEDIAN_MIN_COUNT else ""
     return (
         Sample(at_s, p50, source, median_s, window.count, few),
         _tail(p99, figure, window, source, at_s),

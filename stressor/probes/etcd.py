@@ -1,8 +1,7 @@
-"""What an etcd member says about its own disk and quorum, read from its /metrics exposition.
+"""etcd signals: WAL fsync latency and leadership, from a member's /metrics.
 
-Every figure is a difference between two scrapes: lifetime quantiles lag behind what happens now.
-An fsync that hangs is invisible until it ends, so a window in which none finished says *unknown*,
-never "healthy". docs/signals.md has the measurements behind these rules.
+Latencies are differences between two scrapes, because lifetime quantiles lag. A hung fsync is invisible until it
+completes, so a window without a completed fsync is unknown, never healthy.
 """
 
 import math
@@ -26,27 +25,27 @@ _LINE = re.compile(r"^([a-zA-Z_:][\w:]*)(?:\{([^}]*)\})?\s+(\S+)(?:\s+-?\d+)?$")
 _LE = re.compile(r'(?:^|,)le="([^"]+)"')
 _RESIDENT = re.compile(rb"\nprocess_resident_memory_bytes (\S+)\r?\n")
 
-# Below this many observations a 99th percentile is just the largest one (docs/signals.md).
+# With fewer observations, the 99th percentile is simply the maximum.
 QUANTILE_MIN_COUNT = 100
 
 FSYNC_SIGNALS = (
-    SignalSpec("etcd_wal_fsync_slow_count", Subject.ETCD, 2.0, "fsyncs beyond half the election time-out"),
-    SignalSpec("etcd_wal_fsync_p99_s", Subject.ETCD, 2.0, "99th percentile of the WAL fsyncs"),
-    SignalSpec("etcd_wal_fsync_mean_s", Subject.ETCD, 2.0, "mean of the WAL fsyncs"),
+    SignalSpec("etcd_wal_fsync_slow_count", Subject.ETCD, 2.0, "fsyncs slower than half the election timeout"),
+    SignalSpec("etcd_wal_fsync_p99_s", Subject.ETCD, 2.0, "99th percentile of WAL fsync latency"),
+    SignalSpec("etcd_wal_fsync_mean_s", Subject.ETCD, 2.0, "mean WAL fsync latency"),
 )
 SIGNALS = (
     *FSYNC_SIGNALS,
-    SignalSpec("etcd_has_leader", Subject.ETCD, 2.0, "1 while the member knows a leader, else 0"),
-    SignalSpec("etcd_is_leader", Subject.ETCD, 2.0, "1 while the member leads, 0 while it follows"),
+    SignalSpec("etcd_has_leader", Subject.ETCD, 2.0, "1 if the member has a leader, else 0"),
+    SignalSpec("etcd_is_leader", Subject.ETCD, 2.0, "1 if the member is the leader, else 0"),
     SignalSpec("etcd_leader_changes_count", Subject.ETCD, 2.0, "leader changes seen in the window"),
 )
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdScrape:
-    """One exposition, reduced to what is needed. None: the member did not say.
+    """The relevant part of one /metrics response. None means not reported.
 
-    `fsync_buckets` are cumulative counts by upper edge in seconds, ascending, +Inf last.
+    `fsync_buckets` are cumulative counts by upper edge in seconds, ascending, with +Inf last.
     """
 
     fsync_buckets: tuple[tuple[float, int], ...] = ()
@@ -59,10 +58,9 @@ class EtcdScrape:
 
 
 def parse(text: bytes | str) -> EtcdScrape:
-    """Pick the known metrics out of an exposition, line by line.
+    """Extract the known metrics. Never raises: missing, malformed or truncated values become None.
 
-    Never raises: what is missing, malformed or cut off becomes None. A last line without its
-    newline is dropped, because `18` may be the beginning of `189`.
+    A last line without a newline is dropped, because `18` may be the start of `189`.
     """
     buckets: dict[float, int] = {}
     single: dict[str, float] = {}
@@ -85,7 +83,7 @@ def parse(text: bytes | str) -> EtcdScrape:
 
 
 def resident_bytes(text: bytes) -> float | None:
-    """How much memory the member holds, the mapped pages of its db included; None: not said."""
+    """Return the member's resident memory, including mapped database pages, if reported."""
     found = _RESIDENT.search(text)
     value = None if found is None else _number(found[1].decode("ascii", "replace"))
     return value if value is not None and math.isfinite(value) else None
@@ -94,10 +92,9 @@ def resident_bytes(text: bytes) -> float | None:
 def difference(
     before: EtcdScrape, after: EtcdScrape, *, source: str, at_s: float, slow_above_s: float
 ) -> tuple[Sample, ...]:
-    """All signals of the window between two scrapes of one member.
+    """Return all signals for the window between two scrapes. `slow_above_s` is half the election timeout.
 
-    `slow_above_s` is half the election time-out. A window across a restart, with a counter that
-    went backwards, or without a finished fsync has no fsync figures: their value is None.
+    fsync values are None across a restart, after a counter reset, or if no fsync completed.
     """
     fsyncs = histogram.window(_fsyncs(before), _fsyncs(after), process="etcd", event="fsync")
     if isinstance(fsyncs, str):
@@ -115,23 +112,22 @@ def difference(
 
 
 def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    """All signals as unknown: the member was asked and gave no answer that counts."""
     return tuple(_unknown(spec.name, source, at_s, detail) for spec in SIGNALS)
 
 
 def tail(window: Window, event: str) -> tuple[float, str]:
-    """The 99th percentile in seconds, and what has to be said of it; of few observations it is the
-    largest. `event` is the noun of one."""
+    """Return the 99th percentile in seconds, or the maximum of few observations, and any caveat. `event` is the noun
+    for one observation."""
     few = window.count < QUANTILE_MIN_COUNT
     found = histogram.largest(window) if few else histogram.quantile(window, 0.99)
     if math.isinf(found.most_s):
         return found.value_s, f">={found.value_s:g} s: beyond the last bucket"
-    detail = f"{window.count} {event}s are too few for a percentile: the largest bucket's edge"
+    detail = f"{window.count} {event}s are too few for a percentile: showing the largest bucket's edge"
     return found.value_s, detail if few else ""
 
 
 def metrics(text: bytes | str, wanted: tuple[str, ...]) -> Iterator[tuple[str, str, float]]:
-    """Name, labels and value of each whole line whose name begins like one of `wanted`."""
+    """Yield name, labels and value of each complete line that starts with one of `prefixes`."""
     for line in _complete_lines(text):
         if not line.startswith(wanted):
             continue
@@ -175,8 +171,8 @@ def _fsyncs(scrape: EtcdScrape) -> Histogram:
 
 
 def _slow(window: Window, source: str, at_s: float, slow_above_s: float) -> Sample:
-    """Count what lies certainly above the limit. An election time-out beyond the histogram's last
-    edge is counted from that edge on: earlier than asked, never later."""
+    """Count the fsyncs that are certainly above the limit. A limit beyond the last bucket edge is lowered to that edge,
+    so the gate fires early rather than late."""
     slow, edge_s = histogram.beyond(window, slow_above_s)
     detail = f"{slow} of {window.count} fsyncs took more than {edge_s:g} s"
     name = "etcd_wal_fsync_slow_count"
@@ -189,7 +185,6 @@ def _p99(window: Window, source: str, at_s: float) -> Sample:
 
 
 def _told(name: str, flag: bool | None, source: str, at_s: float) -> Sample:
-    """What the member says of itself at this moment."""
     if flag is None:
         metric = name.replace("etcd_", "etcd_server_", 1)
         return _unknown(name, source, at_s, f"{metric} is missing")

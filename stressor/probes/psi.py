@@ -1,7 +1,7 @@
-"""Pressure stall information of a host: the share of time in which work waited for a resource.
+"""Pressure stall information (PSI) signals: the share of time in which a host's tasks waited for a resource.
 
-Ratios come from the growth of `total` (microseconds) over the host's own boot clock. The kernel's
-avg10 moves only every 2 s, `total` on every read (docs/signals.md).
+Ratios come from the growth of `total` (microseconds) over the host's boot clock. The kernel updates avg10 only every 2
+s, but `total` on every read.
 """
 
 import re
@@ -48,10 +48,7 @@ class PsiTotals:
 
 
 def parse(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
-    """The totals in the texts of /proc/pressure/{cpu,io,memory}, keyed by those names.
-
-    Never raises: an absent or unreadable text leaves its totals None.
-    """
+    """Parse /proc/pressure/{cpu,io,memory}, keyed by file name. Missing or unreadable text gives None totals."""
     totals = {
         f"{resource}_{kind}": int(total) for resource, text in texts.items() for kind, total in _TOTAL.findall(text)
     }
@@ -66,7 +63,7 @@ def parse(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
 
 
 def difference(before: PsiTotals, after: PsiTotals, *, source: str, at_s: float) -> tuple[Sample, ...]:
-    """The five ratios of the window between two readings of one host."""
+    """Return the five ratios for the window between two readings of one host."""
     pairs = zip(_fields(before), _fields(after), strict=True)
     window_s = after.boot_s - before.boot_s
     return tuple(
@@ -75,7 +72,6 @@ def difference(before: PsiTotals, after: PsiTotals, *, source: str, at_s: float)
 
 
 def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    """The five signals as unknown: the host gave no reading."""
     return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in SIGNALS)
 
 
@@ -94,5 +90,5 @@ def _ratio(signal: str, old: int | None, new: int | None, window_s: float, sourc
         return Sample(at_s, signal, source, None, None, "the host's PSI cannot be read")
     if window_s <= 0 or new < old:
         return Sample(at_s, signal, source, None, None, "the host was rebooted: window discarded")
-    # The two clocks are read one after the other: a full stall may measure a hair above 1.
+    # The two clocks are read in sequence, so a full stall can measure slightly above 1.
     return Sample(at_s, signal, source, min((new - old) / 1e6 / window_s, 1.0))

@@ -1,5 +1,4 @@
-"""The settings that a run records, out of what hosts and servers say. What differs from day to day
-or from node to node by itself is left out, and so is what may be a secret. None: not known."""
+"""Parsers for host and server output. They omit secrets and values that vary by day or by node. None means unknown."""
 
 import json
 import re
@@ -40,7 +39,7 @@ SYSCTLS = (
     "vm.watermark_scale_factor",
     "vm.zone_reclaim_mode",
 )
-"""Not those that follow the free memory of each boot, such as fs.file-max."""
+"""Excludes sysctls that depend on free memory at boot, such as fs.file-max."""
 BOOT_WORDS = (
     *("audit", "selinux", "apparmor", "psi", "preempt", "hugepages", "transparent_hugepage"),
     *("cgroup_disable", "cgroup_enable", "cgroup_no_v1", "systemd.unified_cgroup_hierarchy"),
@@ -49,7 +48,7 @@ BOOT_WORDS = (
     *("mitigations", "nopti", "pti", "spectre_v2", "init_on_alloc", "init_on_free"),
     *("iommu", "intel_iommu", "amd_iommu"),
 )
-"""Of the kernel's command line. The others name disks and images, and may hold passwords."""
+"""Other kernel arguments name disks and images, and may contain passwords."""
 _MACHINE = {
     "/sys/devices/system/cpu/online": "cpus",
     "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor": "governor",
@@ -63,7 +62,7 @@ SCRIPT = """\
 grep -Hs '' "$@" </dev/null | sed 's/^/setting=/'
 grep -Ehsm 1 '^(model name|MemTotal)' /proc/cpuinfo /proc/meminfo </dev/null | sed 's/^/has=/'
 """
-"""For the frame of another script, with FILES as its words."""
+"""Embedded in another framed script, with SETTINGS_FILES as its arguments."""
 
 _OF_ONE_NODE = frozenset({"address", "healthzBindAddress", "podCIDR", "providerID"})
 _SECRET = re.compile(r"^staticPodURL|(?i:header|token|secret|password|credentials?|key)$")
@@ -77,7 +76,7 @@ Values = dict[str, str]
 
 
 def of_host(facts: Facts) -> dict[Topic, Values]:
-    """What SCRIPT has read; a topic of which it has read nothing is missing."""
+    """Parse the output of SETTINGS_SCRIPT. Topics without values are omitted."""
     files, has = _pairs(facts.all("setting")), _pairs(facts.all("has"))
     machine = {name: files[path] for path, name in _MACHINE.items() if path in files}
     if "model name" in has:
@@ -93,7 +92,7 @@ def of_host(facts: Facts) -> dict[Topic, Values]:
 
 
 def size(size_bytes: int) -> str:
-    """To three digits: each boot leaves a few pages more or less."""
+    """Round to three digits, because available memory varies by a few pages between boots."""
     return f"{float(f'{size_bytes / 2**30:.3g}'):g}GiB"
 
 
@@ -103,7 +102,7 @@ def _pairs(lines: Iterable[str]) -> Values:
 
 
 def _boot(line: str) -> Values:
-    """What stands behind `--` is for init."""
+    """Parse the kernel command line. Arguments after `--` belong to init."""
     found = dict[str, list[str]]()
     for word in line.partition(" -- ")[0].split():
         name, _, value = word.partition("=")
@@ -112,7 +111,7 @@ def _boot(line: str) -> Values:
 
 
 def of_kubelet(document: Mapping[str, object]) -> Values | None:
-    """Its /configz, with names like `featureGates.KubeletPSI`."""
+    """Flatten the kubelet's /configz to names such as `featureGates.KubeletPSI`."""
     config = document.get("kubeletconfig")
     if not isinstance(config, Mapping) or not config:
         return None
@@ -132,7 +131,7 @@ def _flat(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, str]]:
 
 
 def of_etcd(page: bytes) -> Values | None:
-    """Version, quota and, from 3.6 on, feature gates, by its /metrics."""
+    """Read version, quota and (from etcd 3.6) feature gates from /metrics."""
     quota, gate = "etcd_server_quota_backend_bytes", "etcd_server_feature_enabled"
     found = Values()
     for name, labels, value in etcd.metrics(page, ("etcd_server_version", quota, gate)):
@@ -146,7 +145,6 @@ def of_etcd(page: bytes) -> Values | None:
 
 
 def of_api_server(body: bytes) -> Values | None:
-    """By its /version."""
     try:
         version = json.loads(body)["gitVersion"]
     except (ValueError, KeyError, TypeError, RecursionError):
@@ -155,6 +153,6 @@ def of_api_server(body: bytes) -> Values | None:
 
 
 def gates(lines: Iterable[bytes]) -> Values | None:
-    """The feature gates in the whole of an API server's /metrics, which has them from 1.26 on."""
+    """Read feature gates from an API server's complete /metrics response (Kubernetes 1.26 and later)."""
     found = filter(None, map(_GATE.fullmatch, lines))
     return {one[1].decode(): json.dumps(one[2] == b"1") for one in found} or None

@@ -1,15 +1,15 @@
-"""What was set up otherwise in one of two runs, a line each. The lines are hostile text."""
+"""Text rendering. The lines contain untrusted text."""
 
 from collections.abc import Iterator
 
 from stressor.core.setups import Altered, Differences, Topic, Unrecorded
 
 SHOWN = 5
-"""Changes of a topic that text names; JSON has up to `core.setups.MOST_CHANGES`."""
+"""Changes per topic in text output. JSON has up to MAX_CHANGES."""
 
 
 def changed(found: Differences) -> Iterator[str]:
-    """Topic by topic."""
+    """Yield one line per change, grouped by topic."""
     more = dict(found.more)
     for topic in Topic:
         own = [one for one in found.changed if one.topic is topic]
@@ -21,10 +21,10 @@ def changed(found: Differences) -> Iterator[str]:
 
 
 def not_known(found: Differences) -> Iterator[str]:
-    """One line, or none."""
+    """Yield at most one line."""
     if found.not_known:
         topics = "; ".join(f"{one.topic}{_where(one)}" for one in found.not_known)
-        yield f"not known of both runs: {topics}"
+        yield f"not recorded in both runs: {topics}"
 
 
 def _value(text: str) -> str:

@@ -1,4 +1,4 @@
-"""The API's word against the inventory."""
+"""Checks of the cluster's nodes, API servers and bystanders against the inventory."""
 
 import pytest
 
@@ -24,16 +24,16 @@ W_NODE = Member("w-1", ("192.168.0.2",), control_plane=False, ready=True)
 
 
 def said(found: tuple[Finding, ...]) -> list[tuple[Level, str, str]]:
-    return [(one.level, one.host, one.text) for one in found]
+    return [(one.level, one.host, one.code) for one in found]
 
 
 def test_a_node_is_known_by_address_or_by_name() -> None:
     found = judge_nodes(Inventory("c", (CP, W)), (CP_NODE, W_NODE))
-    assert said(found) == [(Level.PASS, "", "all 2 nodes are in the inventory, and ready")]
+    assert said(found) == [(Level.PASS, "", "")]
 
 
 def test_a_control_plane_node_that_nobody_watches_is_a_failure() -> None:
-    text = "control-plane node ip-10-0-0-1 is not in the inventory"
+    text = "control-plane-node-not-listed"
     assert said(judge_nodes(Inventory("c", (W,)), (CP_NODE, W_NODE))) == [(Level.FAIL, "", text)]
 
 
@@ -45,14 +45,14 @@ def test_a_control_plane_node_listed_as_a_worker_only_is_a_failure() -> None:
 
 def test_a_worker_left_out_is_a_warning() -> None:
     found = judge_nodes(Inventory("c", (CP,)), (CP_NODE, W_NODE))
-    assert said(found) == [(Level.WARN, "", "node w-1 is not in the inventory")]
+    assert said(found) == [(Level.WARN, "", "node-not-listed")]
 
 
 def test_a_stranger_is_a_failure_and_a_bystander_is_none() -> None:
     stranger = host("x-1", "10.9.9.9", Role.WORKER)
     beside = host("b-1", "10.9.9.8", Role.BYSTANDER)
     found = judge_nodes(Inventory("c", (CP, W, stranger, beside)), (CP_NODE, W_NODE))
-    text = "no node of this cluster has its name or address"
+    text = "host-not-a-node"
     assert said(found) == [(Level.FAIL, "x-1", text)]
 
 
@@ -77,10 +77,11 @@ def test_each_api_server_speaks_for_itself() -> None:
         )
     )
     assert said(found) == [
-        (Level.PASS, "cp-1", "ready in 0.02 s"),
-        (Level.FAIL, "cp-2", "/readyz answered 500"),
-        (Level.FAIL, "cp-3", "unknown: /readyz: refused"),
+        (Level.PASS, "cp-1", ""),
+        (Level.FAIL, "cp-2", "apiserver-not-ready"),
+        (Level.FAIL, "cp-3", "apiserver-unreachable"),
     ]
+    assert ("500" in found[1].text, "refused" in found[2].text, found[2].unknown) == (True, True, True)
 
 
 def test_i4_no_api_server_named_is_unknown() -> None:
@@ -94,4 +95,4 @@ def test_the_question_of_bystanders_wants_an_answer() -> None:
     hours = judge_bystanders(Inventory("c", (CP,)), needed=True)
     assert [one.level for one in hours] == [Level.FAIL]
     assert [one.level for one in judge_bystanders(Inventory("c", (beside,)))] == [Level.FAIL]
-    assert said(judge_bystanders(reason)) == [(Level.PASS, "", "none: own disks")]
+    assert [(one.level, one.text) for one in judge_bystanders(reason)] == [(Level.PASS, "none: own disks")]

@@ -1,4 +1,4 @@
-"""What a run does for etcd at its end, decided by the real decider's events."""
+"""The etcd quorum check after a run, driven by events of the real controller."""
 
 import json
 import queue
@@ -45,7 +45,7 @@ RECOVERED = {
 
 @dataclass(slots=True)
 class Seen(Story):
-    """A run of the decider under the eyes of a witness."""
+    """A controller run whose events also reach a RunObserver."""
 
     witness: Witness = field(default_factory=Witness)
 
@@ -56,7 +56,7 @@ class Seen(Story):
         return self
 
     def leaders(self, value: float | None, *, at_s: float | None = None) -> "Seen":
-        """Each member's last word on its leader, and a write that was finished."""
+        """Send each member's has_leader sample and a completed write."""
         at_s = self.at_s if at_s is None else at_s
         for host in HOSTS:
             for signal, said in ((LEADER, value), (WRITES, 0.002)):
@@ -64,7 +64,7 @@ class Seen(Story):
         return self
 
     def end(self, state: HostState = HostState.CLEAN) -> Finish:
-        """The proofs, the clean-up, and the run's last effect."""
+        """Send the proofs and the cleanup, and return the final effect."""
         self.proven("cp", "n1").proven("n2", state=state)
         while not (self.last and isinstance(self.last[-1], Finish)):
             self.tick()
@@ -81,7 +81,7 @@ def breached(plan: Plan = PLAN) -> Seen:
 
 @dataclass(slots=True)
 class Desk:
-    """Where the run sits: its journal, its screen, and the verb that it starts."""
+    """Fakes the run's journal, its screen and the child process."""
 
     said: Said = field(default_factory=lambda: Said(0, json.dumps(RECOVERED).encode()))
     started: list[tuple[str, ...]] = field(default_factory=list)
@@ -152,7 +152,7 @@ def test_i4_a_quorum_that_nobody_can_tell_is_looked_at() -> None:
     assert fact is not None
     assert fact.quorum == "unknown"
     assert desk.started
-    assert "quorum unknown: cp, n1, n2 silent" in desk.screen
+    assert "quorum unknown: cp, n1, n2 not responding" in desk.screen
 
 
 def test_with_a_quorum_or_without_a_stop_there_is_nothing_to_do() -> None:
@@ -166,7 +166,7 @@ def test_with_a_quorum_or_without_a_stop_there_is_nothing_to_do() -> None:
 
 @pytest.mark.parametrize("reason", ["Ctrl-C", "afterwards", "abort", "disk", "alive"])
 def test_it_is_left_to_people(reason: str) -> None:
-    """Where load may live, where somebody is there, and where this machine is in trouble itself."""
+    """When load may be alive, an operator is present, or the local disk hangs."""
     story, desk = breached(replace(PLAN, recover_s=600.0)), Desk()
     if reason == "Ctrl-C":
         story = Seen(PLAN)
@@ -180,7 +180,7 @@ def test_it_is_left_to_people(reason: str) -> None:
     fact = desk.attend(story.leaders(0.0), finish, disk_hangs=reason == "disk")
     assert fact is not None
     assert desk.started == []
-    assert fact.verdict.startswith("not looked at: ")
+    assert fact.verdict.startswith("not checked: ")
     assert fact.next_command == "stressor diagnose --cluster c"
     assert fact.budget_s is None
 
@@ -199,7 +199,7 @@ def test_whatever_fails_is_said_and_raises_nothing(error: Exception) -> None:
 
 
 def test_i7_it_never_asks_for_more_than_r4() -> None:
-    """The words are those that the verb knows; R5 takes --yes, and R6 --majority-gone."""
+    """The real command parses the arguments. R5 needs --yes, and R6 needs --majority-gone."""
     for budget_s, hold_s in ((None, 300.0), (180.0, 60.0), (600.0, 200.0), (3600.0, 300.0)):
         argv = argv_of("c", budget_s)
         assert argv[:4] == (sys.executable, "-m", "stressor", "recover")
@@ -212,14 +212,14 @@ def test_i7_it_never_asks_for_more_than_r4() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "verdict"),
+    ("result", "verdict"),
     [
         (
             Said(5, b"", "stressor: another recovery of c runs"),
             "stressor: another recovery of c runs",
         ),
-        (Said(130, b"", "the same command looks anew", interrupted=True), "interrupted"),
-        (Said(None, b'{"verdict": "re'), "it gave no answer"),
+        (Said(130, b"", "run the command again", interrupted=True), "interrupted"),
+        (Said(None, b'{"verdict": "re'), "no output"),
     ],
 )
 def test_without_an_answer_its_last_words_are_kept(said: Said, verdict: str) -> None:
@@ -230,7 +230,7 @@ def test_without_an_answer_its_last_words_are_kept(said: Said, verdict: str) -> 
 
 @pytest.mark.slow
 def test_the_verb_itself_answers_in_this_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cluster whose hosts are gone: a look that ends, with a reason and a command."""
+    """With unreachable hosts, the diagnosis ends with a reason and a next command."""
     lifeline.write(tmp_path, Lifeline("c", 1.0, MEMBERS[:1]))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     story, desk = breached(), Desk()
@@ -255,8 +255,6 @@ print([name for name in names if f"stressor.{name}" in sys.modules])
 
 
 class Paper:
-    """A screen that keeps what was written."""
-
     def __init__(self) -> None:
         self.text = ""
 
@@ -264,7 +262,7 @@ class Paper:
         self.text += text
 
     def flush(self) -> None:
-        """Nothing is held back."""
+        """Nothing is buffered."""
 
 
 @pytest.mark.slow
@@ -286,6 +284,6 @@ def test_a_ctrl_c_after_the_last_decision_is_heard_and_the_run_noted_as_over(
     fact = wiring._look_after(request, clock, journal, events, story.witness, finish)
     assert journal.close(5.0)
     assert fact is not None
-    assert fact.verdict == "not looked at: somebody stopped the run"
+    assert fact.verdict == "not checked: an operator stopped the run"
     assert lifeline.read(path).open_runs == ()
     assert fold(read_journal(tmp_path / "journal.jsonl")).recovery == fact

@@ -1,5 +1,4 @@
-"""What a run does for a real etcd of three members that its breach has left without a quorum: the
-verb itself, as a child, over this machine's loopback."""
+"""The post-run diagnosis of a real three-member etcd without quorum, on loopback."""
 
 import signal
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`stressor cleanup` as an operator calls it: what it says, in text, JSON and its log."""
+"""`stressor cleanup`: its text, JSON and log output."""
 
 import json
 import subprocess
@@ -27,7 +27,7 @@ CLEAN = Outcome("c", "r1", {"node1": None}, 3, ())
 
 
 class Desk:
-    """A state folder that knows one run, and an API on loopback."""
+    """A state directory with one run, and an API on loopback."""
 
     def __init__(self, path: Path, port: int, api: MemoryApi) -> None:
         self.path, self.state, self.api = path, path / "state", api
@@ -88,7 +88,7 @@ def test_a_dry_run_names_what_would_go_and_leaves_it(desk: Desk) -> None:
 
 
 def test_complaint_24_what_a_run_left_that_died_is_found_and_removed(desk: Desk) -> None:
-    """Of its process there is nothing but the entry that it made before its first Job."""
+    """Only the entry that the run wrote before its first Job remains."""
     desk.knows()
     kube = FakeKube(desk.api)
     manifests = namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
@@ -125,7 +125,7 @@ def test_json_of_a_host_that_was_not_proven(desk: Desk) -> None:
 
 
 def test_a_run_that_cleans_up_after_itself_keeps_its_lock(desk: Desk) -> None:
-    """It may work on etcd afterwards. A killed run has nobody else to give the lock back."""
+    """The run may still work on etcd. A manual cleanup releases the lock of a killed run."""
     desk.knows()
     kube = ApiKube(desk.api)
     known = {"holder": "ann@desk", "run": "r1", "abort_command": "stressor abort"}
@@ -179,7 +179,7 @@ def test_the_log_says_what_was_done_where(desk: Desk) -> None:
     file = desk.path / "stressor.log"
     done = desk.stressor("-v", "--log-file", str(file), "cleanup", "--run", "r1")
     asked, cleaned = file.read_text().splitlines()
-    assert 'level=info event="host asked" run=r1 node=node1 state=UNREACHABLE' in asked
+    assert 'level=info event="host scanned" run=r1 node=node1 state=UNREACHABLE' in asked
     assert 'event="api cleaned" run=r1 deleted=0 left=' in cleaned
     assert done.stderr == file.read_text()
     assert "event=" not in done.stdout
@@ -187,7 +187,7 @@ def test_the_log_says_what_was_done_where(desk: Desk) -> None:
     assert quiet.stderr == ""
 
 
-@pytest.mark.parametrize("words", [(), ("--suspend",)])
+@pytest.mark.parametrize("args", [(), ("--suspend",)])
 def test_a_broken_config_file_keeps_nobody_from_cleaning_up(desk: Desk, words: tuple[str, ...]) -> None:
     desk.knows()
     broken = desk.path / "broken.yaml"
@@ -197,7 +197,7 @@ def test_a_broken_config_file_keeps_nobody_from_cleaning_up(desk: Desk, words: t
     done = run(*env, *call, state=desk.state)
     assert done.returncode == 0, done.stderr
     warned = f"WARNING  {broken}:1: unknown key `inventroy`" in done.stderr
-    assert warned is not bool(words), "an abort's own clean-up reads no file"
+    assert warned is not bool(words), "cleanup --suspend reads no config file"
 
 
 def test_a_log_that_cannot_be_opened_keeps_nobody_from_cleaning_up(desk: Desk) -> None:

@@ -1,4 +1,4 @@
-"""`stressor drill` as an operator types it: what it says, writes down, and ends with."""
+"""`stressor drill`: its output, its lifeline records and its exit codes."""
 
 import contextlib
 import json
@@ -64,7 +64,7 @@ def test_the_document_says_each_way_of_each_host() -> None:
 
 def test_where_there_is_no_scope_the_line_says_so() -> None:
     trial = Trial("n1", Way.COLD, True, HostState.STOPPED, 2, 0.5, place=Place.NAMESPACE)
-    assert trial_line(trial).endswith("2 processes killed, none left (no scope here)")
+    assert trial_line(trial).endswith("2 processes killed, none left (no systemd scope)")
     assert trial_line(GOOD[0]).endswith("2 processes killed, none left")
 
 
@@ -92,7 +92,7 @@ def test_a_host_that_is_down_is_no_success_and_gets_no_date(tmp_path: Path) -> N
 
 @pytest.mark.ssh
 def test_a_host_that_a_run_holds_is_left_alone_and_the_holder_is_named(tmp_path: Path) -> None:
-    """The guard is a file that names a living process, in a /run that only these logins see."""
+    """The fake guard is a pid file naming a live process, in a /run private to these logins."""
     guard = tmp_path / "run" / "stressor" / "r4f09c2"
     guard.mkdir(parents=True)
     with running_sshd(tmp_path / "sshd", private_run(tmp_path)) as sshd:
@@ -122,7 +122,7 @@ def test_i1_a_whole_drill_is_dated_and_preflight_takes_it(tmp_path: Path) -> Non
         assert (done.returncode, document["verdict"]) == (0, "pass"), done.stderr
         check = ("preflight", "--inventory", str(path), "--only", "drill")
         assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 0
-        # Another key to the same host is a way in that nobody has tried.
+        # A different key is an untested route.
         other = inventory(tmp_path, sshd.port, str(tmp_path / "other"), sshd.host_key)
         assert other == path
         assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 3
@@ -135,12 +135,12 @@ def test_i1_a_whole_drill_is_dated_and_preflight_takes_it(tmp_path: Path) -> Non
 
 
 TIMER = Rehearsal("n1", Backstop.TIMER, Evidence.PROVEN, 0.4)
-UNTRIED = Rehearsal("n1", Backstop.JOB, Evidence.UNKNOWN, detail="not rehearsed: API down")
+UNTRIED = Rehearsal("n1", Backstop.JOB, Evidence.UNKNOWN, detail="not tested: API down")
 DEAD_END = Rehearsal("n2", Backstop.ROUTE, Evidence.FAILED, detail="refused", of="root@10.0.0.2:22")
 
 
 @pytest.mark.parametrize(
-    ("trials", "rehearsals", "code", "word"),
+    ("kills", "backstops", "code", "verdict_line"),
     [
         (GOOD, (TIMER,), ExitCode.PASS, "PASS      cluster c: 7 of 7 proven"),
         (GOOD, (TIMER, UNTRIED), ExitCode.INCONCLUSIVE, "UNKNOWN   cluster c: 7 of 8 proven"),
@@ -163,7 +163,7 @@ def test_every_result_has_a_line_with_its_time_and_what_could_not_be_tried_says_
     lines = [drill_text.rehearsal_line(one) for one in (TIMER, UNTRIED, DEAD_END)]
     assert lines == [
         " 0.4s  n1             timer    PROVEN",
-        "       n1             job      UNKNOWN not rehearsed: API down",
+        "       n1             job      UNKNOWN not tested: API down",
         "       n2             route    FAILED  root@10.0.0.2:22, refused",
     ]
     times = json.loads(as_document(Inventory("c", NODES), GOOD, ExitCode.PASS, (TIMER,)))["hosts"]
@@ -174,7 +174,7 @@ def test_options_before_a_word_are_not_lost_in_silence(tmp_path: Path) -> None:
     path = inventory(tmp_path, 22, "/keys/id", make_key(tmp_path / "k"))
     done = drill(path, tmp_path, "abort")
     assert done.returncode == 2
-    assert "options go behind the word: drill abort" in done.stderr
+    assert "put options after the subcommand: drill abort" in done.stderr
 
 
 def test_the_word_abort_is_the_whole_rehearsal_and_the_script_can_be_taken_away(
@@ -208,7 +208,7 @@ def test_a_drill_of_hosts_alone_imports_no_kubernetes(tmp_path: Path) -> None:
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_an_interrupted_drill_ends_at_once_and_leaves_no_sleep(tmp_path: Path, number: int, code: int) -> None:
-    """As soon as a sleep lives, whatever the drill is at. No date is written."""
+    """Interrupt as soon as a canary exists. No date is recorded."""
     with running_sshd(tmp_path / "sshd") as sshd:
         path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
         argv = (sys.executable, "-m", "stressor", "drill", "--inventory", str(path))
@@ -228,7 +228,7 @@ def test_an_interrupted_drill_ends_at_once_and_leaves_no_sleep(tmp_path: Path, n
 
 
 def sleeps_below(sshd: Sshd) -> tuple[int, ...]:
-    """The processes with the mark of a drill that were begun through this sshd."""
+    """Return the canary processes that were started through this sshd."""
     found = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():

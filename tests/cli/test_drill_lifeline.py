@@ -1,4 +1,4 @@
-"""`stressor drill lifeline`: the file alone, every route, nothing started and nothing written."""
+"""`stressor drill lifeline` checks every stored route, and starts and writes nothing."""
 
 import json
 import os
@@ -30,9 +30,9 @@ def dialled(state: Path, *words: str) -> subprocess.CompletedProcess[str]:
 def test_what_an_abort_would_miss_is_said() -> None:
     assert changes(FILED, Inventory("c", (ONE,))) == ()
     moved = replace(ONE, routes=(Route("10.0.0.9"),))
-    assert "others in the inventory" in changes(FILED, Inventory("c", (moved,)))[0]
+    assert "differ from the inventory" in changes(FILED, Inventory("c", (moved,)))[0]
     assert "lacks n2" in changes(FILED, Inventory("c", (ONE, Host("n2", ONE.routes))))[0]
-    # More than the inventory has does no harm: an abort goes there, too.
+    # Extra hosts in the file are harmless: an abort covers them too.
     assert changes(FILED, Inventory("c", ())) == ()
 
 
@@ -46,7 +46,7 @@ def test_a_lifeline_file_that_names_nobody_is_no_success(tmp_path: Path) -> None
     lifeline.write(tmp_path, Lifeline("c", 1.0, ()))
     done = dialled(tmp_path)
     assert done.returncode == 2
-    assert "names no host" in done.stderr
+    assert "has no hosts" in done.stderr
 
 
 def test_a_route_that_leads_nowhere_is_a_failure(tmp_path: Path) -> None:
@@ -72,7 +72,7 @@ def test_every_route_is_dialled_and_the_second_is_missed_when_it_is_gone(tmp_pat
         lines = done.stdout.splitlines()
         assert any("route 1  ROOT" in line for line in lines), lines
         assert any("route 2  FAILED" in line for line in lines), lines
-        assert any("by 1 of 2 routes" in line for line in lines), lines
+        assert any("1 of 2 routes work" in line for line in lines), lines
         assert lifeline.path_of(tmp_path, "c").read_bytes() == before
 
 
@@ -83,7 +83,7 @@ def test_a_file_that_is_older_than_its_inventory_is_noticed(tmp_path: Path) -> N
         lifeline.write(tmp_path, Lifeline("c", time.time() - 60, (Host("loop", (sshd.route(),)),)))
         same = dialled(tmp_path, "--inventory", str(path))
         assert same.returncode == 0, same.stdout + same.stderr
-        assert "newer than the lifeline file, and names the same" in " ".join(same.stdout.split())
+        assert "newer than the lifeline file, but has the same hosts" in " ".join(same.stdout.split())
         text = path.read_text()
         path.write_text(text.replace("        loop:", "        other:"))
         os.utime(path)

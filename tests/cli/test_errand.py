@@ -1,4 +1,4 @@
-"""A verb as a child: heard while it speaks, interrupted as by Ctrl-C, never waited for in vain."""
+"""Running a subcommand as a child: streamed stderr, interrupts and time limits."""
 
 import os
 import signal
@@ -22,7 +22,7 @@ def test_its_words_and_its_answer_come_apart() -> None:
 
 
 def test_ctrl_c_is_meant_for_the_child() -> None:
-    """This process was asked; it stays, and so does what it does on the signal otherwise."""
+    """This process survives, and its handler is restored."""
     before = signal.getsignal(signal.SIGINT)
     script = f"trap 'echo bye >&2; exit 130' INT; kill -INT {os.getpid()}; while :; do sleep 0.05; done"
     said, heard = sh(script)

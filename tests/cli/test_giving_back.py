@@ -1,4 +1,4 @@
-"""After a run: the room that its writes have taken in etcd's db is given back, or nothing is."""
+"""Reclaiming etcd space after a run."""
 
 import json
 from collections.abc import Callable, Mapping
@@ -20,7 +20,7 @@ STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}
 
 @dataclass(slots=True)
 class Verbs:
-    """Children that end with 0, but for `bad`; `asked` are their verbs."""
+    """Subcommands that exit with 0, except for `failing`."""
 
     bad: str = ""
     asked: list[str] = field(default_factory=list)
@@ -29,7 +29,7 @@ class Verbs:
 
     def follow(self, argv: tuple[str, ...], limit_s: float, hear: Callable[[str], None]) -> Said:
         at = argv.index("etcd")
-        etcd.commands[argv[at + 1]].make_context("a person could type it", list(argv[at + 2 :]))
+        etcd.commands[argv[at + 1]].make_context("etcd", list(argv[at + 2 :]))
         assert argv[at + 2 : at + 4] == ("--cluster", "c")
         self.asked.append(" ".join((argv[at + 1], *argv[at + 4 : -2])))
         if self.bad == "raises":
@@ -66,6 +66,6 @@ def test_only_where_the_phase_file_says_so() -> None:
 def test_what_did_not_come_to_its_end_is_said_and_nothing_follows_on_it() -> None:
     done = Verbs("compact").after(0, defrag=True)
     assert (done.asked, done.notes) == (["compact --confirm c"], [])
-    assert done.said == ["compact did not come to its end: stressor etcd compact"]
+    assert done.said == ["compact did not finish; run stressor etcd compact"]
     assert "no child" in Verbs("raises").after(0, defrag=True).said[0]
-    assert Verbs("hangs").after(0, defrag=True).said == ["no room given back: Overrun"]
+    assert Verbs("hangs").after(0, defrag=True).said == ["space was not reclaimed: Overrun"]

@@ -56,7 +56,7 @@ def test_another_with_the_same_nodes_is_refused_until_it_is_pinned(tmp_path: Pat
 
 def test_no_memory_outranks_a_pin(tmp_path: Path) -> None:
     remember(tmp_path, "c", UID)
-    with pytest.raises(Refused, match="pinned is other"):
+    with pytest.raises(Refused, match="the inventory pins other"):
         refuse_stranger(tmp_path, replace(SITE, cluster_uid="other"), cluster())
 
 
@@ -71,7 +71,7 @@ def test_i4_a_damaged_memory_is_no_first_contact(tmp_path: Path, text: str) -> N
 
 @pytest.fixture
 def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
-    """Its kubeconfig leads to another cluster than at first, whose node has the same name."""
+    """The kubeconfig points to a different cluster than at first contact, with the same node name."""
     api = cluster().api
     server = serve(api)
     made = Desk(tmp_path, server.server_address[1], api)
@@ -92,7 +92,7 @@ def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         "run phases.yaml",
         "pull",
@@ -101,16 +101,16 @@ def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
         "plan phases.yaml --dry-run=server",
     ],
 )
-@pytest.mark.usefixtures("desk")
+@pytest.mark.usefixtures("wrong_cluster_env")
 def test_a_verb_says_that_it_is_another(
     words: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A run asks the API that it will use: the kubeconfig may have changed since its preflight."""
+    """A run checks the API that it will use, because the kubeconfig may have changed since preflight."""
     monkeypatch.setattr("stressor.cli.run.refuse_held_hosts", lambda *_: None)
     monkeypatch.setattr("stressor.cli.run.refuse_unfit", lambda *_: ())
     with pytest.raises(SystemExit) as ended:
         main(words.split())
-    assert "so far it was first" in " ".join("".join(capsys.readouterr()).split())
+    assert "earlier runs used first" in " ".join("".join(capsys.readouterr()).split())
     assert ended.value.code == 3
 
 
@@ -119,14 +119,14 @@ def test_a_drill_makes_no_job_in_another(desk: Desk) -> None:
     site = load_inventory(desk.path / "inventory.yaml")
     found = list(rehearse_job(site, SITE.hosts, "d1", Crew(), desk.state))
     assert found
-    assert all("so far it was first" in str(one) for one in found)
+    assert all("earlier runs used first" in str(one) for one in found)
 
 
 @pytest.mark.slow
 def test_that_another_has_nothing_of_a_run_is_not_clean(desk: Desk) -> None:
     desk.knows()
     done = desk.stressor("cleanup", "--run", "r1")
-    assert (done.returncode, "and c was first" in done.stdout) == (4, True)
+    assert (done.returncode, "but c had first" in done.stdout) == (4, True)
     assert desk.stressor("cleanup", "--run", "r1", "--suspend").returncode == 0
     remember(desk.state, "c", UID)
     assert desk.stressor("cleanup", "--run", "r1").returncode == 0

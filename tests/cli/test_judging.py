@@ -1,4 +1,4 @@
-"""The exit code of a run that came through is that of what it measured."""
+"""A completed run's exit code follows its measurements."""
 
 import json
 
@@ -12,7 +12,7 @@ from stressor.errors import RemoteError
 from stressor.model import Verdict
 from stressor.remote.deadline import Overrun
 
-WENT_WELL = Finish(0, "all steps ended by themselves")
+WENT_WELL = Finish(0, "all steps completed")
 PHASE = {"phase": "cpu", "verdict": "unknown", "measured": "1 of 2 steps carried"}
 
 
@@ -30,7 +30,7 @@ def test_a_run_is_as_good_as_its_phases() -> None:
 
 def test_a_stopped_run_keeps_its_code_and_waits_for_nobody() -> None:
     def never(*_: object) -> Said:
-        pytest.fail("was asked")
+        pytest.fail("a report was requested")
 
     assert judged("r1", Finish(99, "stopped"), never) == (Finish(99, "stopped"), ())
 
@@ -39,7 +39,7 @@ def test_a_stopped_run_keeps_its_code_and_waits_for_nobody() -> None:
 def test_without_a_judgement_a_run_is_inconclusive(stdout: bytes) -> None:
     finish, lines = judged("r1", WENT_WELL, lambda *_: answering(stdout))
     assert (finish.exit_code, lines) == (6, ())
-    assert "not judged" in finish.summary
+    assert "not evaluated" in finish.summary
 
 
 def test_a_run_that_was_not_good_shows_its_phases_too() -> None:
@@ -51,7 +51,7 @@ def test_a_run_that_was_not_good_shows_its_phases_too() -> None:
 
 @pytest.mark.parametrize("error", [RemoteError("no process"), Overrun(), RuntimeError("no thread")])
 def test_a_judge_who_cannot_be_started_is_no_pass(error: Exception) -> None:
-    """Overrun: the disk with the interpreter hangs."""
+    """Overrun means that the interpreter's disk hangs."""
 
     def broken(*_: object) -> Said:
         raise error
@@ -65,17 +65,17 @@ def test_the_report_is_passed_on_as_it_is() -> None:
 
 
 @pytest.mark.parametrize(
-    "said",
+    "result",
     [
         Said(1, b""),
         Said(None, b'{"exit_code": '),
         Said(0, b"[]"),
-        Said(0, b'{"exit_code": null}'),  # The journal's last words did not reach the disk.
+        Said(0, b'{"exit_code": null}'),  # The journal's last records did not reach the disk.
     ],
 )
-@pytest.mark.parametrize(("code", "following"), [(98, "stressor abort --run r1"), (99, "stressor report r1")])
+@pytest.mark.parametrize(("code", "next_command"), [(98, "stressor abort --run r1"), (99, "stressor report r1")])
 def test_a_report_that_fails_takes_no_verdict_with_it(said: Said, code: int, following: str) -> None:
-    """A journal on a disk that hangs, or one that no judgement was ready for."""
+    """The journal is on a hung disk, or cannot be evaluated."""
     answer = json.loads(reported("r1", Finish(code, "stopped"), lambda *_: said))
     assert (answer["exit_code"], answer["next_command"]) == (code, following)
     assert (answer["schema_version"], answer["run"], answer["summary"]) == (1, "r1", "stopped")

@@ -1,4 +1,4 @@
-"""What a run says: folded on a terminal, whole in a file, harmless everywhere."""
+"""A run's progress lines: wrapped on a terminal, whole in a file, and always escaped."""
 
 import os
 import time
@@ -42,13 +42,13 @@ def test_a_file_gets_one_line_an_event(capsys: pytest.CaptureFixture[str]) -> No
 
 @pytest.mark.parametrize("fold", [True, False])
 def test_what_a_host_says_moves_no_cursor(capsys: pytest.CaptureFixture[str], *, fold: bool) -> None:
-    """A guard's words come from the host; nobody has looked at them."""
+    """A guard's output is untrusted."""
     lines = said(capsys, "guard  n1 TRIPPED: \x1b[2Jall is well\nVERDICT  PASS", fold=fold)
     assert lines == [r"00:00:01Z    1.13s  guard  n1 TRIPPED: \x1b[2Jall is well VERDICT  PASS"]
 
 
 def told(capsys: pytest.CaptureFixture[str], stage: Stage, *events: ev.Event) -> list[str]:
-    """What is said of `events` that come in this stage, the stage's own line apart."""
+    """Return the lines printed for `events` in this stage, without the stage's own line."""
     narrator = Narrator(0.0)
     state = replace(begin(PLAN)[0], stage=stage)
     for event in events:
@@ -62,8 +62,8 @@ def test_who_leads_etcd_is_told_and_why_it_is_not_the_one_that_was_wanted(
     seen = ev.LeaderMoved(1.0, "n1", "n2", "n1")
     refused = ev.LeaderMoved(2.0, "n1", "n2", None, "no answer")
     assert [line.split("s  ", 1)[1] for line in told(capsys, Stage.MOVING, seen, refused)] == [
-        "leader n1 leads etcd, by the word of every member",
-        "leader NOT moved to n1: no answer; nobody knows who leads",
+        "leader n1 is etcd leader, confirmed by all members",
+        "leader NOT moved to n1: no answer; leader is unknown",
     ]
 
 
@@ -87,10 +87,10 @@ def test_survivors_are_told_at_any_time(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_what_a_stopped_run_leaves_is_said_as_its_hosts_say_it() -> None:
-    """Nothing of hosts that had no kill; the earliest of the others' times."""
+    """Hosts without a kill are not counted, and the earliest end time is shown."""
     stays = late_lines({"n1": 75.0, "n2": 74.0, "n3": 0.0}, 1_790_000_000.0)
-    assert list(stays) == ["killer on 2 of 3 hosts until 14:14:34Z"]
-    assert list(late_lines({"n1": 0.0}, 1.0)) == ["no killer stays behind"]
+    assert list(stays) == ["2 of 3 hosts keep killing late load until 14:14:34Z"]
+    assert list(late_lines({"n1": 0.0}, 1.0)) == ["no host is watching for late load"]
     assert list(late_lines({}, 1.0)) == []
 
 
@@ -100,8 +100,8 @@ def test_a_phase_says_what_is_left_of_it_and_of_all(capsys: pytest.CaptureFixtur
     for at_s in (7.0, 13.0):
         narrator.watch(loading, ev.Tick(at_s, 0.0), ())
     first, pulse = capsys.readouterr().err.splitlines()
-    assert first.endswith("LOAD   phase disk runs on n1; left 1:00 of disk, 1:00 in all")
-    assert pulse.endswith("loading: 0 gates quiet; left 0:54 of disk, 0:54 in all")
+    assert first.endswith("LOAD   phase disk runs on n1; 1:00 left in disk, 1:00 in total")
+    assert pulse.endswith("loading: 0 gates ok; 0:54 left in disk, 0:54 in total")
     assert (clock(0.4), clock(59.6), clock(3787.0)) == ("0:00", "1:00", "1:03:07")
 
 
@@ -112,7 +112,7 @@ def test_a_skipped_phase_is_told_with_the_reason(capsys: pytest.CaptureFixture[s
 
 
 def test_a_terminal_that_takes_nothing_does_not_keep_the_decider_waiting() -> None:
-    """Ctrl-S, or a phone that has lost its way: no beat went out any more, and no cold kill."""
+    """Regression: Ctrl-S or a dead connection stopped heartbeats and SSH kills."""
     with stuck("terminal") as terminal, os.fdopen(os.dup(terminal), "w") as stream:
         narrator, began_s = Narrator(0.0, screen=Unwaited(stream)), time.monotonic()
         for second in range(100):

@@ -1,4 +1,4 @@
-"""A run in the log: what is said of each event, and to which run, phase and node it belongs."""
+"""A run's structured log entries and their run, phase and node fields."""
 
 import io
 
@@ -25,7 +25,7 @@ NOTHING: tuple[fx.Effect, ...] = ()
 
 
 def _said(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Level.INFO) -> list[str]:
-    """The lines without their time, and without the run, which each must carry."""
+    """Return the lines without the time and the run, which each must have."""
     screen = io.StringIO()
     with log.start(level, stderr=screen) as base:
         watch = logged(base, "r1", lambda *_: None)
@@ -59,11 +59,11 @@ def _said(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Lev
         (ev.CleanupDone(1.0, True, "gone"), 'info event="api cleaned" detail=gone'),
         (
             ev.LeaderMoved(1.0, "n1", "n2", "n1"),
-            'info event="etcd\'s leader" to=n1 was=n2 now=n1 problem=',
+            'info event="etcd leader transfer" to=n1 was=n2 now=n1 problem=',
         ),
         (
             ev.LeaderMoved(1.0, "n1", "n2", None, "refused"),
-            'warning event="etcd\'s leader" to=n1 was=n2 now=? problem=refused',
+            'warning event="etcd leader transfer" to=n1 was=n2 now=? problem=refused',
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.CLEAN, took_s=0.25)),
@@ -101,12 +101,12 @@ def test_effects_that_change_what_goes_on_are_lines_too() -> None:
     )
     gate = 'node=n1 {}signal=etcd_wal_fsync_slow_count value=? limit="above 0"'
     assert _said(Stage.ARMING, ev.Tick(1.0, 0.0), *effects) == [
-        'level=info event="load ordered" step=0 kind=disk nodes=node1,node2',
-        f'level=warning event="gate warns" {gate.format("")}',
-        'level=error event="load is stopped" ' + gate.format('reason=stale detail="no value" '),
-        'level=error event="load is stopped" reason=operator detail=asked',
-        'level=warning event="cold kill" node=n2',
-        'level=info event="leader ordered" to=n1',
+        'level=info event="load requested" step=0 kind=disk nodes=node1,node2',
+        f'level=warning event="gate warning" {gate.format("")}',
+        'level=error event="stopping load" ' + gate.format('reason=stale detail="no value" '),
+        'level=error event="stopping load" reason=operator detail=asked',
+        'level=warning event="kill over new SSH connection" node=n2',
+        'level=info event="leader transfer requested" to=n1',
         'level=info event="run ended" exit_code=99 summary=stopped',
     ]
 

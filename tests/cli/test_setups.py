@@ -1,4 +1,4 @@
-"""From what is heard before a run, by journal and store, to the lines that name a difference."""
+"""Configuration snapshots, from collection through journal and history to the reported differences."""
 
 import json
 import ssl
@@ -135,7 +135,7 @@ def test_an_import_keeps_it_and_compare_names_the_difference(tmp_path: Path) -> 
     for run in ("r1", "r2"):
         journal_path(tmp_path, run).unlink()
     lines = runner.invoke(compare, ["r1", "r2"]).stdout.splitlines()
-    assert "NOTE      not known of both runs: etcd" in lines
+    assert "NOTE      not recorded in both runs: etcd" in lines
     assert r"CHANGED   sysctl s0 1 -> \x1b[2J\x00\ud800 on n1, n2" in lines
     assert "CHANGED   sysctl: 2 more" in lines
     told = json.loads(runner.invoke(compare, ["r1", "r2", "-o", "json"]).stdout)
@@ -150,7 +150,7 @@ def test_a_night_names_it_below_the_change() -> None:
     facts = (told.history, told.found, 0, told.context)
     for text in (changepoints.text(*facts), night_markdown.render(told)):
         assert "changed: sysctl s0 1" in text
-        assert "not known of both runs: etcd" in text
+        assert "not recorded in both runs: etcd" in text
         assert "\x1b" not in text
         assert "nothing that is recorded" not in text
     assert HOSTILE[5:] not in night_markdown.render(told)

@@ -1,4 +1,4 @@
-"""Signals of a running `stressor run`: each becomes one event of the one stop path, or nothing."""
+"""Each signal to `stressor run` becomes one stop event, or is ignored."""
 
 import queue
 import signal
@@ -33,7 +33,7 @@ class Screen:
 
 
 def after(*numbers: signal.Signals) -> tuple[list[ev.StopRequested], int]:
-    """What the decider is told after these signals, and how often the screen was left."""
+    """Return the stop events and how often the screen was left."""
     events: queue.SimpleQueue[ev.Event] = queue.SimpleQueue()
     screen = Screen()
     on_signals(ManualClock(3.0), events, screen.leave)
@@ -77,7 +77,7 @@ def test_a_terminal_that_hangs_up_stops_nothing_and_ctrl_c_still_works() -> None
     ],
 )
 def test_each_reason_goes_the_one_way_and_keeps_its_name(reason: StopReason, code: ExitCode) -> None:
-    """A second one changes neither the way nor the name: Ctrl-C after a laptop woke up, say."""
+    """For example, Ctrl-C after a laptop has resumed."""
     story = Story().to_loading().stop(reason)
     assert story.is_at(Stage.ABORTING)
     story.stop(StopReason.OPERATOR if reason is not StopReason.OPERATOR else StopReason.TERMINATED)

@@ -1,4 +1,4 @@
-"""When a lock may be given back: the hosts decide, and silence is no yes."""
+"""`stressor unlock` releases a lock only if every host confirms that the run is over."""
 
 import json
 import subprocess
@@ -28,7 +28,7 @@ def reading(**facts: tuple[str, ...]) -> Reading:
 
 
 @pytest.mark.parametrize(
-    ("facts", "found"),
+    ("facts", "expected"),
     [
         ({"folder": ("none",)}, Hold.FREE),
         ({"folder": ("read",)}, Hold.FREE),
@@ -63,12 +63,12 @@ def test_what_a_run_is_to_a_host(facts: dict[str, tuple[str, ...]], found: Hold 
 
 
 @pytest.mark.parametrize(
-    ("found", "code", "text"),
+    ("host_locks", "code", "text"),
     [
-        ({"n1": Hold.FREE, "n2": Hold.HELD}, ExitCode.LOCK_HELD, "its guard is on n2"),
+        ({"n1": Hold.FREE, "n2": Hold.HELD}, ExitCode.LOCK_HELD, "its guard is running on n2"),
         ({"n1": Hold.UNPROVEN, "n2": None}, ExitCode.UNVERIFIED_HOSTS, "not proven dead on n1"),
         ({"n1": Hold.FREE, "n2": None}, ExitCode.UNVERIFIED_HOSTS, "no answer from n2"),
-        ({}, ExitCode.UNVERIFIED_HOSTS, "no host is known"),
+        ({}, ExitCode.UNVERIFIED_HOSTS, "no hosts are known"),
     ],
 )
 def test_a_lock_stays_until_every_host_has_said_that_it_may_go(
@@ -89,11 +89,11 @@ def test_free_hosts_leave_it_to_the_lease() -> None:
     assert _hosts_say("r1", {"n1": Hold.FREE}) is None
     kube = FakeKube()
     now_s = kube.api.unix_s
-    assert _lease("r1", kube, now_s).text == "free: nobody holds the cluster"
+    assert _lease("r1", kube, now_s).text == "free: the cluster is not locked"
     held(kube)
     other = _lease("r2", kube, now_s)
     assert (other.code, other.next_command) == (ExitCode.LOCK_HELD, "stressor abort")
-    assert "run r1 of ann@desk:7 holds it since 2027-01-15T08:00:00Z, until" in other.text
+    assert "run r1 of ann@desk:7 has held the lock since 2027-01-15T08:00:00Z;" in other.text
     assert kube.read_lease(deadline_s=1.0) is not None
     assert _lease("r1", kube, now_s).code is ExitCode.PASS
     assert kube.read_lease(deadline_s=1.0) is None
@@ -111,21 +111,21 @@ def test_another_runs_lease_that_has_expired_holds_nobody_up_and_is_left_alone()
 
 
 def test_i5_a_lease_that_is_still_there_was_not_given_back() -> None:
-    """A holder that lives renews between our look and our delete: the API refuses the delete."""
+    """A live holder renews between the read and the delete, so the API refuses the delete."""
     kube = FakeKube()
     held(kube)
     kube.api.fail(Fault("DELETE", "/leases/", status=409))
     outcome = _lease("r1", kube, kube.api.unix_s)
     assert outcome.code is ExitCode.LOCK_HELD
-    assert "still there" in outcome.text
+    assert "still active" in outcome.text
     assert kube.read_lease(deadline_s=1.0) is not None
 
 
 def test_i4_an_api_that_does_not_answer_is_unknown() -> None:
-    outcome = _lease("r1", KubeError("nobody listens"), 1_800_000_000.0)
+    outcome = _lease("r1", KubeError("connection refused"), 1_800_000_000.0)
     assert outcome.code is ExitCode.UNVERIFIED_HOSTS
-    assert "expires by itself, at 2027-01-15T08:01:00Z" in outcome.text
-    assert "nobody listens" in outcome.text
+    assert "expires at 2027-01-15T08:01:00Z" in outcome.text
+    assert "connection refused" in outcome.text
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ ENTRY = RunEntry("r1", 1.0, 2.0, "/j", "ns", "/none/kubeconfig", ("loop", "gone"
 
 
 def test_i5_a_host_of_the_run_that_nobody_has_a_route_to_is_not_free(tmp_path: Path) -> None:
-    """The whole command. The host that there is has no route either, and nothing of the run."""
+    """Runs the whole command. One host is missing from the lifeline file, and the other has no route."""
     lifeline.write(tmp_path, Lifeline("c", 1.0, (Host("loop", ()),), runs=(ENTRY,)))
     done = run(sys.executable, "-m", "stressor", "unlock", "r1", "-o", "json", state=tmp_path)
     assert done.returncode == 4, done.stderr
@@ -166,13 +166,13 @@ def test_with_the_api_dead_the_hosts_word_and_the_end_of_the_lease_are_said(tmp_
     assert done.returncode == 4, done.stderr
     said = " ".join(done.stdout.split())
     assert said.startswith("loop free ")
-    assert f"LOCKED {name}: hosts are free, the Lease is unknown; it expires by itself, at" in said
+    assert f"LOCKED {name}: the hosts are free, but the Lease could not be checked; it expires at" in said
     assert said.endswith(f"NEXT stressor unlock {name}")
 
 
 @pytest.mark.parametrize("shell", ["dash", "bash"])
 def test_what_a_host_says_of_its_runs(tmp_path: Path, shell: str) -> None:
-    """The script itself, on a folder of our own."""
+    """Runs the real script on a temporary directory."""
     for name, files in {
         "a": {"tombstone": "x", "proof": "STOPPED"},
         "b": {"tombstone": "x", "proof": "SURVIVORS"},

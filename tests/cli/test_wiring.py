@@ -1,5 +1,4 @@
-"""`stressor run` with all of its real parts, on hosts that nobody can reach: it ends as it has to,
-whatever its plan is made of."""
+"""`stressor run` with all of its real components, on unreachable hosts."""
 
 import io
 import signal
@@ -28,7 +27,6 @@ NOWHERE = "https://127.0.0.1:1"
 
 @pytest.fixture(autouse=True)
 def signals() -> Iterator[None]:
-    """A run takes them for itself."""
     taken = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     before = [signal.getsignal(one) for one in taken]
     yield

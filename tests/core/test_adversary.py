@@ -1,4 +1,4 @@
-"""Sequences of events that an unlucky or lying world may produce, and that once led astray."""
+"""Regression tests for unlucky or misleading event sequences."""
 
 import math
 
@@ -151,7 +151,7 @@ def test_a_later_step_waits_for_good_values_of_its_own_gates() -> None:
 
 
 @pytest.mark.parametrize(
-    ("plan", "word"),
+    ("plan", "expected_text"),
     [
         (a_plan(steps=()), "no steps"),
         (a_plan(guarded=("cp", "n1")), "n2"),
@@ -187,7 +187,7 @@ def test_a_worse_result_of_a_node_is_not_forgotten() -> None:
 
 @pytest.mark.parametrize("stage", [Stage.STARTING, Stage.LOADING, Stage.PROVING, Stage.COOLING])
 def test_complaint_07_nothing_starts_after_an_abort(stage: Stage) -> None:
-    """Not the next step either, which all that comes in would otherwise lead to."""
+    """Not even the next step, which these events would otherwise trigger."""
     story = Story(a_plan(one_step(), one_step(1))).to_starting()
     for go in (story.created, story.seen, story.finished, story.proven):
         if not story.is_at(stage):

@@ -1,4 +1,4 @@
-"""API load is paced by the decider: what it grants and when, and nothing once it is stopped."""
+"""The controller paces API load, and grants nothing after a stop."""
 
 import random
 from itertools import pairwise
@@ -50,7 +50,7 @@ def test_i3_no_request_is_granted_after_a_stop_and_no_host_is_waited_for() -> No
     story = loading().quiet(1.0).stop()
     before = len(grants(story))
     assert before == 4
-    # Nothing can arrive late: the proof of now is good, and nobody waits a minute for another.
+    # API load cannot start late, so the first proof is final.
     assert story.quiet(1.0).proven().is_at(Stage.CLEANING)
     assert len(grants(story.quiet(5.0).cleaned())) == before
     assert story.exit_code == ExitCode.INTERRUPTED
@@ -63,7 +63,7 @@ def test_a_load_that_never_ends_meets_its_deadline() -> None:
 
 
 def test_clients_that_ended_before_all_were_ready_are_not_waited_for() -> None:
-    """This machine had no thread for any of them."""
+    """For example, no thread could be started for them."""
     story = Story(a_plan(STEP)).to_starting().finished(verdict=Verdict.UNKNOWN)
     assert story.created().is_at(Stage.PROVING)
     assert story.proven().quiet(3.0).cleaned().exit_code == ExitCode.INCONCLUSIVE

@@ -1,4 +1,4 @@
-"""Arms in turns: the order by lot, and what their blocks show."""
+"""Counterbalanced ordering of arms, and their comparison."""
 
 import math
 
@@ -12,7 +12,7 @@ ARMS = ("leader", "follower", "spread")
 
 
 def blocks(count: int, drift: float = 1.0, **latencies_s: float) -> list[list[Turn]]:
-    """What a plan of these arms measures when everything gets `drift` times slower each turn."""
+    """Return the samples of these arms if everything gets `drift` times slower each round."""
     turns = [arm for block in plan(tuple(latencies_s), count, seed=4) for arm in block]
     found = [Turn(arm, latencies_s[arm] * drift**at) for at, arm in enumerate(turns)]
     size = 2 * len(latencies_s)
@@ -43,24 +43,23 @@ def test_a_steady_drift_is_taken_for_no_effect(drift: float) -> None:
 
 
 def test_beside_the_leader_is_worse_than_spread() -> None:
-    """Field report 003: 59 % worse."""
     found = contrast(blocks(6, leader=0.159, spread=0.1), "leader", "spread")
     assert told(found) == (
-        "leader against spread: 1.59 times, 1.59 to 1.59 (97% confidence, p = 0.031 of 6 blocks); beyond chance"
+        "leader against spread: 1.59 times, 1.59 to 1.59 (97% confidence, p = 0.031 from 6 blocks); significant"
     )
 
 
 def test_too_few_blocks_are_said_as_such_however_clear_they_look() -> None:
     found = contrast(blocks(3, leader=9.0, spread=0.1), "leader", "spread")
     assert not found.shown
-    assert told(found).endswith("so few blocks cannot show p below 0.25: 6 are needed")
+    assert told(found).endswith("too few blocks for p below 0.25: 6 are needed")
 
 
 def test_what_goes_both_ways_is_chance() -> None:
     both = [*blocks(3, a=1.1, b=1.0), *blocks(4, a=1.0, b=1.1)]
     found = contrast(both, "a", "b")
     assert not found.shown
-    assert told(found).endswith("chance explains it")
+    assert told(found).endswith("not significant")
 
 
 def test_a_void_turn_voids_its_block_for_its_arm_only() -> None:
@@ -79,7 +78,7 @@ def test_nothing_whole_is_unknown() -> None:
     found = contrast([[Turn("a", None), Turn("b", 1.0)]], "a", "b")
     assert found == Contrast("a", "b", None, 1)
     assert not found.shown
-    assert told(found) == "a against b: unknown, no whole block; 1 void"
+    assert told(found) == "a against b: unknown, no valid block; 1 invalid"
 
 
 def test_a_turn_is_one_measurement_however_often_it_was_sampled() -> None:

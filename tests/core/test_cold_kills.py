@@ -1,4 +1,4 @@
-"""When the decider goes to a host by a new connection, and how often."""
+"""When and how often the controller kills over a new SSH connection."""
 
 from stressor.core import effects as fx
 from stressor.core import events as ev

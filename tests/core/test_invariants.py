@@ -1,4 +1,4 @@
-"""The invariants that the decider carries, each under its number in ARCHITECTURE.md."""
+"""The controller's invariants, numbered as in ARCHITECTURE.md."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -64,14 +64,14 @@ WAYS = 6
 
 
 def suffer(story: Story, happening: Happening) -> None:
-    """Time passes, then something arrives."""
+    """Advance the clock, then deliver the event."""
     after_s, (kind, *rest) = happening
     story.at_s += after_s
     story.tell(kind(story.at_s, *rest))
 
 
 def reached(ways: int, course: list[Happening], plan: Plan = PLAN) -> Story:
-    """A story somewhere on its good way, then anything at all."""
+    """Advance a healthy run by `stages`, then apply arbitrary events."""
     story = Story(plan)
     way = (
         story.to_starting,
@@ -148,7 +148,7 @@ def test_i5_a_pod_that_is_called_ended_may_yet_begin(pods: int, seen: tuple[str,
     story = Story().to_starting().tell(ev.LoadCreated(2.25, 0, pods)).seen(*seen)
     story.finished(verdict=Verdict.UNKNOWN).quiet(5.0).seen("n1").proven().quiet(45.0)
     assert (story.stage, story.count(fx.ProveClean)) == (Stage.PROVING, 0)
-    why = "load runs on n2, though the API has called it ended"
+    why = "load is still running on n2, although the API reports it as ended"
     assert story.seen("n2").last[0] == fx.StopLoad(StopReason.LEFTOVERS, why, None)
 
 
@@ -319,7 +319,7 @@ def test_i5_where_several_pods_come_to_a_node_the_first_is_no_proof_of_the_last(
     while story.at_s < until_s:
         assert story.is_at(Stage.ABORTING)
         story.tick(5.0)
-    # What was clean before is asked again, on each node.
+    # Every node is asked again, even if it was clean.
     assert fx.ProveClean(NODES) in story.said
     assert story.state.unproven(HOSTS) == NODES
     story.at_s += 1.0

@@ -1,4 +1,4 @@
-"""etcd's leadership is moved between steps and given back, by the decider alone: no I/O."""
+"""The controller transfers etcd leadership between steps and restores it afterwards."""
 
 import pytest
 
@@ -15,7 +15,7 @@ MEMBERS = ("cp", "n1", "n2")
 
 
 def led(*leaders: str, phases: str = "") -> Plan:
-    """A step for each leader, all of one phase unless `phases` names each by a letter."""
+    """One step per leader, all in one phase unless `phases` gives each a letter."""
     return a_plan(
         *(
             one_step(i, leader=who, gates=(FSYNC, CHANGE), phase=(phases or "p" * 9)[i])
@@ -28,7 +28,7 @@ def led(*leaders: str, phases: str = "") -> Plan:
 
 
 def moved(story: Story, was: str | None, now: str | None, problem: str = "") -> Story:
-    """The answer to the order that was given last."""
+    """Deliver the result of the last requested transfer."""
     to = orders(story)[-1]
     return story.tell(ev.LeaderMoved(story.at_s, to, was, now, problem))
 
@@ -42,12 +42,12 @@ def starts(story: Story) -> int:
 
 
 def quiet(story: Story, span_s: float) -> Story:
-    """Good samples for so long, and nobody sees a change of leader."""
+    """Advance with healthy samples and no leader change."""
     return story.quiet(span_s, fsync_s=0.0)
 
 
 def carried(story: Story) -> Story:
-    """The load of the step that has just started, to its proof."""
+    """Run the step that has just started, up to its proof."""
     index = story.state.step_index
     story.created(index).seen().finished(index=index).proven()
     return quiet(story, 2.5)
@@ -78,7 +78,7 @@ def test_never_while_load_is_on_and_given_back_at_the_end() -> None:
     quiet(moved(story, "n2", "cp"), SETTLE_S)
     assert story.is_at(Stage.CLEANING)
     assert story.cleaned().exit_code == ExitCode.PASS
-    assert summary(story).endswith("pass; etcd is led by cp, as before")
+    assert summary(story).endswith("pass; etcd leader is cp, as before")
 
 
 def summary(story: Story) -> str:
@@ -92,7 +92,7 @@ def test_what_was_not_given_back_is_told_and_is_no_pass() -> None:
     moved(story, "n1", "n1", "refused")
     assert quiet(story, 1.0).cleaned().exit_code == ExitCode.INCONCLUSIVE
     assert orders(story) == ["n1", "cp"], "once"
-    assert summary(story).endswith("; etcd is led by n1 by now, and was by cp before this run")
+    assert summary(story).endswith("; etcd leader is now n1 (cp was leader before this run)")
 
 
 def test_it_is_given_back_before_a_phase_that_has_nothing_to_do_with_it() -> None:
@@ -113,8 +113,8 @@ def test_a_move_that_was_refused_or_not_seen_voids_the_step_and_ends_its_phase(
     else:
         moved(story, "cp", "cp", "bad leader transferee")
     (skipped,) = [one for one in story.said if isinstance(one, fx.SkipPhase)]
-    why = f"nobody said within {ANSWER_S:.0f} s who leads" if silent else "bad leader transferee"
-    assert (skipped.phase, skipped.why) == ("a", f"n1 was to lead etcd: {why}")
+    why = f"no transfer result within {ANSWER_S:.0f} s" if silent else "bad leader transferee"
+    assert (skipped.phase, skipped.why) == ("a", f"etcd leader transfer to n1 failed: {why}")
     assert starts(story) == 0
     carried(quiet(story, 2.5))
     assert [one.step.index for one in story.said if isinstance(one, fx.StartLoad)] == [2]
@@ -125,7 +125,7 @@ def test_where_no_phase_could_begin_nothing_was_started() -> None:
     story = begun(led("n1", "n2"))
     quiet(moved(story, "cp", "cp", "refused"), 2.5)
     assert (story.exit_code, starts(story)) == (ExitCode.REFUSED, 0)
-    assert summary(story).startswith("nothing was started: no phase could begin; etcd is led by cp")
+    assert summary(story).startswith("nothing was started: no phase could start; etcd leader is cp")
 
 
 def test_a_first_start_that_was_dropped_is_a_refusal_after_a_void_phase_too() -> None:
@@ -149,7 +149,7 @@ def test_the_ordered_change_is_no_breach_and_any_other_is() -> None:
         story.sample(1.0, CHANGES, "n1")
     assert story.state.stop is not None
     story = begun(led("n1", "n2")).sample(1.0, CHANGES, "far").sample(1.0, CHANGES, "far")
-    assert story.state.stop is not None, "the etcd of a bystander has nothing to do with it"
+    assert story.state.stop is not None, "a bystander's leader changes are never discounted"
 
 
 def test_nothing_is_excused_where_nothing_moved_or_load_is_on() -> None:
@@ -161,11 +161,11 @@ def test_nothing_is_excused_where_nothing_moved_or_load_is_on() -> None:
     assert (story.stage, story.state.lead.excused) == (Stage.STARTING, frozenset())
 
 
-@pytest.mark.parametrize(("was", "problem"), [("n1", ""), (None, "they do not agree"), ("cp", "no")])
+@pytest.mark.parametrize(("previous", "problem"), [("n1", ""), (None, "they do not agree"), ("cp", "no")])
 def test_a_change_that_nobody_ordered_counts_once_it_is_known_that_nothing_was_moved(
     was: str | None, problem: str
 ) -> None:
-    """It came between the order and the look at who leads."""
+    """The change happened between the request and the leader query."""
     story = begun(led("n1", "n2"))
     story.sample(1.0, CHANGES, "cp").sample(1.0, CHANGES, "cp")
     assert story.is_at(Stage.MOVING)
@@ -178,13 +178,13 @@ def test_an_abort_moves_nothing_and_says_who_leads() -> None:
     quiet(moved(story, "cp", "n1"), SETTLE_S)
     story.created().seen().stop().proven().cleaned()
     assert (story.exit_code, orders(story)) == (ExitCode.INTERRUPTED, ["n1"])
-    assert summary(story).endswith("by hand; etcd is led by n1 by now, and was by cp before this run")
+    assert summary(story).endswith("by hand; etcd leader is now n1 (cp was leader before this run)")
 
 
 def test_an_abort_does_not_wait_for_a_move() -> None:
     story = begun(led("n1", "n2"))
     assert story.stop().exit_code == ExitCode.INTERRUPTED
-    assert summary(story) == "nothing was started: by hand; etcd may be led by n1 by now"
+    assert summary(story) == "nothing was started: by hand; etcd leader may now be n1"
     assert moved(story, "cp", "n1").last == ()
 
 

@@ -1,4 +1,4 @@
-"""Phases that need others: passed over within a run, and when another run goes on."""
+"""Phase dependencies, within a run and across a resume."""
 
 from dataclasses import replace
 
@@ -16,13 +16,13 @@ PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
 
 
 def a_suite(*phases: str, **needs: tuple[str, ...]) -> Plan:
-    """One step for each name; a name that comes again is a phase of several steps."""
+    """One step per name. A repeated name is a phase with several steps."""
     steps = (one_step(index, phase=name) for index, name in enumerate(phases))
     return a_plan(*steps, needs=needs)
 
 
 def carried(story: Story, index: int, verdict: Verdict = PASS) -> Story:
-    """The step from its order to the end of its cool-down."""
+    """Run a step to the end of its cool-down."""
     story.created(index).seen().finished(index=index, verdict=verdict)
     return story.proven().quiet(2.5)
 
@@ -35,7 +35,7 @@ def skipped(story: Story) -> list[str]:
     return [f"{e.phase}: {e.why}" for e in story.said if isinstance(e, fx.SkipPhase)]
 
 
-@pytest.mark.parametrize(("verdict", "why"), [(UNKNOWN, "a was not valid"), (FAIL, "a failed")])
+@pytest.mark.parametrize(("verdict", "reason"), [(UNKNOWN, "a was not valid"), (FAIL, "a failed")])
 def test_a_phase_is_skipped_when_one_that_it_needs_was_no_good(verdict: Verdict, why: str) -> None:
     story = Story(a_suite("a", "b", "b", "c", b=("a",))).to_starting()
     carried(story, 0, verdict)

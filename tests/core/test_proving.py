@@ -1,4 +1,4 @@
-"""Between the API's word that load has ended and the proof of it; and whose word stands."""
+"""The proving stage, and which of a host's reports counts."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from stressor.testing.story import Story, a_plan, one_step
 
 
 def ended_just_in_time() -> Story:
-    """Half a second before its deadline, by the API's word."""
+    """The API reports the load as ended half a second before its deadline."""
     story = Story().to_loading().quiet(59.25).finished().proven("cp", "n2")
     assert story.is_at(Stage.PROVING)
     return story
@@ -51,7 +51,7 @@ def test_i5_a_proof_that_was_held_up_undoes_no_later_word_of_survivors(between: 
 
 
 def test_a_host_whose_proof_was_overtaken_is_asked_again_at_once() -> None:
-    """A guard's own kill over a channel that stalled: its words seem to answer a late order."""
+    """A guard's own kill, reported over a stalled channel, looks like the answer to a later request."""
     story = Story().to_loading().stop().proven("cp", "n2").tick(6.0)
     story.proven("n1", state=HostState.SURVIVORS, took_s=0.3).proven("n1", took_s=0.9)
     assert story.last == (fx.ProveClean(("n1",)),)
@@ -73,7 +73,7 @@ def test_i5_nor_does_such_a_proof_let_the_next_step_begin() -> None:
 
 
 def test_i2_at_the_deadline_looks_that_find_nothing_are_not_believed() -> None:
-    """The API has called load ended that no guard saw, and late pods are waited for."""
+    """The API reports load as ended that no guard saw, so the controller waits for late pods."""
     story = Story(a_plan(one_step(deadline_s=20.0))).to_starting().created().finished()
     assert story.quiet(19.0).count(fx.ProveClean) == 0
     assert story.quiet(2.0).count(fx.ProveClean) > 0

@@ -1,4 +1,4 @@
-"""Whether a run has seen a quorum at its end: only fresh words of a majority say yes."""
+"""Quorum at the end of a run holds only on fresh samples from a majority."""
 
 import pytest
 
@@ -13,7 +13,7 @@ END_S = 100.0
 def said(
     host: str, leader: float | None = 1.0, *, writes: bool = True, at_s: float = 99.0
 ) -> dict[tuple[str, str], Sample]:
-    """The newest words of one member; `leader` None: it never gave one."""
+    """Return a member's latest samples. With `leader` None it has no has_leader sample."""
     words = {LEADER: leader, WRITES: 0.003 if writes else None}
     return {(signal, host): Sample(at_s, signal, host, value) for signal, value in words.items() if value is not None}
 
@@ -22,14 +22,14 @@ WELL, LOST = said("n1") | said("n2") | said("n3"), Quorum.LOST
 
 
 @pytest.mark.parametrize(
-    ("newest", "quorum", "why"),
+    ("newest", "quorum", "reason"),
     [
         (WELL, Quorum.HOLDS, ""),
-        (said("n1") | said("n2"), Quorum.HOLDS, "n3 silent"),
+        (said("n1") | said("n2"), Quorum.HOLDS, "n3 not responding"),
         (said("n1") | said("n2") | said("n3", 0.0), Quorum.HOLDS, "n3 without a leader"),
         (said("n1") | said("n2", 0.0) | said("n3", 0.0), LOST, "n2, n3 without a leader"),
-        (said("n1", 0.0), Quorum.UNKNOWN, "n1 without a leader; n2, n3 silent"),
-        ({}, Quorum.UNKNOWN, "n1, n2, n3 silent"),
+        (said("n1", 0.0), Quorum.UNKNOWN, "n1 without a leader; n2, n3 not responding"),
+        ({}, Quorum.UNKNOWN, "n1, n2, n3 not responding"),
     ],
 )
 def test_a_majority_has_to_know_a_leader(newest: dict[tuple[str, str], Sample], quorum: Quorum, why: str) -> None:
@@ -47,7 +47,7 @@ def test_i4_an_old_word_is_no_word() -> None:
 def test_a_leader_whose_disk_hangs_is_believed_by_everybody_but_us() -> None:
     newest = said("n1", writes=False) | said("n2", writes=False) | said("n3")
     seen = sight(MEMBERS, newest, PERIODS_S, END_S)
-    assert (seen.quorum, seen.why) == (Quorum.UNKNOWN, "n1, n2 not seen to write")
+    assert (seen.quorum, seen.why) == (Quorum.UNKNOWN, "n1, n2 not completing writes")
 
 
 def test_i4_no_member_at_all_is_no_quorum() -> None:

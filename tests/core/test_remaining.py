@@ -1,4 +1,4 @@
-"""What is left of phase and run, from the plan alone."""
+"""Estimates of the remaining time of a phase and a run."""
 
 from stressor.core import events as ev
 from stressor.core.leadership import SETTLE_S

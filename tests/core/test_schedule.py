@@ -1,4 +1,4 @@
-"""From a suite and an inventory to a plan."""
+"""Building and validating a plan."""
 
 from dataclasses import replace
 
@@ -112,7 +112,7 @@ def test_a_sound_plan_has_no_flaws() -> None:
 
 def test_flaws_name_the_step() -> None:
     stranger = planned(replace(PHASE, nodes=("elsewhere",)))
-    assert flaws(stranger)[0] == ("step 0 (disk): elsewhere is to carry load, but is not guarded")
+    assert flaws(stranger)[0] == ("step 0 (disk): elsewhere would run load but has no guard")
     assert flaws(planned(safety=())) == (
         "step 0 (disk): no gate can stop it",
         "step 1 (disk): no gate can stop it",

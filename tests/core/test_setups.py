@@ -1,4 +1,4 @@
-"""What was set up otherwise in one of two runs."""
+"""Differences between two configuration snapshots."""
 
 import json
 from dataclasses import replace
@@ -46,7 +46,7 @@ def test_what_a_whole_list_lacks_was_not_set_and_comes_after_other_values() -> N
 
 
 @pytest.mark.parametrize(
-    ("whole", "part", "nodes"),
+    ("complete", "part", "nodes"),
     [
         (group(Topic.KUBELET, "a b", x="1"), (), ()),
         (group(Topic.IMAGES, CLUSTER, x="1"), (), ()),

@@ -13,7 +13,7 @@ COUNT = Gate("slow_fsyncs", Comparison.ABOVE, 3.0, window_s=10.0)
 
 
 def after(gate: Gate, *readings: tuple[float, float | None]) -> Watch:
-    """A watch since time 0 with a period of 2 s, after these (time, value) readings."""
+    """Return a monitor with a 2 s period, started at time 0, after these (time, value) readings."""
     watch = Watch(gate, "a", 2.0, 0.0)
     for at_s, value in readings:
         watch = observe(watch, Sample(at_s, gate.signal, "a", value))

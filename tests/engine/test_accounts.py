@@ -1,4 +1,4 @@
-"""From pages of metrics to facts, and from those to figures by verb."""
+"""Server statistics, from scrapes through step facts to measurements by verb."""
 
 import json
 from collections.abc import Mapping
@@ -25,7 +25,7 @@ LIST = 'verb="LIST",scope="cluster",resource="pods"'
 
 @dataclass
 class Bench:
-    """One API server and one etcd, whose pages are shown at given times."""
+    """One API server and one etcd, scraped at given times."""
 
     kind: str
     hold_s: float = 30.0
@@ -51,7 +51,7 @@ class Bench:
 
 
 def asked(*times_s: float) -> Bench:
-    """Between two pages ten quick GETs, six slow LISTs of the cluster, and one PUT."""
+    """Between two scrapes: ten fast GETs, six slow cluster-wide LISTs and one PUT."""
     bench = Bench("cpu")
     for n, at_s in enumerate(times_s):
         made = {GET: (0.001,) * 10 * n, LIST: (0.5,) * 6 * n, PUT: (0.01,) * n}
@@ -90,7 +90,7 @@ def test_windows_within_a_step_are_added_up() -> None:
 
 
 def test_a_step_shorter_than_a_window_has_the_same_source_as_any() -> None:
-    """A history knows a figure by it."""
+    """The history identifies a measurement by its source."""
     found = figures(asked(17.0, 27.0, 37.0, 47.0), Window(30.0, 38.0))
     one = found["apiserver_get_resource_p50_s"]
     assert (one.n, one.source) == (10, by_verb.SOURCE)

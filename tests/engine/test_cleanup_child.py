@@ -1,4 +1,4 @@
-"""What a run keeps of the child that cleans up after it."""
+"""The lines that a run keeps from its cleanup process."""
 
 from stressor.engine.perform import run_child
 

@@ -1,4 +1,4 @@
-"""A drill proves a way only when something died, the host says so, and it is gone from outside."""
+"""A kill method is proven only if the host reports a kill and an independent check confirms it."""
 
 import threading
 import time
@@ -28,11 +28,11 @@ SLEEPER = Sleeper(Host("n1", ()), "d0c", 4242, "777", Place.SCOPE)
 
 
 @pytest.mark.parametrize(
-    ("proof", "gone", "why"),
+    ("proof", "gone", "reason"),
     [
-        (HostProof("n1", HostState.CLEAN), True, "found nothing to kill"),
-        (STOPPED, False, "alive beside a proof of death"),
-        (STOPPED, None, "no answer to whether"),
+        (HostProof("n1", HostState.CLEAN), True, "nothing was killed"),
+        (STOPPED, False, "although the host reported it dead"),
+        (STOPPED, None, "could not confirm"),
         (HostProof("n1", HostState.UNVERIFIED, detail="silent"), True, "silent"),
         (HostProof("n1", HostState.SURVIVORS, 1), True, "not proven"),
         (HostProof("n1", HostState.UNREACHABLE, detail="refused"), None, "refused"),
@@ -54,7 +54,7 @@ def test_a_sleep_that_may_live_is_named(gone: bool | None) -> None:
     for proof in (STOPPED, HostProof("n1", HostState.SURVIVORS, 1)):
         trial = judge(Way.COLD, Kill(proof, 1.0), gone, SLEEPER)
         assert trial.pid == 4242
-        assert "pid 4242 ends by itself within 60 s" in trial.detail
+        assert "pid 4242 expires within 60 s" in trial.detail
     assert judge(Way.COLD, Kill(STOPPED, 1.0), True, SLEEPER).pid is None
 
 
@@ -62,7 +62,7 @@ def test_a_guard_that_saw_nothing_has_rehearsed_nothing() -> None:
     trial = judge(Way.GUARD, Kill(STOPPED, 1.0, seen=False), True, SLEEPER)
     assert (trial.proven, trial.detail) == (
         False,
-        "the guard had not seen the sleep before its kill",
+        "the guard did not see the canary before the kill",
     )
 
 
@@ -94,8 +94,8 @@ def test_a_host_that_is_down_or_lies_is_proven_in_no_way(tmp_path: Path, fault: 
 
 @dataclass(slots=True)
 class Site:
-    """Hosts that do what they are told. `sees`: what a guard says that it sees; `before_cold`:
-    called with a host's name when a cold kill arrives there."""
+    """Hosts that behave correctly. `sees` is the process count that a guard reports. `before_ssh_kill` is called with
+    the host's name when a kill arrives over a new connection."""
 
     folder: Path
     names: tuple[str, ...] = ("n1",)
@@ -170,7 +170,7 @@ def test_every_way_is_proven_where_every_way_works(tmp_path: Path) -> None:
 def test_i4_the_guard_has_to_see_the_sleep_and_no_look_is_no_sight(tmp_path: Path, sees: str) -> None:
     site = Site(tmp_path, sees=sees)
     by_way = {trial.way: trial for trial in site.trials()}
-    assert "had not seen the sleep" in by_way[Way.GUARD].detail
+    assert "did not see the canary" in by_way[Way.GUARD].detail
     assert by_way[Way.COLD].proven
     assert by_way[Way.SCRIPT].proven
     assert "kill" in site.orders
@@ -178,7 +178,7 @@ def test_i4_the_guard_has_to_see_the_sleep_and_no_look_is_no_sight(tmp_path: Pat
 
 
 def test_a_host_that_hangs_holds_up_nobody_elses_result(tmp_path: Path) -> None:
-    """n2's cold kill ends only after n1's trial was handed out."""
+    """The kill on n2 returns only after the result of n1 was yielded."""
     handed_out = threading.Event()
     waited: list[bool] = []
 
@@ -200,7 +200,7 @@ def test_a_host_that_the_script_does_not_name_is_not_proven(tmp_path: Path) -> N
     site = Site(tmp_path, ("n1", "n2"))
     script = {t.host: t for t in site.trials(f"echo '{line}'") if t.way is Way.SCRIPT}
     assert script["n1"].proven
-    assert (script["n2"].proven, script["n2"].detail) == (False, "no proof came")
+    assert (script["n2"].proven, script["n2"].detail) == (False, "no proof arrived")
 
 
 def test_a_name_that_ends_like_a_proof_proves_nobody_else() -> None:
@@ -209,7 +209,7 @@ def test_a_name_that_ends_like_a_proof_proves_nobody_else() -> None:
 
 
 def test_a_script_that_does_not_end_is_ended_with_all_that_it_started() -> None:
-    """Its children hold its output: killing the shell alone would wait for them."""
+    """Its children hold the output pipe, so killing only the shell would wait for them."""
     body = "echo first; sleep 50 & echo $!; wait"
     lines: list[str] = []
     for line in script_lines(("sh", "-c", body), lambda: 20.0 if len(lines) < 2 else 0.0):

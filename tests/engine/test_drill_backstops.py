@@ -1,4 +1,4 @@
-"""Backstops are proven by a death that nothing else can have brought, and are unknown elsewhere."""
+"""A backstop is proven only by a death that nothing else can have caused."""
 
 from dataclasses import replace
 
@@ -51,7 +51,7 @@ def test_a_sleep_that_lives_on_is_a_failure_and_is_killed_then(broken: Backstop)
     site = DrillSite(broken=frozenset({broken}))
     found = rehearsed(site)
     assert found[broken].evidence is Evidence.FAILED
-    assert "the sleep lives" in found[broken].detail
+    assert "the canary is still running" in found[broken].detail
     assert all(one.evidence is Evidence.PROVEN for one in found.values() if one.what is not broken)
     assert not any(site.alive(run) for run in site.sleeps)
 
@@ -59,7 +59,7 @@ def test_a_sleep_that_lives_on_is_a_failure_and_is_killed_then(broken: Backstop)
 def test_a_console_script_that_finds_nothing_has_rehearsed_nothing() -> None:
     found = rehearsed(DrillSite(broken=frozenset({"console"})))[Backstop.CONSOLE]
     assert found.evidence is Evidence.FAILED
-    assert "found nothing to kill" in found.detail
+    assert "nothing was killed" in found.detail
 
 
 @pytest.mark.parametrize("timer", ["missing", ""])
@@ -67,7 +67,7 @@ def test_i4_a_host_without_a_timer_has_none_to_rehearse(timer: str) -> None:
     site = DrillSite(timer=timer)
     found = rehearsed(site)[Backstop.TIMER]
     assert found.evidence is Evidence.UNKNOWN
-    assert found.detail == "not rehearsed: this host has no systemd timer"
+    assert found.detail == "not tested: this host has no systemd timer"
     assert "d0t" not in site.ended_guards
     assert not site.alive("d0t")
 
@@ -87,13 +87,13 @@ def test_i4_no_look_proves_no_death() -> None:
 
 
 def test_i4_a_sleep_that_may_have_ended_by_itself_proves_no_backstop() -> None:
-    """Each look takes so long that the sleep's own end is as likely."""
+    """The wait is long enough for the canary to expire."""
     site = DrillSite(broken=frozenset({"late"}))
     slow = replace(QUICK, late_s=200.0)
     backstops = Backstops("d0", site.connect, site.killer, site.clock, "me", InOrder(), slow, site.pause)
     found = {one.what: one for one in backstops.run((HOST,))}[Backstop.LATE]
     assert found.evidence is Evidence.UNKNOWN
-    assert "may have ended by itself" in found.detail
+    assert "may have expired" in found.detail
 
 
 def test_the_orphaned_guard_is_ended_so_that_it_holds_the_host_no_longer() -> None:

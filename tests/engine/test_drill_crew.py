@@ -1,4 +1,4 @@
-"""A drill that is interrupted: it waits for nobody, and kills what it began."""
+"""An interrupted drill kills what it started, without waiting for hung hosts."""
 
 import threading
 
@@ -14,12 +14,12 @@ N1, N2 = Host("n1", ()), Host("n2", ())
 
 def clean(host: Host, run: str, reason: str, left_s: float) -> HostProof:
     del run, reason
-    assert left_s == LATE_S, "a login that is on its way would start what nobody kills"
+    assert left_s == LATE_S, "a canary from an in-flight login must be killed too"
     return HostProof(host.name, HostState.STOPPED, 2)
 
 
 def never(sleeper: Sleeper) -> bool | None:
-    raise AssertionError(f"nobody knows of a sleep, and {sleeper} is to be ended")
+    raise AssertionError(f"unexpected kill by pid: {sleeper}")
 
 
 @pytest.mark.parametrize(("gone", "killed"), [(True, []), (False, ["d0g"]), (None, ["d0g"])])

@@ -1,4 +1,4 @@
-"""The dates that a drill leaves: bound to the way in, kept apart, and taken back by a failure."""
+"""Drill dates are tied to the access settings, stored separately, and revoked by a failure."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -73,7 +73,7 @@ def test_a_drill_without_backstops_keeps_their_dates_and_a_failure_takes_its_own
         ("timer", 10.0),
         ("late", 10.0),
     ]
-    # Half a drill: the date of the whole one stays, and the timer is known not to work.
+    # A partial drill keeps the complete one's date, and revokes the failed timer's.
     record(tmp_path, (), rehearsed(Backstop.TIMER, Evidence.FAILED), at_unix_s=30.0)
     (known,) = lifeline.read(path).drills
     assert (known.at_unix_s, known.ways) == (20.0, tuple(sorted(Way)))

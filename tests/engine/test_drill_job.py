@@ -1,4 +1,4 @@
-"""The real Job of a drill: armed first, killed by the guard, looked for once more, and gone."""
+"""The Job drill arms first, kills through the guard, verifies and cleans up."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -21,8 +21,8 @@ RUN = "d0j"
 
 @dataclass(slots=True)
 class Cluster:
-    """A node whose pods run on the drill's host. `exit_code` is what the entry point's end gives;
-    None: it does not end. `starts` False: no pod ever runs."""
+    """A node whose pods run on the drill's host. `exit_code` is the entry point's at its timeout, or None if it never
+    exits. With `starts` False no pod runs."""
 
     site: DrillSite
     kube: FakeKube
@@ -119,13 +119,13 @@ def test_i4_an_api_that_gives_no_answer_or_says_no_leaves_it_unknown(cluster: Cl
     cluster.kube.api.fail(Fault("POST", "/jobs", status, times=9))
     found = cluster.found()
     assert {one.evidence for one in found.values()} == {Evidence.UNKNOWN}
-    assert all(one.detail.startswith("not rehearsed: API: ") for one in found.values())
+    assert all(one.detail.startswith("not tested: API: ") for one in found.values())
     assert cluster.site.orders[-1] == "quit"
 
 
 def test_another_cluster_than_the_inventorys_gets_no_job(cluster: Cluster) -> None:
     found = cluster.found(cluster_uid="the-right-one")
-    assert "the inventory means the-right-one" in found[Backstop.JOB].detail
+    assert "the inventory pins the-right-one" in found[Backstop.JOB].detail
     assert cluster.site.orders == []
 
 
@@ -157,9 +157,9 @@ def test_drill_names_why_its_pod_cannot_start(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("exit_code", "evidence", "text"),
     [
-        (None, Evidence.FAILED, "had not ended by its end"),
-        (78, Evidence.UNKNOWN, "ended with 78"),
-        (137, Evidence.UNKNOWN, "ended with 137"),
+        (None, Evidence.FAILED, "still running after its timeout"),
+        (78, Evidence.UNKNOWN, "exited with 78"),
+        (137, Evidence.UNKNOWN, "exited with 137"),
     ],
 )
 def test_only_its_own_time_out_proves_an_entry_point(
@@ -174,7 +174,7 @@ def test_only_its_own_time_out_proves_an_entry_point(
 def test_a_kill_that_proves_nothing_is_a_failure(cluster: Cluster) -> None:
     cluster.site.broken = frozenset({"guard"})
     found = cluster.found()[Backstop.JOB]
-    assert (found.evidence, found.detail) == (Evidence.FAILED, "no proof came")
+    assert (found.evidence, found.detail) == (Evidence.FAILED, "no proof arrived")
     assert not cluster.site.alive(RUN), "what a guard did not kill is killed at the end"
 
 

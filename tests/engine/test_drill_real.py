@@ -30,7 +30,7 @@ def test_every_backstop_of_a_real_host_is_proven_or_is_not_there(tmp_path: Path)
         assert (found[what].evidence, found[what].detail) == (Evidence.PROVEN, ""), found
     timer = found[Backstop.TIMER]
     if timer.evidence is not Evidence.PROVEN:
-        assert timer.detail == "not rehearsed: this host has no systemd timer"
+        assert timer.detail == "not tested: this host has no systemd timer"
     assert not list(Path("/run/stressor").glob(f"{name}*"))
 
 

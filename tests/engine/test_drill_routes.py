@@ -1,4 +1,4 @@
-"""Every route is tried for itself: the first that works hides the second from an abort."""
+"""Every route is tested separately, because a working first route hides a broken second one."""
 
 from collections.abc import Callable
 
@@ -45,7 +45,7 @@ def test_a_route_that_leads_nowhere_is_a_failure_beside_one_that_works(dead: Rou
     found = {one.of: one for one in RouteDrill("d0", killer, site.clock, InOrder()).run((BOTH,))}
     (other,) = {FIRST, SECOND} - {dead}
     assert found[label(dead)].evidence is Evidence.FAILED
-    assert "no sleep could be started" in found[label(dead)].detail
+    assert "the canary could not be started" in found[label(dead)].detail
     assert found[label(other)].evidence is Evidence.PROVEN
 
 

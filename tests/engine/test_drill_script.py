@@ -1,4 +1,4 @@
-"""The abort script as a file: written under the lock of what it is made from, and to be taken."""
+"""Writing and exporting the abort script."""
 
 import stat
 from pathlib import Path
@@ -18,7 +18,7 @@ PLAIN = Host("node1", (Route("10.0.0.1", 22, "root", "/keys/id", "ssh-ed25519 AA
 def test_who_writes_the_script_holds_the_lock_of_the_file_that_it_is_made_from(
     tmp_path: Path,
 ) -> None:
-    """A drill that ends while another one publishes must not put an older script in its place."""
+    """A drill that ends while another publishes must not overwrite the script with an older one."""
     publish(tmp_path, "lab", (PLAIN,), 1.0)
     with exclusive(tmp_path, "lab"), pytest.raises(ConfigError, match="another process holds"):
         publish(tmp_path, "lab", (PLAIN,), 2.0)

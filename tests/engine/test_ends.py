@@ -1,4 +1,4 @@
-"""What becomes of a pod that did not end by itself, whatever its program has written."""
+"""Results of pods that were terminated externally, whatever their output says."""
 
 import queue
 from pathlib import Path

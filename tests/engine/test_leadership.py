@@ -1,4 +1,4 @@
-"""Orders to move etcd's leadership, carried out on hosts whose etcdctl is a script."""
+"""Leader transfers on hosts with a scripted etcdctl."""
 
 import json
 import queue
@@ -22,31 +22,24 @@ ID = {"n1": 0xA1, "n2": 0xA2, "n3": 0xFFFFFFFFFFFFFFA3}
 
 
 class Written:
-    """A journal on a disk that works."""
-
     def sync(self, timeout_s: float) -> bool:
         return True
 
 
 class Late:
-    """A journal on a disk that hangs."""
-
     def sync(self, timeout_s: float) -> bool:
         return False
 
 
 class Unhurried(threading.Event):
-    """Whoever waits for it does so in no time."""
-
     def wait(self, timeout: float | None = None) -> bool:
         return self.is_set()
 
 
 @dataclass(slots=True)
 class Etcd:
-    """Three members that follow `leader`, but those in `astray`. `deaf`: a request is answered, and
-    nobody follows; `refusal`: it is refused. `asked` are the requests to move, with their host.
-    `unfit` is what members say against themselves. Each command takes a second."""
+    """Three members that follow `leader`, except those in `divergent`. `refusal` is the error for a transfer.
+    `transfers` records each request with its host. Every command takes one second."""
 
     leader: str = "n2"
     astray: dict[str, int] = field(default_factory=dict)
@@ -89,7 +82,7 @@ class Etcd:
         return FakeRemote(self.hosts[host.name])
 
     def told(self, to: str, journal: Written | Late | None = None) -> ev.LeaderMoved:
-        """The answer to the order to have `to` lead, that was given at the time 0."""
+        """Request a transfer at time 0 and return its result."""
         events = queue.SimpleQueue[ev.Event]()
         ctls = {name: Etcdctl(host.host, ("etcdctl",)) for name, host in self.hosts.items()}
         known = (self.clock, events, journal or Written(), ctls, self.connect, self.halted)
@@ -121,7 +114,7 @@ def test_a_refusal_is_told_in_etcds_own_words() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("status_fields", "reason"),
     [
         ({"isLearner": True}, "it is a learner, and has no vote"),
         ({"errors": ["memberID:161 alarm:CORRUPT "]}, "memberID:161 alarm:CORRUPT"),
@@ -130,7 +123,7 @@ def test_a_refusal_is_told_in_etcds_own_words() -> None:
 def test_a_member_that_should_not_lead_is_not_made_to(said: dict[str, object], why: str) -> None:
     etcd = Etcd(unfit={"n1": said})
     event = etcd.told("n1")
-    assert (event.was, event.now, event.problem) == ("n2", "n2", f"it is not fit to: {why}")
+    assert (event.was, event.now, event.problem) == ("n2", "n2", f"it cannot become leader: {why}")
     assert etcd.asked == []
     assert Etcd(unfit={"n1": said}).told("n3").now == "n3"
 
@@ -138,18 +131,18 @@ def test_a_member_that_should_not_lead_is_not_made_to(said: dict[str, object], w
 def test_i4_a_request_that_was_answered_moved_nobody() -> None:
     etcd = Etcd(deaf=True)
     event = etcd.told("n1")
-    assert (event.now, event.problem) == ("n2", "it does not lead")
+    assert (event.now, event.problem) == ("n2", "it did not become leader")
     assert LOOKING_S < event.at_s < LOOKING_S + 5.0
     assert len(etcd.asked) == 1
 
 
 @pytest.mark.parametrize(
-    ("astray", "why"),
+    ("divergent", "reason"),
     [
-        ({"n3": 0}, "its members do not agree on who leads"),
-        ({"n3": ID["n3"]}, "its members do not agree on who leads"),
-        (dict.fromkeys(MEMBERS, 0), "no member that is known leads"),
-        (dict.fromkeys(MEMBERS, 7), "no member that is known leads"),
+        ({"n3": 0}, "the members disagree on the leader"),
+        ({"n3": ID["n3"]}, "the members disagree on the leader"),
+        (dict.fromkeys(MEMBERS, 0), "the leader is not a known member"),
+        (dict.fromkeys(MEMBERS, 7), "the leader is not a known member"),
     ],
 )
 def test_i4_without_one_leader_by_the_word_of_all_nothing_is_moved(astray: dict[str, int], why: str) -> None:
@@ -163,28 +156,28 @@ def test_i4_a_silent_member_may_have_another_leader(fault: FakeFault) -> None:
     etcd = Etcd()
     etcd.hosts["n3"].fault = fault
     event = etcd.told("n1")
-    assert (event.was, event.problem) == (None, "the etcd of n3 gives no answer")
+    assert (event.was, event.problem) == (None, "etcd on n3 does not answer")
     assert etcd.asked == []
 
 
 def test_i3_after_a_stop_nothing_is_asked_for() -> None:
     etcd = Etcd()
     etcd.halted.set()
-    assert etcd.told("n1").problem == "the run was stopped meanwhile"
+    assert etcd.told("n1").problem == "the run was stopped"
     assert etcd.asked == []
 
 
 def test_i8_nothing_moves_before_the_journal_is_on_disk() -> None:
     etcd = Etcd()
-    assert etcd.told("n1", Late()).problem == "the journal is not on disk"
+    assert etcd.told("n1", Late()).problem == "the journal could not be synced to disk"
     assert etcd.asked == []
 
 
 def test_an_old_order_is_void() -> None:
-    """A laptop slept on it."""
+    """For example, after a laptop was suspended."""
     etcd = Etcd()
     etcd.clock.advance(ORDER_S)
-    assert etcd.told("n1").problem == "the order is 13 s old"
+    assert etcd.told("n1").problem == "the request is 13 s old (limit 10 s)"
     assert etcd.asked == []
 
 

@@ -1,4 +1,4 @@
-"""etcd's leadership is moved and given back, on a real etcd of three members."""
+"""Leader transfer and restore on a real three-member etcd."""
 
 import queue
 import threading
@@ -52,7 +52,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """Three members, each reached by the etcdctl of its own host."""
+    """Three members, each with a separate etcdctl."""
 
     etcds: Etcds
     folder: Path
@@ -85,7 +85,6 @@ class Scene:
         return event
 
     def changes(self) -> list[int | None]:
-        """How many changes of leader each member has counted."""
         return [parse(self.metrics(one)).leader_changes for one in self.etcds.members]
 
     def metrics(self, member: Member) -> bytes:
@@ -112,7 +111,7 @@ def test_it_is_moved_there_and_back_and_each_member_counts_it_once(scene: Scene)
         assert (event.was, event.now, event.problem) == (leader, to, "")
         assert time.monotonic() - began_s < SETTLE_S
         expected = [count + (leader != to) for count in before if count is not None]
-        assert scene.changes() == expected, "one ordered change is excused at each member"
+        assert scene.changes() == expected, "each member sees exactly one leader change"
         leader = to
 
 
@@ -122,12 +121,12 @@ def test_a_member_that_is_no_voter_or_silent_gets_nothing(scene: Scene) -> None:
     assert scene.moved("n9") == ev.LeaderMoved(0.0, "n9", "n1", "n1", "no member of this etcd is known on n9")
     scene.etcds.members[2].signal(9)
     event = scene.moved("n2")
-    assert (event.now, event.problem) == (None, "the etcd of n3 gives no answer")
+    assert (event.now, event.problem) == (None, "etcd on n3 does not answer")
 
 
 @dataclass(slots=True)
 class Played:
-    """Guards and load that do what they are told, around an etcd and a mover that are real."""
+    """Fake guards, load and journal around a real etcd and a real leader mover."""
 
     clock: Clock
     events: EventQueue
@@ -175,7 +174,7 @@ class Played:
 
 
 class Unhurried(Loop):
-    """A busy machine may be late: that is not what is asked here."""
+    """Hides tick lateness, which a busy machine causes and this test is not about."""
 
     def _tick(self) -> ev.Event:
         event = super()._tick()
@@ -183,8 +182,7 @@ class Unhurried(Loop):
 
 
 def test_a_whole_phase_moves_it_and_no_gate_and_no_turn_suffers(scene: Scene) -> None:
-    """The signals are etcd's own, and so is the gate: more than one change of leader in five
-    minutes stops a run."""
+    """Uses real etcd signals and the real gate, which stops a run at two leader changes in five minutes."""
     gates = tuple(gate for gate in safety_gates(1.0) if "leader" in gate.signal)
     hosts = tuple(
         Host(one.name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=one.metrics_url)
@@ -205,7 +203,7 @@ def test_a_whole_phase_moves_it_and_no_gate_and_no_turn_suffers(scene: Scene) ->
         finish = Unhurried(plan, clock, events, played, played, lambda *_: None).run()
     sampler.stop()
     assert (finish.exit_code, first) == (ExitCode.PASS, "n3"), finish
-    assert finish.summary.endswith("etcd is led by n3, as before")
+    assert finish.summary.endswith("etcd leader is n3, as before")
     moves = [data for _, _, data in played.items if isinstance(data, ev.LeaderMoved)]
     assert sum(one.was != one.now for one in moves) >= 3
     (seen,) = evidence(journal(played.items))

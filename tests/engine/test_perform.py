@@ -1,4 +1,4 @@
-"""Effects carried out, with hosts made of values."""
+"""Executing effects against fake hosts."""
 
 import queue
 from typing import Any, cast
@@ -20,14 +20,14 @@ CLEAN = b"! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep\n"
 
 
 def performer(clock: ManualClock, killer: ColdKiller, events: EventQueue) -> Performer:
-    """One that can kill cold, and nothing else."""
+    """Return an executor that can only kill over SSH."""
     none = cast(Any, None)
     hosts = {HOST.name: HOST}
     return Performer(a_plan(), hosts, clock, events, none, none, killer, none, none)
 
 
 def test_i5_a_cold_proof_is_as_old_as_its_order() -> None:
-    """The script speaks, and its session ends seconds later: load may have come meanwhile."""
+    """The session ends seconds after the script's scan, and load may have started in between."""
     clock, events = ManualClock(), cast(EventQueue, queue.SimpleQueue())
 
     def slow(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:

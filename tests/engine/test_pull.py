@@ -1,4 +1,4 @@
-"""Pulls of the load image: timed apart before a run, and noticed within a burst of pods."""
+"""Image pulls: timed separately before a run, and detected during a burst of pods."""
 
 import queue
 from collections.abc import Mapping
@@ -32,8 +32,7 @@ def tell(kube: FakeKube, namespace: str, pod: str, reason: str, message: str = "
 
 @dataclass(slots=True)
 class Site:
-    """Kubelets that act while the puller pauses, and its clock. `said`: each one's event Pulled;
-    `waiting`: why its pod does not start."""
+    """Kubelets that act while the puller sleeps, and its clock. `waiting` is why a node's pod does not start."""
 
     said: Mapping[str, str]
     waiting: Mapping[str, str] = field(default_factory=dict)

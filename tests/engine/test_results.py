@@ -1,5 +1,4 @@
-"""What becomes of load pods, and how they came up: one result a node, when all of its pods
-ended."""
+"""The Job watcher: one result per node once all of its pods have ended, and pod startup times."""
 
 import queue
 from collections.abc import Mapping
@@ -37,7 +36,7 @@ GOOD = {"exitCode": 0, "startedAt": "2027-01-15T08:00:09Z"}
 
 @dataclass(slots=True)
 class Bench:
-    """Jobs in memory, looked at when the test says so. `facts` are (topic, data)."""
+    """In-memory Jobs that are polled on demand. `facts` are (topic, data) pairs."""
 
     plan: Plan = field(default_factory=lambda: a_plan(STEP))
     kube: FakeKube = field(default_factory=FakeKube)
@@ -87,7 +86,7 @@ class Bench:
         return [data for topic, data in self.facts if topic == "pods"]
 
     def look(self) -> list[ev.LoadFinished]:
-        """What one look at the pods leads to."""
+        """Poll once and return the resulting events."""
         self.clock.advance(1.0)
         self.results.look(self.loads, self.startups)
         found = []
@@ -137,14 +136,14 @@ def test_a_job_that_failed_takes_its_other_pods_with_it() -> None:
     bench.end("n1", 0, code=137)
     for index in (1, 2):
         del bench.kube.api.objects[f"/api/v1/namespaces/n/pods/{job}-{index}"]
-    # The Job may still make others: only its own word says that it will not.
+    # The Job may still create pods until its own status says that it has failed.
     assert bench.look() == []
     ended = [{"type": "Failed", "status": "True"}]
     bench.kube.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{job}"]["status"] = {"conditions": ended}
     (event,) = bench.look()
     assert event.result.problems == (
         "1 of 3 pods: ended with 137",
-        "2 of 3 pods: gone before it ended",
+        "2 of 3 pods: deleted before it finished",
     )
 
 
@@ -254,7 +253,7 @@ def test_a_nodes_addresses_are_those_of_its_range_that_pods_get() -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "told"),
+    ("reason", "reported"),
     [("ErrImagePull", True), ("CreateContainerError", True), ("ContainerCreating", False)],
 )
 def test_why_pods_do_not_start_is_told_once_a_node(reason: str, *, told: bool) -> None:

@@ -1,4 +1,4 @@
-"""Readers: what they ask for in which second, and what becomes of no answer."""
+"""Readers: which request goes out in which second, and how missing responses are handled."""
 
 from dataclasses import replace
 
@@ -14,7 +14,7 @@ LABELS = b'{verb="GET",scope="resource"'
 
 
 def page(count: int) -> ApiScrape | str:
-    """A server that has answered `count` reads in a tenth of a second each."""
+    """Return the scrape of a server that has answered `count` reads in 0.1 s each."""
     name = b"apiserver_request_duration_seconds"
     lines = [
         b'%b_bucket%b,le="0.1"} %d' % (name, LABELS, count),
@@ -27,13 +27,13 @@ def page(count: int) -> ApiScrape | str:
 
 
 def next_reading(reader: ApiMetricsReader, at_s: float) -> tuple[int, dict[str, Sample]]:
-    """The turns of the metrics until there is one, and what it says."""
+    """Return the number of /metrics slots until the next scrape, and its samples."""
     for turn in range(1, 100):
         while reader.turns.for_readyz():
             pass
         if samples := reader.read(at_s):
             return turn, {one.signal: one for one in samples}
-    raise AssertionError("it never asks again")
+    raise AssertionError("the reader never scraped again")
 
 
 def test_i10_an_api_server_is_asked_once_a_second_whoever_asks() -> None:
@@ -52,7 +52,7 @@ def test_i10_an_api_server_is_asked_once_a_second_whoever_asks() -> None:
     metrics = ApiMetricsReader("cp-1", scrape, turns)
     seconds = 3 * METRICS_EVERY
     for at_s in range(seconds):
-        # The two threads have no order: the metrics' may look before a turn is left, and after.
+        # The two threads are unordered: the metrics thread may check before or after a slot is freed.
         metrics.read(float(at_s))
         readyz.read(float(at_s))
         metrics.read(float(at_s))
@@ -108,7 +108,7 @@ def test_i4_pages_that_do_not_come_are_unknown_and_asked_for_more_rarely() -> No
     assert turns == [1, 1, 2, 3, 4, 5, 6, 6, 6, 1]
 
 
-@pytest.mark.parametrize(("size_bytes", "turn"), [(3_999_999, 1), (4_000_000, 2), (9_000_000, 3)])
+@pytest.mark.parametrize(("size_bytes", "slot"), [(3_999_999, 1), (4_000_000, 2), (9_000_000, 3)])
 def test_i10_a_long_page_is_asked_for_more_rarely(size_bytes: int, turn: int) -> None:
     found = page(10)
     assert isinstance(found, ApiScrape)

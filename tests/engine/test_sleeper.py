@@ -1,4 +1,4 @@
-"""The sleep of a drill: marked, bounded, in a scope where there is one, and honest where not."""
+"""The drill's canary: marked, time-limited, and in a systemd scope where possible."""
 
 import contextlib
 import os
@@ -21,11 +21,11 @@ from tests.sshd import children
 BUSYBOX = shutil.which("busybox")
 SECONDS = 20
 OTHER_WORDS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'
-"""A program that runs the words behind its options, as systemd-run and unshare do."""
+"""A script that skips its options and runs the rest, as systemd-run and unshare do."""
 
 
 def locally(programs: Path) -> Command:
-    """Runs what is asked of a host on this machine, with these programs before its own."""
+    """Run a host's commands on this machine, with `programs` first in PATH."""
 
     def run(argv: tuple[str, ...], stdin: bytes) -> Completed:
         words = [word.replace(" PATH=", f" PATH={programs}:", 1) for word in argv]
@@ -92,7 +92,7 @@ def test_i2_where_there_is_systemd_the_scope_is_the_runs_and_has_a_limit(program
 def test_a_second_sleep_of_a_run_has_a_scope_of_its_own_that_is_still_the_runs(
     programs: Path,
 ) -> None:
-    """Guards take stressor-RUN_*.scope for the run's as well (guard/marks.sh, scope_named)."""
+    """Guards also treat stressor-RUN_*.scope as the run's (guard/marks.sh)."""
     program(programs, "systemd-run", OTHER_WORDS)
     sleeper = begin(host(programs), "dtestc", seconds=SECONDS, again=True)
     assert isinstance(sleeper, Sleeper), sleeper
@@ -138,18 +138,18 @@ def test_busyboxs_timeout_that_becomes_the_sleep_is_recognised(programs: Path) -
 def test_where_nothing_starts_every_reason_is_said(programs: Path) -> None:
     program(programs, "unshare", "exit 1")
     assert begin(host(programs), "dtestc", seconds=SECONDS) == (
-        "no sleep could be started: systemd-run: Unknown assignment: RuntimeMaxSec=20, "
-        "no sleep in a namespace of its own"
+        "the canary could not be started: systemd-run: Unknown assignment: RuntimeMaxSec=20, "
+        "sleep did not start in a new namespace"
     )
 
 
 @pytest.mark.parametrize(
-    ("outcome", "words"),
+    ("outcome", "expected"),
     [
         (TimedOut("n1", 20.0), "no answer within 20 s"),
         (Unreachable("n1", UnreachableReason.REFUSED, "port 22"), "refused: port 22"),
-        (Completed(0, b"stressor-facts drill\npid=1\n", b"", 0.0), "the answer was cut off"),
-        (Completed(0, b"stressor-facts drill\npid=1\nend drill\n", b"", 0.0), "ended at once"),
+        (Completed(0, b"stressor-facts drill\npid=1\n", b"", 0.0), "the output was truncated"),
+        (Completed(0, b"stressor-facts drill\npid=1\nend drill\n", b"", 0.0), "exited immediately"),
     ],
 )
 def test_i4_without_a_whole_answer_there_is_no_sleep(outcome: Completed | TimedOut | Unreachable, words: str) -> None:

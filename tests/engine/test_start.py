@@ -24,7 +24,7 @@ STEP = one_step(params={"workers": 1, "load": "10%"}, kind="cpu")
 
 @dataclass(slots=True)
 class Hosted:
-    """Begins load on hosts, or says why not."""
+    """Records started load, and fails with `error` if it is set."""
 
     why: str | None = None
     begun: list[tuple[Step, str]] = field(default_factory=list)
@@ -37,8 +37,8 @@ class Hosted:
 
 @dataclass(slots=True)
 class Bench:
-    """A starter over an API in memory. `silent` guards do not answer, `slow_s` is what asking
-    them costs, `synced` says whether the journal reaches the disk."""
+    """A launcher over an in-memory API. `silent` guards do not answer, `slow_s` is the round trip's duration, and
+    `synced` is whether the journal reaches the disk."""
 
     synced: bool = True
     silent: tuple[str, ...] = ()
@@ -96,7 +96,7 @@ def test_several_pods_a_node_are_one_job_that_ends_when_none_can_start_any_more(
 
 
 def test_the_first_step_that_begins_has_its_namespace_whatever_was_passed_over() -> None:
-    """What came before it may be void: etcd would not be led as it was to be."""
+    """For example, after a failed leader transfer."""
     bench = Bench(plan=a_plan(STEP, replace(STEP, index=1), replace(STEP, index=2)))
     starter = Starter(bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
     for step in bench.plan.steps[1:]:
@@ -130,7 +130,7 @@ def test_i3_a_stopped_run_creates_nothing() -> None:
 
 
 class StoppingKube(FakeKube):
-    """An API during whose first creation of a Job somebody stops the run."""
+    """Stops the run during the first Job creation."""
 
     def __init__(self, halted: threading.Event) -> None:
         super().__init__()
@@ -151,7 +151,7 @@ def test_complaint_06_a_stop_in_the_middle_of_a_start_creates_no_further_job() -
 
 @pytest.mark.parametrize(("status", "created"), [(403, 0), (0, 1), (504, 1)])
 def test_i4_a_job_that_may_exist_is_counted(status: int, created: int) -> None:
-    """The API refuses the first Job: it does not exist. It does not answer, or gives up: it may."""
+    """A refused Job does not exist. After no answer or a timeout, it may."""
     bench = Bench()
     bench.kube.api.fail(Fault("POST", "/jobs", status, lands=status != 403))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
@@ -178,7 +178,7 @@ def test_load_on_a_host_is_no_job_and_is_begun_under_the_same_conditions() -> No
 
 
 class Requesting(Hosted):
-    """API load: it is begun like load on hosts, and then granted its requests."""
+    """API load: started like host load, then granted its requests."""
 
     def __init__(self) -> None:
         super().__init__()

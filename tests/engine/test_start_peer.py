@@ -25,7 +25,7 @@ def network(**params: ParamValue) -> Plan:
 
 
 def spec(bench: Bench, job: int) -> Any:
-    """What the pod of the Job that was created as number `job` is made of."""
+    """Return the pod spec of the Job that was created as number `job`."""
     posted = [r for r in bench.kube.api.requests if r.method == "POST" and "/jobs" in r.path]
     posted = [r for r in posted if "dryRun" not in r.query]
     assert posted[job].body is not None
@@ -38,7 +38,7 @@ def command(bench: Bench, job: int) -> list[str]:
 
 
 class Later(FakeKube):
-    """An API that for so many looks says `changes` of each pod, and then that it runs."""
+    """Reports `changes` on each pod for a number of polls, and then that it runs."""
 
     def __init__(self, looks: int, **changes: str) -> None:
         super().__init__()
@@ -54,7 +54,7 @@ class Later(FakeKube):
 
 
 class Waiting(threading.Event):
-    """Waiting moves the clock and not the wall; somebody stops the run after `stop_s`."""
+    """Waiting advances the manual clock. The run is stopped after `stop_s`."""
 
     def __init__(self, clock: ManualClock, stop_s: float = float("inf")) -> None:
         super().__init__()
@@ -69,7 +69,7 @@ class Waiting(threading.Event):
 
 @dataclass(slots=True)
 class Site:
-    """A bench whose waiting takes no time."""
+    """Builds harnesses whose waits take no real time."""
 
     clock: ManualClock = field(default_factory=ManualClock)
 
@@ -105,7 +105,7 @@ def test_the_second_pod_waits_until_the_first_runs_and_has_an_address(state: str
 
 
 def test_i5_a_client_that_had_to_wait_starts_no_later_than_the_decider_expects() -> None:
-    """Hosts are proven clean for good START_BY_S after the order, and not after the last Job."""
+    """Clean proofs are final START_BY_S after the start request, not after the last Job's creation."""
     site = Site()
     bench = site.bench(Later(25))
     assert isinstance(bench.start(), ev.LoadCreated)
@@ -123,7 +123,7 @@ def test_i4_a_server_without_an_address_leaves_one_job_that_is_counted() -> None
     bench = site.bench(Later(1000))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert (site.clock.now_s(), dropped.created, bench.jobs()) == (PEER_LIMIT_S, 1, 1)
-    assert dropped.reason == "the pod on n1 that serves the others had no address in time"
+    assert dropped.reason == "the server pod on n1 had no address within 30 s"
 
 
 def test_a_server_that_has_ended_is_not_waited_for() -> None:
@@ -135,12 +135,12 @@ def test_a_server_that_has_ended_is_not_waited_for() -> None:
 def test_i3_a_stop_ends_the_wait_for_an_address() -> None:
     bench = Site().bench(Later(1000), stop_s=2.0)
     assert isinstance(dropped := bench.start(), ev.StartDropped)
-    assert (dropped.reason, dropped.created) == ("the run was stopped meanwhile", 1)
+    assert (dropped.reason, dropped.created) == ("the run was stopped", 1)
     assert (bench.clock.now_s(), bench.jobs()) == (2.0, 1)
 
 
 def test_a_client_that_is_refused_at_once_voids_its_step_and_not_the_run() -> None:
-    """No guard ever sees it, and its server waits for it as long as it may."""
+    """No guard ever sees the client, and the server waits until its idle timeout."""
     story = Story(network()).to_starting().created().seen("n1")
     story.finished("n2", verdict=Verdict.UNKNOWN).quiet(IDLE_S + 5.0)
     assert story.is_at(Stage.APPEARING)
@@ -148,7 +148,7 @@ def test_a_client_that_is_refused_at_once_voids_its_step_and_not_the_run() -> No
 
 
 class Severing(FakeKube):
-    """An API that is asked for the server's address just when a guard falls silent."""
+    """Silences a guard when the server's address is requested."""
 
     bench: Bench
 

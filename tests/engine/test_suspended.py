@@ -1,5 +1,4 @@
-"""A run whose machine was suspended and resumed: its first late tick stops it for good, by the one
-stop path; nothing is started again by a process that thinks no time has passed."""
+"""After the operator's machine resumes from suspend, the first late tick stops the run for good."""
 
 import pytest
 
@@ -13,7 +12,7 @@ from stressor.testing.simhost import Fault
 
 
 def suspended(seed: int) -> SimCluster:
-    """Seconds into its load, for half a second to 20 s."""
+    """Pause the controller during load, for 0.5 to 20 s."""
     sim = SimCluster.seeded(seed)
     sim.faults = {Fault.DECIDER_PAUSED: 7.0}
     return sim
@@ -26,7 +25,7 @@ def test_i3_a_resumed_run_stops_and_starts_nothing_complaint_05(seed: int) -> No
     late = [e for _, e in sim.history if isinstance(e, ev.Tick) and e.lateness_s > LATENESS_LIMIT_S]
     stops = [at for at, (_, e) in enumerate(sim.history) if isinstance(e, fx.StopLoad)]
     if not late:
-        assert code == ExitCode.PASS, "a short pause is no suspended laptop"
+        assert code == ExitCode.PASS, "a short pause must not stop the run"
         return
     assert (code, len(stops)) == (ExitCode.BREACH, 1)
     after = [e for _, e in sim.history[stops[0] + 1 :]]
@@ -34,7 +33,7 @@ def test_i3_a_resumed_run_stops_and_starts_nothing_complaint_05(seed: int) -> No
 
 
 def test_a_late_tick_is_named_unless_a_guard_spoke_first() -> None:
-    """A pause longer than the beat time-out: the guards have killed meanwhile, and say so."""
+    """After a pause longer than the heartbeat timeout, the guards have already killed the load."""
     reasons = set()
     for seed in range(40):
         sim = suspended(seed)

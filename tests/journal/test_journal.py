@@ -1,4 +1,4 @@
-"""The journal: valid after a cut at every byte, never in the way of the run, frank about damage."""
+"""The journal stays valid when truncated at any byte, never blocks the run, and reports damage."""
 
 import fcntl
 import os
@@ -45,8 +45,6 @@ EVENTS = (
 
 @dataclass(slots=True)
 class Clock:
-    """A clock that moves by hand."""
-
     now_s: float = 0.0
 
     def __call__(self) -> float:
@@ -139,7 +137,7 @@ def test_sync_has_the_records_on_disk_while_the_run_goes_on(tmp_path: Path) -> N
 
 
 def full_pipe() -> tuple[int, int]:
-    """Both ends of a pipe that takes not a byte more: what a disk looks like that has stalled."""
+    """Return both ends of a full pipe, which behaves like a stalled disk."""
     reader, end = os.pipe()
     os.set_blocking(end, False)
     size = fcntl.fcntl(end, fcntl.F_SETPIPE_SZ, 4096)
@@ -210,7 +208,7 @@ def test_encode_speaks_json_and_refuses_what_is_no_value() -> None:
     for bad in (float("nan"), float("inf"), -float("inf"), object(), b"bytes", Colour):
         with pytest.raises(JournalError):
             encode(bad)
-    with pytest.raises(JournalError, match="mapping of names"):
+    with pytest.raises(JournalError, match="must be a mapping"):
         JournalWriter.append(JournalWriter.__new__(JournalWriter), "note.X", 0.0, (1,))
 
 
@@ -222,7 +220,7 @@ def test_any_text_and_number_survives_the_way_to_disk_and_back(text: str, value:
     assert sample["value"] == pytest.approx(value, rel=1e-6, abs=1e-300)
 
 
-# --- written by a child, as that of a run
+# --- with a writer process, as in a run
 
 
 def test_a_child_writes_the_same(tmp_path: Path) -> None:
@@ -230,7 +228,7 @@ def test_a_child_writes_the_same(tmp_path: Path) -> None:
 
 
 def test_a_child_tells_of_a_disk_that_fails(tmp_path: Path) -> None:
-    """No byte more than the header fits into the file."""
+    """The file size limit leaves no space after the header."""
     writer = JournalWriter(tmp_path / "j", HEADER, clock=Clock(), aside=True)
     assert writer._scribe is not None
     pid, size = writer._scribe._child.pid, (tmp_path / "j").stat().st_size
@@ -246,7 +244,7 @@ import sys, time
 from pathlib import Path
 from stressor.journal import JournalWriter
 from tests.journal.test_journal import EVENTS, HEADER
-writer = JournalWriter(Path(sys.argv[1]), HEADER, clock=time.monotonic, aside=True)
+writer = JournalWriter(Path(sys.argv[1]), HEADER, clock=time.monotonic, use_subprocess=True)
 writer.append("event.Tick", 1.0, EVENTS[0])
 print(writer.sync(20.0), flush=True)
 sys.stdin.readline()

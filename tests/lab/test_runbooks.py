@@ -1,4 +1,4 @@
-"""docs/runbooks/, typed on a lab that is in the trouble which each is for."""
+"""Run the commands in docs/runbooks/ on a lab with the fault that each runbook is for."""
 
 import json
 import os
@@ -64,7 +64,7 @@ def test_ctrl_c_on_the_screen_of_a_run(bed: Bed, phases: str) -> None:
 
 
 def test_the_demo_comes_to_its_end(bed: Bed) -> None:
-    """What `make demo` starts. It checks each of its verbs' exit codes itself."""
+    """This is what `make demo` runs. It checks each command's exit code itself."""
     done = bed.stressor("demo", timeout_s=540)
     assert (done.returncode, "Try next" in done.stderr) == (0, True), done.stdout + done.stderr
 

@@ -32,20 +32,20 @@ pytestmark = pytest.mark.slow
 STRESSOR = (sys.executable, "-m", "stressor")
 A_RUN = """
 import pathlib, sys
-from stressor.cli.live.relay import relayed
-from stressor.cli.narrate import Unwaited
-direct = Unwaited(sys.stderr)
-with relayed(pathlib.Path(sys.argv[1]), direct) as screen:
+from stressor.cli.live.relay import open_live_screen
+from stressor.cli.narrate import NonBlockingStream
+direct = NonBlockingStream(sys.stderr)
+with open_live_screen(pathlib.Path(sys.argv[1]), direct) as screen:
     for line in sys.stdin:
         screen.write(line.upper())
 direct.write("VERDICT\\n")
 direct.drain()
 """
-"""Says what is typed, in capitals."""
+"""Echoes its input in capitals."""
 
 
 def written(folder: Path, items: list[j.Item], now_s: float) -> Path:
-    """A journal whose run is `now_s` old."""
+    """Write a journal whose run started `now_s` ago."""
     anchor = b"%f" % (time.clock_gettime(time.CLOCK_BOOTTIME) - now_s)
     (path := folder / "journal.jsonl").write_bytes(j.raw(items).replace(b"4242.0", anchor, 1))
     return path
@@ -63,7 +63,7 @@ class Terminal:
     unread: str = ""
 
     def until(self, text: str) -> str:
-        """What it shows before `text`."""
+        """Return the output before `text`."""
         end_s = time.monotonic() + 40.0
         while text not in self.unread:
             assert time.monotonic() < end_s, f"no {text!r} in {self.unread[-2000:]!r}"
@@ -133,7 +133,7 @@ def test_one_frame_of_a_run_that_is_over_leads_to_its_verdict(tmp_path: Path) ->
 def test_a_runs_screen_gives_way_to_its_lines_at_a_stop(tmp_path: Path) -> None:
     with terminal(sys.executable, "-c", A_RUN, str(tmp_path / "none-yet")) as shown:
         os.write(shown.fd, b"held back\n")
-        assert "HELD BACK" not in shown.until("has not begun")
+        assert "HELD BACK" not in shown.until("has not started")
         os.write(shown.fd, b"1.0s  abort  threshold\n")
         assert "HELD BACK" not in shown.until(LEAVE)
         assert "HELD BACK" in shown.until("ABORT  THRESHOLD")
@@ -185,7 +185,7 @@ def test_a_page_is_for_who_has_the_link_and_holds_nobody(tmp_path: Path) -> None
             append(path, j.aborted()[len(j.loading()) :])
             idle.connect(("127.0.0.1", urlsplit(link).port))
             assert "<title>FAIL" in status_of(link)[1]
-        assert not select.select([idle], [], [], 0)[0], "it was waited for until its time-out"
+        assert not select.select([idle], [], [], 0)[0], "shutdown waited for the idle connection"
 
 
 def test_an_open_tab_holds_no_watch(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""What starts runs by itself: never two at a time, never again after a breach, and time to stop."""
+"""Scheduled runs never overlap, never restart after a breach, and get time to stop."""
 
 import re
 import sys
@@ -60,7 +60,7 @@ def test_an_api_server_knows_every_field() -> None:
 
 
 def options_of_run(words: list[str], folder: Path) -> dict[str, Any]:
-    """What the run of a night makes of a command line whose phase file is there."""
+    """Parse a nightly command line as the `run` that it starts would, with an existing phase file."""
     file = folder / "phases.yaml"
     file.touch()
     there = [str(file) if word.endswith("phases.yaml") else word for word in words]
@@ -89,12 +89,12 @@ def test_a_cronjob_gives_a_run_its_time_and_time_to_stop(cronjob: dict[str, Any]
 
 
 def test_sigterm_ends_a_run_in_a_pod_from_its_first_moment_on(cronjob: dict[str, Any]) -> None:
-    """As process 1 it would live through one that comes before `on_signals` (pid_namespaces(7))."""
+    """As PID 1, the run would ignore a SIGTERM that arrives before its handler (pid_namespaces(7))."""
     assert cronjob["jobTemplate"]["spec"]["template"]["spec"]["shareProcessNamespace"] is True
 
 
 def test_a_cronjob_says_whose_two_o_clock_is_meant() -> None:
-    """Without a zone it is that of the controller's own machine."""
+    """Without one, the time zone is that of kube-controller-manager."""
     for words, zone in ((), "Etc/UTC"), (("--time-zone", "Asia/Tokyo"), "Asia/Tokyo"):
         _, job = yaml.safe_load_all(printed("cronjob", *flat(CRONJOB), *words))
         assert job["spec"]["timeZone"] == zone
@@ -105,7 +105,7 @@ def test_a_cronjob_calls_nightly_as_it_is(cronjob: dict[str, Any], tmp_path: Pat
     program, verb, *words = container["command"]
     found = options_of_run(words, tmp_path)
     assert (program, verb, found["max_duration"]) == ("stressor", "nightly", "2h")
-    # Kubernetes makes $( of it again, and looks for no variable.
+    # Kubernetes turns $$( back into $( and expands no variable.
     assert all("$$(other)" in one for one in found["accept"])
     told = accepted(tuple(one.replace("$$(", "$(") for one in found["accept"]))
     assert told == {"orchestrator": CRONJOB["--why-in-pod"]}
@@ -161,7 +161,7 @@ def test_further_options_reach_the_night_and_a_second_run_has_its_time() -> None
 
 
 @pytest.mark.parametrize(
-    ("more", "why"),
+    ("more", "reason"),
     [
         (("--metrcis", "a.yaml"), "No such option"),
         (("--max-duration", "9h"), "are not for here"),

@@ -1,5 +1,7 @@
-"""A made-up soak of the size that a page must bear: every host reports every signal, and each
-reading is noise, which is what takes the most room."""
+"""A synthetic soak of the largest size that the HTML report must handle.
+
+Every host reports every signal, and all values are noise, which compresses worst.
+"""
 
 import random
 from collections.abc import Iterator

@@ -27,7 +27,7 @@ BROWSER = ("node", str(Path(__file__).with_name("browser.js")))
 
 
 def looked_at(journal: Journal, folder: Path, *pictures: Path) -> dict[str, Any]:
-    """It asks nobody, has no error, and axe finds nothing in light or dark."""
+    """Open the page and assert that it makes no requests, has no errors, and passes axe in both themes."""
     (path := folder / "page.html").write_text(render(journal))
     said = subprocess.check_output((*BROWSER, "file", path.as_uri(), *pictures), timeout=500)
     seen: dict[str, Any] = json.loads(said)

@@ -1,4 +1,4 @@
-"""The screen in a real tmux, which has a socket of its own: `make experiment NAME=page`."""
+"""The live screen in a real tmux on a private socket: `make experiment NAME=page`."""
 
 import html
 import os
@@ -41,7 +41,7 @@ class Tmux:
         return subprocess.check_output(argv, env=env, text=True, timeout=30)
 
     def looks(self, *options: str) -> Iterator[str]:
-        """What the pane shows, again and again; it fails after a minute."""
+        """Yield the pane's contents repeatedly. Fail after a minute."""
         end_s = time.monotonic() + 60.0
         while True:
             yield (shown := self("capture-pane", "-p", *options).rstrip())
@@ -54,7 +54,7 @@ class Tmux:
 
 @contextmanager
 def pane(folder: Path, *argv: str) -> Iterator[Tmux]:
-    """80 by 24, with a word on it before `argv` and one after it."""
+    """Run `argv` in an 80 by 24 pane, between a BEFORE and an AFTER line."""
     tmux, around = Tmux(folder / "tmux"), 'echo BEFORE; "$@"; echo "AFTER $?"; exec sleep 600'
     tmux("new-session", "-d", "-x", "80", "-y", "24", "sh", "-c", around, "sh", *argv)
     try:
@@ -64,7 +64,7 @@ def pane(folder: Path, *argv: str) -> Iterator[Tmux]:
 
 
 def until_whole(tmux: Tmux, path: Path, view: View) -> None:
-    """Until the pane holds the frame and nothing else. Meanwhile the run lives."""
+    """Wait until the pane shows exactly the frame, keeping the run's journal alive meanwhile."""
     watched = Watched(path)
     for shown in tmux.looks():
         watched.look()
@@ -74,7 +74,7 @@ def until_whole(tmux: Tmux, path: Path, view: View) -> None:
             return
 
 
-@pytest.mark.parametrize("verb", ["watch", "run"])
+@pytest.mark.parametrize("command", ["watch", "run"])
 def test_no_resize_garbles_it_and_the_terminal_is_left_as_it_was(tmp_path: Path, verb: str) -> None:
     path = written(tmp_path, j.loading(), 11.5)
     argv = (*STRESSOR, "watch") if verb == "watch" else (sys.executable, "-c", A_RUN)
@@ -107,7 +107,7 @@ def test_root_follows_the_run_of_another_user_and_a_third_is_told_how(tmp_path: 
 
 
 def marked_up(shown: str) -> str:
-    """Of `capture-pane -e`, in which a colour goes on until another one is named."""
+    """Convert `capture-pane -e` output, in which a colour lasts until the next one."""
     styles: list[str] = []
     parts = []
     for codes, text in re.findall(r"(?:\x1b\[([\d;]*)m)?([^\x1b]*)", shown):

@@ -1,7 +1,7 @@
-"""What an API server counts of its own requests: pages with a known answer, and recorded ones.
+"""API server latency signals, from synthetic and recorded /metrics responses.
 
-Those are cut from the pages of kube-apiserver v1.34.4 with one etcd v3.6.16. Between them 40
-ConfigMaps were created, read and deleted, and 120 requests came from a login without any rights.
+The recordings are excerpts from kube-apiserver v1.34.4 with one etcd v3.6.16. Between them, 40 ConfigMaps were created,
+read and deleted, and a user without permissions made 120 requests.
 """
 
 import re
@@ -51,7 +51,7 @@ def signals(before: ApiScrape, after: ApiScrape) -> dict[str, Sample]:
 
 
 def told(requests: Requests) -> dict[str, float | None]:
-    """The signals of a window in which these requests were made, after one of each kind."""
+    """Return the signal values for a window with these requests, after one earlier request of each kind."""
     start = dict.fromkeys({GET: 0, PUT: 0, **requests}, (0.001,))
     end = {labels: (0.001, *requests.get(labels, ())) for labels in start}
     return {name: one.value for name, one in signals(scrape(start), scrape(end)).items()}
@@ -131,12 +131,12 @@ def test_what_counts_as_a_read_and_as_a_write(labels: str, read: int, write: int
 def test_of_few_requests_the_largest_stands_for_the_tail_and_that_is_said() -> None:
     found = signals(scrape({GET: ()}), scrape({GET: (0.001, 0.001, 0.03)}))
     p50, p99 = found["apiserver_read_p50_s"], found["apiserver_read_p99_s"]
-    assert (p50.n, p50.detail) == (3, "a median of 3")
+    assert (p50.n, p50.detail) == (3, "median of only 3 requests")
     assert (p99.value, p99.n) == (0.05, 3)
     assert "3 reads are too few" in p99.detail
 
 
-@pytest.mark.parametrize(("count", "detail"), [(5, "a median of 5"), (6, "")])
+@pytest.mark.parametrize(("count", "detail"), [(5, "median of only 5 requests"), (6, "")])
 def test_a_median_needs_six(count: int, detail: str) -> None:
     found = signals(scrape({GET: ()}), scrape({GET: (0.001,) * count}))
     assert found["apiserver_read_p50_s"].detail == detail
@@ -169,7 +169,7 @@ def test_every_declared_signal_is_reported() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "why"),
+    ("before", "after", "reason"),
     [
         (scrape({GET: (0.1,)}), scrape({GET: (0.1,)}), "no read finished"),
         (scrape({GET: (0.1,)}), scrape({GET: (0.1,) * 2}, start_s=8.0), "restarted"),
@@ -186,7 +186,7 @@ def test_i4_a_window_that_proves_nothing_is_unknown(before: ApiScrape, after: Ap
 
 
 @pytest.mark.parametrize(
-    ("after", "why"),
+    ("after", "reason"),
     [
         (scrape({}, start_s=8.0), "restarted"),
         (scrape({}), "backwards"),

@@ -23,7 +23,7 @@ def test_ready() -> None:
 def test_unready_names_the_failed_checks() -> None:
     ready, took = parse(500, FAILED, 0.8, source="cp-1", at_s=3.0)
     assert ready.value == 0.0
-    assert ready.detail == ("/readyz answered 500: etcd failed: reason withheld; shutdown failed: reason withheld")
+    assert ready.detail == ("/readyz returned 500: etcd failed: reason withheld; shutdown failed: reason withheld")
     assert took.value == 0.8
 
 
@@ -38,7 +38,7 @@ def test_an_answer_that_is_not_200_is_unready(status: int) -> None:
 def test_a_refused_question_says_nothing_about_health(status: int) -> None:
     ready, took = parse(status, "", 0.1, source="cp-1", at_s=3.0)
     assert ready.value is None
-    assert "not allowed" in ready.detail
+    assert "access denied" in ready.detail
     assert took.value == 0.1
 
 

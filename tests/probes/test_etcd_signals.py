@@ -126,7 +126,7 @@ SOME = scrape(0.01, 0.02)
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "why"),
+    ("before", "after", "reason"),
     [
         (SOME, SOME, "no fsync finished"),
         (SOME, scrape(0.01, 0.02, 0.02, start_s=8.0), "restarted"),
@@ -148,7 +148,7 @@ def test_a_window_that_proves_nothing_is_unknown(before: EtcdScrape, after: Etcd
 
 
 @pytest.mark.parametrize(
-    ("after", "why"),
+    ("after", "reason"),
     [
         (replace(SOME, leader_changes=None), "is missing"),
         (replace(SOME, leader_changes=0), "backwards"),

@@ -1,4 +1,4 @@
-"""What a run records of hosts and servers."""
+"""Parsing the settings of hosts and servers."""
 
 import subprocess
 from pathlib import Path

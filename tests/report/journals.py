@@ -1,4 +1,4 @@
-"""Journals of whole runs, from real events and effects, encoded as the journal encodes them."""
+"""Journals of complete runs, built from real events and effects with the journal's own encoding."""
 
 import json
 from collections.abc import Iterable
@@ -175,12 +175,12 @@ def unproven() -> list[Item]:
 
 
 def killed() -> Journal:
-    """Killed while it wrote its last line."""
+    """The journal of a run that was killed while writing its last line."""
     return parse(raw(loading())[:-9], "j")
 
 
 def cared_for(*, ended: bool = True) -> list[Item]:
-    """An abort after which the run brought etcd's quorum back."""
+    """An abort after which the run restored etcd's quorum."""
     begun = {
         "quorum": "lost",
         "why": "node1, node2 without a leader",

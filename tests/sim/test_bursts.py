@@ -1,4 +1,4 @@
-"""Several pods a node in simulated clusters: the first is soon there, the last one is late."""
+"""Simulated steps with several pods per node, where the last pod starts late."""
 
 import random
 from collections import Counter
@@ -18,8 +18,7 @@ STEP = one_step(deadline_s=90.0, hold_s=8.0)
 
 
 class Burst(SimCluster):
-    """Each node gets a second pod up to 55 s after the first. A node's load has ended when both
-    have."""
+    """Each node gets a second pod up to 55 s after the first. Its load ends when both have ended."""
 
     def _start(self, effect: fx.StartLoad) -> None:
         self.ended: Counter[str] = Counter()
@@ -50,7 +49,7 @@ def test_a_burst_ends_when_its_last_pod_has() -> None:
 
 
 def test_i5_no_seed_calls_a_host_clean_to_which_a_pod_may_still_come() -> None:
-    """Whoever stops the run, whether or not the API can hold the late pods back."""
+    """Holds whether or not the API can suspend the late pods."""
     for seed in SEEDS:
         stopped = burst(seed, Fault.OPERATOR_STOPS, Fault.API_REFUSES)
         assert stopped.run() in (ExitCode.INTERRUPTED, ExitCode.NOT_PROVEN_DEAD, ExitCode.PASS)

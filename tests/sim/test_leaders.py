@@ -1,4 +1,4 @@
-"""The real decider moves etcd's leadership in simulated clusters, where anything may go wrong."""
+"""Leader transfers by the real controller in simulated clusters with faults."""
 
 import itertools
 import random
@@ -53,8 +53,7 @@ def led(blocks: int = 2) -> Plan:
 
 
 class Led(SimCluster):
-    """Its etcd follows orders, but for a share `stubborn` of them, and after the first `willing`:
-    those are refused, or never answered."""
+    """Transfers fail at `failure_rate` and after the first `transfers_allowed`, by refusal or by silence."""
 
     leader: str = "n1"
     stubborn: float = 0.0
@@ -115,13 +114,13 @@ def test_what_was_refused_is_in_the_report() -> None:
     (result,) = results(found)
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[-1].startswith("only 3 of 8 steps began: ")
-    assert " was to lead etcd: " in result.reasons[-1]
+    assert "etcd leader transfer to " in result.reasons[-1]
     (seen,) = evidence(found)
     assert all(one.leader and one.calm and one.calm.length_s >= SETTLE_S for one in seen.steps)
 
 
 def test_the_worst_case_end_has_room_for_every_move() -> None:
-    """One before each step, and one to give it back."""
+    """One before each step, and one to restore the leader."""
     steps = led(1).steps
     still = schedule.worst_case_end_s(0.0, [replace(step, leader="") for step in steps])
     moves_s = (len(steps) + 1) * MOST_S

@@ -1,4 +1,4 @@
-"""The loop around the decider, with a clock, a queue and a performer of the test's own."""
+"""The event loop, with a fake clock, queue and executor."""
 
 import queue
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from stressor.testing.story import a_plan
 
 
 class PatientQueue(queue.SimpleQueue[ev.Event]):
-    """A queue whose waiting moves the clock instead of the wall."""
+    """Waiting advances the manual clock."""
 
     def __init__(self, clock: ManualClock) -> None:
         self.clock = clock
@@ -94,7 +94,7 @@ class Bench:
 
 
 def unarmed(**changes: object) -> Bench:
-    """A bench that stays in arming, where nothing but the pulse happens."""
+    """Return a harness that stays in arming, where only ticks happen."""
     return Bench(armed=False, **changes)  # type: ignore[arg-type]
 
 
@@ -193,7 +193,7 @@ def test_i8_each_effect_is_handed_to_the_journal_before_it_acts_complaint_34() -
 
 
 class Failing(Bench):
-    """All is well until load is ordered; then the performer fails."""
+    """Healthy until load is requested; then the executor raises."""
 
     def watch(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         if isinstance(event, ev.Tick):

@@ -1,5 +1,4 @@
-"""The `sim` experiment: as many seeds as the time gives. The next call goes on after the last one,
-if the commit is the same."""
+"""The `sim` experiment: run seeds until time is up. On the same commit, the next call resumes after the last seed."""
 
 import os
 import time

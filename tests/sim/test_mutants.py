@@ -1,4 +1,4 @@
-"""A simulation that finds nothing may be one that looks at nothing."""
+"""Mutation test: the simulation must catch each bug that is injected into the controller."""
 
 from pathlib import Path
 

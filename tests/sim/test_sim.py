@@ -1,4 +1,4 @@
-"""The real decider in simulated clusters: `STRESSOR_SIM_SEEDS=0:5000` runs other or more seeds."""
+"""The real controller in simulated clusters. `STRESSOR_SIM_SEEDS=0:5000` selects other or more seeds."""
 
 import itertools
 import os
@@ -42,13 +42,13 @@ def played(seed: int, faults: dict[Fault, float]) -> SimCluster:
 
 
 def test_i5_survivors_are_told_while_an_aborted_run_cleans_up() -> None:
-    """One seed in some ten thousand had these faults at these moments."""
+    """Found by about one seed in ten thousand."""
     faults = {Fault.API_SAYS_ENDED: 13.34, Fault.PROOF_REPEATED: 11.66, Fault.ARMING_SLOW: 3.51}
     assert any(isinstance(item, fx.ColdKill) for _, item in played(1, faults).history)
 
 
 def test_i2_load_that_is_called_ended_and_obeys_no_deadline_is_killed_at_it() -> None:
-    """Likewise."""
+    """Found by about one seed in ten thousand."""
     sim = played(0, {Fault.API_SAYS_ENDED: 21.54, Fault.LOAD_OVERRUNS: 0.0})
     assert sim.exit_code == ExitCode.BREACH
 
@@ -152,7 +152,7 @@ def test_each_fault_alone_under_load(fault: Fault) -> None:
 @pytest.mark.slow
 @pytest.mark.ci
 def test_i5_an_old_proof_stands_for_none_that_is_missing() -> None:
-    """The runs that `tests.mutants` adds, without a bug."""
+    """The extra runs of the mutation test, without a mutation."""
     for seed in range(500, 550):
         sim = SimCluster.seeded(seed)
         sim.faults = {Fault.PROOF_REPEATED: 0.0, Fault.PROOF_CUT: 22.0}
@@ -200,7 +200,7 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
         told = [(t, kind_of(kind, e), e) for t, (kind, e) in zip(at_s, sim.history, strict=True)]
         for seen in evidence(journal(told)):
             assert [one.nodes for one in seen.steps] == [step.nodes for step in starts]
-            assert judge(seen).verdict is Verdict.UNKNOWN, "nobody said who leads"
+            assert judge(seen).verdict is Verdict.UNKNOWN, "the leader was never reported"
 
 
 def test_a_violation_names_its_seed_and_how_to_replay_it() -> None:

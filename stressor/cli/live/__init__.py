@@ -1,1 +1,1 @@
-"""A run, shown while it goes on: always by another process than the one that decides."""
+"""Live views of a run. They always run in a different process from the controller."""

@@ -1,7 +1,6 @@
-"""`stressor run --detach`: the same run in a session of its own, followed until it is armed.
+"""`stressor run --detach`: start the run in a new session and follow it until the guards are armed.
 
-Whatever refuses a run is so seen by who typed it, with its exit code. From then on the run is one
-whose terminal has gone, which changes nothing for it.
+The operator therefore sees any refusal and its exit code. After that the run continues without a terminal.
 """
 
 import re
@@ -23,14 +22,14 @@ _ARMED = re.compile(r"\S+ +\S+s  ARMED  ")
 
 @dataclass(frozen=True, slots=True)
 class Detached:
-    """`run` goes on by itself; None: it has ended, with `exit_code`."""
+    """`run` continues in the background. If it is None, the run has ended with `exit_code`."""
 
     run: str | None
     exit_code: int
 
 
 def words_of(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
-    """The command line of this verb once more; the options named in `without` are left out."""
+    """Reconstruct the command line, omitting the options in `without`."""
     if ctx.parent is not None:
         yield from words_of(ctx.parent, without=())
         yield str(ctx.info_name)
@@ -49,8 +48,11 @@ def words_of(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
 
 
 def detach(argv: Sequence[str]) -> Detached:
-    """Start it, and pass on what it says. After Ctrl-C or SIGTERM it is followed to its end. And
-    it is stopped where who asked has gone before it is armed: they never learn that it runs."""
+    """Start the run and relay its stderr until it is armed.
+
+    After Ctrl-C or SIGTERM, follow it to its end. If the terminal closes before arming, stop the run, because the
+    operator would never learn that it is running.
+    """
     null, run, stopped = subprocess.DEVNULL, None, list[int]()
     child = subprocess.Popen(argv, stdin=null, stdout=null, stderr=subprocess.PIPE, start_new_session=True)
 
@@ -77,7 +79,7 @@ def detach(argv: Sequence[str]) -> Detached:
 
 
 def run_detached(ctx: click.Context, *, as_json: bool) -> int:
-    """The verb of `ctx`, detached; its name goes to stdout. The exit code."""
+    """Run the command of `ctx` in the background, print the run's name and return the exit code."""
     words = words_of(ctx, without=("detach", "output"))
     found = detach((sys.executable, "-m", "stressor", *words))
     with suppress(OSError):

@@ -1,8 +1,7 @@
-"""The screen of `stressor run`: a child that is given what the run says, and shows frames instead.
+"""The live screen of `stressor run`: a child process that receives the run's progress lines and draws frames instead.
 
-Frames are for a run that goes well. From a stop on, and whenever no true frame can be made (the
-journal's disk hangs, the run is silent or gone), the screen is left for good, and the run's own
-lines are shown: the last that were held back, then each as it comes. They pass by no disk.
+After a stop, or when no current frame can be drawn (the journal's disk hangs, or the run is silent or gone), it leaves
+the screen for good and prints the progress lines, starting with the buffered ones. These never touch a disk.
 """
 
 import os
@@ -25,18 +24,16 @@ from stressor.cli.narrate import Unwaited
 from stressor.core.state import STOPPED
 from stressor.errors import JournalError
 
-KEYS = "Ctrl-C: abort and verify     from anywhere else: stressor abort"
+KEYS = "Ctrl-C: abort and verify     from another terminal: stressor abort"
 HELD_BACK = 40
-"""The latest lines. More would stand between a slow terminal and the abort's own."""
+"""More lines would delay the abort's output on a slow terminal."""
 OLD_S = 3.0
-"""No frame stands for longer than this without a newer one."""
 _STOP = b"  ABORT  "
 
 
 @contextmanager
 def relayed(journal: Path, direct: Unwaited) -> Iterator[Unwaited]:
-    """For the run: where it says what it does. That is `direct` where no child can be started, and
-    once it has gone."""
+    """Yield the stream for the run's progress lines. They go to `direct` if the child cannot start or dies."""
     theirs, ours = os.pipe()
     argv = (sys.executable, "-m", __name__, str(journal))
     try:
@@ -51,7 +48,7 @@ def relayed(journal: Path, direct: Unwaited) -> Iterator[Unwaited]:
         yield screen
     finally:
         screen.drain()
-        # Not closed: what is said later would go to whichever file gets that number next.
+        # Redirect instead of closing, or later writes would reach whichever file reuses the descriptor.
         os.dup2(sys.stderr.fileno(), ours, inheritable=False)
         stand_in.join(DRAIN_S)
         child.kill()
@@ -66,7 +63,7 @@ def _stand_in(child: "subprocess.Popen[bytes]", pipe: int, direct: Unwaited) -> 
 
 
 def _relay(journal: Path) -> None:
-    # It ends with the run's last line: systemd sends this to all processes of a unit at once.
+    # systemd sends SIGTERM to all processes of a unit at once. Exit only after the run's last line.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     frames: queue.Queue[str | None] = queue.Queue(maxsize=1)
     threading.Thread(target=_draw, args=(journal, frames), daemon=True).start()
@@ -84,7 +81,7 @@ def _pass_on(said: bytes) -> None:
 
 
 def _show(frames: "queue.Queue[str | None]", held: deque[bytes]) -> None:
-    """Until frames are no longer what is to be shown."""
+    """Show frames until the run stops or they go stale."""
     shown_s = time.monotonic()
     while time.monotonic() - shown_s < OLD_S:
         if select.select([sys.stdin], [], [], 0.1)[0]:
@@ -101,7 +98,7 @@ def _show(frames: "queue.Queue[str | None]", held: deque[bytes]) -> None:
 
 
 def _draw(journal: Path, frames: "queue.Queue[str | None]") -> None:
-    """A frame a second, in the place of one that was not taken; None after the last."""
+    """Queue one frame per second, replacing any that was not shown. None marks the end."""
     watched = Watched(journal)
     with suppress(JournalError):
         watched.look()

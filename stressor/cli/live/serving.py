@@ -1,7 +1,6 @@
-"""`stressor watch --serve`: the report page of a run that goes on, on loopback, to be read only.
+"""`stressor watch --serve`: a read-only live report on loopback.
 
-Other users of this machine reach loopback, too, and so does any page in a browser: only who knows
-the link gets an answer.
+Other local users and any page in a browser can reach loopback too, so only the secret URL gets a response.
 """
 
 import secrets
@@ -24,7 +23,7 @@ from stressor.report.screen.board import Board
 
 
 class Pages:
-    """The page of one journal, made when somebody asks. Thread-safe."""
+    """Renders a journal's page on request. Thread-safe."""
 
     def __init__(self, path: Path) -> None:
         self._tail, self._lock = Tail(path), threading.Lock()
@@ -39,7 +38,7 @@ class Pages:
                 self._final = self._final or render(read(self._tail.path))
                 return self._final
             if (header := self._tail.header) is None:
-                raise JournalError("the run has not begun its journal")
+                raise JournalError("the run has not started its journal")
             now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
             return render_live(self._present.stand(header), self._timeline, self._board, now_s)
 
@@ -50,13 +49,15 @@ class Pages:
 
 @contextmanager
 def served(page: Callable[[], str], port: int) -> Iterator[str]:
-    """The link to `page`, for a while; no open connection makes that longer. Port 0: a free one.
-    Raises ConfigError."""
+    """Serve the page and yield its URL. Open connections do not delay the exit. Port 0 picks a free port.
+
+    Raises ConfigError.
+    """
     path = f"/{secrets.token_urlsafe(16)}"
     try:
         server = BoundedServer(("127.0.0.1", port), _handler(page, path))
     except OSError as error:
-        raise ConfigError((f"--port {port}: {error.strerror}: name another, or none",)) from error
+        raise ConfigError((f"--port {port}: {error.strerror}; choose another port or omit --port",)) from error
     threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
     try:
         yield f"http://127.0.0.1:{server.server_port}{path}"
@@ -90,6 +91,6 @@ def _handler(page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: object) -> None:  # noqa: A002
-            """It would stand in the middle of a frame."""
+            """Log nothing, because it would corrupt the live screen."""
 
     return Handler

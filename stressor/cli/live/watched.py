@@ -1,5 +1,3 @@
-"""A journal on disk, kept up with: what a screen is drawn from."""
-
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,7 +10,7 @@ from stressor.report.screen.frame import Line, View, frame
 
 @dataclass(slots=True)
 class Watched:
-    """One run. `now_s`, since its anchor, is when it was last looked at, or when it ended."""
+    """Follows one run's journal. `now_s` is the run time of the last poll, or of the run's end."""
 
     path: Path
     board: Board = field(default_factory=Board)
@@ -24,11 +22,11 @@ class Watched:
 
     @property
     def header(self) -> Header | None:
-        """None: nothing has begun."""
+        """None until the journal has a header."""
         return self._tail.header
 
     def look(self) -> None:
-        """Read what is new. Raises JournalError."""
+        """Read new records. Raises JournalError."""
         self._tail.go_on(self.board.take)
         if self.board.finish is not None:
             self.now_s = self.board.since_s
@@ -36,7 +34,7 @@ class Watched:
             self.now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self.header.anchor_boot_s
 
     def frame(self, view: View) -> list[Line]:
-        """How it stood at the last look."""
+        """Render the state as of the last poll."""
         if self.header is None:
-            return [Line("the run has not begun its journal")]
+            return [Line("the run has not started its journal")]
         return frame(self.header, self.board, self.now_s, view)
