@@ -1,4 +1,4 @@
-"""`stressor changepoints`: which run made a metric worse, by the store of runs or by a file."""
+"""`stressor changepoints`: find the run in which a metric regressed, from the history or from a file."""
 
 import re
 from bisect import bisect_left
@@ -33,8 +33,7 @@ DAY_S = 86400.0
 
 @dataclass(frozen=True, slots=True)
 class Ruling:
-    """What the command line says of metrics: by name, and `defaults` for those of which nothing
-    else says it."""
+    """Detection rules from the command line: per metric, and `defaults` for metrics without other rules."""
 
     defaults: Rules
     worse: Mapping[str, Worse]
@@ -42,14 +41,14 @@ class Ruling:
 
     @classmethod
     def of(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "Ruling":
-        """Raises ConfigError for words that cannot be read."""
+        """Raises ConfigError for a malformed option."""
         worse, every_worse = _rules("--worse", directions, nights_file.parse_worse)
         precision, every_precision = _rules("--precision", precisions, nights_file.parse_precision)
         defaults = Rules(every_precision or 0.0, every_worse or Worse.EITHER, max_p)
         return cls(defaults, worse, precision)
 
     def over(self, history: History) -> History:
-        """The history with what was said of its metrics by name, over what they say themselves."""
+        """Return the history with the per-metric overrides applied."""
         metrics = dict(history.metrics)
         for name in metrics.keys() & self.worse.keys():
             metrics[name] = _ruled(metrics[name], worse=self.worse[name])
@@ -64,35 +63,37 @@ _RULE_OPTIONS = (
         "directions",
         multiple=True,
         metavar="[METRIC=]higher|lower|either",
-        help="Which way a metric gets worse; without METRIC: those of which nothing else says it.",
+        help="Direction in which a metric gets worse. Without METRIC, sets the default.",
     ),
     click.option(
         "--precision",
         "precisions",
         multiple=True,
         metavar="[METRIC=]NUMBER",
-        help="The least difference that counts, in the metric's unit.",
+        help="Smallest difference that counts as a change, in the metric's unit.",
     ),
     click.option(
         "--max-p",
         type=click.FloatRange(0, 1, min_open=True, max_open=True),
         default=MAX_P,
         show_default=True,
-        help="How likely chance may be; 0.001 shows small changes sooner, and false ones.",
+        help="Significance level. 0.001 finds small changes sooner, with more false positives.",
     ),
 )
 
 
 def rule_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options that `Ruling.of` takes."""
+    """Add the options that `RuleOverrides.from_options` reads."""
     return together(*_RULE_OPTIONS)(command)
 
 
-ack_option = click.option("--ack", metavar="FILE", help="Changes that are known, and do not count.")
+ack_option = click.option(
+    "--ack", metavar="FILE", help="YAML file of acknowledged regressions, which do not fail the result."
+)
 
 
 def accepted(ack: str | None) -> tuple[Ack, ...]:
-    """Those in the file that `ack_option` names. Raises ConfigError."""
+    """Load the --ack file, if any. Raises ConfigError."""
     return () if ack is None else parse_acks(read_yaml(Path(ack)))
 
 
@@ -102,12 +103,14 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
     return value
 
 
-@click.command()
+@click.command("changepoints")
 @click.argument("file", required=False)
 @rule_options
-@click.option("--metric", "names", multiple=True, metavar="METRIC", help="Only this one.")
-@click.option("--since", metavar="TIME|Nd", help="Only changes from then on; 14d: the last 14 days.")
-@click.option("--ack", metavar="FILE", help="Changes that are known: not counted, and good news told once.")
+@click.option("--metric", "names", multiple=True, metavar="METRIC", help="Evaluate only this metric. Repeatable.")
+@click.option("--since", metavar="TIME|Nd", help="Report only changes since this time, or in the last N days (14d).")
+@click.option(
+    "--ack", metavar="FILE", help="YAML file of acknowledged regressions. With it, improvements are shown only once."
+)
 @click.option(
     "--time-format",
     metavar="FORMAT",
@@ -122,8 +125,8 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
     metavar="COLUMN",
     help="Read this numeric column of FILE as a label, not as a metric.",
 )
-@click.option("--cluster", help="Of the store: only runs on this cluster.")
-@click.option("--suite", help="Of the store: only runs of this suite.")
+@click.option("--cluster", help="Use only stored runs on this cluster.")
+@click.option("--suite", help="Use only stored runs of this suite.")
 @store_option
 @output_option
 def changepoints(
@@ -142,12 +145,16 @@ def changepoints(
     store: str | None,
     output: str,
 ) -> None:
-    """Say which run made a metric worse, or better.
+    """Find the runs in which a metric became worse or better.
 
-    Without FILE: of the runs that `stressor history import` keeps, those of the newest one's suite.
-    FILE (-: stdin) is CSV or JSON with the columns time, metric and value, or with time and one
-    column per metric (docs/tables.md).
-    Exit 0: no confirmed regression. 8: there is one. 6: none, and not all could be judged.
+    Without FILE, evaluates the suite of the latest run in the history (see `stressor history import`). FILE (- for
+    stdin) is CSV or JSON with the columns time, metric and value, or time and one column per metric (docs/tables.md).
+
+    Exit codes: 0 no confirmed regression, 8 confirmed regression, 6 some metrics could not be evaluated.
+
+    \b
+    Example:
+      stressor changepoints --since 14d
     """
     names, labels = tuple(map(normalize_text, names)), tuple(map(normalize_text, labels))
     rules = Ruling.of(directions, precisions, max_p)
@@ -162,7 +169,7 @@ def changepoints(
         history, past = nights.history, nights.past
         context = report.Context(last.cluster, last.suite, nights.young)
     elif cluster or suite or store:
-        raise click.UsageError("--cluster, --suite and --store are for the store, not for FILE")
+        raise click.UsageError("--cluster, --suite and --store cannot be used with FILE")
     else:
         options = nights_file.ReadOptions(time_format, decimal, names, labels)
         needs_dates = since is not None and since.endswith("d")
@@ -187,7 +194,7 @@ def changepoints(
 def _evaluate_history(
     history: History, acks: Sequence[Ack] | None, context: report.Context
 ) -> tuple[Mapping[str, Judgement], report.Context]:
-    """Return the result of each metric, and the context with what became of the acks."""
+    """Return each metric's evaluation, and the context with the status of the acks."""
     if acks is None:
         return flag_infinite_values(history, judged(history)), context
     status = tonight(history, acks)
@@ -218,7 +225,7 @@ def _ruled(metric: Metric, **rules: Any) -> Metric:
 
 
 def _rules(option: str, words: Sequence[str], read: Callable[[object], T]) -> tuple[dict[str, T], T | None]:
-    """What an option says of named metrics, and of all others."""
+    """Return the values given for named metrics, and the default."""
     named: dict[str, T] = {}
     every: T | None = None
     for word in words:
@@ -234,10 +241,10 @@ def _rules(option: str, words: Sequence[str], read: Callable[[object], T]) -> tu
 
 
 def _require(known: Sequence[str], names: Sequence[str]) -> None:
-    """Raises ConfigError where a metric is named that there is not."""
+    """Raise ConfigError if a named metric does not exist."""
     mistakes = [f"no run has measured {name!a}" for name in names if name not in known]
     if mistakes:
-        raise ConfigError((*mistakes, f"there are: {', '.join(map(ascii, known))}"))
+        raise ConfigError((*mistakes, f"available metrics: {', '.join(map(ascii, known))}"))
 
 
 def _only(history: History, names: Sequence[str]) -> History:
@@ -246,7 +253,7 @@ def _only(history: History, names: Sequence[str]) -> History:
 
 
 def _first(history: History, since: str | None) -> int:
-    """The first run that counts. ConfigError: there is none, and nothing to pass."""
+    """Return the index of the first run after --since. Raises ConfigError if there is none."""
     if since is None:
         return 0
     days = re.fullmatch(r"(\d{1,6})d", since)
@@ -254,7 +261,7 @@ def _first(history: History, since: str | None) -> int:
         newest_s = history.runs[-1].at_s
         since_s = newest_s - int(days[1]) * DAY_S if days else nights_file.parse_time(since)
         if since_s > newest_s:
-            raise ValueError(f"the newest run began before, at {moment(newest_s)}")
+            raise ValueError(f"no run matches; the latest started at {moment(newest_s)}")
     except ValueError as error:
         raise ConfigError((f"--since {since}: {error}",)) from error
     return bisect_left([run.at_s for run in history.runs], since_s)

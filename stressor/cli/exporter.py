@@ -1,4 +1,4 @@
-"""`stressor exporter`: what a Prometheus is told of runs. Reads journals; no run knows of it."""
+"""`stressor exporter`: expose run metrics to Prometheus. It only reads journals; runs do not depend on it."""
 
 import os
 import time
@@ -26,22 +26,22 @@ from stressor.report.status import SILENCE_S
 from stressor.report.textfile import ended
 
 LISTEN = "127.0.0.1:10380"
-"""Beside the ports that exporters have agreed on: those are all taken."""
+"""Outside the range of registered Prometheus exporter ports, which is full."""
 LEAST_PRIORITY = 19
 
 
 @click.group()
 def exporter() -> None:
-    """Tell a Prometheus of runs: while they go on, and what came of them."""
+    """Export live and finished runs as Prometheus metrics."""
 
 
-@exporter.command()
-@click.option("--listen", default=LISTEN, show_default=True, metavar="ADDRESS:PORT")
+@exporter.command("serve")
+@click.option("--listen", default=LISTEN, show_default=True, metavar="ADDRESS:PORT", help="Address to listen on.")
 def serve(listen: str) -> None:
-    """Serve a page of how runs stand now.
+    """Serve live run metrics at /metrics until Ctrl-C.
 
-    At /metrics, until Ctrl-C. It only reads the journals of runs, with the least priority on the
-    CPU: start it before a run, during one or never. For alerts and a dashboard: stressor manifests.
+    The exporter only reads run journals, at the lowest CPU priority. It is optional, and can start before or during a
+    run. For alert rules and a dashboard, see `stressor manifests`.
     """
     address, port = _address(listen)
     os.nice(LEAST_PRIORITY)
@@ -52,7 +52,7 @@ def serve(listen: str) -> None:
     except OSError as error:
         raise ConfigError((f"--listen {listen}: {error.strerror}",)) from error
     if not is_here(address):
-        click.echo("WARNING  whoever reaches this address reads the names of your hosts", err=True)
+        click.echo("WARNING  anyone who can reach this address can read your host names", err=True)
     shown = f"[{address}]" if ":" in address else address
     click.echo(f"http://{shown}:{page.server_port}/metrics", err=True)
     with suppress(KeyboardInterrupt):
@@ -60,21 +60,20 @@ def serve(listen: str) -> None:
 
 
 def _address(listen: str) -> tuple[str, int]:
-    """Raises ConfigError for what is none."""
     address, _, port = listen.rpartition(":")
     if not address or not port.isdecimal() or int(port) > 65535:
-        raise ConfigError((f"--listen {listen}: write it like {LISTEN}",))
+        raise ConfigError((f"--listen {listen}: expected ADDRESS:PORT, for example {LISTEN}",))
     return address.removeprefix("[").removesuffix("]"), int(port)
 
 
-@exporter.command()
+@exporter.command("textfile")
 @click.argument("run", required=False)
 @click.option(
     "--out",
     required=True,
     metavar="FILE.prom",
     type=click.Path(path_type=Path),
-    help="In the folder that node_exporter's --collector.textfile.directory names.",
+    help="Output file, in node_exporter's --collector.textfile.directory.",
 )
 @rule_options
 @ack_option
@@ -88,18 +87,17 @@ def textfile(
     ack: str | None,
     store: str | None,
 ) -> None:
-    """Write a file of what came of a run.
+    """Write the results of a finished run for node_exporter's textfile collector.
 
-    Of RUN, or of the newest one, for node_exporter's textfile collector.
-    `stressor nightly --textfile FILE.prom` does so by itself. Where the history has the run, the
-    file also says which metrics have become worse. Nothing is written while a run goes on.
+    RUN defaults to the latest run. If the run is in the history, the file includes its regressions. `stressor nightly
+    --textfile FILE.prom` writes the same file automatically.
     """
     path, rules = prom_file.checked(out), Ruling.of(directions, precisions, max_p)
     acks = accepted(ack)
     journal = read(journal_of(run))
     found = past(journal)
     if found.exit_code in UNSTARTED:
-        raise ConfigError((f"run {found.run} was refused and had no load: name another one",))
+        raise ConfigError((f"run {found.run} was refused before any load started. Choose another run.",))
     ended_unix_s = _ended_unix_s(journal, found)
     now = _judged(found, place(store), rules, acks)
     families = ended(found, ended_unix_s, is_open(found.run, found.cluster), now.found, now.known)
@@ -110,19 +108,19 @@ def textfile(
 
 
 def _ended_unix_s(journal: Journal, run: PastRun) -> float | None:
-    """None for a run that was killed. Raises ConfigError for one that goes on."""
+    """Return the Unix end time, or None if the run was killed. Raises ConfigError if it is still running."""
     assert journal.header is not None
     last_s = journal.records[-1].t if journal.records else 0.0
     if run.exit_code is not None:
         return journal.header.anchor_unix_s + last_s
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - journal.header.anchor_boot_s
     if abs(now_s - last_s) <= SILENCE_S:
-        raise ConfigError((f"run {run.run} goes on: stressor exporter serve",))
+        raise ConfigError((f"run {run.run} is still running. For live metrics, use `stressor exporter serve`.",))
     return None
 
 
 def _judged(run: PastRun, where: str, rules: Ruling, acks: tuple[Ack, ...]) -> Tonight:
-    """Beside the nights before; nothing, where no history knows the run."""
+    """Evaluate `run` against earlier runs. The result is empty if the history does not contain it."""
     if not is_there(where):
         return Tonight({})
     with open_store(where) as store:

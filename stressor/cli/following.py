@@ -1,7 +1,6 @@
-"""Reading a journal while its run writes it, without reading anything twice.
+"""Read a journal incrementally while its run writes it.
 
-A journal grows by a gigabyte in days. Who asks every quarter of a minute how the run stands must
-not read it from its beginning each time: the run has the same CPU and the same disk.
+A journal can reach a gigabyte within days. Re-reading it for every scrape would compete with the run for CPU and disk.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,14 +17,13 @@ CHUNK = 2**20
 
 @dataclass(slots=True)
 class Growing:
-    """A file that somebody writes lines to. Each whole line is given once."""
+    """Yields each complete line of a growing file once."""
 
     path: Path
     _read_to: int = 0
 
     def news(self) -> Iterator[bytes]:
-        """What was written since the last time, by pieces that end with a line. A piece that its
-        taker has failed on comes again. Raises OSError."""
+        """Yield new data in chunks of whole lines. A chunk is repeated if its consumer raised. Raises OSError."""
         with open(self.path, "rb") as file:
             file.seek(self._read_to)
             for lines in _whole_lines(file):
@@ -35,7 +33,7 @@ class Growing:
 
 @dataclass(slots=True)
 class Tail:
-    """The records of one journal, each given once. `header` None: nothing has begun."""
+    """Yields each record of a journal once. `header` is None until it has been written."""
 
     path: Path
     header: Header | None = None
@@ -46,15 +44,14 @@ class Tail:
         self._growing = Growing(self.path)
 
     def go_on(self, take: Callable[[tuple[Record, ...]], None]) -> bool:
-        """Have `take` take what was written since the last time; whether there was anything.
-        Raises JournalError."""
+        """Pass new records to `on_records`, and return whether there were any. Raises JournalError."""
         has_grown = False
         try:
             for lines in self._growing.news():
                 take(self._records(lines))
                 has_grown = True
         except FileNotFoundError:
-            # The lifeline file that names it may come from another machine.
+            # The lifeline file that names this journal may come from another machine.
             return False
         except OSError as error:
             raise JournalError(f"{self.path}: cannot be read: {error.strerror}") from error
@@ -69,7 +66,7 @@ class Tail:
 
 @dataclass(slots=True)
 class Following:
-    """One journal, read as far as it was written."""
+    """Tracks a run's status from its growing journal."""
 
     path: Path
     _tail: Tail = field(init=False)
@@ -80,14 +77,14 @@ class Following:
         self._tail = Tail(self.path)
 
     def stand(self) -> Stand | None:
-        """How its run stands; None: nothing has begun. Raises JournalError."""
+        """Return the current status; None if the journal has no header yet. Raises JournalError."""
         if self._tail.go_on(self._present.take) and self._tail.header is not None:
             self._stand = self._present.stand(self._tail.header)
         return self._stand
 
 
 def _whole_lines(file: BinaryIO) -> Iterator[bytes]:
-    """The rest of the file by pieces that end with a line; not a last line that is half written."""
+    """Yield the rest of the file in chunks of whole lines, without a partial last line."""
     rest = b""
     while chunk := file.read(CHUNK):
         lines, end, rest = (rest + chunk).rpartition(b"\n")

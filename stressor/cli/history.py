@@ -1,5 +1,4 @@
-"""`stressor history`: what runs measured, night after night. The runs' own journals stay the truth:
-a store that is lost is imported again."""
+"""`stressor history` and `stressor compare`. Journals are the source of truth; the database can be rebuilt."""
 
 import difflib
 import os
@@ -33,12 +32,12 @@ JOURNAL = "journal.jsonl"
 
 @click.group()
 def history() -> None:
-    """What became of each figure over many runs."""
+    """Store run results and show each metric over time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Imported:
-    """A journal, and its run; or why there is none."""
+    """The run imported from a journal, or the reason why the import failed."""
 
     path: Path
     run: PastRun | None
@@ -47,8 +46,8 @@ class Imported:
 
 @history.command(name="import")
 @click.argument("runs", nargs=-1, metavar="[RUN|DIR]...")
-@click.option("--revision", help="The git revision that the run was made with.")
-@click.option("--build-url", help="The page of its CI job.")
+@click.option("--revision", help="Git revision to record for the run (single run only).")
+@click.option("--build-url", help="CI job URL to record for the run (single run only).")
 @store_option
 @output_option
 @click.pass_context
@@ -60,16 +59,17 @@ def import_(
     store: str | None,
     output: str,
 ) -> None:
-    """Keep what runs measured.
+    """Import run results into the history.
 
-    Named runs, every journal below a folder, or (default) all runs of this machine. Again and
-    again, if you like: what is known of a run is replaced. Of a single run the CI job is kept, too,
-    as its variables name it. Exit 6 where a journal could not be read; the others are imported.
+    Give run IDs, or directories to search for journals. The default is every run on this machine. Importing a run again
+    replaces it. For a single run, the CI job is read from the environment.
+
+    Exits 6 if a journal is unreadable; the others are still imported.
     """
     journals = journals_of(runs, state_dir(os.environ))
     alone = len(journals) == 1
     if (revision or build_url) and not alone:
-        raise click.UsageError("--revision and --build-url are for one run")
+        raise click.UsageError("--revision and --build-url apply to a single run. Name one run.")
     likely = job(os.environ) if alone else NO_JOB
     done = []
     with open_store(place(store)) as kept:
@@ -100,13 +100,12 @@ def import_(
 
 
 def journals_of(words: Sequence[str], state: Path) -> tuple[Path, ...]:
-    """The journals that are meant, each once: a name is a run of this machine, else a folder or a
-    file. Raises ConfigError for what is none of them, and where there is no journal at all."""
+    """Resolve run IDs, directories and files to unique journal paths. Raises ConfigError if there are none."""
     own = runs_dir(state)
     found = [path for word in words for path in _journals(word, state)]
     found = found if words else sorted(own.rglob(JOURNAL))
     if not found:
-        raise ConfigError((f"no {JOURNAL} below {', '.join(words) or own}",))
+        raise ConfigError((f"no {JOURNAL} found in {', '.join(words) or own}",))
     return tuple(dict.fromkeys(found))
 
 
@@ -118,7 +117,7 @@ def _journals(word: str, state: Path) -> Iterable[Path]:
         return sorted(Path(word).rglob(JOURNAL))
     if os.path.isfile(word):
         return (Path(word),)
-    raise ConfigError((f"`{word}` is neither a run in {runs_dir(state)} nor a folder",))
+    raise ConfigError((f"`{word}` is neither a run in {runs_dir(state)} nor an existing path",))
 
 
 def _read(path: Path, given: Job) -> Imported:
@@ -131,7 +130,9 @@ def _read(path: Path, given: Job) -> Imported:
     return Imported(path, replace(run, job=job))
 
 
-last_option = click.option("--last", type=click.IntRange(1), default=30, show_default=True, help="So many runs.")
+last_option = click.option(
+    "--last", type=click.IntRange(1), default=30, show_default=True, help="Number of most recent runs to show."
+)
 
 
 @history.command(name="list")
@@ -139,7 +140,7 @@ last_option = click.option("--last", type=click.IntRange(1), default=30, show_de
 @store_option
 @table_output
 def list_(last: int, store: str | None, output: str) -> None:
-    """The runs that are kept, by their start."""
+    """List the stored runs by start time."""
     with opened(store) as kept:
         runs = kept.runs()[-last:]
     if output != "json":
@@ -149,7 +150,7 @@ def list_(last: int, store: str | None, output: str) -> None:
     click.echo(document("pass", ExitCode.PASS, "stressor history show", {"runs": found}), nl=False)
 
 
-@history.command()
+@history.command("show")
 @click.argument("metric", default="")
 @click.option("--cluster", help="Only runs on this cluster.")
 @click.option("--suite", help="Only runs of this suite.")
@@ -157,9 +158,10 @@ def list_(last: int, store: str | None, output: str) -> None:
 @store_option
 @table_output
 def show(metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str) -> None:
-    """What became of METRIC: its name, or any part of it. Without one: all of them, a line each.
+    """Show the values of METRIC over time.
 
-    A run that had the phase and did not measure it is shown as `?`, never as a value.
+    METRIC is a name or part of one. Without it, every metric is shown on one line. `?` marks a run that included the
+    phase but has no valid value.
     """
     with opened(store) as kept:
         found = [one for one in kept.metrics() if cluster in (None, one.cluster) and suite in (None, one.suite)]
@@ -172,22 +174,21 @@ def show(metric: str, cluster: str | None, suite: str | None, last: int, store: 
 
 
 def _point(point: Point) -> dict[str, object]:
-    """With `counted` for whoever draws the series: null where the value does not count."""
+    """Add `counted` for plotting: the value, or null if it is invalid."""
     told = as_dict(point)
     return {**told, "counted": None if point.counted is None else told["value"]}
 
 
 def matching(metrics: Sequence[Metric], word: str) -> tuple[Metric, ...]:
-    """Those whose name is `word`, else those that have it in their name, phase or source. Raises
-    ConfigError for none."""
+    """Return exact matches, otherwise substring matches on name, phase or source. Raises ConfigError for none."""
     exact = [one for one in metrics if word in (one.name, f"{one.phase}/{one.name}", str(one))]
     found = exact or [one for one in metrics if word in str(one)]
     if not metrics:
-        raise ConfigError(("no run there has measured anything: stressor history list",))
+        raise ConfigError(("no matching run has measurements. See `stressor history list`.",))
     if not found:
         near = difflib.get_close_matches(word, {one.name for one in metrics}, n=1)
         meant = f" (did you mean `{ascii_only(near[0])}`?)" if near else ""
-        raise ConfigError((f"no run has measured `{word}`{meant}: stressor history show",))
+        raise ConfigError((f"no run has measured `{word}`{meant}. List the metrics with `stressor history show`.",))
     return tuple(found)
 
 

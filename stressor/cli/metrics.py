@@ -1,4 +1,4 @@
-"""`stressor metrics`: what a Prometheus saw during a run, by a named list of queries."""
+"""`stressor metrics`: run a profile of Prometheus queries over the phases of a run."""
 
 import contextlib
 import sys
@@ -17,32 +17,32 @@ if TYPE_CHECKING:
     from stressor.core.over_time import Span
 
 _LEAST_UNIX_S, _MOST_UNIX_S = 1e9, 1e11
-"""Since 2001. Smaller numbers are dates without their dashes, larger ones milliseconds."""
+"""Smaller numbers (before 2001) are dates without dashes; larger ones are milliseconds."""
 _PATH = click.Path(path_type=Path)
 
 
-@click.command()
+@click.command("metrics")
 @click.argument("profile", type=_PATH, metavar="FILE")
-@click.option("--prometheus", "url", required=True, metavar="URL", help="Its address.")
-@click.option("--run", metavar="RUN", help="Ask about its phases.  [default: the newest]")
-@click.option("--start", metavar="TIME", help="Ask about a time instead: 2026-08-31T10:00:00Z.")
-@click.option("--end", metavar="TIME", help="With --start.  [default: now]")
+@click.option("--prometheus", "url", required=True, metavar="URL", help="Prometheus base URL.")
+@click.option("--run", metavar="RUN", help="Query the phases of this run.  [default: latest]")
+@click.option("--start", metavar="TIME", help="Query a time range instead, from 2026-08-31T10:00:00Z for example.")
+@click.option("--end", metavar="TIME", help="End of the time range (with --start).  [default: now]")
 @click.option(
     "--set",
-    "given",
+    "assignments",
     multiple=True,
     metavar="NAME=VALUE",
-    help="Another value for a variable of FILE. May be repeated.",
+    help="Override a variable of FILE. Repeatable.",
 )
-@click.option("--step", metavar="TIME", help="Between two values, like 15s.  [default: FILE's]")
-@click.option("--token-file", type=_PATH, help="A bearer token; it is never shown.")
-@click.option("--ca-file", type=_PATH, help="Who vouches for an https address, in PEM.")
+@click.option("--step", metavar="TIME", help="Query resolution, such as 15s.  [default: from FILE]")
+@click.option("--token-file", type=_PATH, help="File with a bearer token, which is never printed.")
+@click.option("--ca-file", type=_PATH, help="CA bundle (PEM) that verifies an https URL.")
 @click.option(
     "--timeout",
     default=300.0,
     show_default=True,
     type=click.FloatRange(1.0),
-    help="Seconds for all queries together.",
+    help="Time limit for all queries together, in seconds.",
 )
 @output_option
 def metrics(
@@ -58,11 +58,11 @@ def metrics(
     timeout: float,
     output: str,
 ) -> None:
-    """Ask a Prometheus the queries of the metrics profile FILE, for each phase of a run.
+    """Run the Prometheus queries in FILE for each phase of a run.
 
-    Such files are in phases/metrics. Exit 6: some query failed, or came to nothing.
+    Example profiles are in phases/metrics. Exits 6 if a query fails or returns no data.
     """
-    # Here and not above: --help does not pay for it.
+    # Imported lazily to keep --help fast.
     from stressor.config.metrics import load_profile
     from stressor.engine.metrics import collect
     from stressor.remote.prometheus import prometheus
@@ -78,32 +78,32 @@ def metrics(
 
 
 def assigned(pairs: Sequence[str]) -> dict[str, str]:
-    """What `--set` says, by variable. Raises UsageError."""
+    """Parse the `--set` options. Raises UsageError."""
     for pair in pairs:
         if "=" not in pair:
-            raise click.UsageError(f"--set {pair}: write it like --set kubelet_job=kubelet")
+            raise click.UsageError(f"--set {pair}: expected NAME=VALUE, for example --set kubelet_job=kubelet")
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
 def _spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[Span, ...]"]:
-    """The run, empty where a time was named, and what to ask about."""
+    """Return the run ID (empty for an explicit time range) and the spans to query."""
     from stressor.core.over_time import Span
 
     if start is None:
         if end is not None:
-            raise click.UsageError("--end belongs to --start")
+            raise click.UsageError("--end needs --start")
         return phases_of(run)
     if run is not None:
-        raise click.UsageError("--run and --start contradict each other")
+        raise click.UsageError("--run and --start cannot be used together")
     now_s = time.time()
     span = Span("", unix_s(start), now_s if end is None else unix_s(end))
     if span.length_s < 1 or span.to_unix_s > now_s:
-        raise click.UsageError("--start must be before --end, and that not in the future")
+        raise click.UsageError("--start must be before --end, and --end must not be in the future")
     return "", (span,)
 
 
 def phases_of(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
-    """The name of `run` (None: the newest), and when its phases had load. Raises ConfigError."""
+    """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
     from stressor.cli.runs import journal_of
     from stressor.journal import read
     from stressor.report.spans import spans
@@ -111,13 +111,12 @@ def phases_of(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
     path = journal_of(run)
     found = spans(read(path))
     if not found:
-        raise ConfigError((f"{path}: no phase was planned in this run; name a time: --start",))
+        raise ConfigError((f"{path}: this run has no planned phases. Give a time range with --start.",))
     return path.parent.name, found
 
 
 def unix_s(text: str) -> float:
-    """A time in Unix seconds, or as RFC 3339 has it. Raises UsageError; one without its zone could
-    be any of two dozen."""
+    """Parse Unix seconds, or RFC 3339 with a time zone. Raises UsageError."""
     with contextlib.suppress(ValueError):
         seconds = float(text)
         if _LEAST_UNIX_S < seconds < _MOST_UNIX_S:
@@ -126,4 +125,4 @@ def unix_s(text: str) -> float:
         found = datetime.fromisoformat(text)
         if found.tzinfo is not None:
             return found.timestamp()
-    raise click.UsageError(f"`{text}` is no time with its zone: write 2026-08-31T10:00:00Z")
+    raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")

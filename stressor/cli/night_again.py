@@ -1,5 +1,4 @@
-"""What a night suspects, run once more while the cluster is as it was: what that says is in
-core.again."""
+"""Rerun the phases with a suspected regression immediately, while the cluster is unchanged."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -26,13 +25,12 @@ from stressor.report.night import ENDED, Night, Seen
 
 OPTION = "--confirm-within"
 _OTHERWISE = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})
-"""What the second run has of its own."""
+"""Parameters of `run` that the rerun does not inherit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """To run what is suspected once more: phases of `phasefile`, with these `options` of `run`,
-    where their load is over `within` a time even at the worst."""
+    """How to rerun phases of `phasefile`. Their load must end `within` this time in the worst case."""
 
     phasefile: Path
     options: tuple[str, ...]
@@ -40,9 +38,11 @@ class Asked:
 
 
 def asked(words: Sequence[str], within: str) -> Asked | None:
-    """By the words for `run`; None: they name no file, as `run` will say. Raises ConfigError for a
-    time that is none, and for a plan file: it was agreed to as a whole."""
-    # Here and not above: it brings all that a run needs, and most nights go without.
+    """Return None if `run_args` name no file; `run` reports that.
+
+    Raises ConfigError for an invalid duration, and for a plan file, which is approved as a whole.
+    """
+    # Imported lazily: it is slow, and most nightly runs do not use this option.
     from stressor.cli.run import run
 
     try:
@@ -59,7 +59,6 @@ def asked(words: Sequence[str], within: str) -> Asked | None:
 
 
 def _given(context: click.Context) -> Iterator[str]:
-    """The options of a command line, but for those that the second run has of its own."""
     for one in context.command.params:
         name = str(one.name)
         source = context.get_parameter_source(name)
@@ -78,10 +77,10 @@ def once_more(
     silenced: Callable[[], AbstractContextManager[None]],
     measure: Callable[[Ran], object] = lambda _ran: None,
 ) -> Iterator[Night]:
-    """The night with what a second run of the suspected phases says of them. Without a suspect, or
-    after a run that did not come through, nothing is run. `silenced` keeps alerts quiet meanwhile.
-    `measure` puts what a Prometheus says beside the journal. Whatever ends the block, the exit code
-    of a second run that was stopped reaches the caller."""
+    """Yield the result, extended by a rerun if the run completed and has suspected regressions.
+
+    However the block ends, the exit code of a stopped rerun reaches the caller.
+    """
     found = suspects(night.found, len(night.history.runs) - 1)
     if how is None or night.run_code not in ENDED or not found:
         yield night
@@ -93,10 +92,10 @@ def once_more(
         with open(path, "w", encoding="utf-8", opener=private) as file:
             file.write(text)
     except (StressorError, OSError) as error:
-        warn(f"WARNING  not run once more: {error}")
+        warn(f"WARNING  rerun skipped: {error}")
         yield night
         return
-    own = ("--max-duration", how.within, "--reason", f"once more in the night of {night.name}")
+    own = ("--max-duration", how.within, "--reason", f"rerun of suspected phases of {night.name}")
     silence = ExitStack()
     silence.enter_context(silenced())
     with followed(argv_of((str(path), *how.options, *own)), env) as ran:
@@ -107,7 +106,7 @@ def once_more(
 
 
 def heard(night: Night, ran: Ran, where: str, env: Mapping[str, str]) -> Night:
-    """Keep the second run, as one of a suite of its own, and say what it says of the first one."""
+    """Store the rerun under its own suite name, and compare it with the first run."""
     again = Night(ran.exit_code, ran.took_s, ran.run)
     if ran.exit_code in ENDED and ran.run:
         try:
@@ -116,12 +115,12 @@ def heard(night: Night, ran: Ran, where: str, env: Mapping[str, str]) -> Night:
             with open_store(where) as store:
                 store.put(second, job(env))
         except (StressorError, OSError) as error:
-            again = replace(again, problem=f"not kept: {error}")
+            again = replace(again, problem=f"not stored: {error}")
     return replace(night, again=again, seen=seen(night, again.run))
 
 
 def seen(night: Night, second: PastRun | None) -> dict[str, Seen]:
-    """What the second run says of each suspect of the first one."""
+    """Return what the rerun shows for each suspected metric."""
     found: dict[str, Seen] = {}
     for name, suspect in suspects(night.found, len(night.history.runs) - 1).items():
         metric = night.history.metrics[name]
@@ -132,8 +131,7 @@ def seen(night: Night, second: PastRun | None) -> dict[str, Seen]:
 
 
 def measured(run: PastRun, name: str) -> float | None:
-    """What counts of a run's figure, called as `nights_store` calls it; None where nothing does, or
-    where several sources have it and the name says of none."""
+    """Return the run's valid value for a metric name, or None if it has none or the name is ambiguous."""
     counted = [
         (f"{phase.phase}/{one.figure.name}", one) for phase in run.phases if not phase.doubt for one in phase.figures
     ]

@@ -1,4 +1,4 @@
-"""What a night asks of a Prometheus when its run is over: a metrics profile, for each phase."""
+"""Query a Prometheus metrics profile for each phase after a nightly run."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -24,38 +24,40 @@ from stressor.report.night import ENDED
 from stressor.report.spans import spans
 
 TIMEOUT_S = 300.0
-"""For all queries of a run together, as `stressor metrics` has it by default."""
+"""For all queries of a run together; the default of `stressor metrics`."""
 _PATH = click.Path(path_type=Path)
 _OPTIONS = (
     click.option(
         "--metrics",
         type=_PATH,
         metavar="FILE",
-        help="Keep and judge the queries of this metrics profile, too.",
+        help="Also store and evaluate the queries of this metrics profile.",
     ),
-    click.option("--prometheus", metavar="URL", help="Who is asked them."),
+    click.option("--prometheus", metavar="URL", help="Prometheus base URL (with --metrics)."),
     click.option(
         "--metrics-phase",
         multiple=True,
         metavar="NAME",
-        help="Only of this phase. May be repeated.  [default: of all]",
+        help="Query only this phase. Repeatable.  [default: all]",
     ),
-    click.option("--set", multiple=True, metavar="NAME=VALUE", help="As of `stressor metrics`."),
-    click.option("--step", metavar="TIME", help="As of `stressor metrics`."),
-    click.option("--token-file", type=_PATH, help="As of `stressor metrics`."),
-    click.option("--ca-file", type=_PATH, help="As of `stressor metrics`."),
+    click.option(
+        "--set", multiple=True, metavar="NAME=VALUE", help="Set a variable of the metrics profile. Repeatable."
+    ),
+    click.option("--step", metavar="TIME", help="Query resolution, such as 15s."),
+    click.option("--token-file", type=_PATH, help="File with a bearer token for Prometheus."),
+    click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
 )
 _OF_METRICS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_file")
 
 
 def metrics_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options that `asked` takes."""
+    """Add the options that `parse_metrics_options` reads."""
     return together(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """The queries of `profile`, for these `phases`; empty: for all."""
+    """A metrics profile to query for `phases`; empty means all phases."""
 
     profile: Profile
     server: Server
@@ -63,11 +65,11 @@ class Asked:
 
 
 def asked(given: Mapping[str, Any]) -> Asked | None:
-    """By the options of a command line; None: nothing is. Raises UsageError and ConfigError."""
+    """Return None without --metrics. Raises UsageError or ConfigError."""
     if given["metrics"] is None:
         for name in _OF_METRICS:
             if given[name]:
-                raise click.UsageError(f"--{name.replace('_', '-')} belongs to --metrics")
+                raise click.UsageError(f"--{name.replace('_', '-')} needs --metrics")
         return None
     if given["prometheus"] is None:
         raise click.UsageError("--metrics needs --prometheus")
@@ -79,8 +81,10 @@ def asked(given: Mapping[str, Any]) -> Asked | None:
 
 
 def measure(how: Asked | None, env: Mapping[str, str], ran: Ran) -> dict[str, str]:
-    """Ask, and keep the answers beside the journal; by metric why it has no value. After a run that
-    did not come through nobody is asked: somebody waits for its exit code."""
+    """Query Prometheus and save the results next to the journal. Return why each missing metric has no value.
+
+    An incomplete run is not queried, so that its exit code is not delayed.
+    """
     if how is None or ran.exit_code not in ENDED or not ran.run:
         return {}
     path = journal_path(state_dir(env), ran.run)
@@ -88,7 +92,7 @@ def measure(how: Asked | None, env: Mapping[str, str], ran: Ran) -> dict[str, st
         found = _answers(how, _chosen(spans(read(path)), how.phases), ran)
         queried_file.save(path, ran.run, found)
     except (StressorError, OSError) as error:
-        return {query.name: f"not kept: {error}" for query in how.profile.queries}
+        return {query.name: f"not saved: {error}" for query in how.profile.queries}
     return unmeasured(found)
 
 
@@ -101,7 +105,7 @@ def _chosen(planned: Sequence[Span], names: Sequence[str]) -> Sequence[Span]:
 def _answers(how: Asked, chosen: Sequence[Span], ran: Ran) -> list[Queried]:
     worse = {query.name: query.worse for query in how.profile.queries}
     if ran.told_to_end:
-        why = ("not asked: the night was told to end",)
+        why = ("not queried: the nightly run was interrupted",)
         found = tuple(Measured(name, s.name, "", problems=why) for s in chosen for name in worse)
     else:
         found = collect(how.profile, chosen, how.server, TIMEOUT_S)

@@ -1,7 +1,6 @@
-"""CPU profiles of a night: recorded beside its run, and compared where a metric became worse.
+"""Record CPU profiles during a nightly run, and compare them when a metric regresses.
 
-`stressor profile collect` records them, as a child of which the run knows nothing. It is waited for
-only after a run that came through.
+`stressor profile collect` runs as a separate child. It is waited for only if the run completed.
 """
 
 import json
@@ -40,58 +39,57 @@ from stressor.supervisor import supervise
 from stressor.system import memory_file
 
 SECONDS = 15
-"""The shipped density phase holds its load for 20 s. A kubelet at a quarter of a core gives 375
-samples in so long: enough for a new function with 5 % of its time (profiles.change)."""
+"""The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to
+detect a new function with 5 % of its time (`profiling.diff`)."""
 LAST_S = 15.0
-"""For profiles to be read and written when the run is over."""
+"""Time for fetching and writing profiles after the run ends."""
 _NICE = 19
 _OPTIONS = (
     click.option(
         "--profile-phase",
         metavar="NAME",
-        help="Record CPU profiles under its load, and say which function became slower.",
+        help="Record CPU profiles during this phase, and report the functions that became slower.",
     ),
     click.option(
         "--profile-seconds",
         type=click.IntRange(1, MOST_S),
-        help=f"For so long; less than a step holds its load.  [default: {SECONDS}]",
+        help=f"Profile length in seconds; must be shorter than a step's load.  [default: {SECONDS}]",
     ),
     click.option(
         "--profile-component",
         multiple=True,
-        type=click.Choice([str(one) for one in Component]),
-        help="Only of this one. May be repeated.  [default: of all]",
+        type=click.Choice([str(component) for component in Component]),
+        help="Profile only this component. Repeatable.  [default: all]",
     ),
     click.option(
         "--profile-node",
         multiple=True,
         metavar="HOST",
-        help="Only on this host. May be repeated.  [default: on all]",
+        help="Profile only this host. Repeatable.  [default: all]",
     ),
 )
 
 
 def profile_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options that `asked` takes."""
+    """Add the options that `parse_profile_options` reads."""
     return together(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """Profiles under the load of `phase`, by the command line `argv`."""
+    """The phase to profile, and the collector's command line."""
 
     phase: str
     argv: tuple[str, ...]
 
 
 def asked(given: Mapping[str, Any], words: Sequence[str]) -> Asked | None:
-    """By the options of a command line, and the `words` for its run; None: no profiles. Raises
-    UsageError and ConfigError."""
+    """Return None without --profile-phase. Raises UsageError or ConfigError."""
     phase = given["profile_phase"]
     if not phase:
         for name in ("seconds", "component", "node"):
             if given[f"profile_{name}"]:
-                raise click.UsageError(f"--profile-{name} belongs to --profile-phase")
+                raise click.UsageError(f"--profile-{name} needs --profile-phase")
         return None
     options = (
         f"--phase={phase}",
@@ -105,8 +103,8 @@ def asked(given: Mapping[str, Any], words: Sequence[str]) -> Asked | None:
 
 
 def _inventory(words: Sequence[str]) -> tuple[str, ...]:
-    """The option that names the run's; none where both find it by themselves."""
-    # Here and not above: it brings all that a run needs, and most nights go without.
+    """Return the run's --inventory option; nothing if both commands use the default."""
+    # Imported lazily: it is slow, and most nightly runs do not profile.
     from stressor.cli.run import run
 
     given = run.make_context("run", list(words), resilient_parsing=True).params
@@ -118,12 +116,11 @@ def _inventory(words: Sequence[str]) -> tuple[str, ...]:
 
 @contextmanager
 def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[Ran], None]]:
-    """Profiles are recorded when the phase has its load. What is given is called when the run is
-    over: it ends that, and tells what came of it. The end of the block ends it, too."""
+    """Start the collector, and yield a function that stops it and prints the outcome. Leaving the block kills it."""
     if how is None:
         yield lambda _ran: None
         return
-    # Memory, and a session of its own, as for the run.
+    # As for the run: output goes to memory, and the child gets a new session.
     with open(memory_file("stressor-profiles"), "r+b") as out:
         child = subprocess.Popen(
             supervise(how.argv),
@@ -134,13 +131,13 @@ def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[R
             start_new_session=True,
         )
         try:
-            # The run's decider comes first on this machine.
+            # The run's controller has priority on this machine.
             with suppress(OSError):
                 os.setpriority(os.PRIO_PROCESS, child.pid, _NICE)
             yield partial(_end, child, out)
         finally:
             child.kill()
-            # A disk that hangs may keep it from dying.
+            # A hung disk can delay its exit.
             threading.Thread(target=child.wait, daemon=True).start()
 
 
@@ -150,7 +147,7 @@ def _end(child: subprocess.Popen[bytes], out: IO[bytes], ran: Ran) -> None:
             child.wait(LAST_S)
         out.seek(0)
         warn(f"PROFILES  {ascii_only(_outcome(child.poll(), out.read()))}")
-    # It holds nothing, and a collection is written whole or not at all.
+    # Safe: it holds no lock, and writes collections atomically.
     child.kill()
 
 
@@ -159,7 +156,7 @@ def _has_time(ran: Ran) -> bool:
 
 
 def _outcome(code: int | None, said: bytes) -> str:
-    """By the exit code of `profile collect`, None: it has none yet, and all that it has printed."""
+    """Describe the result of `profile collect`. `code` is None if it is still running."""
     text = said.decode("utf-8", "replace")
     if code in (ExitCode.PASS, ExitCode.INCONCLUSIVE):
         with suppress(ValueError):
@@ -168,12 +165,12 @@ def _outcome(code: int | None, said: bytes) -> str:
             every = read.parts(found, "recordings")
             lacks = (one for one in every if read.text(one, "state") == "missing")
             whys = dict.fromkeys(f"no {one['component']}: {one['why']}" for one in lacks)
-            return "; ".join((f"kept in {folder}" if folder else "none", *whys))
-    return f"none: {' '.join(text.split()) or 'they were not there when the run was over'}"
+            return "; ".join((f"saved in {folder}" if folder else "none", *whys))
+    return f"none: {' '.join(text.split()) or 'the collector had not finished when the run ended'}"
 
 
 def attributed(night: Night, how: Asked | None, ran: Ran, env: Mapping[str, str]) -> Night:
-    """The night with what profiles say of each change for the worse. That changes no verdict."""
+    """Attach a profile comparison to each unresolved regression. The verdict is unchanged."""
     if how is None or not _has_time(ran):
         return night
     between = cache(partial(_between, state_dir(env), night.context.cluster, how.phase))
@@ -188,7 +185,7 @@ def attributed(night: Night, how: Asked | None, ran: Ran, env: Mapping[str, str]
 
 
 def _between(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[Slower, ...]:
-    """By the profiles of these very runs: other nights have other changes, too."""
+    """Compare exactly these two runs: other runs include other changes."""
     root = root_of(state, cluster)
     try:
         both = (profile_nights.open_night(of_run(root, run, phase)) for run in (good, bad))
@@ -200,7 +197,7 @@ def _between(state: Path, cluster: str, phase: str, good: str, bad: str) -> tupl
 
 
 def _drawn(one: Compared, folder: Path, good: str) -> str:
-    """Where its flame graph is; empty: nothing grew, or it cannot be written."""
+    """Return the flame graph's path, or "" if nothing became slower or it cannot be written."""
     found = one.difference
     if found is None or not one.slower:
         return ""

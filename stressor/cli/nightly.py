@@ -1,4 +1,4 @@
-"""`stressor nightly`: run, keep, judge beside the nights before, report; and only then fail."""
+"""`stressor nightly`: run a suite, store and evaluate its results, write the reports, and only then exit."""
 
 import os
 import time
@@ -36,13 +36,13 @@ from stressor.report.changepoints import Context
 from stressor.report.night import ENDED, Night
 
 
-@click.command(context_settings={"ignore_unknown_options": True})
+@click.command("nightly", context_settings={"ignore_unknown_options": True})
 @click.argument(
-    "words",
+    "run_args",
     nargs=-1,
     required=True,
     type=click.UNPROCESSED,
-    metavar="PHASEFILE|PLAN [OPTION OF RUN]...",
+    metavar="PHASEFILE|PLAN [RUN OPTION]...",
 )
 @night_metrics.metrics_options
 @night_profiles.profile_options
@@ -52,15 +52,15 @@ from stressor.report.night import ENDED, Night
 @click.option(
     night_again.OPTION,
     metavar="30m",
-    help="Run phases with a suspect once more, where their load is over within this time.",
+    help="Rerun the phases with a suspected regression, if they fit within this time.",
 )
-@click.option("--junit", metavar="FILE", help="Write a JUnit report, too.")
-@click.option("--markdown", metavar="FILE", help='Append a summary, as to "$GITHUB_STEP_SUMMARY".')
+@click.option("--junit", metavar="FILE", help="Also write a JUnit report.")
+@click.option("--markdown", metavar="FILE", help='Append a Markdown summary, for example to "$GITHUB_STEP_SUMMARY".')
 @click.option(
     "--textfile",
     metavar="FILE.prom",
     type=click.Path(path_type=Path),
-    help="Tell a Prometheus, too, by node_exporter's textfile collector.",
+    help="Also write metrics for node_exporter's textfile collector.",
 )
 @store_option
 @output_option
@@ -79,11 +79,15 @@ def nightly(
     output: str,
     **more: Any,
 ) -> None:
-    """Run PHASEFILE as `stressor run` does, keep what it measured, and say what became worse.
+    """Run PHASEFILE, store the results, and report regressions.
 
-    Options that are not listed here are passed on to `stressor run`. Its exit code holds where it
-    did not come through (98, 99, 3, ...). Else 8: a regression is confirmed. 7: the run failed.
-    6: something is not known, such as what is normal before the tenth night. 0: all is well.
+    Options that are not listed here are passed to `stressor run`. If the run does not complete, its exit code is
+    kept (98, 99, 3, ...). Otherwise: 8 confirmed regression, 7 failed run, 6 inconclusive (for example, fewer than
+    10 runs in the history), 0 pass.
+
+    \b
+    Example:
+      stressor nightly phases/smoke.yaml --junit nightly.xml
     """
     others = Others.of(notify)
     rules = Ruling.of(directions, precisions, max_p)
@@ -94,14 +98,14 @@ def nightly(
     where = place(store)
     if textfile is not None:
         prom_file.checked(textfile)
-    # A store that cannot be used is told before the load, and not hours after it.
+    # Fail on an unusable database now, not hours later.
     with open_store(where):
         pass
     silence = ExitStack()
     silence.enter_context(others.silenced())
     env = {**os.environ, **_logged()}
     measure = partial(night_metrics.measure, queries, env)
-    # The end of a silence may be waited for: whoever is impatient then still gets the run's code.
+    # Ending the silence can block. An interrupt during that wait still exits with the run's code.
     with (
         night_profiles.recording(profiles, env) as recorded,
         followed(argv_of(words), env) as ran,
@@ -119,7 +123,7 @@ def nightly(
             if textfile is not None:
                 tell(textfile, ran, night, ended_unix_s)
             shown = report.as_json(night) if output == "json" else report.text(night)
-            # A terminal that is gone changes neither what the night came to nor its exit code.
+            # A closed terminal must not change the exit code.
             with suppress(OSError):
                 click.echo(shown, nl=False)
             others.tell(night, words)
@@ -134,8 +138,7 @@ def _reports(night: Night, junit: str | None, markdown: str | None) -> None:
 
 
 def write(path: str, mode: str, text: str) -> None:
-    """A report that cannot be written changes nothing of what the night came to, and no more does
-    a terminal that cannot be told so."""
+    """Write a report file. A failure is only a warning, and never changes the result."""
     try:
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         with open(path, mode, encoding="utf-8") as file:
@@ -145,8 +148,7 @@ def write(path: str, mode: str, text: str) -> None:
 
 
 def tell(path: Path, ran: Ran, night: Night, ended_unix_s: float) -> None:
-    """Write the file for a Prometheus; as with `write`, one that cannot be written changes
-    nothing."""
+    """Write the textfile collector file. A failure is only a warning."""
     try:
         told = prom_file.of_night(ran, night, ended_unix_s)
         if told is not None:
@@ -156,19 +158,18 @@ def tell(path: Path, ran: Ran, night: Night, ended_unix_s: float) -> None:
 
 
 def _logged() -> dict[str, str]:
-    """The options before the verb, as the child takes them."""
+    """Pass the global logging options to the child as environment variables."""
     given = {key: value for key, value in logs.given().items() if value is not None}
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 
 def night_of(ran: Ran, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapping[str, str]) -> Night:
-    """Keep the run in the store at `where`, and judge it. Where load may be alive, nobody is kept
-    waiting by a history."""
+    """Store the run and evaluate it against the history. Skipped if load may be alive, so that the exit is prompt."""
     night = Night(ran.exit_code, ran.took_s, ran.run)
     if ran.exit_code == ExitCode.NOT_PROVEN_DEAD:
-        return replace(night, problem="not kept yet: stressor history import")
+        return replace(night, problem="not stored yet: run `stressor history import`")
     if not ran.run:
-        lost = "the run did not say its name: stressor history import"
+        lost = "the run did not report its ID: run `stressor history import`"
         return replace(night, problem=lost if ran.exit_code in ENDED else "")
     try:
         run = past_of(journal_path(state_dir(env), ran.run))
@@ -181,7 +182,7 @@ def night_of(ran: Ran, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapp
             nights_kept.save(store, run, nights_kept.Left(nights.columns, now.kept))
             causes = nights_store.causes(store, nights.past, now.found)
     except (StressorError, OSError) as error:
-        return replace(night, problem=f"not judged: {error}")
+        return replace(night, problem=f"not evaluated: {error}")
     context = Context(run.cluster, run.suite, nights.young, now.known, now.expired, causes)
     context = context.with_unmatched_acks(find_unmatched_acks(history, acks, now.kept))
     return replace(night, run=run, history=history, found=now.found, context=context)

@@ -1,4 +1,4 @@
-"""Builds a history of runs from a table in long or wide form (docs/tables.md)."""
+"""Inputs of regression detection: a table file (docs/tables.md), the history database, its cache, and acks."""
 
 import math
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""What a night leaves in the store for the next one. It saves time, and changes nothing."""
+"""The cache that one nightly run leaves for the next. It saves time and never changes the result."""
 
 import json
 from collections.abc import Mapping
@@ -19,19 +19,19 @@ from stressor.history.columns import NOTHING, Columns
 from stressor.history.store import Store
 
 JUDGES = (changepoint, edivisive, kept, outliers, student)
-"""The modules that a judgement comes from. Whichever changes, all is judged anew."""
+"""A change in any of these modules invalidates the cache."""
 
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """All figures of the suite as the store had them, and by metric how they were judged."""
+    """A suite's measurements and each metric's evaluation."""
 
     columns: Columns = NOTHING
     judged: Mapping[str, Kept] = field(default_factory=dict)
 
 
 def load(store: Store, run: PastRun) -> Left:
-    """What the last night of the suite of `run` has left; nothing where its code was another."""
+    """Load the suite's cache; empty if it is damaged or was written by different code."""
     try:
         found = json.loads(store.judgements(run.cluster, run.suite) or "{}")
         if found.get("method") != method():
@@ -43,8 +43,7 @@ def load(store: Store, run: PastRun) -> Left:
 
 
 def save(store: Store, run: PastRun, left: Left) -> None:
-    """Keep it for the next night. Where the store does not take it, that one takes some seconds
-    more."""
+    """Save the cache. On failure, the next run only takes a few seconds longer."""
     judged = {name: wire.to_dict(one) for name, one in left.judged.items()}
     found = {"method": method(), "columns": left.columns.encoded(), "judged": judged}
     with suppress(HistoryError):
@@ -52,7 +51,7 @@ def save(store: Store, run: PastRun, left: Left) -> None:
 
 
 def method() -> str:
-    """The digest of the code that judges, and of that which reads what is judged."""
+    """Hash the source of the modules that read and evaluate the history."""
     found = blake2b(digest_size=16)
     for module in (*JUDGES, columns):
         found.update(Path(str(module.__file__)).read_bytes())
@@ -60,7 +59,7 @@ def method() -> str:
 
 
 def _kept(found: Mapping[str, Any]) -> Kept:
-    """Raises KeyError and the like for what is none."""
+    """Raises KeyError, TypeError or ValueError for malformed data."""
     judgement = found["judgement"]
     settled = judgement["settled"]
     return Kept(

@@ -1,4 +1,4 @@
-"""A history of runs from the store, as it is judged: the other source beside `nights_file`."""
+"""A history from the database."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,17 +17,16 @@ from stressor.history.columns import NOTHING, Columns, Series
 from stressor.history.store import Store
 
 LEAST_SHARE = 0.1
-"""Of a figure's level: a smaller change counts as none where nobody says otherwise. With dozens of
-figures a night, what drifts a little would else speak up every week (docs/changepoint.md, "if a
-tenth counts")."""
+"""By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise
+alert every week (docs/changepoint.md)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Nights:
-    """The runs of one suite on one cluster up to some run, and what is judged of them: the figures
-    that this run has, or should have. `past` has what the store keeps of each run of the history,
-    without its phases. `young`: figures that are not judged yet, and how many runs have measured
-    each. `columns` is all that was read, for the next time."""
+    """The runs of one suite on one cluster, with the metrics that the latest run has or should have.
+
+    `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs.
+    """
 
     past: tuple[PastRun, ...]
     history: History
@@ -36,8 +35,7 @@ class Nights:
 
 
 def newest(store: Store, cluster: str | None, suite: str | None) -> PastRun:
-    """The newest run of that suite on that cluster; None: of any, but for second runs of a night.
-    Raises ConfigError for none."""
+    """Return the latest matching run; reruns only if their suite is named. Raises ConfigError for none."""
     runs = [
         one
         for one in store.runs()
@@ -46,20 +44,22 @@ def newest(store: Store, cluster: str | None, suite: str | None) -> PastRun:
         and (suite is not None or not one.suite.endswith(again.ENDING))
     ]
     if not runs:
-        raise ConfigError((f"no such run in {store.name}: stressor history list",))
+        raise ConfigError((f"no matching run in {store.name}. See `stressor history list`.",))
     return runs[-1]
 
 
 def read(store: Store, last: PastRun, defaults: Rules, known: Columns = NOTHING) -> Nights:
-    """The history of the suite of `last` on its cluster, up to `last`. Which way a figure gets
-    worse its name says. Its least difference is how far it may be off, and LEAST_SHARE of its level
-    at least. `defaults` hold where nothing is known. `known` is as in `Store.suite`."""
+    """Read the history of the suite and cluster of `last`, up to `last`.
+
+    A metric's direction comes from its name, and its precision from its uncertainty, but at least MIN_CHANGE_RATIO of
+    its level. `defaults` apply otherwise.
+    """
     runs, every, columns = store.suite(last, known)
     whole = store.run(last.run)
     phases = {one.phase: one for one in whole.phases} if whole else {}
     metrics: dict[str, Metric] = {}
     young: dict[str, int] = {}
-    # Named beside all that there ever were: an acceptance goes by the name for weeks.
+    # Derive names from all metrics ever stored, so that they stay stable for acks.
     for name, (one, series) in zip(_names(tuple(every)), every.items(), strict=True):
         if not _expected(one, phases.get(one.phase)):
             continue
@@ -73,7 +73,7 @@ def read(store: Store, last: PastRun, defaults: Rules, known: Columns = NOTHING)
 
 
 def causes(store: Store, past: Sequence[PastRun], found: Mapping[str, Judgement]) -> dict[tuple[str, int], Between]:
-    """By metric and first run of each change what was another one then. `past` as in Nights."""
+    """Diff the runs around each change, keyed by metric and the change's first run."""
     places = {
         (name, one.first_after): (one.last_before, one.first_after)
         for name, judgement in found.items()
@@ -85,8 +85,10 @@ def causes(store: Store, past: Sequence[PastRun], found: Mapping[str, Judgement]
 
 
 def _expected(metric: past.Metric, phase: PastPhase | None) -> bool:
-    """Whether a run has a figure, or lacks it because nothing valid came of its phase. Some figures
-    are there on some nights only, such as the waits of a queue that was rarely full."""
+    """Return whether the run has the measurement, or lacks it only because its phase is invalid.
+
+    Some measurements exist only in some runs, such as the waits of a rarely full queue.
+    """
     if phase is None:
         return False
     own = (one for one in phase.figures if one.figure.name == metric.name)
@@ -94,14 +96,13 @@ def _expected(metric: past.Metric, phase: PastPhase | None) -> bool:
 
 
 def _names(metrics: Sequence[past.Metric]) -> Iterator[str]:
-    """Phase and figure, and the source where several have it: as `stressor history show`."""
+    """Yield `phase/name`, with the source if it is ambiguous, as `stressor history show` does."""
     count = Counter((one.phase, one.name) for one in metrics)
     for one in metrics:
         yield f"{one.phase}/{one.name}" if count[one.phase, one.name] == 1 else str(one)
 
 
 def _rules(figure: str, series: Series, defaults: Rules) -> Rules:
-    """As far as the figure is known."""
     off = [] if figure in SPREADS else [one for one in series.off if one is not None]
     level = median([abs(one) for one in series.values if one is not None])
     least = _rounded(LEAST_SHARE * level)
@@ -110,6 +111,5 @@ def _rules(figure: str, series: Series, defaults: Rules) -> Rules:
 
 
 def _rounded(value: float) -> float:
-    """To two digits. Each night moves a median a little, and by other rules all nights are to be
-    judged anew."""
+    """Each run moves the median slightly, and a changed rule invalidates the cache."""
     return float(f"{value:.2g}")

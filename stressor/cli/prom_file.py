@@ -1,5 +1,3 @@
-"""A file for node_exporter's textfile collector, and what of a night is in it."""
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -22,24 +20,23 @@ END = ".prom"
 
 
 def checked(path: Path) -> Path:
-    """The path, if a file there would be read. Raises ConfigError."""
+    """Return `path`, or raise ConfigError if node_exporter would not read it."""
     if path.suffix != END or path.name.startswith("."):
-        raise ConfigError((f"{path}: node_exporter reads files that end in {END} only",))
+        raise ConfigError((f"{path}: node_exporter only reads non-hidden files that end in {END}",))
     if not path.parent.is_dir():
-        raise ConfigError((f"{path}: there is no folder {path.parent}",))
+        raise ConfigError((f"{path}: directory {path.parent} does not exist",))
     return path
 
 
 def write(path: Path, families: Families) -> None:
-    """Put a new file in the place of the old one, whole, for everybody to read. Raises OSError, and
-    leaves the old one then."""
-    # A name that nobody can foresee: the folder may be another user's, who could have it lead
-    # elsewhere. Without the end that node_exporter looks for, which may look at any moment.
+    """Replace the file atomically and make it world-readable. On OSError the old file is left in place."""
+    # The name is unpredictable because another user may own the directory and plant a symlink. It lacks the .prom
+    # suffix, so node_exporter never reads a partial file.
     with NamedTemporaryFile(dir=path.parent, prefix=f".{path.name}.", delete=False) as file:
         try:
             file.write(generate_latest(families))
             file.flush()
-            # Others are to read it, whatever the umask is: node_exporter is another user.
+            # Ignore the umask: node_exporter runs as another user.
             os.fchmod(file.fileno(), 0o644)
             os.fsync(file.fileno())
             os.replace(file.name, path)
@@ -50,8 +47,11 @@ def write(path: Path, families: Families) -> None:
 
 
 def of_night(ran: Ran, night: Night, ended_unix_s: float) -> Families | None:
-    """What is told of a night; None where no load began. The last one stays as it was then, and
-    grows old: that is what is alerted on. After a run that was not kept, its end alone is told."""
+    """Return the metrics of a nightly run, or None if no load started.
+
+    In that case the previous file goes stale, which triggers an alert. If the run was not stored, only its end is
+    reported.
+    """
     header = None if ran.exit_code in UNSTARTED else _header(ran, ended_unix_s)
     if header is None:
         return None
@@ -68,8 +68,7 @@ def of_night(ran: Ran, night: Night, ended_unix_s: float) -> Families | None:
 
 
 def _header(ran: Ran, ended_unix_s: float) -> Header | None:
-    """That of the run's journal. One that was killed did not say its name, and is known by its
-    process."""
+    """Return the run's journal header. A killed run never printed its ID, so it is matched by PID."""
     state = state_dir(os.environ)
     if ran.run:
         return head(journal_path(state, ran.run))
@@ -81,6 +80,6 @@ def _header(ran: Ran, ended_unix_s: float) -> Header | None:
 
 
 def head(path: Path) -> Header | None:
-    """The first line of a journal, however long it is. Raises JournalError, OSError."""
+    """Read only the first line of a journal. Raises JournalError or OSError."""
     with open(path, "rb") as file:
         return parse(file.readline(), str(path)).header

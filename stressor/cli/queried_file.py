@@ -1,5 +1,4 @@
-"""The file beside a journal that has what a Prometheus said of its run. That one forgets after some
-weeks, and a history that is imported again must not."""
+"""Prometheus results are saved next to the journal, so that a re-import works after Prometheus's retention."""
 
 import json
 from collections.abc import Sequence
@@ -18,7 +17,7 @@ SCHEMA = 1
 
 
 def save(journal: Path, run: str, found: Sequence[Queried]) -> None:
-    """Whole or not at all. Raises OSError."""
+    """Write the file atomically. Raises OSError."""
     said = {"schema": SCHEMA, "run": run, "queries": [wire.to_dict(one) for one in found]}
     part = journal.with_name(f".{NAME}.part")
     with open(part, "w", encoding="ascii", opener=private) as file:
@@ -27,15 +26,15 @@ def save(journal: Path, run: str, found: Sequence[Queried]) -> None:
 
 
 def load(journal: Path, run: str) -> tuple[Queried, ...]:
-    """Nothing where nobody asked, or the file is another run's. Raises JournalError."""
+    """Return nothing if the file is missing or belongs to another run. Raises JournalError."""
     try:
         said = json.loads(journal.with_name(NAME).read_bytes())
     except FileNotFoundError:
         return ()
     except (OSError, ValueError, RecursionError) as error:
-        raise JournalError(f"{NAME} beside it cannot be read: {type(error).__name__}") from error
+        raise JournalError(f"cannot read {NAME} next to the journal: {type(error).__name__}") from error
     if not isinstance(said, dict) or said.get("schema") != SCHEMA:
-        raise JournalError(f"{NAME} beside it is damaged, or of another version of stressor")
+        raise JournalError(f"{NAME} next to the journal is damaged or from another stressor version")
     return tuple(map(_queried, read.parts(said, "queries"))) if said.get("run") == run else ()
 
 

@@ -1,4 +1,5 @@
-"""`stressor report`: a run's journal, folded. Works for runs that were killed, and with no API."""
+"""`stressor report` and `stressor status`. Both read only the journal, so they work with the API down and after the run
+was killed. `status` reads no config file, because it is used in emergencies."""
 
 from functools import partial
 
@@ -15,24 +16,31 @@ from stressor.report.fold import fold
 from stressor.report.table import width_of
 
 
-@click.command()
+@click.command("report")
 @click.argument("run", required=False)
 @outputs(
     "wide",
     "markdown",
     "html",
     "junit",
-    says=f"{WIDE} markdown: its scorecard. html: one file, with charts. junit: a case a phase.",
+    says=f"{WIDE} markdown: the scorecard. html: one file with charts. junit: a test case per phase.",
 )
 def report(run: str | None, output: str) -> None:
-    """What RUN (default: the newest; or a journal's path) did and found, and what to do next."""
+    """Show the results of a run and what to do next.
+
+    RUN is a run ID or the path of a journal. The default is the latest run.
+
+    \b
+    Example:
+      stressor report -o html > report.html
+    """
     journal = read(journal_of(run))
     if output == "html":
-        # Here and not above: a run waits for the JSON at its end.
-        from stressor.report.page.render import render as as_page
+        # Imported lazily, so that the JSON report at the end of a run starts quickly.
+        from stressor.report.page.render import render
 
-        click.echo(as_page(journal).encode(), nl=False)
+        click.echo(render(journal).encode(), nl=False)
         return
-    render = {"json": as_json.render, "markdown": as_markdown.render, "junit": as_junit.render}
+    renderers = {"json": as_json.render, "markdown": as_markdown.render, "junit": as_junit.render}
     as_table = partial(as_text.render, width=width_of(output))
-    click.echo(render.get(output, as_table)(fold(journal)), nl=False)
+    click.echo(renderers.get(output, as_table)(fold(journal)), nl=False)

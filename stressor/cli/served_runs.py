@@ -1,4 +1,4 @@
-"""The runs of this machine, as `prometheus_client` asks for them at each scrape."""
+"""Collect run metrics from local journals for a scrape, and write textfile collector files."""
 
 import os
 import threading
@@ -19,15 +19,16 @@ from stressor.report.live import Stand, add_live
 
 
 class ServedRuns:
-    """The newest run, as `stressor status` finds it, and of each cluster the newest one that nobody
-    has proven over. Only reads; two scrapes at once take turns."""
+    """Prometheus collector for the latest run, and for each cluster's latest run that is not proven over.
+
+    Read-only. Concurrent scrapes are serialised.
+    """
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
         self._followed: dict[Path, Following] = {}
 
     def collect(self) -> Iterable[Metric]:
-        """Every metric of them, as they are now."""
         with self._turn:
             return tuple(self._families().collect())
 
@@ -52,17 +53,20 @@ class ServedRuns:
 
 
 def _rank(stand: Stand) -> tuple[bool, float]:
-    """Of the runs on a cluster one is shown, as all would have the same series: the newest, but
-    first of all one whose load may be alive. A run that was refused after it has begun later, and
-    would hide that."""
+    """Return the sort key that picks one run per cluster, because all would have the same series.
+
+    A run whose load may be alive ranks first, so that a later, refused run cannot hide it.
+    """
     header = stand.header
     alive = load_unproven(stand.exit_code, is_open(header.run, header.cluster))
     return alive is True, header.anchor_unix_s
 
 
 def is_open(run: str, cluster: str) -> bool | None:
-    """Whether nobody has proven the run over, by the lifeline files of this machine; None: they do
-    not know it. Where that of its cluster is damaged, nobody has."""
+    """Return whether the local lifeline files list the run as not proven over; None if they do not list it.
+
+    A damaged lifeline file for its cluster counts as open.
+    """
     sound, damaged = read_each(state_dir(os.environ))
     entries = (entry for one in sound for entry in one.lifeline.runs if entry.run == run)
     known = next((entry.closed_unix_s is None for entry in entries), None)

@@ -1,6 +1,3 @@
-"""`stressor status`: where a run stands, from its journal alone: with the API down, and after the
-run's process was killed. Reads no config file: it is asked in emergencies."""
-
 import json
 import time
 
@@ -16,11 +13,11 @@ from stressor.report.fold import fold
 SCHEMA_VERSION = 1
 
 
-@click.command()
+@click.command("status")
 @click.argument("run", required=False)
 @output_option
 def status(run: str | None, output: str) -> None:
-    """Where RUN (default: the newest) stands."""
+    """Show the current state of RUN (default: the latest run)."""
     journal = read(journal_of(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - _anchor_s(journal)
     report = fold(journal)
@@ -35,12 +32,10 @@ def _anchor_s(journal: Journal) -> float:
 
 
 def as_json(report: RunReport, now_s: float, *, known: bool = True) -> str:
-    """The facts at `now_s`, seconds since the run's anchor, as one JSON object that ends in a
-    newline; `known`: the journal says when that was.
+    """Render the status at `now_s`, in seconds since the run's anchor.
 
-    `state` is `running`, `silent` (the process is gone or stopped) or `ended`; `exit_code` is the
-    run's own, null while there is none. `elapsed_s` and `silent_s` (since its last word) are null
-    where nobody can say: without an anchor, and for a run of an earlier boot of this machine.
+    `state` is `running`, `silent` (the process is gone or stopped) or `ended`. `exit_code` is null until the run ends.
+    `elapsed_s` and `silent_s` (since the last record) are null without an anchor, and for a run from an earlier boot.
     """
     state = _state(report, now_s)
     ago_s = None if report.last_s is None else now_s - report.last_s

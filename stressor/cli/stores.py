@@ -1,4 +1,4 @@
-"""The store that a verb means, and the runs in it or beside it."""
+"""Locate and open the history database, and load runs from it or from their journals."""
 
 import os
 from collections.abc import Iterator
@@ -18,29 +18,32 @@ from stressor.lifeline import journal_path, state_dir
 from stressor.report.past import past
 from stressor.system import exists
 
-store_option = click.option("--store", metavar="FILE", help="The history. Default: history.db in the state folder.")
+store_option = click.option(
+    "--store", metavar="FILE", help="History database. Default: history.db in the state directory."
+)
 
 
 def place(option: str | None) -> str:
-    """Where the store is, by option, variable or config file."""
+    """Resolve the location from the option, the environment or the config file."""
     found = resolve(os.environ, flags={"history": option})
     return str(found.given("history").value or found.state_dir / "history.db")
 
 
 @contextmanager
 def opened(option: str | None) -> Iterator[Store]:
-    """The store, which must be there. Raises ConfigError where it is not: who only looks makes
-    none."""
+    """Open the database, or raise ConfigError if it is missing: read-only commands never create it."""
     where = place(option)
     if not is_there(where):
-        raise ConfigError((f"no history at {where} yet: stressor history import",))
+        raise ConfigError((f"no history at {where} yet. Run `stressor history import`.",))
     with open_store(where) as store:
         yield store
 
 
 def past_run(name: str, option: str | None) -> PastRun:
-    """A run by its name, from the store, else from its journal: also where the store has it from
-    before its end. Raises ConfigError where neither knows it."""
+    """Load a run from the database, or from its journal if the stored copy is missing or unfinished.
+
+    Raises ConfigError if neither has it.
+    """
     where, path = place(option), journal_path(state_dir(os.environ), name)
     found = None
     if is_there(where):
@@ -49,13 +52,12 @@ def past_run(name: str, option: str | None) -> PastRun:
     if path.is_file() and (found is None or found.exit_code is None):
         return past_of(path)
     if found is None:
-        raise ConfigError((f"no run `{name}`, neither in {where} nor at {path}",))
+        raise ConfigError((f"run `{name}` not found in {where} or at {path}",))
     return found
 
 
 def past_of(path: Path) -> PastRun:
-    """The run of a journal, with what a Prometheus said of it. Raises JournalError, which names the
-    file."""
+    """Load a run with its saved Prometheus results. Raises JournalError with the path."""
     journal = read(path)
     try:
         run = past(journal)
@@ -65,14 +67,14 @@ def past_of(path: Path) -> PastRun:
 
 
 def as_dict(record: object) -> dict[str, object]:
-    """A record as JSON has it."""
+    """Convert a record to its JSON form."""
     found = encode(record)
     assert isinstance(found, dict)
     return found
 
 
 def is_there(where: str) -> bool:
-    """Whether there is a store, as far as that can be said of a URL."""
+    """Return whether the file exists. A URL is assumed to exist."""
     try:
         return "://" in where or exists(Path(where))
     except OSError as error:

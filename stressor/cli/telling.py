@@ -1,6 +1,6 @@
-"""What `nightly` tells others of a night, as a file of the operator names them: docs/notify.md.
+"""Send nightly notifications concurrently, within one time budget (docs/notify.md).
 
-All of it comes after the run, or beside it: nothing here can stop, delay or fail one.
+Nothing here can stop, delay or fail a run: errors become warnings.
 """
 
 import os
@@ -25,43 +25,44 @@ from stressor.report.night import Night, may_be_alive
 from stressor.report.regions import annotation, regions
 
 BUDGET_S = 10.0
-"""For all messages of a night together."""
+"""For all messages of a nightly run together."""
 URGENT_S = 2.0
-"""The same where load may be alive: somebody waits for the exit code."""
+"""Used if load may be alive, because the caller is waiting for the exit code."""
 
-notify_option = click.option("--notify", metavar="FILE", help="Tell others, as FILE says: docs/notify.md.")
+notify_option = click.option(
+    "--notify", metavar="FILE", help="YAML file with webhooks, alert silences and annotations (docs/notify.md)."
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Others:
-    """Whom a night is told to; by default nobody."""
+    """Sends nightly results to the configured webhooks and to Grafana; to none by default."""
 
     notify: Notify = field(default_factory=Notify)
 
     @classmethod
     def of(cls, path: str | None) -> "Others":
-        """Those in the file. Raises ConfigError with every mistake in it."""
+        """Raises ConfigError with every error in the file."""
         return cls() if path is None else cls(load_notify(Path(path), os.environ))
 
     def silenced(self) -> AbstractContextManager[None]:
-        """While this lasts, runs of this process have the silence that the file asks for."""
+        """Return a context in which child runs have the configured silence."""
         wanted = self.notify.silence
         if wanted is None:
             return nullcontext()
         return silencing(Alerts(wanted.web, wanted.matchers), runs_dir(state_dir(os.environ)), say)
 
     def tell(self, night: Night, words: Sequence[str]) -> None:
-        """Tell them, and wait for no longer than BUDGET_S. `words` say what was to be run. Whatever
-        fails here, the night has its exit code, and keeps it."""
+        """Send the notifications within SEND_BUDGET_S. No failure here changes the exit code."""
         try:
             self._tell(night, words)
-        except Exception as error:  # noqa: BLE001  see above; its text could show a secret
-            say(f"not everybody was told: {type(error).__name__}")
+        except Exception as error:  # noqa: BLE001  the exception's text could contain a secret
+            say(f"some notifications were not sent: {type(error).__name__}")
 
     def _tell(self, night: Night, words: Sequence[str]) -> None:
         alive = may_be_alive(night)
         letters = [*self._messages(night, shlex.join(words))]
-        # Where load may be alive, nobody waits for a disk.
+        # Do not wait for the disk if load may be alive.
         if self.notify.grafana is not None and night.name and not alive:
             path = journal_path(state_dir(os.environ), night.name)
             letters.append(Letter(self.notify.grafana, "/api/annotations", partial(_marks, path)))
@@ -80,12 +81,11 @@ class Others:
 
 
 def _marks(path: Path) -> Sequence[bytes]:
-    """What Grafana is told of the run of a journal. Raises JournalError."""
+    """Return the Grafana annotation bodies for a journal. Raises JournalError."""
     journal = read(path)
     cluster = journal.header.cluster if journal.header else ""
     return [annotation(one, cluster) for one in regions(journal)]
 
 
 def say(text: str) -> None:
-    """What became of telling others."""
     warn(f"NOTIFY  {text}")

@@ -1,5 +1,4 @@
-"""Changes that somebody has accepted, from a YAML file: a list of what, since when, why, and until
-when."""
+"""The YAML file of acknowledged regressions."""
 
 from collections.abc import Iterator, Mapping
 
@@ -12,12 +11,14 @@ KEYS = ("metric", "run", "reason", "expires")
 
 
 def parse_acks(document: Document) -> tuple[Ack, ...]:
-    """Every entry has all of KEYS, as text; `expires` is a date, from whose begin in UTC on the
-    change counts again. Raises ConfigError with every mistake and its line."""
+    """Parse entries that have all ACK_KEYS as text. An ack ends at 00:00 UTC on `expires`.
+
+    Raises ConfigError with every error and its line.
+    """
     entries = document.data if isinstance(document.data, list) else []
     mistakes = [*document.mistakes]
     if not isinstance(document.data, list):
-        mistakes.append(Mistake(1, f"this must be a list, each with {', '.join(KEYS)}"))
+        mistakes.append(Mistake(1, f"expected a list of entries with {', '.join(KEYS)}"))
     for at, entry in enumerate(entries):
         mistakes += (document.mistake((at, *place), text) for place, text in _wrong(entry))
     refuse(document.path, mistakes)
@@ -30,9 +31,9 @@ def _ack(entry: Mapping[str, str]) -> Ack:
 
 
 def _wrong(entry: object) -> Iterator[tuple[tuple[str, ...], str]]:
-    """What is wrong in an entry, and at which key."""
+    """Yield the key and message of each error in an entry."""
     if not isinstance(entry, dict):
-        yield (), f"an entry has {', '.join(KEYS)}"
+        yield (), f"an entry must be a mapping with {', '.join(KEYS)}"
         return
     for key in entry.keys() - set(KEYS):
         yield (key,), f"unknown key `{key}`{did_you_mean(key, KEYS)}"

@@ -1,5 +1,3 @@
-"""A phase file with some phases of another one, to run them once more."""
-
 from collections.abc import Collection
 from pathlib import Path
 
@@ -12,17 +10,16 @@ from stressor.errors import ConfigError
 
 
 class _Plain(yaml.SafeDumper):
-    """Phase files have no aliases."""
+    """Phase files do not allow YAML aliases."""
 
     def ignore_aliases(self, data: object) -> bool:
         return True
 
 
 def only(path: Path, wanted: Collection[str]) -> str:
-    """The phase file at `path` with those of its phases that are `wanted`, as a suite of another
-    name. What they need was there the first time, and is not asked for again.
+    """Return the phase file with only `phase_names`, under the rerun suite's name.
 
-    Raises ConfigError for a file that has changed so much since that there is none of them.
+    Dependencies are dropped: the first run met them. Raises ConfigError if none of the phases exists.
     """
     data = expanded(read_yaml(path)).data
     items = data.get("phases") if isinstance(data, dict) else None
@@ -32,7 +29,7 @@ def only(path: Path, wanted: Collection[str]) -> str:
         if isinstance(item, dict) and item.get("name") in wanted
     ]
     if not isinstance(data, dict) or not phases:
-        raise ConfigError((f"{path}: has no phase {' or '.join(wanted)} any more",))
+        raise ConfigError((f"{path}: no longer has the phase {' or '.join(wanted)}",))
     suite = suite_again(str(data.get("suite")))
     whole = {**data, "suite": suite, "phases": phases}
     return yaml.dump(whole, Dumper=_Plain, sort_keys=False, allow_unicode=True)

@@ -1,8 +1,7 @@
-"""Whom `nightly` tells of a night, from a YAML file: YAML in, servers and matchers out, or every
-mistake at once with its line.
+"""Load the notification file of `nightly` (docs/notify.md), reporting every error with its line.
 
-Secrets do not stand in that file, but in files of their own or in variables, and no message shows
-one: the address of a webhook lets everybody write who has it. docs/notify.md describes the format.
+Secrets come from separate files or environment variables, and never appear in a message. A webhook URL is a secret:
+anyone who has it can post.
 """
 
 import os
@@ -38,7 +37,7 @@ _SOURCES = ("file", "variable")
 
 
 class Format(StrEnum):
-    """What a webhook takes."""
+    """The payload format of a webhook."""
 
     SLACK = "slack"
     JSON = "json"
@@ -46,7 +45,7 @@ class Format(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """Somebody who is told things. The name stands in messages, in the address's place."""
+    """A webhook. Messages show its name, never its URL."""
 
     format: Format
     web: Web
@@ -54,8 +53,7 @@ class Webhook:
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """What an Alertmanager is to keep quiet about while a run lasts. `matchers` except already what
-    must stay audible."""
+    """The alerts to silence during a run. `matchers` already exclude the protected alerts."""
 
     web: Web
     matchers: tuple[Matcher, ...]
@@ -63,7 +61,7 @@ class Silence:
 
 @dataclass(frozen=True, slots=True)
 class Notify:
-    """Whom to tell. `grafana` None: nobody marks the run in graphs."""
+    """Notification targets. Without `grafana`, runs are not annotated."""
 
     webhooks: tuple[Webhook, ...] = ()
     silence: Silence | None = None
@@ -72,7 +70,7 @@ class Notify:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """Where a file finds what it names: paths are relative to its own `folder`."""
+    """What validators need: the directory for relative paths, and the environment."""
 
     folder: Path
     env: Mapping[str, str] = field(repr=False)
@@ -88,32 +86,32 @@ def _path(name: str, info: ValidationInfo) -> Path:
 
 
 def _secret(value: object, info: ValidationInfo) -> str:
-    # No message shows the name: it is the secret itself where somebody has mistaken one for it.
+    # Never show the name: the user may have pasted the secret in its place.
     source = next(iter(value)) if isinstance(value, dict) and len(value) == 1 else ""
     name = value[source] if source in _SOURCES and isinstance(value, dict) else None
     if not isinstance(name, str) or not name:
-        raise ValueError("is a secret: write {file: PATH} or {variable: NAME} in its place")
+        raise ValueError("is a secret: write {file: PATH} or {variable: NAME} instead")
     if source == "file":
         return read_word(_path(name, info), "secret")
     found = _around(info).env.get(name, "").strip()
     if not found or not is_word(found):
-        raise ValueError("the variable is not set, or is not one word")
+        raise ValueError("the variable is not set, or is not a single word")
     return found
 
 
 def _hook(value: object, info: ValidationInfo) -> Address:
-    found = address(_secret(value, info), "a login in it would not be sent")
+    found = address(_secret(value, info), "credentials in the URL would not be sent")
     if not found.is_private:
-        raise ValueError("everybody on the way could read it: use https://")
+        raise ValueError("it would be sent unencrypted: use https://")
     return found
 
 
 def _server(value: object) -> Address:
     if not isinstance(value, str):
         raise ValueError("must be an address like https://server.example:9090")
-    found = address(value.rstrip("/"), "a login is a `token`")
+    found = address(value.rstrip("/"), "use `token` for credentials")
     if "?" in found.path:
-        raise ValueError("must be an address only")
+        raise ValueError("must not have a query string")
     return found
 
 
@@ -139,7 +137,7 @@ def _matcher(value: object) -> Matcher:
 
 def _narrow(matchers: list[Matcher]) -> list[Matcher]:
     if may_match_all(matchers):
-        raise ValueError('one must name a value exactly (cluster="staging"): else all may match')
+        raise ValueError('add an exact matcher such as cluster="staging", or every alert may match')
     return matchers
 
 
@@ -159,7 +157,7 @@ class WebhookEntry(Strict):
 
 
 class SilenceEntry(Strict):
-    """What to keep quiet, and where. `protect` is beside SAFETY."""
+    """The `silence` section. `protect` adds to PROTECTED_ALERTS."""
 
     alertmanager: Server
     matchers: Annotated[list[Condition], AfterValidator(_narrow)]
@@ -169,7 +167,7 @@ class SilenceEntry(Strict):
 
 
 class AnnotationsEntry(Strict):
-    """Where times are marked."""
+    """The `annotations` section."""
 
     grafana: Server
     token: Secret
@@ -193,8 +191,7 @@ _PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {
 
 
 def load_notify(path: Path, env: Mapping[str, str]) -> Notify:
-    """What the file at `path` says, with the secrets that it names. Raises ConfigError with all
-    mistakes, and shows no secret."""
+    """Load the file and its secrets. Raises ConfigError with every error; secrets are never shown."""
     document = read_yaml(path)
     mistakes = [*document.mistakes]
     entry = NotifyEntry()
@@ -211,18 +208,18 @@ def load_notify(path: Path, env: Mapping[str, str]) -> Notify:
 
 
 def _across(entry: NotifyEntry) -> Iterator[tuple[Place, str]]:
-    """What is wrong between the parts, and where."""
+    """Yield the errors that involve several fields, with their locations."""
     if not (entry.webhooks or entry.silence or entry.annotations):
-        yield (), f"this tells nobody: write some of {', '.join(NotifyEntry.model_fields)}"
+        yield (), f"no notification target: add at least one of {', '.join(NotifyEntry.model_fields)}"
     names = [one.name for one in entry.webhooks]
     for at, name in enumerate(names):
         if name in names[:at]:
-            yield ("webhooks", at, "name"), f"`{name}` is there already"
+            yield ("webhooks", at, "name"), f"`{name}` is already defined"
     if entry.silence is not None:
         yield from _unfit(entry.silence)
     for part, server, token in _logins(entry):
         if token and not server.is_private:
-            yield (part, "token"), "`token`: everybody on the way could read it: use https://"
+            yield (part, "token"), "`token`: it would be sent unencrypted: use https://"
 
 
 def _logins(entry: NotifyEntry) -> Iterator[tuple[str, Address, str]]:

@@ -1,10 +1,8 @@
-"""What it says of a suspect when its phase was run once more in the same night.
+"""Reruns of a suspected phase.
 
-Both runs share whatever was odd about that night: a neighbour's backup, a disk on its way out, a
-warm room. So a second run that shows the same does not confirm a change, and is no night of its own
-(Hurlbert, "Pseudoreplication and the design of ecological field experiments", 1984). It only rules
-out that the first one was odd by itself. A second run that shows next to nothing of it says more: a
-change that lasts would have been there an hour later.
+A rerun shares the conditions of its night, such as a neighbour's backup or a failing disk. So it cannot confirm a
+change, and is not a separate data point (Hurlbert, "Pseudoreplication and the design of ecological field experiments",
+1984). It can refute one: a lasting change would still be there an hour later.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,19 +11,17 @@ from enum import StrEnum
 from stressor.core.changepoint import Change, Judgement, Night, Rules, Standing, judge
 
 ENDING = "-again"
-"""Of the suite that a second run is of: its figures are a history of their own."""
+"""Reruns are stored as a separate suite."""
 LEFT = 0.25
-"""Of the difference that the first run showed. Half of it would not do: where nights scatter, most
-of those are suspected that chance has made look worse. Of changes by 30 % that last, with a scatter
-of 10 %, one in four would be called gone; so it is one in fifty."""
+"""Share of the first run's difference. Noise exaggerates most suspects: of lasting 30 % changes with 10 % noise, 0.5
+would refute one in four, and 0.25 one in fifty."""
 _LONGEST = 40
-"""Letters of a suite's name (config.schema)."""
+"""As in `config.schema`."""
 
 
 class Repeat(StrEnum):
-    """SHOWN: the second run would have been suspected, too. GONE: next to nothing is left of the
-    difference (LEFT). BETWEEN: neither. UNKNOWN: it has not measured it, or nothing valid came of
-    it."""
+    """REPRODUCED: the rerun alone would be suspected too. REFUTED: less than REFUTED_BELOW_RATIO of the difference
+    remains. UNKNOWN: the rerun has no valid value."""
 
     SHOWN = "shown"
     GONE = "gone"
@@ -34,12 +30,11 @@ class Repeat(StrEnum):
 
 
 def suite_again(suite: str) -> str:
-    """The name of the suite that second runs of `suite` are of."""
     return suite[: _LONGEST - len(ENDING)] + ENDING
 
 
 def suspects(found: Mapping[str, Judgement], newest: int) -> dict[str, Change]:
-    """By metric what the `newest` run, by its position, was the first to show, and nobody else."""
+    """Return, by metric, the suspected regressions that start in the run at index `newest`."""
     return {
         name: change
         for name, one in found.items()
@@ -49,8 +44,7 @@ def suspects(found: Mapping[str, Judgement], newest: int) -> dict[str, Change]:
 
 
 def repeat(nights: Sequence[Night], rules: Rules, suspect: Change, value: float | None) -> Repeat:
-    """What a second run of the newest night says of a suspect of it, having measured `value`: it is
-    judged in the place of the first one."""
+    """Classify a rerun by evaluating its `value` in place of the latest point."""
     first = nights[-1].value
     if value is None or first is None:
         return Repeat.UNKNOWN

@@ -1,7 +1,7 @@
-"""Which alerts a run may silence for its own time, and which never.
+"""Which alerts a run may silence, and the Alertmanager API v2 payloads for it.
 
-A silence mutes what all of its matchers match. So whatever must stay audible is excepted by
-matchers of its own, and no word of the operator can bring it back in.
+A silence mutes what all its matchers match. Protected alerts are excluded by negative matchers, which no user
+configuration can override.
 """
 
 import re
@@ -14,13 +14,12 @@ _TEXT = re.compile(
     re.DOTALL,
 )
 _ESCAPED = re.compile(r'\\([\\"n])')
-"""What Alertmanager takes for an escape; before any other letter a backslash is itself."""
+"""Alertmanager's escapes; before any other character a backslash is literal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Matcher:
-    """A condition on one label, as Alertmanager has it: `=`, `!=`, `=~` and `!~`. A label that an
-    alert lacks is empty there."""
+    """An Alertmanager label matcher: `=`, `!=`, `=~` or `!~`. A missing label counts as empty."""
 
     label: str
     value: str
@@ -33,13 +32,13 @@ class Matcher:
         return f'{self.label}{sign[self.is_equal, self.is_regex]}"{value}"'
 
     def matches(self, value: str) -> bool:
-        """Whether an alert whose label has this value meets the condition."""
+        """Return whether a label with this value matches."""
         hit = bool(re.fullmatch(self.value, value)) if self.is_regex else value == self.value
         return hit is self.is_equal
 
     @property
     def is_exact(self) -> bool:
-        """Whether only alerts with one value, which is not empty, meet it."""
+        """Whether it matches exactly one non-empty value."""
         return self.is_equal and not self.is_regex and self.value != ""
 
 
@@ -55,17 +54,16 @@ SAFETY = (
     Matcher("type", "ceph_default"),
     Matcher("severity", "critical"),
 )
-"""An alert that meets any of these is never silenced: those of etcd and of stressor; those of the
-storage, which often are only warnings and are the first sign that load hurts a neighbour; critical
-ones; and heartbeats (Watchdog, DeadMansSwitch), whose absence pages someone. Ceph's own rules have
-the label `type="ceph_default"` whatever their name."""
+"""Alerts that are never silenced: etcd and stressor alerts; storage alerts, which are often only warnings but are the
+first sign that load hurts a neighbour; critical alerts; and heartbeats (Watchdog, DeadMansSwitch), whose absence
+triggers a page. Ceph's rules all have `type="ceph_default"`."""
 
 
 def matcher(text: str) -> Matcher:
-    """A matcher as Alertmanager writes it: `namespace=~"shop-.*"`. Raises ValueError."""
+    """Parse Alertmanager's syntax, such as `namespace=~"shop-.*"`. Raises ValueError."""
     found = _TEXT.fullmatch(text)
     if found is None:
-        raise ValueError(f'`{text}` is no matcher: write it like cluster="staging"')
+        raise ValueError(f'`{text}` is not a valid matcher: write it like cluster="staging"')
     quoted = found["quoted"]
     value = found["bare"] if quoted is None else _ESCAPED.sub(_unescaped, quoted)
     sign = found["sign"]
@@ -73,7 +71,7 @@ def matcher(text: str) -> Matcher:
     try:
         one.matches("")
     except re.error as error:
-        raise ValueError(f"`{text}`: no regular expression: {error}") from error
+        raise ValueError(f"`{text}`: invalid regular expression: {error}") from error
     return one
 
 
@@ -82,12 +80,12 @@ def _unescaped(found: re.Match[str]) -> str:
 
 
 def may_match_all(wanted: Sequence[Matcher]) -> bool:
-    """Whether there may be no alert that fails to meet them. Then they may not be silenced."""
+    """Return whether the matchers could match every alert. Such a silence is refused."""
     return not any(one.is_exact for one in wanted)
 
 
 def in_vain(wanted: Sequence[Matcher], protected: Sequence[Matcher]) -> Iterator[Matcher]:
-    """Those that only protected alerts meet: with one of them a silence mutes nothing."""
+    """Yield the matchers that match only protected alerts, so that the silence would mute nothing."""
     for one in wanted:
         kept = (each for each in protected if each.label == one.label)
         if one.is_exact and any(each.matches(one.value) for each in kept):
@@ -95,5 +93,5 @@ def in_vain(wanted: Sequence[Matcher], protected: Sequence[Matcher]) -> Iterator
 
 
 def silenced(wanted: Sequence[Matcher], protected: Sequence[Matcher]) -> tuple[Matcher, ...]:
-    """The matchers of a silence: all that are `wanted`, and none of the `protected`."""
+    """Return the requested matchers, plus the negation of each protected one."""
     return (*wanted, *(replace(one, is_equal=not one.is_equal) for one in protected))

@@ -1,5 +1,3 @@
-"""What was another one in the first bad run than in the last good one, as far as it is recorded."""
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -12,9 +10,11 @@ from stressor.core.setups import SAME, Differences, differences
 @wire.names("upgrades revision plan unknown setup")
 @dataclass(frozen=True, slots=True)
 class Between:
-    """`upgrades` are of the nodes and of stressor itself, `revision` is the git revision of both CI
-    jobs; empty: the same, or not known. `plan`: the runs had different plans. `unknown`: what the
-    nodes ran is not known of one of them. `setup`: all else that runs record of their cluster."""
+    """What changed between the last good run and the first bad one.
+
+    `version_changes` covers the nodes and stressor. `revision` holds both CI jobs' git revisions, and is empty if they
+    are equal or unknown.
+    """
 
     upgrades: tuple[Upgrade, ...]
     revision: tuple[str, ...]
@@ -24,7 +24,7 @@ class Between:
 
 
 def between(good: PastRun, bad: PastRun) -> Between:
-    """What differs in every run, such as names, times and build pages, is left out."""
+    """Ignore what differs in every run, such as IDs, times and build URLs."""
     revisions = (good.job.revision, bad.job.revision)
     return Between(
         (*upgrades(good, bad), *_joined(good, bad)),
@@ -36,7 +36,7 @@ def between(good: PastRun, bad: PastRun) -> Between:
 
 
 def _joined(good: PastRun, bad: PastRun) -> Iterator[Upgrade]:
-    """Versions that came with new nodes: many clusters are upgraded by replacing their nodes."""
+    """Yield versions that arrived with new nodes: many clusters are upgraded by replacing nodes."""
     if not good.versions:
         return
     old_nodes = {one.node for one in good.versions}

@@ -1,4 +1,4 @@
-"""Chance from a seed: who keeps the seed gets the same order and the same interval again (I9)."""
+"""Seeded randomness: the same seed reproduces the same order and interval (I9)."""
 
 import hashlib
 import struct
@@ -6,21 +6,20 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import TypeVar
 
-_T = TypeVar("_T")
+_T = TypeVar("_Item")
 
 
 def numbers(seed: int, count: int) -> tuple[float, ...]:
-    """`count` numbers from 0 up to, without, 1, evenly spread.
+    """Return `count` uniform numbers in [0, 1).
 
-    They are the stream of SHAKE-256 over the seed (FIPS 202), 53 bits each, as many as a float
-    holds: the same on every machine and with every Python.
+    Each has 53 bits of SHAKE-256 over the seed (FIPS 202), so they are the same on every machine and Python version.
     """
     stream = hashlib.shake_256(str(seed).encode()).digest(8 * count)
     return tuple((word >> 11) * 2.0**-53 for (word,) in struct.iter_unpack("<Q", stream))
 
 
 def orders(items: Sequence[_T], count: int, seed: int) -> tuple[tuple[_T, ...], ...]:
-    """`count` orders of `items`, each of all possible ones as likely as any other."""
+    """Return `count` uniformly random permutations of `items`."""
     keys = numbers(seed, count * len(items))
     blocks = (keys[begin : begin + len(items)] for begin in range(0, len(keys), len(items)))
     return tuple(

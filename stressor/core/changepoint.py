@@ -1,8 +1,7 @@
-"""Which night a metric became slower: changes of its level over a history of runs.
+"""Detect changes in the level of a metric over a history of runs.
 
-core.edivisive finds borders between levels; this module knows what nights are. Some are missing,
-some are odd, and one odd night is no change: a change is suspected after its first night, and
-confirmed when another one shows it, too. bench/changepoint measures how often that is wrong.
+`stats.edivisive` finds the boundaries between levels; this module handles missing values and outliers. A change is
+suspected after one run and confirmed when a second run shows it. bench/changepoint measures the error rates.
 """
 
 import math
@@ -23,32 +22,31 @@ from stressor.core.edivisive import Level, Search, odds
 from stressor.model import Verdict
 
 LEAST_NIGHTS = 10
-"""Fewer measured nights are not judged. Orion once called a second run a change (orion#263)."""
+"""Shorter histories are not evaluated. Orion once reported a change at the second run (orion#263)."""
 MIN_BASELINE_RUNS = 3
 """Runs that a level needs before a later level is compared with it. The t-test pools the variance,
 so a long level after two unusual runs would make any difference significant."""
 MAX_P = 0.0001
-"""Of a change. With 0.001, Otava's default, chance alone confirms one up to ten times as often
-(docs/changepoint.md). Ten times as much makes a border worth a closer look."""
+"""Otava's default of 0.001 gives up to ten times as many false positives (docs/changepoint.md). Candidate boundaries
+use ten times this value."""
 WINDOW = 50
-"""Nights in which borders are looked for at a time: Otava's default."""
+"""Points that are searched at a time; Otava's default."""
 BACK_P = 0.01
-"""A regression is over when it is likelier than that that nothing is left of it. With `MAX_P`, two
-nights after half a fix would pass for a whole one."""
+"""A regression is resolved if the remaining difference has at least this p. With MAX_P, two runs after a partial fix
+would count as a full one."""
 MOST = 1e100
-"""A larger value is no measurement, and its square would be no number."""
+"""A larger value is not a measurement, and its square could overflow."""
 
 
 class Night(NamedTuple):
-    """A run that began at `at_s` (Unix time) and measured `value`; None: not measured, or not
-    valid."""
+    """A run's start (Unix time) and value; None if missing or invalid."""
 
     at_s: float
     value: float | None
 
 
 class Worse(StrEnum):
-    """Which way a metric gets worse. EITHER: it is to stay as it is."""
+    """The direction in which a metric gets worse. EITHER: any change is a regression."""
 
     HIGHER = "higher"
     LOWER = "lower"
@@ -58,11 +56,10 @@ class Worse(StrEnum):
 @wire.names("precision worse max_p")
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """What counts as a change of a metric.
+    """What counts as a change.
 
-    `precision` is the least difference that does, in the metric's unit: at least what its
-    measurement can tell apart (1000 for milliseconds from time stamps of whole seconds). `max_p` is
-    how likely chance may be in its place.
+    `precision` is the smallest difference that counts, in the metric's unit. It should be at least the measurement's
+    resolution (1000 for milliseconds from whole-second timestamps). `max_p` is the significance level.
     """
 
     precision: float = 0.0
@@ -71,8 +68,7 @@ class Rules:
 
 
 class Standing(StrEnum):
-    """SUSPECT: only one of the newest nights shows it. RESOLVED: a regression, after which the
-    metric was again no worse than before it, and that is confirmed."""
+    """SUSPECT: only one recent run shows it. RESOLVED: a regression whose recovery is confirmed."""
 
     SUSPECT = "suspect"
     CONFIRMED = "confirmed"
@@ -82,13 +78,11 @@ class Standing(StrEnum):
 @wire.names("last_before first_after before after ratio p standing regression resolved_by")
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A metric went over from one level to another, somewhere between the nights `last_before` and
-    `first_after`: positions in the history. What lies between them was not measured, or is an
-    outlier.
+    """A change of level between the history positions `last_before` and `first_after`.
 
-    `before` and `after` are the medians of the two levels; `ratio` is after / before, None where
-    `before` is not positive or `after` is negative. `p` is that of Student's t. `regression`: for
-    the worse. `resolved_by` is the first night of the level that made it RESOLVED.
+    Runs between them are missing or outliers. `before` and `after` are the levels' medians. `ratio` is after / before;
+    None unless before > 0 and after >= 0. `p` is from Student's t-test. `resolved_by` is the first run of the level
+    that resolved a regression.
     """
 
     last_before: int
@@ -105,11 +99,10 @@ class Change:
 @wire.names("nights outliers start borders digest")
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """What is known of a history however it goes on. With it the next night is judged without
-    looking for borders among all others again. Numbers and text, as JSON has them.
+    """The part of a search that later runs cannot change, so that the next evaluation can resume from it.
 
-    `nights` counts measured nights, `outliers` are positions among them; `start` and `borders` are
-    an `edivisive.Search` over the others. `digest` is of the values and rules that it stands on.
+    `point_count` counts measured points, and `outliers` are positions among them. `start` and `boundaries` are the
+    search state over the rest. `digest` covers the values and rules.
     """
 
     nights: int = 0
@@ -122,9 +115,11 @@ class Settled:
 @wire.names("changes outliers unknown settled short_baseline?")
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """`outliers` are single odd nights that were left out, by their positions in the history.
-    `unknown` says why the newest night was not judged; empty: it was. `short_baseline` has the
-    positions of runs that were left out because their level is too short for a baseline."""
+    """The changes of one metric.
+
+    `outliers` and `short_baseline` are the positions of excluded runs: outliers, and levels too short for a baseline.
+    `unknown` says why the latest run was not evaluated.
+    """
 
     changes: tuple[Change, ...]
     outliers: tuple[int, ...]
@@ -133,36 +128,34 @@ class Judgement:
     short_baseline: tuple[int, ...] = ()
 
     def verdict(self, since: int = 0) -> Verdict:
-        """FAIL: a regression is confirmed and not resolved, and began in night `since` or later. A
-        suspect is none yet."""
+        """FAIL if an open regression starts at position `since` or later. A suspect does not fail."""
         if any(is_open(one) and one.first_after >= since for one in self.changes):
             return Verdict.FAIL
         return Verdict.UNKNOWN if self.unknown else Verdict.PASS
 
 
 def is_open(change: Change) -> bool:
-    """A confirmed regression that nothing has resolved."""
+    """Return whether the change is a confirmed, unresolved regression."""
     return change.regression and change.standing is Standing.CONFIRMED
 
 
 def judge(nights: Sequence[Night], rules: Rules, settled: Settled = Settled()) -> Judgement:
-    """Every change in a history, oldest first. ValueError: the nights are not in order of time, or
-    a rule is out of range.
+    """Return every change, oldest first. Raises ValueError for unordered points or a rule out of range.
 
-    `settled` comes from the judgement of the same history when it was shorter. It saves time and
-    changes nothing: where the history or the rules have changed since, it is not used.
+    `checkpoint` comes from evaluating a prefix of this history. It only saves time, and is ignored if the values or
+    rules have changed.
     """
     if not (0 <= rules.precision < math.inf and 0 < rules.max_p < 1):
         raise ValueError(f"precision {rules.precision}, max_p {rules.max_p}")
     starts_s = [night.at_s for night in nights]
     if starts_s != sorted(starts_s):
-        raise ValueError("the nights are not in order of time")
+        raise ValueError("the data points are not in time order")
     measured = {
         at: night.value for at, night in enumerate(nights) if night.value is not None and abs(night.value) <= MOST
     }
     places, values = list(measured), list(measured.values())
     if len(values) < LEAST_NIGHTS:
-        few = f"too few runs have measured it: {len(values)} of {LEAST_NIGHTS}"
+        few = f"measured by {len(values)} runs; {LEAST_NIGHTS} are needed"
         return Judgement((), (), few, Settled())
     if settled.digest != _digest(values[: settled.nights], rules):
         settled = Settled()
@@ -177,7 +170,7 @@ def judge(nights: Sequence[Night], rules: Rules, settled: Settled = Settled()) -
     return Judgement(
         changes,
         tuple(places[at] for at in odd),
-        "" if places[-1] == len(nights) - 1 else "the newest run has not measured it",
+        "" if places[-1] == len(nights) - 1 else "not measured in the latest run",
         Settled(
             final,
             final_odd,
@@ -196,7 +189,7 @@ def _digest(values: Sequence[float], rules: Rules) -> str:
 
 
 class _Metric:
-    """Measured nights without outliers, and what counts as a change of them."""
+    """Detects changes in a metric's measured values, without outliers."""
 
     def __init__(self, values: Sequence[float], rules: Rules) -> None:
         self._values, self._rules = values, rules
@@ -205,7 +198,7 @@ class _Metric:
         self._is_shown: Callable[[Level, Level], bool] = cache(self._shows)
 
     def search(self, final: int, settled: Settled) -> tuple[frozenset[int], Search]:
-        """As `edivisive.search`, going on from what is settled."""
+        """Search for candidate boundaries, resuming from `checkpoint`."""
         return edivisive.search(
             self._values,
             window=WINDOW,
@@ -232,7 +225,7 @@ class _Metric:
             positions = [positions[index] for index in remaining]
 
     def changes(self, borders: frozenset[int], nights: Sequence[int]) -> tuple[Change, ...]:
-        """Those of `borders` that hold; `nights` are the positions of the values in the history."""
+        """Return the changes at significant boundaries. `positions` maps values to the history."""
         possible = _without_single(edivisive.levels(self._values, borders))
         levels = edivisive.merge(possible, self._rules.max_p, self._steps, self._odds)
         found: list[Change] = []
@@ -243,13 +236,15 @@ class _Metric:
                 for at in undone:
                     by = change.first_after
                     found[at] = replace(found[at], standing=Standing.RESOLVED, resolved_by=by)
-            # Back to where it was is no regression, though for this metric EITHER way is worse.
+            # A return to the old level is not a regression, even if EITHER direction is worse.
             found.append(replace(change, regression=False) if undone else change)
         return tuple(found)
 
     def _undone(self, found: Sequence[Change], levels: Sequence[Level], up: bool) -> list[int]:
-        """Which open regressions the next change undoes: it goes the other way, `up` or not, and to
-        a level no worse than before them. Before `found[at]` the metric was at `levels[at]`."""
+        """Return the open regressions that the next change reverses, to a level no worse than before them.
+
+        The level before `changes[i]` is `levels[i]`.
+        """
         now, max_p = levels[len(found) + 1], max(BACK_P, self._rules.max_p)
         return [
             at
@@ -264,7 +259,7 @@ class _Metric:
             first_after=nights[after.start],
             before=old,
             after=new,
-            # From nothing or less a ratio says nothing: -10 is half of -20, and more.
+            # A ratio to zero or less is meaningless: -10 is half of -20, yet larger.
             ratio=new / old if old > 0 and 0 <= new / old < math.inf else None,
             p=self._chance(before, after),
             standing=Standing.CONFIRMED if self._is_shown(before, after) else Standing.SUSPECT,
@@ -272,16 +267,17 @@ class _Metric:
         )
 
     def _odds(self, before: Level, after: Level) -> float:
-        """As `odds`, and 1 more where that is no border, or one that a single night makes which is
-        not the newest. The likelier is still the higher: such a night joins whom it is like."""
+        """Return the p-value, plus 1 if the boundary is insignificant or rests on one run other than the latest.
+
+        The order is preserved, so such a run merges with its most similar neighbour.
+        """
         p = self._chance(before, after)
         is_newest = after.start + after.count == len(self._values)
         holds = p < self._rules.max_p and self._is_shown(after, before)
         return p if holds and (is_newest or self._is_shown(before, after)) else 1 + p
 
     def _shows(self, other: Level, level: Level) -> bool:
-        """Whether more than one night of `level` shows that it is not `other`: so it does without
-        its strangest night."""
+        """Return whether `level` still differs from `other` without its most extreme value."""
         own = sorted(self._values[level.start : level.start + level.count])
         own.pop(-1 if own[-1] - other.mean > other.mean - own[0] else 0)
         if not own:
@@ -289,10 +285,12 @@ class _Metric:
         return odds(other, edivisive.level(own, 0, len(own))) <= 10 * self._rules.max_p
 
     def _steps(self, before: Level, after: Level) -> float:
-        """How far apart they are, in least differences that count. By medians: one night that was
-        rounded up would bring a step of a second to less than a second."""
+        """Return the distance in multiples of the precision.
+
+        It uses medians: with means, one rounded value could shrink a one-second step below one second.
+        """
         old, new = self._middle(before), self._middle(after)
-        # What is computed in another order may differ in its last digits.
+        # Allow for floating-point differences from the order of operations.
         if math.isclose(old, new, rel_tol=1e-12):
             return 0.0
         if self._rules.precision == 0:
@@ -301,7 +299,7 @@ class _Metric:
         return abs(new - old) / self._rules.precision * (1 + 1e-9)
 
     def _is_worse(self, before: Level, after: Level, max_p: float) -> bool:
-        """Whether it would be a regression if the one followed the other."""
+        """Return whether going from `before` to `after` would be a regression."""
         higher = self._middle(after) > self._middle(before)
         if self._rules.worse is not Worse.EITHER and higher != (self._rules.worse is Worse.HIGHER):
             return False
@@ -334,7 +332,7 @@ def _find_short_baselines(changes: Sequence[Change], positions: Sequence[int]) -
 
 
 def _without_single(levels: Sequence[Level]) -> list[Level]:
-    """One night is no level, unless it is the newest: it joins the neighbour that it is nearer."""
+    """Merge each one-point level, except the latest, into its nearer neighbour."""
     kept, at = list(levels), 0
     while at < len(kept) - 1:
         if kept[at].count == 1:

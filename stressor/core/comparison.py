@@ -1,4 +1,4 @@
-"""Two runs, figure by figure: what differs by more than their precision."""
+"""Compare two runs: their measurements, component versions and cluster configuration."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -15,8 +15,7 @@ Key = tuple[str, str, str]
 
 
 class Change(StrEnum):
-    """What can be said of a difference. UNPROVEN: there is one, and nobody knows how precise one of
-    the two values is. UNKNOWN: one of them is missing, or does not count."""
+    """UNPROVEN: the values differ, but one has no known interval. UNKNOWN: a value is missing or invalid."""
 
     NONE = "none"
     PROVEN = "proven"
@@ -27,21 +26,21 @@ class Change(StrEnum):
 @wire.names("figure doubt")
 @dataclass(frozen=True, slots=True)
 class Side:
-    """A figure in one of the runs. None: the run has none. `doubt`: why it does not count."""
+    """A measurement in one of the two runs; None if that run lacks it."""
 
     figure: Figure | None
     doubt: str
 
     @property
     def value(self) -> float | None:
-        """What was measured, whether it counts or not."""
+        """The measured value, even if it is invalid."""
         return None if self.figure is None else self.figure.value
 
 
 @wire.names("phase name source before after change")
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A figure in both runs. `source` has `*` for any host, as in `core.past.Metric`."""
+    """One measurement in both runs. In `source`, `*` stands for any host."""
 
     phase: str
     name: str
@@ -52,7 +51,7 @@ class Difference:
 
     @property
     def ratio(self) -> float | None:
-        """By what part of the first value the second one is larger; None: that says nothing."""
+        """The relative change from the first value, or None if it is undefined."""
         old, new = self.before.value, self.after.value
         if old is None or new is None or self.change is Change.UNKNOWN or old == 0:
             return None
@@ -63,8 +62,7 @@ class Difference:
 @wire.names("component before after nodes")
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """A component that had another version in the second run, and the nodes of both runs where that
-    is so: none for stressor's own."""
+    """A component whose version changed, and the affected nodes (none for stressor itself)."""
 
     component: str
     before: str
@@ -73,7 +71,7 @@ class Upgrade:
 
 
 def upgrades(before: PastRun, after: PastRun) -> tuple[Upgrade, ...]:
-    """What ran in another version, as far as both runs know it."""
+    """Return the version changes of the components that both runs recorded."""
     new = {(one.node, one.component): one.version for one in after.versions}
     moved: dict[tuple[str, str, str], list[str]] = {}
     if before.version and after.version and before.version != after.version:
@@ -86,7 +84,7 @@ def upgrades(before: PastRun, after: PastRun) -> tuple[Upgrade, ...]:
 
 
 def compare(before: PastRun, after: PastRun) -> tuple[Difference, ...]:
-    """Each figure that one of the runs has, in their order."""
+    """Compare every measurement that either run has, in run order."""
     by_host = _by_host(before) | _by_host(after)
     old, new = _figures(before, by_host), _figures(after, by_host)
     return tuple(
@@ -100,7 +98,7 @@ def _each(run: PastRun) -> Iterator[tuple[PastPhase, PastFigure]]:
 
 
 def _by_host(run: PastRun) -> frozenset[Key]:
-    """The figures that several hosts have one each of."""
+    """Return the measurements that exist once for each of several hosts."""
     found = Counter((phase.phase, one.figure.name, one.place) for phase, one in _each(run))
     return frozenset(key for key, count in found.items() if count > 1)
 
@@ -116,7 +114,6 @@ def _figures(run: PastRun, by_host: frozenset[Key]) -> Mapping[Key, Side]:
 
 
 def _none(run: PastRun, key: Key) -> Side:
-    """Why a run has no such figure."""
     doubts = (one.doubt for one in run.phases if one.phase == key[0])
     return Side(None, next(doubts, "no such phase") or NOT_MEASURED)
 
@@ -126,9 +123,11 @@ def _difference(key: Key, before: Side, after: Side) -> Difference:
 
 
 def _change(before: Side, after: Side) -> Change:
-    """Intervals that have a value in common prove nothing. That is the careful way: it misses some
-    difference that a test would find, and finds fewer that are none (Schenker and Gentleman, The
-    American Statistician 55, 2001)."""
+    """Treat overlapping intervals as no difference.
+
+    This is conservative: it misses some differences that a test would find, and has fewer false positives (Schenker and
+    Gentleman, The American Statistician 55, 2001).
+    """
     old, new = before.figure, after.figure
     if old is None or new is None or before.doubt or after.doubt:
         return Change.UNKNOWN
@@ -145,7 +144,7 @@ def _precise(figure: Figure) -> bool:
 
 
 def _interval(figure: Figure) -> tuple[float, float]:
-    """Where its precision is not known, the value alone."""
+    """Without a known interval, return the value itself."""
     value = figure.value
     assert value is not None
     if figure.low is None or figure.high is None:

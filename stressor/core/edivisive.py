@@ -1,8 +1,7 @@
-"""E-divisive: where a row of values goes over to another level.
+"""E-divisive change point search, and outlier detection.
 
-Matteson & James, Journal of the American Statistical Association 109 (2014), with the windows, the
-Student test and the merging of Fleming et al., "Hunter", ICPE 2023 (doi 10.1145/3578244.3583719),
-which Apache Otava carries on. core.changepoint judges nights with it.
+Matteson & James, Journal of the American Statistical Association 109 (2014), with the windows, t-test and merging of
+Fleming et al., "Hunter", ICPE 2023 (doi 10.1145/3578244.3583719), now Apache Otava.
 """
 
 import math
@@ -16,8 +15,7 @@ from stressor.core import student
 
 @dataclass(frozen=True, slots=True)
 class Level:
-    """Successive values taken as one: `count` from `start` on, their mean, and the sum of the
-    squares of what each is off it."""
+    """`count` consecutive values from `start`, with their mean and sum of squared deviations."""
 
     start: int
     count: int
@@ -27,26 +25,26 @@ class Level:
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """How far a search for borders came: the next window begins at `start`; `borders` are the first
-    values of possible new levels in the windows before."""
+    """The next window's `start`, and the candidate boundaries in earlier windows."""
 
     start: int = 0
     borders: frozenset[int] = frozenset()
 
 
 Odds = Callable[[Level, Level], float]
-"""How likely two levels differ as much by chance: p."""
 Size = Callable[[Level, Level], float]
-"""How large the step between two levels is, in steps that are just large enough."""
+"""The step between two segments, in multiples of the smallest step that counts."""
 
 
 MOST_DF = 500
-"""Each degree of freedom costs time, and beyond these p hardly moves: near 0.001 by 7 % at most."""
+"""Each costs time, and more change a p near 0.001 by at most 7 %."""
 
 
 def odds(before: Level, after: Level) -> float:
-    """Two-sided p of Student's t with pooled variance. Where nothing scatters, any difference is
-    one (0); two single values never show any (1)."""
+    """Return the two-sided p of Student's t with pooled variance.
+
+    Without variance, any difference gives 0. Two single values give 1.
+    """
     df = before.count + after.count - 2
     difference = abs(after.mean - before.mean)
     if df < 1 or difference == 0:
@@ -66,13 +64,11 @@ def search(
     odds: Odds = odds,
     to_end: bool = False,
 ) -> tuple[frozenset[int], Search]:
-    """Borders between possible levels, found in windows that overlap by half, or begin at the last
-    border. And how much of that holds whatever becomes of the values after the first `final`: to be
-    given back as `known`.
+    """Return candidate boundaries, and the state that values after the first `final` cannot change.
 
-    `max_p` is that of a possible border, between the values before it and those after it that are
-    the most unlike them. `to_end` takes all up to the next border for those, as Otava does: then a
-    level that has ended hides behind what came after it. `merge` says which borders hold.
+    Windows overlap by half, or start at the last boundary. `max_p` applies between the values before a candidate and
+    the most different run of values after it. With `to_end`, all values up to the next boundary are used, as in Otava,
+    which can hide a level that has ended. `merge_segments` decides which candidates hold.
     """
     start, borders = known.start, known.borders
     while start < len(values):
@@ -86,14 +82,12 @@ def search(
 
 
 def levels(values: Sequence[float], borders: frozenset[int]) -> list[Level]:
-    """The values between each two borders."""
     edges = [0, *sorted(borders), len(values)]
     return [level(values, edges[at], edges[at + 1]) for at in range(len(edges) - 1)]
 
 
 def merge(found: Sequence[Level], max_p: float, size: Size, odds: Odds = odds) -> list[Level]:
-    """Levels that differ: all p are below `max_p` and all sizes at least 1. Others are joined, the
-    least likely border first, then the smallest step."""
+    """Merge until every p is below `max_p` and every size is at least 1: highest p first, then smallest step."""
     kept = list(found)
     chances = [odds(kept[at], kept[at + 1]) for at in range(len(kept) - 1)]
     while chances:
@@ -114,22 +108,21 @@ def merge(found: Sequence[Level], max_p: float, size: Size, odds: Odds = odds) -
 
 
 def level(values: Sequence[float], start: int, stop: int) -> Level:
-    """values[start:stop], of which there is one at least, as a level."""
+    """Summarise values[start:stop], which must not be empty."""
     own = values[start:stop]
     mean = math.fsum(own) / len(own)
     return Level(start, len(own), mean, sum([(value - mean) * (value - mean) for value in own]))
 
 
 def joined(one: Level, other: Level) -> Level:
-    """Two neighbours as one level: Chan, Golub & LeVeque, The American Statistician 37 (1983)."""
+    """Combine two neighbours: Chan, Golub & LeVeque, The American Statistician 37 (1983)."""
     count, apart = one.count + other.count, other.mean - one.mean
     squares = one.squares + other.squares + apart * apart * one.count * other.count / count
     return Level(one.start, count, one.mean + apart * other.count / count, squares)
 
 
 def _cuts(values: Sequence[float], max_p: float, odds: Odds, to_end: bool) -> list[int]:
-    """Borders within a window: the one that sets its sides apart the most, then within each side,
-    until the best that is left could be chance."""
+    """Split a window recursively at its strongest boundary, until that is no longer significant."""
     spreads = _spreads(values)
     parts = [_best(spreads, 0, len(values))]
     cuts: list[int] = []
@@ -151,8 +144,7 @@ def _cuts(values: Sequence[float], max_p: float, odds: Odds, to_end: bool) -> li
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """Values `start` to `stop` of a window; `cut` sets those before it the most apart from those up
-    to `end`. Where there is no border, it is `start`."""
+    """The best split of values[start:stop]: before `cut` against `cut` to `end`. Without one, `cut` is `start`."""
 
     start: int
     cut: int
@@ -162,8 +154,7 @@ class _Part:
 
 
 def _spreads(values: Sequence[float]) -> list[list[float]]:
-    """[stop][start]: the sum of |x - y| over all pairs of values[start:stop], for each value but
-    one."""
+    """Return [stop][start]: the sum of |x - y| over all pairs of values[start:stop], divided by their count - 1."""
     pairs: list[float] = []
     found: list[list[float]] = [[]]
     for stop, new in enumerate(values, 1):
@@ -175,11 +166,10 @@ def _spreads(values: Sequence[float]) -> list[list[float]]:
 
 
 def _best(spreads: Sequence[Sequence[float]], start: int, stop: int) -> _Part:
-    """Of all borders, and all ends of what lies after them, the pair with the largest statistic.
+    """Find the boundary and end with the largest statistic.
 
-    That is mn/(m+n) (2 E|x-y| - E|x-x'| - E|y-y'|) of Matteson & James for the n values before and
-    the m after; written with sums over pairs, each over its count less one, it is
-    2 (m+n-1)/(m+n) (spread of both - spread before - spread after).
+    That is mn/(m+n) (2 E|x-y| - E|x-x'| - E|y-y'|) of Matteson & James for the n values before and the m after. In
+    terms of spreads it is 2 (m+n-1)/(m+n) (spread of both - spread before - spread after).
     """
     before = [spreads[cut][start] for cut in range(start + 1, stop)]
     best, best_cut, best_end = -math.inf, start, stop

@@ -1,7 +1,7 @@
-"""Where a latency stops being flat: level up to a load, then a straight rise.
+"""Fit a hinge: flat latency up to a load, then a linear rise.
 
-A line that must bend always bends somewhere, so the bend counts only where it explains far more
-than chance does. kneed 0.9.0, which always answers, found a knee in 99 of 100 flat ramps.
+Such a fit always bends somewhere, so it counts only if it explains far more than chance. kneed 0.9.0, which always
+answers, found a knee in 99 of 100 flat ramps.
 """
 
 import math
@@ -13,23 +13,20 @@ from stressor.core.chance import numbers
 from stressor.core.neighbours import grouped
 
 LEAST_F = 10.0
-"""F of the bent line against the level one. Of flat ramps (6 to 11 loads, 8 to 30 % noise) one
-in a hundred exceeds it, and no ramp that doubled after its knee fell short of it (200 each, medians
-of five; tests/core/test_hinge.py). An F table does not apply: the bend is chosen to fit."""
+"""F of the hinge against a flat line. One in 100 flat ramps (6 to 11 loads, 8 to 30 % noise) exceeds it, and every ramp
+that doubled after its knee did (200 each, medians of five). An F table does not apply, because the bend is fitted."""
 LEAST_LOADS = 5
-"""The bent line has three parameters, and needs something left over to be judged by."""
+"""The fit has three parameters, and needs residual degrees of freedom."""
 _TIE = 1e-12
-"""Squares below this share of what they came from are rounding."""
+"""Sums of squares below this share of their total are rounding error."""
 _RESAMPLES = 1000
 _MOST_VALUES = 25
-"""Of one load in a resample. Of more, neighbours are taken together: they resemble each other, so
-single ones would promise a precision that is not there."""
+"""Per load. More values are batched, because correlated samples would overstate the precision."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hinge:
-    """The load `at` which the rise begins, `low` to `high` with 95 % confidence as far as the
-    samples within each load tell; `f` is the F statistic."""
+    """The load `at` which the rise starts, its 95 % interval from within-load variation, and the F statistic."""
 
     at: float
     low: float
@@ -38,10 +35,10 @@ class Hinge:
 
 
 def find(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int) -> Hinge | None:
-    """The hinge of the loads' medians, or None where a level line does as well. `loads` ascend.
+    """Fit the medians of ascending `loads`. Return None if a flat line fits as well.
 
-    The interval is a bootstrap percentile interval (Efron & Tibshirani, An Introduction to the
-    Bootstrap, chapter 13): each load's latencies are drawn anew, with `seed`.
+    The interval is a bootstrap percentile interval (Efron & Tibshirani, An Introduction to the Bootstrap, chapter 13),
+    seeded with `seed`.
     """
     if len(loads) < LEAST_LOADS:
         return None
@@ -56,12 +53,10 @@ def find(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed
 
 
 def bend(loads: Sequence[float], medians: Sequence[float]) -> tuple[float, float] | None:
-    """Where the best of all level-then-rising lines bends, and its F; None when none rises. For
-    LEAST_LOADS loads or more, ascending.
+    """Return the best bend and its F, or None if no fit rises. Needs at least MIN_HINGE_LOADS ascending loads.
 
-    It bends at a load, or where a level line through the loads to the left meets a free one through
-    those to the right (Hudson, Fitting segmented curves whose join points have to be estimated,
-    JASA 61, 1966). At least two loads lie on the rise: one alone would bend it anywhere.
+    The bend is at a load, or where the flat line on the left meets the free line on the right (Hudson, Fitting
+    segmented curves whose join points have to be estimated, JASA 61, 1966). At least two loads must be on the rise.
     """
     places = (*loads[:-2], *_meetings(loads, medians))
     explained, at = max((_explained(loads, medians, place), place) for place in places)
@@ -84,20 +79,20 @@ def _meetings(loads: Sequence[float], medians: Sequence[float]) -> Iterator[floa
 
 
 def _explained(loads: Sequence[float], medians: Sequence[float], place: float) -> float:
-    """The squares around the mean that a rise from `place` on explains; 0: it falls."""
+    """Return the sum of squares explained by a rise from `position`; 0 if it falls."""
     products, squares = _moments([max(0.0, load - place) for load in loads], medians)
     return products**2 / squares if products > 0 else 0.0
 
 
 def _moments(along: Sequence[float], values: Sequence[float]) -> tuple[float, float]:
-    """Sums of products and of squares around the mean: their quotient is the line's slope."""
+    """Return the centred sums of products and squares, whose quotient is the slope."""
     mean = sum(along) / len(along)
     off = [x - mean for x in along]
     return sum(x * y for x, y in zip(off, values, strict=True)), sum(x * x for x in off)
 
 
 def _resamples(latencies_s: Sequence[Sequence[float]], seed: int) -> Iterator[list[float]]:
-    """Medians of each load's latencies, drawn with replacement."""
+    """Yield each load's median after resampling with replacement."""
     drawn = [[median(own) for own in grouped(values, _MOST_VALUES)] for values in latencies_s]
     chance = iter(numbers(seed, _RESAMPLES * sum(map(len, drawn))))
     for _ in range(_RESAMPLES):

@@ -1,8 +1,7 @@
-"""Latencies of a span of time, from the cumulative histograms that a process exposes.
+"""Latency quantiles over a time window, from cumulative Prometheus histograms.
 
-Every figure is a difference of two scrapes: lifetime quantiles lag behind what happens now. What
-such a difference says is as precise as its buckets, so each latency comes with the edges that it
-lies between. A span that proves nothing is a reason in words, never a zero (I4).
+Every value is the difference of two scrapes, because lifetime quantiles lag. It is only as precise as the buckets, so
+each latency includes its bucket's edges. An unusable window yields a reason, never a zero (I4).
 """
 
 import math
@@ -12,16 +11,16 @@ from dataclasses import dataclass
 from stressor.formatting import format_number
 
 P99_MIN_COUNT = 500
-"""Below it a 99th percentile rests on fewer than five observations: a 95th and the largest are said
-instead (measured with fio's fdatasyncs, docs/signals.md)."""
+"""Below this, p99 rests on fewer than five observations, so p95 and the maximum are reported instead (measured with
+fio's fdatasyncs, docs/signals.md)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """What one scrape says of `metric`, since the process began. None: it did not say.
+    """One scrape of `metric`, cumulative since process start. None means missing.
 
-    `buckets` are cumulative counts by upper edge in seconds, ascending, +Inf last.
-    `process_start_s` tells a restarted process, which counts from zero again, from a calm one.
+    `buckets` are cumulative counts by ascending upper edge in seconds, +Inf last. `process_start_s` distinguishes a
+    restarted process from an idle one.
     """
 
     metric: str
@@ -33,8 +32,7 @@ class Histogram:
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """What was observed between two scrapes: `buckets` are cumulative, like the exposition's, and
-    `count` is above 0."""
+    """The observations between two scrapes. `buckets` are cumulative, and `count` is positive."""
 
     buckets: tuple[tuple[float, int], ...]
     count: int
@@ -42,16 +40,15 @@ class Window:
 
     @property
     def mean_s(self) -> float:
-        """Exact, whatever the buckets are."""
+        """Exact, regardless of the buckets."""
         return self.sum_s / self.count
 
 
 @dataclass(frozen=True, slots=True)
 class Latency:
-    """A latency as well as its bucket tells it: above `above_s`, and `most_s` or less.
+    """A latency above `above_s` and at most `at_most_s`, estimated as `value_s`.
 
-    `value_s` is the estimate between them. Beyond the last bucket `most_s` is infinite and
-    `value_s` that bucket's edge: it took at least so long.
+    Beyond the last bucket, `at_most_s` is infinite and `value_s` is a lower bound.
     """
 
     value_s: float
@@ -76,9 +73,9 @@ class Summary:
 def window(
     before: Histogram, after: Histogram, *, process: str = "the process", event: str = "observation"
 ) -> Window | str:
-    """What came between two scrapes, or why that is not known.
+    """Return the window between two scrapes, or the reason why it is unknown.
 
-    `process` and `event` are the nouns of that reason ("etcd was restarted", "no fsync finished").
+    `process` and `event` are the nouns in that reason ("etcd was restarted", "no fsync finished").
     """
     problem = (
         restarted(before.process_start_s, after.process_start_s, process) or _incomplete(before) or _incomplete(after)
@@ -100,17 +97,16 @@ def window(
 
 
 def restarted(before_s: float | None, after_s: float | None, process: str) -> str | None:
-    """Why counters of two scrapes cannot be subtracted, by the process's start time in each."""
+    """Return why two scrapes cannot be subtracted, given their process start times; else None."""
     if before_s is None or after_s is None:
-        return "process_start_time_seconds is missing: a restart would go unseen"
+        return "process_start_time_seconds is missing: a restart could not be detected"
     if before_s != after_s:
         return f"{process} was restarted: window discarded"
     return None
 
 
 def together(windows: Iterable[Window]) -> Window | None:
-    """One window of several with the same buckets: of all API servers, or of all verbs. None: there
-    is none, or their buckets differ, and what lies between other edges cannot be added."""
+    """Sum windows, such as those of all API servers. Return None if there are none or their buckets differ."""
     found = tuple(windows)
     edges = {tuple(edge for edge, _ in each.buckets) for each in found}
     if len(edges) != 1:
@@ -124,14 +120,13 @@ def together(windows: Iterable[Window]) -> Window | None:
 
 
 def summary(window: Window) -> Summary:
-    """The figures that a window of this size carries."""
+    """Return the quantiles that the window's size supports."""
     p99 = quantile(window, 0.99) if window.count >= P99_MIN_COUNT else None
     return Summary(window.count, quantile(window, 0.5), quantile(window, 0.95), p99, largest(window))
 
 
 def quantile(window: Window, share: float) -> Latency:
-    """The latency that `share` of the observations do not exceed: linear interpolation inside the
-    bucket of rank share·n, as Prometheus' histogram_quantile does."""
+    """Interpolate linearly within the bucket of rank share·n, like Prometheus's histogram_quantile."""
     rank = share * window.count
     low_s, below = 0.0, 0
     for edge_s, count in window.buckets:
@@ -145,8 +140,7 @@ def quantile(window: Window, share: float) -> Latency:
 
 
 def largest(window: Window) -> Latency:
-    """The slowest observation: it took no longer than the edge of the highest bucket in use, which
-    stands for it."""
+    """Return the upper edge of the highest non-empty bucket."""
     low_s = 0.0
     for edge_s, count in window.buckets:
         if count == window.count:
@@ -156,9 +150,10 @@ def largest(window: Window) -> Latency:
 
 
 def beyond(window: Window, limit_s: float) -> tuple[int, float]:
-    """How many observations were certainly slower than `limit_s`, and the edge from which on they
-    are counted: the first at or above the limit, or the last that there is. A limit beyond the last
-    edge is thus counted too early, never too late."""
+    """Return the number of observations certainly slower than `limit_s`, and the bucket edge used.
+
+    That is the first edge at or above the limit, or else the last, so a higher limit errs towards counting more.
+    """
     finite = [(0.0, 0), *(item for item in window.buckets if not math.isinf(item[0]))]
     edge_s, below = next((item for item in finite if item[0] >= limit_s), finite[-1])
     return window.count - below, edge_s

@@ -1,5 +1,4 @@
-"""A judgement that is kept until the next night, with what it stands on: where that has changed, it
-is not used."""
+"""The evaluation cache. An entry is ignored if its values or rules have changed."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,8 +13,7 @@ from stressor.core.changepoint import Judgement, Night, Rules, judge
 @wire.names("nights digest judgement")
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """What was said of a metric when its history had so many `nights`. `digest` is of their values
-    and of the rules."""
+    """The evaluation of a metric's first `point_count` points. `digest` covers their values and the rules."""
 
     nights: int
     digest: str
@@ -23,16 +21,14 @@ class Kept:
 
 
 def keep(nights: Sequence[Night], rules: Rules, judgement: Judgement) -> Kept:
-    """What `judge` said of these nights, to be given to `judge_on` later."""
+    """Build a cache entry for `detect_changes_cached`."""
     return Kept(len(nights), _digest(nights, rules), judgement)
 
 
 def judge_on(nights: Sequence[Night], rules: Rules, known: Kept | None) -> Judgement:
-    """As `judge`, and in a fraction of its time where `known` is of the same nights, or of the
-    first of them.
+    """Like `detect_changes`, but much faster if `cached` covers a prefix of `points`.
 
-    All of them count, and not only those that are settled: whether a night was an outlier, up to
-    20 later ones have said.
+    The digest covers every cached point, because up to 20 later points decide whether one is an outlier.
     """
     if known is None or known.digest != _digest(nights[: known.nights], rules):
         return judge(nights, rules)

@@ -1,4 +1,4 @@
-"""Neighbours taken together: what was measured one after the other resembles each other."""
+"""Consecutive measurements are correlated, so they are batched."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -8,7 +8,7 @@ _T = TypeVar("_T")
 
 
 def grouped(values: Sequence[_T], most: int) -> list[Sequence[_T]]:
-    """`values` in their order, in at most `most` groups that differ by one in size at most."""
+    """Split `values` in order into at most `max_batches` batches whose sizes differ by at most one."""
     groups = min(len(values), most)
     edges = [len(values) * index // groups for index in range(groups + 1)] if groups else []
     return [values[begin:end] for begin, end in pairwise(edges)]

@@ -1,4 +1,4 @@
-"""What a night has to say that none before it has said: for those who are to hear of it once."""
+"""Status transitions, so that each is notified once."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -10,8 +10,7 @@ from stressor.core.tonight import Ack, Known, is_news
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """A regression that the newest run suspects, confirms or shows to be over, each for the first
-    time. `expired`: it was accepted until now, and counts again."""
+    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
 
     metric: str
     change: Change
@@ -19,8 +18,7 @@ class News:
 
 
 def news(history: History, found: Mapping[str, Judgement], expired: Sequence[Known]) -> tuple[News, ...]:
-    """Confirmed ones first, resolved ones last. `found` and `expired` are those of `Tonight`, so
-    that nothing is in it that somebody has accepted."""
+    """Return the updates, confirmed first and resolved last. The arguments come from `RegressionStatus`."""
     told = {(one.metric, one.change.first_after): one for one in _back(history, expired)}
     for name, change in _changed(history, found):
         told.setdefault((name, change.first_after), News(name, change))
@@ -33,7 +31,7 @@ def _weight(one: News) -> int:
 
 
 def _back(history: History, expired: Sequence[Known]) -> Iterator[News]:
-    """Those that were accepted still when the run before the newest one began."""
+    """Yield the regressions whose ack was still active at the previous run."""
     earlier_s = [run.at_s for run in history.runs[-2:-1]]
     for one in expired:
         if is_open(one.change) and any(at_s < one.ack.until_s for at_s in earlier_s):
@@ -41,7 +39,7 @@ def _back(history: History, expired: Sequence[Known]) -> Iterator[News]:
 
 
 def _changed(history: History, found: Mapping[str, Judgement]) -> Iterator[tuple[str, Change]]:
-    """Only metrics with something to tell are judged once more as they were a run ago."""
+    """Re-evaluate without the latest run, but only the metrics that have a regression."""
     for name, now in found.items():
         worse = [one for one in now.changes if one.regression]
         if not worse:

@@ -1,5 +1,4 @@
-"""A history as it is judged: runs, and what each measured of every metric. Where it comes from is
-not known here."""
+"""The history that regression detection evaluates, whatever its source, and each metric's worse direction."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -9,7 +8,7 @@ from stressor.core.changepoint import LEAST_NIGHTS, Judgement, Night, Rules, jud
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A run that began at `at_s` (Unix time): its id and where it was built; empty: not known."""
+    """A run that started at the Unix time `at_s`. Its ID and build URL are empty if unknown."""
 
     at_s: float
     name: str = ""
@@ -18,10 +17,11 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """`values` has one for each run of the history; None: not measured, or not valid.
+    """One value per run of the history; None if missing or invalid.
 
-    Only a file gives the other two: `labels` is empty or has the labels of each run, and `infinite`
-    has the positions of the runs whose value was infinite and is None in `values`."""
+    Only files set the other two: `labels` has each run's labels, and `infinite` the positions of infinite values, which
+    are None in `values`.
+    """
 
     values: tuple[float | None, ...]
     rules: Rules
@@ -31,14 +31,14 @@ class Metric:
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """Runs in order of time, and metrics by name."""
+    """Runs in time order, and metrics by name."""
 
     runs: tuple[Run, ...]
     metrics: Mapping[str, Metric]
 
 
 def judged(history: History) -> dict[str, Judgement]:
-    """What is to be said of each metric."""
+    """Detect the changes of every metric."""
     return {name: judge(nights(history, one), one.rules) for name, one in history.metrics.items()}
 
 
@@ -68,6 +68,6 @@ def find_changed_labels(metric: Metric, before: int, after: int) -> dict[str, tu
 
 
 def nights(history: History, metric: Metric) -> list[Night]:
-    """One metric's part of the history."""
+    """Pair the metric's values with the start times of their runs."""
     starts_s = [run.at_s for run in history.runs]
     return list(map(Night._make, zip(starts_s, metric.values, strict=True)))

@@ -1,27 +1,23 @@
-"""Single values that stand out from a series and are over with the next one.
-
-Left in, one of them widens the scatter so much that a real change is not seen for weeks.
-"""
+"""Outliers. A single one inflates the variance enough to hide a real change for weeks."""
 
 from collections.abc import Sequence
 
 REACH = 10
-"""Values on either side that one is compared with; near an end, as many more on the other side."""
+"""Neighbours on each side that a value is compared with. Near an end, the window shifts inwards."""
 LEAST_OFF = 3.5 / 0.6745
 """In median absolute deviations. Iglewicz & Hoaglin, How to Detect and Handle Outliers (1993)."""
 
 
 def final(count: int) -> int:
-    """Of `count` values so many are called outliers, or are not, whatever comes after them."""
+    """Return how many of `count` values have an outlier status that later values cannot change."""
     return max(0, count - 2 * REACH)
 
 
 def lone(values: Sequence[float], least: float, begin: int = 0) -> list[int]:
-    """Which values from `begin` on are outliers: more than `least` off the median of those around,
-    much further than these scatter, and neither neighbour even half as far.
+    """Return the indexes of isolated outliers from `begin` on.
 
-    The last value is none, for nobody knows what follows. Where another one near is at least half
-    as far off, that is how the series is, and neither is an outlier.
+    An outlier is more than `min_deviation` and many MADs from the local median, and neither neighbour deviates half as
+    much. The last value is never one. If a nearby value deviates at least half as much, neither is one.
     """
     first = max(0, begin - REACH)
     off = [0.0] * first + [_off(values, at, least) for at in range(first, len(values) - 1)]
@@ -34,7 +30,7 @@ def _is_alone(off: Sequence[float], at: int) -> bool:
 
 
 def _off(values: Sequence[float], at: int, least: float) -> float:
-    """How far a value is off, if it stands out; else 0."""
+    """Return the value's deviation if it stands out, else 0."""
     start = max(0, min(at - REACH, len(values) - 2 * REACH - 1))
     near = values[start : start + 2 * REACH + 1]
     middle = _median(near)
@@ -47,5 +43,4 @@ def _off(values: Sequence[float], at: int, least: float) -> float:
 
 
 def _median(values: Sequence[float]) -> float:
-    """The upper one of two."""
     return sorted(values)[len(values) // 2]

@@ -1,4 +1,4 @@
-"""What earlier runs measured, as values: what a history keeps of a run, and what it answers."""
+"""Records that the history stores and returns, including measurements queried from Prometheus."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -21,14 +21,13 @@ UNITS: Mapping[str, str] = MappingProxyType(
         "_s": "s",
     }
 )
-"""By the end of a figure's name, the longer ends first. Ratios and counts have none."""
+"""Keyed by name suffix, longer suffixes first. Ratios and counts have no unit."""
 
 
 @wire.names("revision build_url")
 @dataclass(frozen=True, slots=True)
 class Job:
-    """The CI job that a run was part of: the git revision that it had checked out, and its page.
-    Empty: not known, or none."""
+    """The git revision and URL of the CI job that started a run; empty if unknown."""
 
     revision: str = ""
     build_url: str = ""
@@ -37,7 +36,7 @@ class Job:
 @wire.names("node component version")
 @dataclass(frozen=True, slots=True)
 class Version:
-    """What a node ran: its `component` (kubelet, kernel, os), and which."""
+    """The version of a component (kubelet, kernel, os) on a node."""
 
     node: str
     component: str
@@ -47,8 +46,10 @@ class Version:
 @wire.names("figure place")
 @dataclass(frozen=True, slots=True)
 class PastFigure:
-    """A figure of a phase. `place` is its source with `*` for each host's name: "the kernel of *".
-    The worst of several hosts is another one each night, and still the same figure."""
+    """A stored measurement. `source_pattern` is its source with `*` for each host name.
+
+    The worst host differs between runs, but the series is the same.
+    """
 
     figure: Figure
     place: str
@@ -57,7 +58,7 @@ class PastFigure:
 @wire.names("phase kind verdict measured doubt figures")
 @dataclass(frozen=True, slots=True)
 class PastPhase:
-    """A phase of a run's plan. `doubt`: why none of its figures counts; empty: they do."""
+    """A stored phase. A non-empty `invalid_reason` invalidates all its measurements."""
 
     phase: str
     kind: str
@@ -73,10 +74,11 @@ class PastPhase:
 )
 @dataclass(frozen=True, slots=True)
 class PastRun:
-    """A run as a history keeps it. `exit_code` None: it did not end. `plan` is the digest of what
-    was planned, without what differs from run to run; empty: there was no plan yet. `version` is
-    that of the stressor that ran, empty: not known; `judged_by` that of the one that made the
-    figures out of the journal. `setup` is empty where the journal has none."""
+    """A stored run. `exit_code` is None if it did not finish.
+
+    `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
+    the journal. Unknown values are empty.
+    """
 
     run: str
     cluster: str
@@ -96,8 +98,10 @@ class PastRun:
 @wire.names("cluster suite phase name source")
 @dataclass(frozen=True, slots=True, order=True)
 class Metric:
-    """One figure over all runs of a suite on a cluster. `source` has `*` for any host; where
-    several hosts have one each in the same run, it names the host."""
+    """One measurement across the runs of a suite on a cluster.
+
+    `source` has `*` for any host, or names the host if a run has a value for each of several hosts.
+    """
 
     cluster: str
     suite: str
@@ -110,15 +114,14 @@ class Metric:
 
     @property
     def unit(self) -> str:
-        """What its values are counted in; empty for a ratio or a count."""
+        """The unit; empty for a ratio or a count."""
         return unit_of(self.name)
 
 
 @wire.names("run started_unix_s value low high n expected doubt plan")
 @dataclass(frozen=True, slots=True)
 class Point:
-    """What one run has of a metric. `value` None: not measured. `doubt`: why it does not count;
-    empty: it does. `plan` as in PastRun."""
+    """One run's value of a metric; None if not measured. `plan` is the plan's digest."""
 
     run: str
     started_unix_s: float
@@ -132,10 +135,10 @@ class Point:
 
     @property
     def counted(self) -> float | None:
-        """The value, where it counts."""
+        """The value, or None if it is invalid."""
         return None if self.doubt else self.value
 
 
 def unit_of(name: str) -> str:
-    """The unit that ends a figure's name; empty for a ratio or a count."""
+    """Return the unit for a measurement name's suffix; empty for a ratio or a count."""
     return next((unit for end, unit in UNITS.items() if name.endswith(end)), "")

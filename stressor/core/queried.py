@@ -1,4 +1,4 @@
-"""What a Prometheus said of the phases of a run, as figures beside the run's own."""
+"""Measurements queried from Prometheus."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -15,14 +15,14 @@ SOURCE = "Prometheus"
 BEGINNINGS: Mapping[Worse, str] = MappingProxyType(
     {Worse.HIGHER: "prom_highest_", Worse.LOWER: "prom_lowest_", Worse.EITHER: "prom_mean_"}
 )
-"""Of a figure's name, before that of its query: which of its series counts, and so which way it
-gets worse. Its unit does not say: a kubelet is to take few cores, and load is to get many."""
+"""The prefix says which series counts, and so which direction is worse. The unit cannot: fewer cores are better for a
+kubelet and worse for the load."""
 
 
 @wire.names("phase figure asked problem")
 @dataclass(frozen=True, slots=True)
 class Queried:
-    """One query over one phase, as it was `asked`. `problem`: why its figure has no value."""
+    """The result of one query over one phase. `problem` says why it has no value."""
 
     phase: str
     figure: Figure
@@ -31,8 +31,10 @@ class Queried:
 
 
 def queried(one: Measured, worse: Worse) -> Queried:
-    """The mean over time of the worst series; of all, where no way is the worse one. One figure
-    whatever their labels are: nodes and pods have other names from night to night."""
+    """Return the time average of the worst series, or of all series if neither direction is worse.
+
+    Labels are dropped, because node and pod names change between runs.
+    """
     means = [series.mean for series in one.figures]
     value = None if one.problems or not means else _of_all(means, worse)
     figure = Figure(BEGINNINGS[worse] + one.name, value, SOURCE, one.n, one.expected)
@@ -46,7 +48,7 @@ def _of_all(means: Sequence[float], worse: Worse) -> float:
 
 
 def joined(run: PastRun, found: Sequence[Queried]) -> PastRun:
-    """The run with these figures, too. They count where those of their phase do."""
+    """Add the measurements to the run. They are valid if their phase is."""
     return replace(run, phases=tuple(_joined(phase, found) for phase in run.phases))
 
 
@@ -57,6 +59,6 @@ def _joined(phase: PastPhase, found: Sequence[Queried]) -> PastPhase:
 
 
 def unmeasured(found: Sequence[Queried]) -> dict[str, str]:
-    """By metric why it has no value."""
+    """Map each metric without a value to the reason."""
     lacking = (one for one in found if one.figure.value is None)
     return {f"{one.phase}/{one.figure.name}": one.problem for one in lacking}

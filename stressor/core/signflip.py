@@ -1,9 +1,7 @@
-"""How many times slower is one thing than another, from pairs of measurements; exact for few pairs.
+"""Exact sign-flip tests of paired measurements. The pair is the unit, because samples within it are correlated.
 
-The pair is the unit, never the samples within: those of one moment resemble each other. Where
-nothing but chance tells the two sides of a pair apart, each pair's log ratio is as likely with the
-other sign. All 2^n choices of signs are counted, so no distribution is assumed; and n pairs can
-never show less than 2/2^n.
+Under the null hypothesis, each pair's log ratio is equally likely with either sign. All 2^n sign choices are counted,
+so no distribution is assumed, and p is never below 2/2^n.
 """
 
 import math
@@ -15,19 +13,17 @@ from stressor.core.neighbours import grouped
 CONFIDENCE = 0.95
 ALPHA = 1 - CONFIDENCE
 _MOST_UNITS = 12
-"""4096 choices of signs take some milliseconds, and tell p down to 0.0005. Of more pairs,
-neighbours go together, which is as exact."""
+"""4096 sign choices take milliseconds and resolve p to 0.0005. More pairs are batched, which is still exact."""
 _TIE = 1e-12
-"""Sums that differ by less, relative to the largest log ratio, are equal but for rounding."""
+"""Sums that differ by less than this share of the largest log ratio are equal up to rounding."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ratio:
-    """`ratio` is the geometric mean of `pairs` ratios, within `low` to `high` with `confidence`.
+    """The geometric mean of `pairs` ratios, with an interval from `low` to `high`.
 
-    `confidence` is the interval's own: 0.95 or a little more, and less where the pairs are too few
-    for that. `p` is two-sided; `p_higher` one-sided, for a ratio above 1. `p` of 0.05 or less and 1
-    outside of a 95 % interval are one statement.
+    `confidence` is the interval's actual level: 0.95 or slightly more, or less with too few pairs. `p` is two-sided,
+    and at most 0.05 exactly when a 95 % interval excludes 1. `p_higher` is one-sided, for a ratio above 1.
     """
 
     ratio: float
@@ -40,10 +36,10 @@ class Ratio:
 
 
 def compare(pairs: Sequence[tuple[float, float]]) -> Ratio | None:
-    """The ratio of the first of each pair to the second, both above 0; None without any pair.
+    """Estimate the ratio of the first to the second of each positive pair; None without pairs.
 
-    The interval is made of the means of all subsets: the true value is as likely between any two
-    neighbours of them (Hartigan, Using subsample values as typical values, JASA 64, 1969).
+    The interval comes from the means of all subsets (Hartigan, Using subsample values as typical values, JASA 64,
+    1969).
     """
     if not pairs:
         return None
@@ -66,9 +62,7 @@ def compare(pairs: Sequence[tuple[float, float]]) -> Ratio | None:
 
 
 def p_value(differences: Sequence[float], tie: float) -> float:
-    """The two-sided p of differences instead of ratios: the share of all choices of signs whose sum
-    is at least as far from nothing. Sums that differ by `tie` or less are equal but for
-    rounding."""
+    """Return the two-sided p of paired differences. Sums within `tie` of each other count as equal."""
     sums = [0.0]
     for unit in grouped(differences, _MOST_UNITS):
         size = math.fsum(unit)
@@ -78,18 +72,17 @@ def p_value(differences: Sequence[float], tie: float) -> float:
 
 
 def least_p(pairs: int) -> float:
-    """The smallest two-sided p that so many pairs can show, whatever they measure: 0.25 of three,
-    0.031 of six."""
+    """Return the smallest two-sided p that this many pairs can give: 0.25 for three, 0.031 for six."""
     return min(1.0, 2 * 0.5 ** min(pairs, _MOST_UNITS))
 
 
 def pairs_needed(alpha: float = ALPHA) -> int:
-    """From how many pairs on `alpha` can be reached: six for 0.05."""
+    """Return the fewest pairs that can reach `alpha`: six for 0.05."""
     return math.ceil(math.log2(2 / alpha))
 
 
 def _subset_means(logs: Sequence[float]) -> list[float]:
-    """The means of all subsets but the empty one, ascending."""
+    """Return the means of all non-empty subsets, ascending."""
     totals = [(0.0, 0)]
     for unit in grouped(logs, _MOST_UNITS):
         totals += [(total + math.fsum(unit), count + len(unit)) for total, count in totals]

@@ -1,10 +1,10 @@
-"""Student's t for whole degrees of freedom, in closed form: the core goes without scipy."""
+"""Statistical inference without scipy: Student's t, exact sign-flip tests, batching and seeded randomness."""
 
 import math
 
 
 def p_value(t: float, df: int) -> float:
-    """How likely a value at least as far from 0 as `t` is, on either side, where there is nothing.
+    """Return the two-sided p of `t` for integer degrees of freedom.
 
     Abramowitz & Stegun, Handbook of Mathematical Functions, 26.7.3 (odd df) and 26.7.4 (even).
     """
@@ -15,7 +15,7 @@ def p_value(t: float, df: int) -> float:
     for power in range(odd, df - 1, 2):
         more = total + term
         if more == total:
-            # Each term is smaller than the one before: no later one changes a digit either.
+            # Terms decrease, so later ones cannot change the sum either.
             break
         total = more
         term *= square * (power + 1) / (power + 2)
@@ -24,8 +24,7 @@ def p_value(t: float, df: int) -> float:
 
 
 def limit(confidence: float, df: int) -> float:
-    """The t that is exceeded, on either side, with a chance of 1 - `confidence` (0.95: 2.2 for 11
-    degrees of freedom). By halving: `p_value` falls as t grows."""
+    """Find the two-sided critical t by bisection: 2.2 for a confidence of 0.95 and 11 degrees of freedom."""
     low, high = 0.0, 1.0
     while p_value(high, df) > 1 - confidence:
         high *= 2

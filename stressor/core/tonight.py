@@ -1,4 +1,4 @@
-"""What a history says tonight: regressions that nobody has accepted, and each good news once."""
+"""Evaluate a run history: unacknowledged regressions, changes that are new in the latest run, and reruns."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -10,14 +10,13 @@ from stressor.core.kept import Kept, judge_on, keep
 from stressor.core.nights import History, nights
 
 MOVES = 3
-"""Runs by which the border of a change may move while more follow it. With 1, 6 of 160 acceptances
-were lost to that, with 3 none (steps of 15 to 50 %, scatter of 5 and 10 %, 50 more nights)."""
+"""How far a change point may move as runs are added. With 1, 6 of 160 acks stopped matching; with 3, none (steps of 15
+to 50 %, noise of 5 and 10 %, 50 further runs)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """Somebody has accepted that `metric` changed in the run named `run`, for a `reason`, and until
-    a time (Unix time)."""
+    """An acknowledgement that `metric` changed in `run`. It expires at the Unix time `until_s`."""
 
     metric: str
     run: str
@@ -27,7 +26,7 @@ class Ack:
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A regression that was accepted."""
+    """A regression and the ack that matches it."""
 
     metric: str
     change: Change
@@ -52,10 +51,11 @@ class UnmatchedAck:
 
 @dataclass(frozen=True, slots=True)
 class Tonight:
-    """`found` has the judgement of each metric with those changes only that are to be told: what is
-    suspected, what is worse and not accepted, and what was resolved or became better by the newest
-    run. `known` is accepted, `expired` was accepted for a time that is over, and counts again.
-    `kept` are the whole judgements, for the next night."""
+    """The state of a history after its latest run.
+
+    `evaluations` has only the changes to report: suspected or unacknowledged regressions, and resolutions and
+    improvements that are new in the latest run. `cache` has the full evaluations for the next run.
+    """
 
     found: Mapping[str, Judgement]
     known: tuple[Known, ...] = ()
@@ -64,9 +64,10 @@ class Tonight:
 
 
 def tonight(history: History, acks: Sequence[Ack], earlier: Mapping[str, Kept] = MappingProxyType({})) -> Tonight:
-    """Judge the history twice, with its newest run and without: what both say is no news. Whether
-    an acceptance has expired goes by the start of the newest run. `earlier` is what an earlier
-    night has kept: it saves time, and changes nothing."""
+    """Return unacknowledged regressions, and the changes first seen in the latest run.
+
+    Acks expire by the latest run's start time. `cache` saves time and never changes the result.
+    """
     found: dict[str, Judgement] = {}
     known: list[Known] = []
     kept: dict[str, Kept] = {}
@@ -92,7 +93,7 @@ def tonight(history: History, acks: Sequence[Ack], earlier: Mapping[str, Kept] =
 
 
 def find_unmatched_acks(history: History, acks: Sequence[Ack], kept: Mapping[str, Kept]) -> tuple[UnmatchedAck, ...]:
-    """Return the acknowledgements that match no open regression. `kept` is `Tonight.kept`."""
+    """Return the acknowledgements that match no open regression. `cache` is `RegressionStatus.cache`."""
     runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
     unmatched = []
     for ack in acks:
@@ -110,14 +111,12 @@ def _holds(ack: Ack | None, history: History) -> bool:
 
 
 def _is_told(change: Change, before: Sequence[Change]) -> bool:
-    """Whether it is bad and lasts, or is news."""
     lasts = change.regression and change.standing is not Standing.RESOLVED
     return lasts or is_news(change, before)
 
 
 def is_news(change: Change, before: Sequence[Change]) -> bool:
-    """Whether it was not known, or stood otherwise, a run ago, when there were the changes
-    `before`. By one more run, a border may have moved by one."""
+    """Return whether the change or its status is new since `previous`. Its position may have moved by one run."""
     return not any(
         (one.standing, one.regression) == (change.standing, change.regression)
         and abs(one.first_after - change.first_after) <= 1
@@ -126,7 +125,7 @@ def is_news(change: Change, before: Sequence[Change]) -> bool:
 
 
 def _accepted(history: History, changes: Sequence[Change], acks: Sequence[Ack]) -> dict[int, Ack]:
-    """By the positions of changes who has accepted them; of several the one that lasts longest."""
+    """Map change positions to their acks. Of several, the one that expires last wins."""
     runs = {run.name: at for at, run in enumerate(history.runs) if run.name}
     found: dict[int, Ack] = {}
     for ack in sorted(acks, key=lambda one: one.until_s):
@@ -138,8 +137,7 @@ def _accepted(history: History, changes: Sequence[Change], acks: Sequence[Ack]) 
 
 
 def _meant(changes: Sequence[Change], run: int) -> int | None:
-    """The regression that began in a run; or, as more runs may have moved its border since, the
-    next one to either side. None, too, where that one is over: a later one is another one."""
+    """Return the position of the nearest regression within ACK_TOLERANCE_RUNS of `run`, or None if it is resolved."""
     near = {
         abs(one.first_after - run): at
         for at, one in reversed(list(enumerate(changes)))

@@ -1,9 +1,3 @@
-"""Telling several servers something, all at the same time, within one budget.
-
-Nobody's exit code waits for longer than that, and nothing that goes wrong is raised: it is said of
-the server that it happened to.
-"""
-
 import re
 import threading
 import time
@@ -18,7 +12,6 @@ from stressor.remote.deadline import Deadline
 from stressor.remote.web import Web
 
 REQUEST_S = 5.0
-"""For one message."""
 PAUSE_S = 1.0
 """The shortest wait before a retry, and between two chat messages: Slack accepts one message a
 second (docs.slack.dev, "Rate limits")."""
@@ -26,9 +19,11 @@ second (docs.slack.dev, "Rate limits")."""
 
 @dataclass(frozen=True, slots=True)
 class Letter:
-    """What one server is told: each of the bodies that `write` gives is posted to `path`, in their
-    order. `write` may read a journal, which is why it is called within the budget, too; it raises
-    StressorError where there is nothing to tell. `interval_s` is the pause between two bodies."""
+    """Bodies to post to one server in order, `interval_s` apart.
+
+    `build_bodies` may read a journal, so it also runs within the budget. It raises StressorError if there is nothing to
+    send.
+    """
 
     web: Web
     path: str
@@ -37,8 +32,7 @@ class Letter:
 
 
 def post_all(letters: Sequence[Letter], budget_s: float) -> tuple[str, ...]:
-    """Post them, and say what may not have arrived. Returns within `budget_s`, whatever the servers
-    do."""
+    """Post the batches and describe what may not have arrived. Always returns within `budget_s`."""
     deadline = Deadline.after(budget_s)
     posts = [_Post(letter, deadline) for letter in letters]
     for post in posts:
@@ -47,7 +41,7 @@ def post_all(letters: Sequence[Letter], budget_s: float) -> tuple[str, ...]:
 
 
 class _Post:
-    """One letter on its way. The thread is left behind when the time is over."""
+    """Sends one batch in a thread, which is abandoned at the deadline."""
 
     def __init__(self, letter: Letter, deadline: Deadline) -> None:
         self._letter, self._deadline = letter, deadline
@@ -59,16 +53,16 @@ class _Post:
         try:
             self._thread.start()
         except RuntimeError:
-            self._problem = "this machine has no thread left"
+            self._problem = "cannot start a thread"
 
     def trouble(self) -> str:
-        """What has gone wrong by the deadline; empty: nothing has."""
+        """Wait until the deadline at most. Return what went wrong, or ""."""
         if self._thread.ident is not None:
             self._thread.join(self._deadline.remaining_s())
         if self._left == 0:
             return ""
-        what = "nothing was sent" if self._left is None else f"{self._left} may not have arrived"
-        return f"{self._letter.web.name}: {what}: {self._problem or 'the time is over'}"
+        what = "nothing was sent" if self._left is None else f"{self._left} message(s) may not have arrived"
+        return f"{self._letter.web.name}: {what}: {self._problem or 'timed out'}"
 
     def _run(self) -> None:
         try:
@@ -106,7 +100,7 @@ class _Post:
             if wait_s >= left_s:
                 return f"{problem}; a retry must wait {wait_s:.0f} s, and {left_s:.1f} s are left"
             time.sleep(wait_s)
-        return "the time is over"
+        return "timed out"
 
 
 def parse_retry_after(header: str, now_unix_s: float) -> float:
@@ -125,5 +119,5 @@ def _describe_status(status: int) -> str:
     if 200 <= status < 300:
         return ""
     if 300 <= status < 400:
-        return f"it answered {status}, which leads elsewhere and is not followed"
-    return f"it answered {status}"
+        return f"HTTP {status}: redirects are not followed; use the final URL"
+    return f"HTTP {status}"

@@ -1,8 +1,7 @@
-"""A silence in Alertmanager for the time of the run that this process starts.
+"""Silence alerts in Alertmanager while a child run is in progress.
 
-The run is another process, and knows nothing of this: it neither waits for an Alertmanager nor
-fails for one. Its journal says when it began and when its load ends at the latest, which is when
-the silence ends by itself, whoever has died by then.
+The run is a separate process and never waits for Alertmanager or fails because of it. The silence ends at the deadline
+in the run's journal, so it expires even if both processes die.
 """
 
 import os
@@ -21,17 +20,16 @@ from stressor.report import read as facts
 from stressor.report.lines import ascii_only, moment
 
 LOOK_S = 0.5
-"""How often it is looked whether a run has begun or ended."""
 REQUEST_S = 5.0
 END_S = 1.5
 """For the request that ends a silence."""
 LAST_WORD_S = 2.0
-"""How long the end of this process waits for that, and for what came of it to be said."""
+"""How long this process waits at exit for that request and its warning."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A run that goes on: its process, and when its load ends at the latest."""
+    """A run in progress, and the deadline of its load."""
 
     header: Header
     end_unix_s: float
@@ -39,24 +37,24 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Alerts:
-    """An Alertmanager, and what it is to keep quiet about."""
+    """An Alertmanager and the matchers to silence in it."""
 
     web: Web
     matchers: tuple[Matcher, ...]
 
     def silence(self, run: Run) -> str:
-        """Begin one, and give its id. Raises RemoteError and ValueError."""
+        """Return the new silence's ID. Raises RemoteError or ValueError."""
         answer = self.web.get("/api/v2/status", REQUEST_S)
         api.require_negative_matchers(answer.status, answer.body)
         head = run.header
         comment = f"stressor run {head.run}: suite {head.suite} on {head.cluster}"
         body = api.silence(self.matchers, comment, head.anchor_unix_s, run.end_unix_s)
         answer = self.web.post("/api/v2/silences", body, REQUEST_S)
-        # Some servers quote what they were asked, and so the token.
+        # Some servers echo the request, including the token.
         return api.silence_id(answer.status, answer.body, quote=not self.web.token)
 
     def end(self, silence: str) -> None:
-        """End one. Raises RemoteError and ValueError."""
+        """Raises RemoteError or ValueError."""
         answer = self.web.delete(f"/api/v2/silence/{silence}", END_S)
         if answer.status != 200:
             raise ValueError(api.describe_status(answer.status))
@@ -64,14 +62,13 @@ class Alerts:
 
 @contextmanager
 def silencing(alerts: Alerts, runs: Path, say: Callable[[str], None]) -> Iterator[None]:
-    """While the block lasts, alerts are silenced for the run whose folder comes into `runs` and
-    whose process is a child of this one. What fails is said, and changes nothing else."""
+    """Silence alerts for the child run that appears in `runs` during the block. Failures are only warnings."""
     watch = _Watch(alerts, runs, say)
     try:
         threading.Thread(target=watch.run, name="silences", daemon=True).start()
     except RuntimeError:
         watch.done.set()
-        say("no alert is silenced: this machine has no thread left")
+        say("alerts are not silenced: cannot start a thread")
     try:
         yield
     finally:
@@ -79,14 +76,13 @@ def silencing(alerts: Alerts, runs: Path, say: Callable[[str], None]) -> Iterato
         try:
             watch.done.wait(LAST_WORD_S)
         finally:
-            # Also where a signal has ended the wait.
+            # Also reached when a signal interrupts the wait.
             if not watch.done.is_set():
-                say("Alertmanager is silent: alerts may be, until the deadline of the run")
+                say("Alertmanager did not respond: alerts may stay silenced until the run's deadline")
 
 
 class _Watch:
-    """One thread's work, for one run. It ends when the run does, or soon after `over` is set, and
-    sets `done`."""
+    """Thread body for one run. It ends with the run or soon after `stop` is set, and then sets `done`."""
 
     def __init__(self, alerts: Alerts, runs: Path, say: Callable[[str], None]) -> None:
         self.over, self.done = threading.Event(), threading.Event()
@@ -106,10 +102,10 @@ class _Watch:
                 self._attend(found)
                 return
         if set(_names(self._runs)) - self._seen:
-            self._say("no alert was silenced: until when the run may have load was not known")
+            self._say("alerts were not silenced: the run's deadline was not known")
 
     def _begun(self) -> Run | None:
-        """A run of ours that has said what it plans."""
+        """Return a child run whose journal has a plan."""
         for name in set(_names(self._runs)) - self._seen:
             found = begun(self._runs / name / "journal.jsonl")
             if found is not None:
@@ -123,9 +119,9 @@ class _Watch:
         try:
             silence = self._alerts.silence(run)
         except (RemoteError, ValueError) as error:
-            # Without an answer there may be one all the same.
+            # The silence may exist even though the request failed.
             why = ascii_only(str(error))
-            self._say(f"no alert is silenced, or until {end} at the latest: {why}")
+            self._say(f"could not silence alerts (any silence that was created ends at {end}): {why}")
             return
         self._say(f"alerts are silenced until {end} at the latest: silence {silence}")
         while is_child(run.header.pid) and not self.over.wait(LOOK_S):
@@ -135,11 +131,11 @@ class _Watch:
         except (RemoteError, ValueError) as error:
             why = ascii_only(str(error))
             left = f"alerts may be silenced until {end}: {why}"
-            self._say(f"{left}; to end that: amtool silence expire {silence}")
+            self._say(f"{left}; to end the silence: amtool silence expire {silence}")
 
 
 def begun(journal: Path) -> Run | None:
-    """The run of a journal; None: it does not say yet what it plans."""
+    """Return the journal's run, or None if it has no plan yet."""
     try:
         found = read(journal)
     except JournalError:
@@ -152,7 +148,6 @@ def begun(journal: Path) -> Run | None:
 
 
 def is_child(pid: int) -> bool:
-    """Whether a process is a child of this one, and lives."""
     try:
         state, parent, *_ = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (OSError, ValueError):

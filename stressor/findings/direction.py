@@ -1,5 +1,4 @@
-"""Which way a figure gets worse: said by its name, as its unit is, so that a new one needs no line
-here unless its unit misleads."""
+"""The worse direction follows from the name's suffix, so a new measurement needs an entry only if its unit misleads."""
 
 import re
 
@@ -7,24 +6,24 @@ from stressor.core.changepoint import Worse
 from stressor.core.queried import BEGINNINGS
 
 SPREADS = frozenset({"node_pods_per_s"})
-"""Figures whose interval says how far hosts lie apart, and not how far the figure may be off."""
+"""Measurements whose interval is the spread across hosts, not an uncertainty."""
 
 _ENDS = (
-    # How long and how much the load was: it is to stay as it was asked for.
+    # The load's duration and volume should stay as requested.
     (r"held_s|written_bytes", Worse.EITHER),
     (r"requests_made_count", Worse.LOWER),
-    # What pods get of what their hosts get.
+    # Pod throughput relative to the host's.
     (r"pod_of_host_\w+_ratio", Worse.LOWER),
     (r"available_\w+_bytes", Worse.LOWER),
     (r"etcd_db_\w+_bytes|resident_bytes", Worse.HIGHER),
     (r"_(?:per_s|iops|bps|cores)", Worse.LOWER),
     (r"_(?:s|ratio|count)", Worse.HIGHER),
 )
-"""The first that a name ends with holds."""
+"""The first match wins."""
 
 
 def worse(figure: str) -> Worse | None:
-    """By a figure's name; None: it does not say."""
+    """Return None if the measurement's name does not imply a direction."""
     for way, beginning in BEGINNINGS.items():
         if figure.startswith(beginning):
             return way

@@ -1,1 +1,1 @@
-"""A store of what runs measured. It may be lost: `stressor history import` fills it anew."""
+"""The history database of run results. `stressor history import` rebuilds it from the journals."""

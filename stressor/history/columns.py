@@ -1,5 +1,5 @@
-"""All figures of a suite at once. 60 metrics of 5,000 runs are 300,000 rows, and it takes longer to
-read them than to judge them: so a night hands them on, and the next one reads only what is new."""
+"""Column cache. 60 metrics of 5,000 runs are 300,000 rows, which take longer to read than to evaluate, so each nightly
+run reads only the new ones."""
 
 import json
 from array import array
@@ -16,16 +16,15 @@ from sqlalchemy import ColumnElement, Connection, select
 from stressor.history.tables import FIGURES, PHASES, RUNS
 
 _AT_ONCE = 10_000
-"""Rows that are held as the database gives them: half a KiB each."""
+"""A fetched row takes about 0.5 KiB."""
 _COLUMNS = ("phase", "name", "place", "source", "run_id", "value", "low", "high")
 _Key = tuple[str, str, str, str]
-"""Phase, name, place and source of a figure."""
+"""Phase, name, source pattern and source."""
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """What the runs of a suite have of a metric, by their start: the value, where one counts, and
-    how far it may be off to either side, where that is known."""
+    """A metric's valid values across a suite's runs, oldest first, with their uncertainty where known."""
 
     values: tuple[float | None, ...]
     off: tuple[float | None, ...]
@@ -33,8 +32,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A figure of one source: the ids of the runs that have it, and what they have. NaN: not
-    known."""
+    """One measurement of one source, in the runs that have it. NaN means unknown."""
 
     runs: "array[int]" = field(default_factory=lambda: array("q"))
     values: "array[float]" = field(default_factory=lambda: array("d"))
@@ -43,14 +41,13 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """All figures of `runs`, which are ids in rising order. What is written later has a higher one:
-    so a run that was imported anew is missing."""
+    """All measurements of `run_ids`, which ascend. A re-imported run gets a higher ID, so its old one goes missing."""
 
     runs: tuple[int, ...] = ()
     figures: Mapping[_Key, Column] = field(default_factory=dict)
 
     def encoded(self) -> str:
-        """As text, to be given to `decoded` later."""
+        """Serialise for `parse_column_cache`."""
         figures = [
             [*key, *(_text(part) for part in (one.runs, one.values, one.off))] for key, one in self.figures.items()
         ]
@@ -61,7 +58,7 @@ NOTHING = Columns()
 
 
 def decoded(text: str) -> Columns:
-    """Raises ValueError, TypeError or KeyError for what is none."""
+    """Raises ValueError, TypeError or KeyError for malformed input."""
     found = json.loads(text)
     figures = {
         (phase, name, place, source): Column(_array("q", runs), _array("d", values), _array("d", off))
@@ -81,8 +78,7 @@ def _array(kind: str, text: str) -> "array[Any]":
 
 
 def read(connection: Connection, its: ColumnElement[bool], runs: Sequence[int], known: Columns) -> Columns:
-    """All figures of `runs`, which `its` chooses. `known` saves time and changes nothing: where one
-    of its runs is there no more, it is not used."""
+    """Read the measurements of `runs`, which `condition` selects. `cached` is ignored if one of its runs is gone."""
     newest = known.runs[-1] if known.runs else 0
     if known.runs != tuple(sorted(one for one in runs if one <= newest)):
         known, newest = Columns(), 0
@@ -103,13 +99,12 @@ def read(connection: Connection, its: ColumnElement[bool], runs: Sequence[int], 
 def series(
     connection: Connection, its: ColumnElement[bool], runs: Sequence[int], found: Columns
 ) -> Iterator[tuple[str, str, str, Series]]:
-    """Phase, name and source of every metric that one of `runs` has measured, and what each of them
-    has of it. They are of one suite on one cluster, and `its` chooses them.
+    """Yield phase, name, source and series for each measured metric of one suite on one cluster.
 
-    It says what `Store.metrics` and `Store.points` say, which ask for one metric at a time.
+    This is the bulk equivalent of `HistoryStore.list_metrics` and `list_points`.
     """
     at = {run_id: position for position, run_id in enumerate(runs)}
-    void = select(PHASES.c.phase, PHASES.c.run_id).join(RUNS).where(its, PHASES.c.doubt != "")
+    void = select(PHASES.c.phase, PHASES.c.run_id).join(RUNS).where(its, PHASES.c["doubt"] != "")
     doubtful: defaultdict[str, set[int]] = defaultdict(set)
     for phase, run_id in connection.execute(void):
         doubtful[phase].add(run_id)
@@ -123,7 +118,7 @@ def series(
 
 
 def _told_apart(place: str, sources: Mapping[str, Column]) -> Iterator[tuple[str, tuple[Column, ...]]]:
-    """One series for all sources, or one for each where some run has several."""
+    """Yield one series for all sources, or one for each if any run has several."""
     every = [one.runs for one in sources.values()]
     if len(set(chain.from_iterable(every))) == sum(map(len, every)):
         yield place, tuple(sources.values())

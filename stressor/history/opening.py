@@ -1,7 +1,7 @@
-"""Opening a store: where it may be, how it comes to be, and how it is written to.
+"""The history database: location checks, creation, migration, transactions and tables.
 
-SQLite in WAL mode lets others read while one writes. It does so through memory that all of them
-share, so a file that two machines see is refused (sqlite.org/wal.html).
+SQLite's WAL mode allows readers during a write. It needs shared memory, so a file on a network filesystem is refused
+(sqlite.org/wal.html).
 """
 
 import errno
@@ -21,40 +21,41 @@ from stressor.history.tables import REVISION_TABLE, REVISIONS
 from stressor.system import exists
 
 BUSY_S = 30.0
-"""How long a writer waits for another one. A run is written in milliseconds."""
+"""How long a writer waits for another. Writing a run takes milliseconds."""
 _LOCK = 7_301_992_026
-"""Of PostgreSQL's advisory locks; any number that other programs do not use."""
+"""PostgreSQL advisory lock key; any number that other programs do not use."""
 _MOUNTS = Path("/proc/self/mountinfo")
-_AGAIN = "if it is damaged, move it away with its -wal, and import the runs again"
-_ORPHAN = "is left of a store that is gone, and SQLite would write it into a new one: move it away"
+_AGAIN = "if the database is damaged, move it and its -wal file away, then import the runs again"
+_ORPHAN = "belongs to a deleted database, and SQLite would replay it into a new one. Move it away."
 _BUSY = f"another process has been writing for {BUSY_S:.0f} s"
 _FULL = (
-    "nothing was half written. Make room on its disk, or name another store (--store FILE or"
-    " $STRESSOR_HISTORY); then stressor history import brings in the runs that it lacks"
+    "no partial data was written. Free disk space or choose another database (--store FILE or"
+    " $STRESSOR_HISTORY), then run `stressor history import` to add the missing runs"
 )
-_COPY = "even who reads it writes beside it: copy it into a folder of yours"
+_COPY = "readers also write next to the database: copy it to a writable directory"
 _REMEDIES = {
     "disk is full": _FULL,
     "No space left": _FULL,
-    # So it says where there is no room for the file that it shares beside the store.
-    "disk I/O error": f"its disk is full (df) or failing (dmesg). If full: {_FULL}",
+    # SQLite reports this when there is no space for its shared-memory file.
+    "disk I/O error": f"the disk is full (df) or failing (dmesg). If full: {_FULL}",
     "locked": _BUSY,
     "lock timeout": _BUSY,
     "malformed": _AGAIN,
     "not a database": _AGAIN,
     "readonly": _COPY,
-    # So it says on a file system that is mounted read-only.
-    "unable to open": f"is its disk read-only, or its folder somebody else's? If so, {_COPY}",
+    # SQLite reports this on a read-only filesystem.
+    "unable to open": f"is the disk read-only, or the directory owned by another user? If so, {_COPY}",
 }
-"""By a word of the databases' messages."""
-_LOCAL = "name a local one: --store FILE or $STRESSOR_HISTORY"
+"""Keyed by a substring of the database's error message."""
+_LOCAL = "choose a local path with --store FILE or $STRESSOR_HISTORY"
 
 
 def open_engine(where: str) -> Engine:
-    """The engine of the store at `where`, a file or a postgresql:// URL, with today's tables.
+    """Open a SQLite file or postgresql:// URL and migrate it to the current schema.
 
-    A store that is not there yet is made, with its folder, for this user alone. Raises ConfigError
-    for a place where none can be, HistoryError for a store that cannot be used."""
+    A missing file and its directory are created for this user only. Raises ConfigError for an unusable location and
+    HistoryError for an unusable database.
+    """
     engine = _server(where) if "://" in where else _file(Path(os.path.realpath(where)))
     try:
         with told(engine), engine.connect() as connection:
@@ -70,8 +71,7 @@ def open_engine(where: str) -> Engine:
 
 @contextmanager
 def reading(engine: Engine) -> Iterator[Connection]:
-    """A connection that sees the store as it is now, whatever is written meanwhile, and keeps
-    nobody from writing."""
+    """Yield a connection that sees a consistent snapshot and does not block writers."""
     server = {"isolation_level": "REPEATABLE READ"} if engine.dialect.name == "postgresql" else {}
     with told(engine), engine.execution_options(**server).connect() as connection:
         yield connection
@@ -79,8 +79,7 @@ def reading(engine: Engine) -> Iterator[Connection]:
 
 @contextmanager
 def writing(engine: Engine) -> Iterator[Connection]:
-    """A transaction that writes, one at a time; others wait for their turn. It is committed at the
-    end, or leaves nothing."""
+    """Yield an exclusive, atomic write transaction. Other writers wait."""
     with told(engine), engine.execution_options(writes=True).begin() as connection:
         if engine.dialect.name == "postgresql":
             connection.execute(text(f"SET LOCAL lock_timeout = '{BUSY_S:.0f}s'"))
@@ -90,7 +89,7 @@ def writing(engine: Engine) -> Iterator[Connection]:
 
 @contextmanager
 def told(engine: Engine) -> Iterator[None]:
-    """Errors of the database as HistoryError, which names the store."""
+    """Re-raise database errors as HistoryError with the database's name."""
     try:
         yield
     except SQLAlchemyError as error:
@@ -98,23 +97,23 @@ def told(engine: Engine) -> Iterator[None]:
 
 
 def name_of(engine: Engine) -> str:
-    """The store as messages call it: its file, or its URL without a password."""
+    """Return the file path, or the URL without its password."""
     if engine.dialect.name == "sqlite":
         return engine.url.database or ""
     return engine.url.render_as_string(hide_password=True)
 
 
 def migrate(connection: Connection) -> None:
-    """Bring the tables to today's state. Raises HistoryError for those of a newer program."""
-    # Here and not above: a store is migrated once, and read often.
+    """Upgrade to the current schema. Raises HistoryError if a newer stressor wrote the database."""
+    # Imported lazily: migrations are rare and reads are frequent.
     from alembic import command
     from alembic.config import Config
 
     known = _revision(connection)
     if known is not None and known not in REVISIONS:
         raise HistoryError(
-            f"{name_of(connection.engine)}: written by a newer stressor (tables {known}): "
-            "use that one, or another store"
+            f"{name_of(connection.engine)}: written by a newer stressor (schema {known}): "
+            "upgrade stressor or use another database"
         )
     config = Config()
     config.set_main_option("script_location", "stressor.history:migrations")
@@ -123,8 +122,7 @@ def migrate(connection: Connection) -> None:
 
 
 def refuse_network(path: Path, mounts: Path = _MOUNTS) -> None:
-    """Raises ConfigError when `path` is on a filesystem of other machines. Where the system does
-    not say what is mounted (no Linux), nothing is refused."""
+    """Raise ConfigError if `path` is on a network filesystem. Without mountinfo (not Linux), allow it."""
     with suppress(OSError):
         found = mount_of(os.path.realpath(path), mounts.read_text(errors="replace"))
         if found is not None and is_network(found.filesystem):
@@ -134,33 +132,33 @@ def refuse_network(path: Path, mounts: Path = _MOUNTS) -> None:
 
 
 def _revision(connection: Connection) -> str | None:
-    """The state of the tables; None: there are none. Raises HistoryError for those of others."""
+    """Return None for an empty database. Raises HistoryError if it holds another program's tables."""
     there = inspect(connection).get_table_names()
     if REVISION_TABLE in there:
         asked = f"SELECT version_num FROM {REVISION_TABLE}"  # noqa: S608 (a constant)
         return connection.execute(text(asked)).scalar()
     if there:
         name = name_of(connection.engine)
-        raise HistoryError(f"{name}: has tables of another program: a store is a database of its own")
+        raise HistoryError(f"{name}: has tables of another program. Use a dedicated database for the history.")
     return None
 
 
 def _why(error: SQLAlchemyError | sqlite3.Error) -> str:
-    """The database's own first line."""
+    """Return the first line of the database's error, with a remedy if one is known."""
     said = str(getattr(error, "orig", None) or error).strip().partition("\n")[0]
     return next((f"{said}: {why}" for word, why in _REMEDIES.items() if word in said), said)
 
 
-# --- a server
+# --- PostgreSQL
 
 
 def _server(where: str) -> Engine:
     try:
         url = make_url(where)
     except ArgumentError as error:
-        raise ConfigError((f"{where}: no URL of a database",)) from error
+        raise ConfigError((f"{where}: not a valid database URL",)) from error
     if url.get_backend_name() != "postgresql":
-        raise ConfigError((f"{url}: a store is a file, or a URL that begins with postgresql://",))
+        raise ConfigError((f"{url}: the history must be a file or a postgresql:// URL",))
     try:
         return create_engine(url.set(drivername="postgresql+psycopg"))
     except ModuleNotFoundError as error:
@@ -168,13 +166,13 @@ def _server(where: str) -> Engine:
         raise ConfigError((needed,)) from error
 
 
-# --- a file
+# --- SQLite
 
 
 def _file(path: Path) -> Engine:
     refuse_network(path)
     try:
-        # In this order: whoever makes the store meanwhile has the file before its log.
+        # Check the WAL first: a concurrent creator makes the database before its WAL.
         logged = exists(Path(f"{path}-wal"))
         if not exists(path):
             if logged:
@@ -183,22 +181,22 @@ def _file(path: Path) -> Engine:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise HistoryError(f"{path}: {error.strerror}: {_FULL}") from error
-        raise ConfigError((f"{path}: no store can be there: {error.strerror}; {_LOCAL}",)) from error
+        raise ConfigError((f"{path}: cannot create the database: {error.strerror}; {_LOCAL}",)) from error
     except sqlite3.Error as error:
         raise HistoryError(f"{path}: {_why(error)}") from error
     return _sqlite(path)
 
 
 def _log_ahead(path: Path) -> None:
-    """Put a store into WAL mode, where it stays."""
+    """Switch to WAL mode, which is persistent."""
     with closing(sqlite3.connect(path, timeout=BUSY_S)) as raw:
         (mode,) = raw.execute("PRAGMA journal_mode=WAL").fetchone()
     if mode != "wal":
-        raise ConfigError((f"{path}: SQLite has no write-ahead log there; {_LOCAL}",))
+        raise ConfigError((f"{path}: SQLite cannot enable its write-ahead log here; {_LOCAL}",))
 
 
 def _make(path: Path) -> None:
-    """A store appears with all its tables or not at all. Of several makers the first one wins."""
+    """Create the database atomically with all its tables. The first of several concurrent creators wins."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{path.name}.", dir=path.parent) as folder:
         new = Path(folder) / path.name
@@ -213,8 +211,7 @@ def _make(path: Path) -> None:
 
 
 def _sqlite(path: Path) -> Engine:
-    """Transactions begin as we say, and not when the driver thinks so: it would leave the making of
-    tables outside of them."""
+    """Begin transactions explicitly: the driver's default leaves CREATE TABLE outside them."""
     url = URL.create("sqlite", database=str(path))
     engine = create_engine(url, connect_args={"timeout": BUSY_S})
 

@@ -1,4 +1,4 @@
-"""What a store is told and asked. One transaction a run: an import that dies leaves whole runs."""
+"""Read and write the history. Each run is one transaction, so a killed import leaves only whole runs."""
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
@@ -42,18 +42,17 @@ from stressor.history.tables import FIGURES, JUDGEMENTS, PHASES, RUNS, VERSIONS
 from stressor.model import Verdict
 
 LARGEST = 2**63 - 1
-"""The largest whole number that a database takes."""
 NO_JOB = Job()
 _SETUP = ("", "setup")
-"""Node and component of the one row of versions that holds a run's setup, as JSON: a row for each
-node and setting would be half a million a run on a large cluster."""
+"""Node and component of the `versions` row that holds a run's configuration snapshot as JSON. A row per node and
+setting would be half a million rows per run on a large cluster."""
 
 Values = dict[str, object]
 
 
 @contextmanager
 def open_store(where: str) -> Iterator["Store"]:
-    """The store at `where`, as `opening.open_engine` finds or makes it."""
+    """Open or create the history database at `location`."""
     engine = open_engine(where)
     try:
         yield Store(engine)
@@ -63,19 +62,20 @@ def open_store(where: str) -> Iterator["Store"]:
 
 @dataclass(frozen=True, slots=True)
 class Store:
-    """Runs that were imported. Every method raises HistoryError when the database fails."""
+    """The imported runs. Every method raises HistoryError if the database fails."""
 
     engine: Engine
 
     @property
     def name(self) -> str:
-        """Its file or URL."""
+        """The database's file or URL."""
         return name_of(self.engine)
 
     def put(self, run: PastRun, likely: Job = NO_JOB) -> None:
-        """Keep a run, in the place of what was known of it. Once its end is known, a copy from
-        before the end changes nothing. Where `run` names no CI job, what was known of it stays, and
-        `likely` holds where nothing was."""
+        """Insert or replace a run. An unfinished copy never replaces a finished one.
+
+        The CI job comes from `run`, then from the stored run, then from `fallback_job`.
+        """
         row = _row(run, RUNS)
         its = and_(RUNS.c.run == row["run"], RUNS.c.started_unix_s == row["started_unix_s"])
         with writing(self.engine) as connection:
@@ -87,8 +87,8 @@ class Store:
             row["revision"] = _clean(next((job.revision for job in jobs if job.revision), ""))
             row["build_url"] = _clean(next((job.build_url for job in jobs if job.build_url), ""))
             if self.engine.dialect.name == "sqlite":
-                # By itself it gives the id of the newest run to what comes in its place. `columns`
-                # knows by the id whether a run is as it was.
+                # SQLite would reuse the highest ID for its replacement, and the column cache detects changed runs by
+                # ID.
                 row["id"] = 1 + (connection.execute(select(func.max(RUNS.c.id))).scalar() or 0)
             connection.execute(delete(RUNS).where(its))
             key = connection.execute(insert(RUNS), row).inserted_primary_key
@@ -98,13 +98,13 @@ class Store:
             _insert(connection, FIGURES, key[0], _figure_rows(run))
 
     def runs(self) -> tuple[PastRun, ...]:
-        """All runs by their start, without their phases and versions."""
+        """Return all runs by start time, without phases and versions."""
         with reading(self.engine) as connection:
             found = connection.execute(select(RUNS).order_by(RUNS.c.started_unix_s, RUNS.c.run))
             return tuple(_run(row) for row in found)
 
     def run(self, name: str) -> PastRun | None:
-        """All that is kept of a run, the newest one of that name; None: it was not imported."""
+        """Return the latest run with this ID in full, or None."""
         newest = RUNS.c.started_unix_s.desc()
         with reading(self.engine) as connection:
             its = select(RUNS).where(RUNS.c.run == _clean(name)).order_by(newest)
@@ -113,7 +113,7 @@ class Store:
                 return None
             figures: dict[str, list[PastFigure]] = {}
             for one in connection.execute(_of_run(FIGURES, row.id)):
-                figures.setdefault(one.phase, []).append(PastFigure(_figure(one), one.place))
+                figures.setdefault(one.phase, []).append(PastFigure(_figure(one), one._mapping["place"]))
             phases = connection.execute(_of_run(PHASES, row.id))
             versions = {(one.node, one.component): one.version for one in connection.execute(_of_run(VERSIONS, row.id))}
             setup = _setup(versions.pop(_SETUP, ""))
@@ -125,9 +125,8 @@ class Store:
             )
 
     def metrics(self) -> tuple[Metric, ...]:
-        """Every metric that some run has measured, in order. Whether hosts are told apart is seen
-        from all runs: a figure that two hosts have in one run is two metrics in each."""
-        figure = (FIGURES.c.phase, FIGURES.c.name, FIGURES.c.place)
+        """Return every measured metric, sorted. If two hosts have a measurement in any run, it is split in all runs."""
+        figure = (FIGURES.c.phase, FIGURES.c.name, FIGURES.c["place"])
         same = select(FIGURES.c.run_id, *figure).group_by(FIGURES.c.run_id, *figure)
         several = same.having(func.count() > 1).subquery()
         where = (RUNS.c.cluster, RUNS.c.suite)
@@ -149,8 +148,8 @@ class Store:
         return tuple(sorted({Metric(*one) for one in named}))
 
     def points(self, metric: Metric, *, last: int | None = None) -> tuple[Point, ...]:
-        """What each run has of a metric, by its start: every run whose plan has the phase, whether
-        anything was measured or not. `last`: only so many, the newest."""
+        """Return a point for each run that planned the metric's phase, oldest first; only the `last` newest if
+        given."""
         with reading(self.engine) as connection:
             found = connection.execute(_points(metric, last)).all()
         return tuple(_point(row) for row in reversed(found))
@@ -158,9 +157,10 @@ class Store:
     def suite(
         self, last: PastRun, known: Columns = columns.NOTHING
     ) -> tuple[tuple[PastRun, ...], dict[Metric, Series], Columns]:
-        """The runs of the suite of `last` on its cluster up to `last`, as `runs` has them, and what
-        they have of every metric that one of them has measured. At the end what can be given back
-        as `known`, so that only later runs are read."""
+        """Return the runs of the suite and cluster of `last` up to `last`, their series, and a column cache.
+
+        Pass the cache back as `cached` to read only later runs.
+        """
         suite = _of_suite(RUNS, last.cluster, last.suite)
         its = and_(suite, RUNS.c.started_unix_s <= last.started_unix_s)
         by_start = select(RUNS).where(its).order_by(RUNS.c.started_unix_s, RUNS.c.run)
@@ -175,15 +175,14 @@ class Store:
         return tuple(map(_run, rows)), dict(sorted(found.items(), key=itemgetter(0))), figures
 
     def keep_judgements(self, cluster: str, suite: str, content: str) -> None:
-        """Keep what was judged of a suite, in the place of what was. What the text says is the
-        caller's affair."""
+        """Replace the suite's cached evaluation. `content` is opaque to the store."""
         with writing(self.engine) as connection:
             connection.execute(delete(JUDGEMENTS).where(_of_suite(JUDGEMENTS, cluster, suite)))
             row = {"cluster": _clean(cluster), "suite": _clean(suite), "content": content}
             connection.execute(insert(JUDGEMENTS), row)
 
     def judgements(self, cluster: str, suite: str) -> str:
-        """What `keep_judgements` was given last; empty: nothing yet."""
+        """Return the suite's cached evaluation, or ""."""
         its = select(JUDGEMENTS.c.content).where(_of_suite(JUDGEMENTS, cluster, suite))
         with reading(self.engine) as connection:
             return str(connection.execute(its).scalar() or "")
@@ -194,17 +193,17 @@ def _of_suite(table: Table, cluster: str, suite: str) -> ColumnElement[bool]:
 
 
 def _points(metric: Metric, last: int | None) -> Select[tuple[object, ...]]:
-    """The newest first."""
+    """Select the newest first."""
     its = and_(
         FIGURES.c.run_id == PHASES.c.run_id,
         FIGURES.c.phase == PHASES.c.phase,
         FIGURES.c.name == metric.name,
-        or_(FIGURES.c.source == metric.source, FIGURES.c.place == metric.source),
+        or_(FIGURES.c.source == metric.source, FIGURES.c["place"] == metric.source),
     )
     values = (FIGURES.c[name] for name in ("value", "low", "high", "n", "expected"))
     joined = RUNS.join(PHASES, PHASES.c.run_id == RUNS.c.id).outerjoin(FIGURES, its)
     return (
-        select(RUNS.c.run, RUNS.c.started_unix_s, *values, PHASES.c.doubt, RUNS.c.plan)
+        select(RUNS.c.run, RUNS.c.started_unix_s, *values, PHASES.c["doubt"], RUNS.c.plan)
         .select_from(joined)
         .where(
             RUNS.c.cluster == metric.cluster,
@@ -220,11 +219,11 @@ def _of_run(table: Table, run_id: int) -> Select[tuple[object, ...]]:
     return select(table).where(table.c.run_id == run_id).order_by(table.c.position)
 
 
-# --- from records to rows
+# --- records to rows
 
 
 def _clean(value: object) -> object:
-    """What a file said may be no text for a database: half of a UTF-16 pair, or NUL."""
+    """Escape lone surrogates and NUL, and drop oversized integers: databases reject them."""
     if isinstance(value, str):
         return value.encode("utf-8", "backslashreplace").decode("utf-8").replace("\0", "\\x00")
     if isinstance(value, int):
@@ -233,7 +232,7 @@ def _clean(value: object) -> object:
 
 
 def _row(record: Any, table: Table) -> Values:
-    """The fields of a record that the table has columns for."""
+    """Keep the record's fields that are columns of `table`."""
     values = wire.to_shallow_dict(record)
     return {key: _clean(value) for key, value in values.items() if key in table.c}
 
@@ -262,7 +261,7 @@ def _insert(connection: Connection, table: Table, run_id: int, rows: Iterable[Va
         connection.execute(insert(table), found)
 
 
-# --- from rows to records
+# --- rows to records
 
 
 def _run(row: Row[tuple[object, ...]]) -> PastRun:
@@ -274,7 +273,7 @@ def _run(row: Row[tuple[object, ...]]) -> PastRun:
         verdict=Verdict(row.verdict),
         exit_code=row.exit_code,
         plan=row.plan,
-        judged_by=row.judged_by,
+        judged_by=row._mapping["judged_by"],
         version=row.version,
         job=Job(row.revision, row.build_url),
     )
@@ -288,7 +287,7 @@ def _setup(text: str) -> Setup:
 
 
 def _phase(row: Row[tuple[object, ...]], figures: Sequence[PastFigure]) -> PastPhase:
-    return PastPhase(row.phase, row.kind, Verdict(row.verdict), row.measured, row.doubt, tuple(figures))
+    return PastPhase(row.phase, row.kind, Verdict(row.verdict), row.measured, row._mapping["doubt"], tuple(figures))
 
 
 def _figure(row: Row[tuple[object, ...]]) -> Figure:
@@ -305,6 +304,6 @@ def _point(row: Row[tuple[object, ...]]) -> Point:
         row.high,
         row.n,
         row.expected,
-        row.doubt or missing,
+        row._mapping["doubt"] or missing,
         row.plan,
     )

@@ -1,4 +1,4 @@
-"""The store's tables. Whoever changes them writes a migration, and adds it to REVISIONS."""
+"""Tables. A schema change needs a migration and an entry in REVISIONS."""
 
 from sqlalchemy import (
     BigInteger,
@@ -14,15 +14,14 @@ from sqlalchemy import (
 )
 
 REVISIONS = ("0001", "0002", "0003")
-"""Every state that the tables ever had; the last one is today's."""
+"""Every schema revision; the last is current."""
 REVISION_TABLE = "stressor_revision"
-"""Where a store says which one it has."""
 
 METADATA = MetaData(naming_convention={"ix": "ix_%(table_name)s_%(column_0_N_name)s"})
 
 
 def _word(name: str) -> Column[str]:
-    """Text that is empty, never null, where nothing is known."""
+    """Return a text column that is empty, never null, when the value is unknown."""
     return Column(name, Text, nullable=False)
 
 
@@ -41,7 +40,7 @@ RUNS = Table(
     _word("judged_by"),
     _word("revision"),
     _word("build_url"),
-    # A run's name is drawn by its machine: of many machines two may draw the same.
+    # Run IDs are random per machine, so two machines may pick the same one.
     Index(None, "run", "started_unix_s", unique=True),
     Index(None, "cluster", "suite", "started_unix_s"),
 )
@@ -88,5 +87,4 @@ JUDGEMENTS = Table(
     Column("suite", Text, primary_key=True),
     _word("content"),
 )
-"""What was judged of each suite last, for the next night to go on from. It stands on runs, and
-says on which: a store without it is whole."""
+"""The last regression evaluation of each suite, with the runs that it covers. Safe to lose."""

@@ -1,4 +1,4 @@
-"""What is said to an Alertmanager, and what it answers, in the JSON of its HTTP API (v2)."""
+"""Alertmanager API v2."""
 
 import json
 import re
@@ -9,17 +9,16 @@ from stressor.core.alert_silence import Matcher
 
 CREATED_BY = "stressor"
 NEGATIVE_SINCE = (0, 22)
-"""Alertmanager's changelog, 0.22.0. An older one takes `!=` for `=`, and would silence just what is
-to be heard."""
+"""Older versions read `!=` as `=`, and would silence exactly the protected alerts (changelog, 0.22.0)."""
 EARLIER_S = 3600.0
-"""Alertmanager takes now for a begin in the past, by its own clock, which may be behind ours."""
+"""Alertmanager's clock may lag ours. It replaces a start in the past with its own current time."""
 _VERSION = re.compile(r"v?(\d+)\.(\d+)")
 _ID = re.compile(r"[0-9A-Za-z-]{1,64}")
 _WORDS = 200
 
 
 def silence(matchers: Iterable[Matcher], comment: str, from_unix_s: float, to_unix_s: float) -> bytes:
-    """The body of a silence that begins at once and ends by itself."""
+    """Build a silence that starts now and expires at `to_unix_s`."""
     document = {
         "matchers": [
             {
@@ -48,11 +47,10 @@ def require_negative_matchers(status: int, body: bytes) -> None:
     needed = "{}.{}".format(*NEGATIVE_SINCE)
     if match is None:
         raise ValueError(
-            f"it answered 200 without a version: check that `alertmanager` is the address of an"
-            f" Alertmanager {needed} or newer"
+            f"HTTP 200 without a version: check that `alertmanager` is the address of an Alertmanager {needed} or newer"
         )
     if (int(match[1]), int(match[2])) < NEGATIVE_SINCE:
-        raise ValueError(f"it is version {match[1]}.{match[2]}: upgrade it to {needed} or newer")
+        raise ValueError(f"Alertmanager is version {match[1]}.{match[2]}: upgrade it to {needed} or newer")
 
 
 def describe_status(status: int) -> str:
@@ -64,15 +62,14 @@ def describe_status(status: int) -> str:
     elif status == 404:
         hint = "check the address in `alertmanager`, including any path prefix"
     elif status in (429, 502, 503, 504):
-        hint = "Alertmanager or a proxy before it is overloaded or unavailable"
+        hint = "Alertmanager or its proxy is overloaded or unavailable"
     else:
-        return f"it answered {status}"
-    return f"it answered {status}: {hint}"
+        return f"HTTP {status}"
+    return f"HTTP {status}: {hint}"
 
 
 def silence_id(status: int, body: bytes, *, quote: bool) -> str:
-    """The id of a new silence. Raises ValueError, which may `quote` what Alertmanager says
-    instead."""
+    """Return the new silence's ID, or raise ValueError. With `quote`, the error includes the response."""
     found = _document(status, body).get("silenceID")
     if isinstance(found, str) and _ID.fullmatch(found):
         return found

@@ -1,4 +1,4 @@
-"""What the ramps and memory phases of a run were seen to bear: a soak's levels come from it."""
+"""The load that ramps and memory phases sustained, from which soak levels are derived."""
 
 from collections.abc import Iterator, Sequence
 
@@ -15,8 +15,11 @@ _Told = tuple[float | None, str]
 
 
 def borne(report: RunReport) -> tuple[Borne, ...]:
-    """Those of the runs that it goes on from, too. Only a phase that passed gives an amount; an
-    inconclusive ramp that has a knee is there twice, as a doubt and with that knee."""
+    """Return the sustained loads of this run and of the runs that it resumes.
+
+    Only a passed phase gives an amount. An inconclusive ramp with a knee appears twice: without an amount, and with the
+    knee.
+    """
     return (*(report.continued.borne if report.continued else ()), *_own(report))
 
 
@@ -42,19 +45,19 @@ def _cores(phase: PhaseResult) -> _Told:
     if knee is None or knee.value is None:
         top = cpu.no_knee_up_to(phase)
         if top is None:
-            return None, "its highest load is not known"
+            return None, "its highest load is unknown"
         return (
             CPU_SHARE * top,
-            f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores a node, with no knee",
+            f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee",
         )
-    at = f"the knee at {format_number(knee.value, 2)} busy cores a node"
+    at = f"the knee at {format_number(knee.value, 2)} busy cores per node"
     if knee.low and knee.low < CPU_SHARE * knee.value:
         return knee.low, f"the highest step below {at}"
     return CPU_SHARE * knee.value, f"{CPU_SHARE:.0%} of {at}"
 
 
 def _held(steps: Sequence[StepFact]) -> _Told:
-    """In a phase that passed every step was valid."""
+    """Every step of a passed phase is valid."""
     sizes = [size_bytes({**memory.DEFAULTS, **step.params}["bytes"]) for step in steps]
     most = max((one for one in sizes if one), default=None)
-    return most, "the most that it held" if most else "how much it held is not known"
+    return most, "the largest allocation that it sustained" if most else "its allocation size is unknown"

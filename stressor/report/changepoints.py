@@ -1,7 +1,4 @@
-"""Which metrics changed, and between which runs: as text for a terminal, and as JSON.
-
-The table has Orion's columns, but for those that are wider than a terminal.
-"""
+"""Render change points as text and JSON. The table has those of Orion's columns that fit a terminal."""
 
 import difflib
 from bisect import bisect_left
@@ -35,11 +32,10 @@ from stressor.report.table import table
 HEAD = ("ID", "timestamp", "value", "is_changepoint", "delta")
 LEAST_P = 1e-15
 AFTER = 2
-"""Runs that are shown after the first of a new level."""
 NAMED = 5
-"""Metrics that are unknown for one reason and named in text; JSON has all of them."""
+"""Per reason, in text output. JSON lists all."""
 MOST_TIMES = 1000
-"""Whatever became more than that many times as much was next to nothing before."""
+"""Above this ratio the old level was nearly zero, so the absolute change is shown."""
 _CODES = {
     Verdict.PASS: ExitCode.PASS,
     Verdict.UNKNOWN: ExitCode.INCONCLUSIVE,
@@ -56,12 +52,12 @@ Found = Mapping[str, Judgement]
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What is known of a history beside its values. `cluster` and `suite` are those of its runs;
-    empty: a file does not say. `young`: metrics that are not judged yet, and how many runs have
-    measured each. `known` and `expired` as in `core.tonight`. `causes`: by metric and first run of
-    a change what was another one then; a file does not say. `profiles`: by the same what CPU
-    profiles say of it, where they were asked. `label_columns`: the columns of a file that are not
-    metrics."""
+    """What is known about a history besides its values.
+
+    `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
+    number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `label_columns` are a file's
+    non-metric columns.
+    """
 
     cluster: str = ""
     suite: str = ""
@@ -79,7 +75,6 @@ class Context:
         return replace(self, unmatched_acks=acks)
 
     def only(self, names: Sequence[str]) -> "Context":
-        """What is known of these metrics."""
         return replace(self, young={name: n for name, n in self.young.items() if name in names})
 
 
@@ -87,24 +82,22 @@ NOTHING = Context()
 
 
 def verdict(found: Found, since: int) -> Verdict:
-    """FAIL: some metric has a regression that is confirmed, not resolved, and began in run `since`
-    or later. UNKNOWN: none has, and the newest run of some metric could not be judged."""
+    """FAIL if a metric has an open regression from run `since` on; UNKNOWN if a latest value was not evaluated."""
     return merge(one.verdict(since) for one in found.values())
 
 
 def exit_code(found: Found, since: int) -> ExitCode:
-    """What `verdict` means to a caller."""
     return _CODES[verdict(found, since)]
 
 
 def text(history: History, found: Found, since: int, context: Context = NOTHING) -> str:
-    """Each metric with a change in run `since` or later, then the verdict; ends in a newline."""
+    """Render each metric with a change from run `since` on, then the verdict."""
     lines = (*body(history, found, since, context), RULE, *_end(history, found, since))
     return "\n".join(lines) + "\n"
 
 
 def body(history: History, found: Found, since: int, context: Context) -> Iterator[str]:
-    """All that stands above the verdict."""
+    """Render everything above the verdict."""
     if context.suite:
         where = f"suite {context.suite} on {context.cluster}, {len(history.runs)} runs"
         yield from row("HISTORY", f"{where} up to {moment(history.runs[-1].at_s)}")
@@ -119,9 +112,9 @@ def body(history: History, found: Found, since: int, context: Context) -> Iterat
         few = f"fewer than {LEAST_NIGHTS} runs have measured them"
         yield from row("TOO NEW", f"{len(context.young)} metrics: {few}")
     for known in context.known:
-        yield from row("KNOWN", f"{since_when(history, known)}; until {day(known)}: {known.ack.reason}")
+        yield from row("ACKED", f"{since_when(history, known)}; until {day(known)}: {known.ack.reason}")
     for known in context.expired:
-        until = f"was accepted until {day(known)}: {known.ack.reason}"
+        until = f"was acknowledged until {day(known)}: {known.ack.reason}"
         yield from row("EXPIRED", f"{since_when(history, known)}; {until}")
     for entry in context.unmatched_acks:
         yield from row("UNMATCHED", _describe_unmatched_ack(history, entry))
@@ -162,7 +155,7 @@ def _list_skipped_values(history: History, results: Found, since: int) -> Iterat
 
 
 def _unknown(found: Found) -> Iterator[str]:
-    """By name, unless a whole phase came to nothing."""
+    """Name each metric, or give a count if many share a reason."""
     reasons: dict[str, list[str]] = {}
     for name, one in found.items():
         if one.unknown:
@@ -174,13 +167,11 @@ def _unknown(found: Found) -> Iterator[str]:
 
 
 def since_when(history: History, known: Known) -> str:
-    """What was accepted."""
     when = moment(history.runs[known.change.first_after].at_s)
     return f"{known.metric} {delta(known.change)} since {when}"
 
 
 def day(known: Known) -> str:
-    """On which it counts again."""
     return moment(known.ack.until_s)[:10]
 
 
@@ -204,7 +195,7 @@ def _metric(
         for label, (old, new) in labels.items():
             yield from item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
         for cause in causes(context, name, one):
-            # A path that was folded does not open.
+            # Do not wrap a path: it could not be opened.
             yield from [f"      {ascii_only(cause)}"] if cause[:1] == "/" else item(cause, 4)
     for at in found.outliers:
         if any(at == one[0] for one in shown):
@@ -213,14 +204,14 @@ def _metric(
 
 
 def marked(metric: Metric, changes: Sequence[Change]) -> Iterator[tuple[int, str, str]]:
-    """The runs around each change; where one begins, what it is and by how much."""
+    """Yield the index of each run around a change, with status and delta on the change's first run."""
     words = {one.first_after: (word(one), delta(one)) for one in changes}
     for at in _shown(metric, changes):
         yield at, *words.get(at, ("", ""))
 
 
 def _shown(metric: Metric, changes: Sequence[Change]) -> list[int]:
-    """The runs around each change that have a value."""
+    """Return the runs with a value around each change."""
     measured = [at for at, value in enumerate(metric.values) if value is not None]
     found: set[int] = set()
     for one in changes:
@@ -236,19 +227,19 @@ def _between(history: History, change: Change) -> Iterator[str]:
     yield from item(f"{levels} {between}, p {odds(change.p)}")
     silent = change.first_after - change.last_before - 1
     if silent:
-        yield from item(f"runs between them that do not count: {silent}", 4)
+        yield from item(f"runs between them without a valid value: {silent}", 4)
     if change.resolved_by is not None:
         yield from item(f"resolved by {moment(history.runs[change.resolved_by].at_s)}", 4)
     for label, run in (("last before", last), ("first after", first)):
         if run.name or run.build_url:
             yield from item(f"{label}: {run.name}", 4)
         if run.build_url:
-            # Whole, however long: a link that was folded does not open.
+            # Do not wrap a link: it could not be opened.
             yield f"      {ascii_only(run.build_url)}"
 
 
 def causes(context: Context, name: str, change: Change) -> Iterator[str]:
-    """What may have brought a change, a line each; none where nothing records it."""
+    """Yield a line for each recorded possible cause of a change."""
     yield from _changed(context, name, change)
     yield from slower.lines(context.profiles.get((name, change.first_after), ()))
 
@@ -264,19 +255,19 @@ def _changed(context: Context, name: str, change: Change) -> Iterator[str]:
     if found.plan:
         yield f"changed: {OTHER['plan']}"
     if found.unknown:
-        yield "what the nodes ran is not known of both runs"
+        yield "node versions are unknown for at least one of the runs"
     elif not (found.upgrades or found.setup.changed or found.revision or found.plan):
-        yield "nothing that is recorded has changed between them"
+        yield "no recorded version or setting changed between the runs"
     yield from setups.not_known(found.setup)
 
 
 def odds(p: float) -> str:
-    """What is below it is rounding."""
+    """Values below MIN_SHOWN_P are rounding noise."""
     return f"{p:.1g}" if p >= LEAST_P else f"< {LEAST_P:.0g}"
 
 
 def word(change: Change) -> str:
-    """What Orion's column `is_changepoint` says of it."""
+    """Return the text for Orion's `is_changepoint` column."""
     if change.regression and change.standing is Standing.CONFIRMED:
         return "regression"
     if change.regression:
@@ -285,7 +276,7 @@ def word(change: Change) -> str:
 
 
 def delta(change: Change) -> str:
-    """In percent of the level before; where that says nothing, in the metric's unit."""
+    """Return a percentage of the old level, or the absolute change if that is meaningless."""
     if change.ratio is None or change.ratio > MOST_TIMES:
         difference = change.after - change.before
         return f"{'+' if difference >= 0 else ''}{number(difference)}"
@@ -301,25 +292,25 @@ def _end(history: History, found: Found, since: int) -> Iterator[str]:
 def reasons(
     history: History, found: Found, since: int, repeats: Mapping[str, str] = MappingProxyType({})
 ) -> Iterator[str]:
-    """What failed, and what may. `repeats`: by metric what a second run in the same night says."""
+    """Yield confirmed and suspected regressions. `rerun_notes` has each metric's rerun result."""
     recent = [(name, change) for name, one in found.items() for change in _recent(one, since)]
     for name, change in recent:
         when = moment(history.runs[change.first_after].at_s)
         if is_open(change):
             yield from item(f"{name} {delta(change)} since {when}")
         elif change.regression and change.standing is Standing.SUSPECT:
-            then = repeats.get(name, "run it once more")
+            then = repeats.get(name, "run it again to confirm")
             yield from item(f"{name} {delta(change)} in {when} only: {then}")
 
 
 def as_json(history: History, found: Found, since: int, context: Context = NOTHING) -> str:
-    """One object, ending in a newline: the verdict, and every metric with its changes."""
+    """Render the verdict and every metric with its changes."""
     code = exit_code(found, since)
     return document(verdict(found, since), code, None, facts(history, found, since, context))
 
 
 def facts(history: History, found: Found, since: int, context: Context) -> dict[str, Any]:
-    """All that JSON has beside the verdict."""
+    """Return the JSON fields other than the verdict."""
     return {
         "cluster": context.cluster or None,
         "suite": context.suite or None,

@@ -1,4 +1,4 @@
-"""Two runs beside each other, for a terminal."""
+"""Run comparison."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,14 +11,13 @@ from stressor.report.lines import WIDTH, item, moment, number, row
 from stressor.report.table import table
 
 OTHER = {
-    "cluster": "they ran on different clusters",
-    "suite": "they ran different suites",
-    "plan": "their plans differ: the load may have been another one",
-    "judged_by": "two versions of stressor judged them: import both again",
+    "cluster": "the runs used different clusters",
+    "suite": "the runs used different suites",
+    "plan": "the plans differ, so the load may differ",
+    "judged_by": "different stressor versions evaluated the runs: import both again",
 }
-"""What makes a comparison of two runs doubtful."""
 NAMED = 9
-"""Nodes that a line names; JSON has all of them."""
+"""JSON output lists all nodes."""
 
 
 def render(
@@ -28,7 +27,7 @@ def render(
     moved: Sequence[Upgrade],
     width: float = WIDTH,
 ) -> Iterator[str]:
-    """Who they are, what was another one, and each figure."""
+    """Render both runs, what changed between them, and each measurement."""
     for name, run in (("A", before), ("B", after)):
         who = f"{run.run}  {moment(run.started_unix_s)}  {run.cluster}  {run.suite}"
         yield from row(name, f"{who}  {run.verdict.upper()}")
@@ -38,7 +37,7 @@ def render(
             yield from row("NOTE", text)
     unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
     if unknown:
-        yield from row("NOTE", f"what the nodes ran is not known of {' and '.join(unknown)}")
+        yield from row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
     setup = differences(before.setup, after.setup)
     for line in setups.not_known(setup):
         yield from row("NOTE", line)
@@ -46,13 +45,12 @@ def render(
         yield from row("CHANGED", line)
     yield ""
     if found:
-        yield from table(("figure", "A", "B", "difference"), [_row(one) for one in found], width)
+        yield from table(("metric", "A", "B", "difference"), [_row(one) for one in found], width)
         yield ""
     yield from _legend(found)
 
 
 def upgrade(one: Upgrade) -> str:
-    """What ran in another version, and where."""
     many = len(one.nodes) > NAMED
     nodes = f"{len(one.nodes)} nodes" if many else ", ".join(one.nodes)
     what = f"{one.component} {one.before} -> {one.after}"
@@ -65,7 +63,7 @@ def _row(one: Difference) -> tuple[str, ...]:
 
 
 def _value(side: Side) -> str:
-    """A value that does not count stands in brackets."""
+    """Show an invalid value in parentheses."""
     told = number(side.value)
     return f"({told})" if side.doubt and side.value is not None else told
 
@@ -83,7 +81,7 @@ def _difference(one: Difference) -> str:
 
 
 def _by(one: Difference) -> str:
-    """In per cent; of a zero in its own unit."""
+    """Return a percentage, or the absolute change if the first value is zero."""
     old, new = one.before.value, one.after.value
     assert old is not None
     assert new is not None
@@ -94,14 +92,14 @@ def _by(one: Difference) -> str:
 
 
 def _legend(found: Sequence[Difference]) -> Iterator[str]:
-    """What the signs of the table mean, and why values do not count."""
+    """Explain the table's symbols and why values are invalid."""
     if not found:
-        yield from item("none of them has measured anything", 0)
+        yield from item("neither run has measurements", 0)
     changes = {one.change for one in found}
     if Change.NONE in changes:
-        yield from item("none: below the precision of the two values", 0)
+        yield from item("none: within the uncertainty of the two values", 0)
     if Change.UNPROVEN in changes:
-        yield from item("?: how precise one of the two values is, is not known", 0)
+        yield from item("?: the uncertainty of one value is unknown", 0)
     sides = [("A", one.phase, one.before) for one in found]
     sides += [("B", one.phase, one.after) for one in found]
     doubts = dict.fromkeys((name, phase, side.doubt) for name, phase, side in sides if side.doubt)

@@ -1,5 +1,4 @@
-"""The last lines of a run, from its last effect: a disk that hangs must not hold up the verdict, so
-the journal is not read for them."""
+"""The final summary does not read the journal, so that a hung disk cannot delay the verdict."""
 
 from collections.abc import Iterator, Sequence
 
@@ -21,9 +20,10 @@ def ending(
     phases: Sequence[PhaseResult] = (),
     onward: str = "",
 ) -> Iterator[str]:
-    """What each phase and the run came to, what became of etcd where that was in question, the
-    verdict, and what to type next, in the form of a report's end. `onward` is the command for
-    phases that the plan left to another run."""
+    """Render the phases, any etcd recovery, the verdict and the next command.
+
+    `resume_command` runs the phases that the plan deferred.
+    """
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     yield RULE
     if phases:
@@ -39,5 +39,5 @@ def ending(
         following = onward
     if recovery is not None and recovery.next_command and not unproven:
         following = recovery.next_command
-    # Never wrapped: it is there to be copied.
+    # Not wrapped, so that it can be copied.
     yield ascii_only(f"{'NEXT':<9} {following}")

@@ -1,5 +1,4 @@
-"""From a journal to the evidence of its phases: a fold of its own, because judgements need every
-reading, and reports only what became of them."""
+"""Evidence is a separate pass over the journal: analysis needs every reading, and the report only summaries."""
 
 import math
 from array import array
@@ -16,19 +15,18 @@ from stressor.workloads import network
 
 
 def evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
-    """The evidence of each phase that began, in order."""
+    """Return the evidence of each phase that started, in order."""
     state = _Fold()
     for record in journal.of(_HANDLERS):
         _HANDLERS[record.kind](state, record)
-    # Notes may follow on the run's end, when nobody watches any more.
+    # Notes can be written after monitoring has ended.
     watched = (one.t for one in reversed(journal.records) if not one.kind.startswith("note."))
     end_s = next(watched, 0.0)
     return _phases(state, end_s)
 
 
 class _Readings(Sequence[float | None]):
-    """The values of a series, and their times. A day has millions: packed, one takes 16 bytes and
-    not 120. NaN, which no journal has, stands for None."""
+    """A series' values and times, packed: a day has millions, at 16 bytes each instead of 120. NaN encodes None."""
 
     def __init__(self) -> None:
         self.at_s, self._values = array("d"), array("d")
@@ -48,10 +46,11 @@ class _Readings(Sequence[float | None]):
 
 @dataclass(slots=True)
 class _Fold:
-    """`steps` with what the plan says of each: its phase and its kind, its warm-up and its hold.
-    `until_s`: when the load that was seen first had run for as long as it was asked to. `clean_s`:
-    when the hosts were last proven clean, or had just been armed. `led_s`: when the leader that was
-    ordered last was seen to lead; None: it was not. `cleaning_s`: when the last cool-down ended."""
+    """`step_info` has each step's phase, kind, warm-up and hold. `until_s`: when its earliest load is due to end.
+
+    `clean_s`: when the hosts were last proven clean or armed. `led_s`: when the last requested leader took over.
+    `cleaning_s`: when the last cool-down ended.
+    """
 
     periods_s: dict[str, float] = field(default_factory=dict)
     apart: dict[str, str] = field(default_factory=dict)
@@ -97,7 +96,7 @@ class _Fold:
         self.led_s = None if read.text(record.data, "problem") else record.t
 
     def on_seen(self, record: Record) -> None:
-        """The time that counts begins when the last node shows its load."""
+        """The measured window starts when the last node shows its load."""
         count = read.whole(record.data, "processes")
         if self.on is None or not count:
             return
@@ -109,12 +108,12 @@ class _Fold:
             from_s = record.t + warm_up_s
             held = Window(from_s, from_s)
             if self.about[self.on][1] == network.KIND:
-                # The server was seen first: it waits for its client, and ends with it.
+                # The server starts first, waits for its client and ends with it.
                 self.until_s[self.on] = from_s + hold_s
         self.steps[self.on] = replace(step, seen=seen, held=held)
 
     def on_granted(self, record: Record) -> None:
-        """API load begins with its first request. There is nothing that a guard could see."""
+        """API load starts with its first request; guards cannot see it."""
         index = read.whole(record.data, "step")
         step = None if index is None else self.steps.get(index)
         if index is None or step is None or step.held is not None:
@@ -133,8 +132,10 @@ class _Fold:
         self.steps[index] = replace(step, results=(*step.results, result))
 
     def _end(self, index: int, at_s: float) -> None:
-        """The first end counts. What ended within its warm-up held nothing. A result comes a second
-        or two after its load has ended."""
+        """Close the step's window at its first end. Load that ends in its warm-up has no window.
+
+        A result arrives a second or two after its load ends.
+        """
         step = self.steps[index]
         if step.held is not None and not step.results and not step.stopped:
             from_s = step.held.from_s
@@ -149,7 +150,7 @@ class _Fold:
             self.steps[self.on] = replace(self.steps[self.on], stopped=True)
 
     def on_proven(self, record: Record) -> None:
-        """Those that the clean-up brings about are of no step."""
+        """Ignore proofs from the cleanup: they belong to no step."""
         going = self.stopped_s is None and record.t <= self.cleaning_s
         if self.on is not None and self.steps[self.on].results and going:
             self.clean_s = record.t
@@ -202,7 +203,7 @@ def _phase(state: _Fold, name: str, kind: str, series: Mapping[tuple[str, str], 
 
 
 def _ended(step: StepEvidence) -> StepEvidence:
-    """Nobody knows how long load was held whose end the journal does not have."""
+    """If the journal lacks the end of the load, its duration is unknown."""
     return replace(step, held=None) if step.held and not step.held.length_s else step
 
 

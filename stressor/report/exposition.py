@@ -1,7 +1,7 @@
-"""Metrics for a Prometheus, from what is known of runs. Pure: text and HTTP are for the callers.
+"""Build Prometheus metric families for runs. No I/O.
 
-What is not known has no series: a zero would be a value, and alerts go by values (I4). No series
-but `stressor_run_info` has the run's name: the others go on from run to run.
+An unknown value has no series, because alerts would treat a zero as real (I4). Only `stressor_run_info` has the run ID,
+so the other series continue across runs.
 """
 
 import math
@@ -14,14 +14,14 @@ from stressor.errors import ExitCode
 from stressor.model import Verdict
 
 LONGEST = 200
-"""Letters of a label's value. The names of hosts and phases are far below it."""
+"""Host and phase names are far shorter."""
 _PROVEN = frozenset(ExitCode) - {
     ExitCode.INTERNAL,
     ExitCode.UNVERIFIED_HOSTS,
     ExitCode.NOT_PROVEN_DEAD,
     ExitCode.BUDGET,
 }
-"""With any other code nobody has said that the load is dead."""
+"""Exit codes that imply that the load is proven dead."""
 _UNITS = (
     ("_bytes_per_s", "_bytes_per_second", 1.0),
     ("_per_s", "_per_second", 1.0),
@@ -30,50 +30,49 @@ _UNITS = (
     # Reserved for histograms.
     ("_count", "", 1.0),
 )
-"""The end of a name here, in Prometheus' base units, and by what its values are multiplied."""
+"""Our suffix, the Prometheus base-unit suffix, and the conversion factor."""
 
 HELP: Mapping[str, str] = MappingProxyType(
     {
-        "stressor_run_info": "The newest run: its name, and the version of stressor that ran it.",
-        "stressor_run_exit_code": "What stressor run ended with, see docs/exit-codes.md.",
-        "stressor_run_verdict": "1 for the verdict that the run has, 0 for the others.",
-        "stressor_run_start_timestamp_seconds": "When the run began.",
-        "stressor_run_end_timestamp_seconds": "When the run ended.",
-        "stressor_run_load_unproven": "1: the run is over, and nobody has proven its load dead.",
-        "stressor_run_figures": "Figures of the run: valid, void, or left_out as too many.",
-        "stressor_phase_verdict": "1 for the verdict that the phase has, 0 for the others.",
-        "stressor_regression": "1 for where a metric stands beside the nights before.",
-        "stressor_run_running": "1: the run goes on. 0: it has ended, or its process is gone.",
-        "stressor_run_deadline_timestamp_seconds": "When all load of the run has ended at worst.",
-        "stressor_run_last_record_timestamp_seconds": "When the run last wrote to its journal.",
-        "stressor_run_stage": "1 for the stage that the run is in.",
-        "stressor_run_steps": "Steps of the plan: those that have begun, and those that have not.",
-        "stressor_run_warnings_total": "Gates that fired and only warn.",
-        "stressor_phase_running": "1 for the phase whose load is on, or was on last.",
-        "stressor_guard_armed": "1: the host's guard is armed. 0: it refused, tripped or is lost.",
-        "stressor_unreadable_journals": "Journals that are damaged: their runs are not shown.",
+        "stressor_run_info": "ID and stressor version of the latest run.",
+        "stressor_run_exit_code": "Exit code of stressor run, see docs/exit-codes.md.",
+        "stressor_run_verdict": "1 for the run's verdict, 0 for the others.",
+        "stressor_run_start_timestamp_seconds": "Start time of the run.",
+        "stressor_run_end_timestamp_seconds": "End time of the run.",
+        "stressor_run_load_unproven": "1 if the run has ended and its load is not proven dead.",
+        "stressor_run_figures": "Measurements by state: valid, void (invalid) or left_out (too many sources).",
+        "stressor_phase_verdict": "1 for the phase's verdict, 0 for the others.",
+        "stressor_regression": "1 for the metric's regression state, compared with earlier runs.",
+        "stressor_run_running": "1 while the run is in progress, 0 if it has ended or its process is gone.",
+        "stressor_run_deadline_timestamp_seconds": "Time by which all load of the run ends.",
+        "stressor_run_last_record_timestamp_seconds": "Time of the run's last journal record.",
+        "stressor_run_stage": "1 for the run's current stage.",
+        "stressor_run_steps": "Planned steps by state: begun or waiting.",
+        "stressor_run_warnings_total": "Number of warning gates that fired.",
+        "stressor_phase_running": "1 for the phase that is under load, or was last.",
+        "stressor_guard_armed": "1 if the host's guard is armed, 0 if it refused, tripped or was lost.",
+        "stressor_unreadable_journals": "Number of damaged journals, whose runs are not exported.",
     }
 )
-"""Every metric with a name of its own. Two files with one metric need the same text."""
+"""Help for metrics with a fixed name. Textfiles that share a metric must use the same text."""
 FIGURE, SIGNAL = "stressor_figure_", "stressor_signal_"
 _HELP_BY_START: Mapping[str, str] = MappingProxyType(
     {
-        FIGURE: "What a phase measured, where it counts, see docs/phases.",
-        SIGNAL: "The newest value of a signal, see docs/signals.md.",
+        FIGURE: "Valid measurement of a phase, see docs/phases.",
+        SIGNAL: "Latest value of a signal, see docs/signals.md.",
     }
 )
 
 
 class Families:
-    """Metrics by name, as `prometheus_client` takes them from a collector."""
+    """A `prometheus_client` collector that is filled series by series."""
 
     def __init__(self) -> None:
         self._found: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
         self._seen: set[tuple[str, ...]] = set()
 
     def add(self, name: str, value: float | None, /, **labels: str) -> None:
-        """One series; none for a value that is not known. Of two with the same labels the first
-        one counts, as a page with both would be refused whole."""
+        """Add a series unless its value is unknown. Duplicates are dropped: Prometheus would reject the scrape."""
         if value is None or not math.isfinite(value):
             return
         keys = sorted(labels)
@@ -86,19 +85,17 @@ class Families:
         self._found[name].add_metric(values, float(value))
 
     def add_one_of(self, name: str, which: str | None, among: Iterable[str], key: str, /, **labels: str) -> None:
-        """A series for each that it could be, told apart by the label `key`: 1 for the one that it
-        is. None: nobody knows which."""
+        """Add a series per state under the label `key`: 1 for `current`, else 0. Adds nothing if it is None."""
         if which is not None:
             for one in among:
                 self.add(name, one == which, **{key: one}, **labels)
 
     def collect(self) -> Iterable[Metric]:
-        """All of them."""
         return self._found.values()
 
 
 def named(start: str, name: str) -> tuple[str, float]:
-    """What a figure or signal is called there, and by what its values are multiplied."""
+    """Return the Prometheus name of a measurement or signal, and the factor to base units."""
     plain = "".join(one if one.isascii() and one.isalnum() else "_" for one in name.lower())
     for end, told, factor in _UNITS:
         if plain.endswith(end):
@@ -107,15 +104,17 @@ def named(start: str, name: str) -> tuple[str, float]:
 
 
 def add_measured(families: Families, start: str, name: str, value: float | None, **labels: str) -> None:
-    """The value of a figure or signal, in base units."""
+    """Add the value of a measurement or signal."""
     metric, factor = named(start, name)
     families.add(metric, None if value is None else value * factor, **labels)
 
 
 def load_unproven(exit_code: int | None, is_open: bool | None) -> bool | None:
-    """Whether nobody has proven the load dead of a run that is over; None: nobody knows.
-    `exit_code` None: it was killed. `is_open`: whether the lifeline file says so; None: it does not
-    know the run, or cannot be read."""
+    """Return whether a finished run's load is not proven dead; None if unknown.
+
+    `exit_code` is None if the run was killed. `is_open` is what the lifeline file says; None if it is unreadable or
+    does not list the run.
+    """
     if exit_code in _PROVEN:
         return False
     return True if is_open is None and exit_code == ExitCode.NOT_PROVEN_DEAD else is_open
@@ -128,13 +127,12 @@ def add_run(
     version: str,
     started_unix_s: float | None,
 ) -> None:
-    """What is known of every run that has begun. `where`: its cluster and suite."""
+    """Add the series that every started run has."""
     families.add("stressor_run_info", 1, run=run, version=version, **where)
     families.add("stressor_run_start_timestamp_seconds", started_unix_s, **where)
 
 
 def add_verdict(families: Families, name: str, verdict: Verdict, labels: Mapping[str, str]) -> None:
-    """UNKNOWN is a verdict, too."""
     families.add_one_of(name, verdict, Verdict, "verdict", **labels)
 
 
@@ -147,5 +145,5 @@ def _family(name: str, labels: list[str]) -> CounterMetricFamily | GaugeMetricFa
 
 
 def _clean(value: str) -> str:
-    """Half of a UTF-16 pair, which JSON may hold, would end the page."""
+    """Replace lone surrogates, which JSON allows and which would break the exposition."""
     return value.encode("utf-8", "replace").decode("utf-8")[:LONGEST]

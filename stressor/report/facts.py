@@ -1,6 +1,6 @@
-"""What a journal says about a run, as frozen records: the one source of every report format.
+"""The frozen records that every report format is rendered from.
 
-All times are seconds since the run's anchor. None means unknown, here as everywhere.
+Times are seconds since the run's anchor. None means unknown.
 """
 
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ Data = Mapping[str, object]
 @wire.names("at_s signal source value comparison limit since_s stale action")
 @dataclass(frozen=True, slots=True)
 class BreachFact:
-    """A gate that fired. `value` None: the signal was stale."""
+    """A gate that fired. `value` is None if the signal was stale."""
 
     at_s: float | None
     signal: str
@@ -44,8 +44,11 @@ class ResultFact:
 @wire.names("index phase kind nodes params verdict ordered_s created_s results breaches dropped created")
 @dataclass(frozen=True, slots=True)
 class StepFact:
-    """One step, from the order to start on. `breaches` are the gates that fired while it was on;
-    `dropped` says why a start was not carried out, or only in part: `created` Jobs exist then."""
+    """One step, from its start order on.
+
+    `breaches` are the gates that fired during it. `dropped` says why its start was abandoned, after `created` Jobs had
+    been created.
+    """
 
     index: int
     phase: str
@@ -62,14 +65,14 @@ class StepFact:
 
     @property
     def never_was(self) -> bool:
-        """Whether it is known that no load of this step ever existed."""
+        """Whether it is certain that the step created no load."""
         return self.dropped is not None and self.created == 0
 
 
 @wire.names("host acknowledged_s proven_s")
 @dataclass(frozen=True, slots=True)
 class HostTiming:
-    """When one host acknowledged the kill and when its death was proven."""
+    """When a host acknowledged the kill, and when its load was proven dead."""
 
     host: str
     acknowledged_s: float | None
@@ -79,8 +82,7 @@ class HostTiming:
 @wire.names("ordered_s reason detail breach sample_s hosts")
 @dataclass(frozen=True, slots=True)
 class StopFact:
-    """An abort: sample, order, acknowledgements, proofs. `sample_s` is when the sample that broke
-    the gate arrived; None when no sample was the cause."""
+    """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it."""
 
     ordered_s: float
     reason: str
@@ -91,7 +93,7 @@ class StopFact:
 
     @property
     def last_proven_s(self) -> float | None:
-        """When the last host was proven; None while one is not."""
+        """When the last host was proven clean; None while any is not."""
         times = [host.proven_s for host in self.hosts]
         known = [time for time in times if time is not None]
         return max(known) if known and len(known) == len(times) else None
@@ -100,7 +102,7 @@ class StopFact:
 @wire.names("host state at_s stopped survivors detail cold")
 @dataclass(frozen=True, slots=True)
 class ProofFact:
-    """A host's last word. `at_s` None: there never was one."""
+    """A host's latest proof. `at_s` is None if it never sent one."""
 
     host: str
     state: HostState
@@ -112,7 +114,7 @@ class ProofFact:
 
     @property
     def proven(self) -> bool:
-        """Whether this is evidence that no load of the run is left on the host (I5)."""
+        """Whether this proves that the run has no load left on the host (I5)."""
         return self.state in PROVEN
 
 
@@ -133,7 +135,7 @@ class GuardFact:
 @wire.names("signal source count unknown low high last last_s")
 @dataclass(frozen=True, slots=True)
 class SignalFact:
-    """The samples of one signal at one source. `unknown` are samples without a value."""
+    """A summary of one signal at one source. `unknown` counts samples without a value."""
 
     signal: str
     source: str
@@ -148,7 +150,7 @@ class SignalFact:
 @wire.names("signal comparison limit action")
 @dataclass(frozen=True, slots=True)
 class GateFact:
-    """A gate of the plan, as far as a reader needs it."""
+    """The fields of a gate that reports show."""
 
     signal: str
     comparison: str
@@ -159,7 +161,7 @@ class GateFact:
 @wire.names("guarded steps deadline_s namespace storage_notes accepted gates")
 @dataclass(frozen=True, slots=True)
 class PlanFact:
-    """The plan as it was recorded before anything started."""
+    """The plan as recorded before any load started."""
 
     guarded: tuple[str, ...]
     steps: int
@@ -173,7 +175,7 @@ class PlanFact:
 @wire.names("ok detail")
 @dataclass(frozen=True, slots=True)
 class CleanupFact:
-    """Whether the API side was cleaned; never part of the proof of death."""
+    """Whether the Kubernetes objects were cleaned up. This is never part of the proof that load is dead."""
 
     ok: bool
     detail: str
@@ -182,10 +184,12 @@ class CleanupFact:
 @wire.names("quorum why budget_s next_command told members rungs verdict exit_code")
 @dataclass(frozen=True, slots=True)
 class RecoveryFact:
-    """What was done for an etcd whose quorum a stopped run had not seen at its end. `budget_s`: how
-    long it might be recovered by itself; None: it was only looked at. `told` is what was said
-    meanwhile, `members` what was found, `rungs` what was done. `verdict` is empty where it has no
-    end; `exit_code` is that of `stressor recover`, None where that was not asked or had none."""
+    """What was done after a stopped run ended without a confirmed etcd quorum.
+
+    `budget_s` is the time allowed for automatic recovery; None means diagnosis only. `members` are the diagnosis and
+    `levels` the recovery levels applied. `verdict` is empty if recovery did not finish. `exit_code` is that of
+    `stressor recover`, if it ran and exited.
+    """
 
     quorum: str
     why: str
@@ -205,11 +209,12 @@ class RecoveryFact:
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
-    """A run as its journal tells it. `exit_code` None: the journal ends without the run's end, for
-    its process was killed or still runs; where nothing went wrong it comes from what the `phases`
-    measured. `phases` are those of the plan in its order, also those that never began. `stage` is
-    the last one that the journal shows. `by_hand`: for each route, the abort that needs no file.
-    `continued`: the run before this one, where it goes on from another."""
+    """A run as its journal records it.
+
+    `exit_code` is None if the run was killed or is still running. `phases` includes planned phases that never started.
+    `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
+    one resumes.
+    """
 
     run: str
     cluster: str

@@ -1,7 +1,7 @@
-"""The report is a fold over the journal (I8): records in, facts out, nothing else is asked.
+"""Build a run's report from its journal alone (I8).
 
-So an old run can be read by a newer program, and a killed run reports as far as it came.
-`report.verdict` decides the verdict; a run without an end never passes (I5).
+A newer version can therefore report an old run, and a killed run is reported as far as it got. `report.verdict` decides
+the verdict; a run without an end never passes (I5).
 """
 
 from collections.abc import Callable, Mapping
@@ -43,7 +43,7 @@ _AFTER_STOP = frozenset({"cleaning", "ended"})
 
 
 def fold(journal: Journal) -> RunReport:
-    """Everything that the journal says of its run. Records of unknown kinds are named, not read."""
+    """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     state = _Fold()
     for record in journal.records:
         state.take(record)
@@ -52,7 +52,7 @@ def fold(journal: Journal) -> RunReport:
 
 @dataclass(slots=True)
 class _Fold:
-    """What is known after the records so far."""
+    """The state after the records applied so far."""
 
     stage: str = "created"
     plan: PlanFact | None = None
@@ -91,7 +91,7 @@ class _Fold:
             self.unknown_kinds[record.kind] = None
 
     def _reach(self, stage: str) -> None:
-        """Go on to a stage; an abort is left only for its end (I3)."""
+        """Enter a stage. An abort can only be followed by cleanup or the end (I3)."""
         if self.stage != "aborting" or stage in _AFTER_STOP:
             self.stage = stage
 
@@ -142,7 +142,7 @@ class _Fold:
         self._change_guard(replace(self._guard(record), lost=read.text(record.data, "reason")))
 
     def on_tripped(self, record: Record) -> None:
-        """A clean-up lays tombstones, which trip every guard: that is how a run ends."""
+        """Ignore trips during cleanup: its tombstones trip every guard."""
         if self.stage in _AFTER_STOP:
             return
         self._change_guard(replace(self._guard(record), tripped=read.text(record.data, "reason")))
@@ -214,7 +214,7 @@ class _Fold:
         self._reach("aborting")
 
     def _cause_s(self, breach: BreachFact | None) -> float | None:
-        """When the sample behind a breach arrived; a stale signal has none."""
+        """Return when the breaching sample arrived; None for a stale signal."""
         if breach is None or breach.stale:
             return None
         return self.arrived_s.get((breach.signal, breach.source))
@@ -314,7 +314,7 @@ def _counted(old: SignalFact, value: float | None, at_s: float) -> SignalFact:
         return replace(old, count=old.count + 1, unknown=unknown, last=None, last_s=at_s)
     low = value if old.low is None else min(old.low, value)
     high = value if old.high is None else max(old.high, value)
-    # Not `replace`, which takes three times as long: this is done for each sample.
+    # This runs for every sample, and `replace` takes three times as long.
     return SignalFact(old.signal, old.source, old.count + 1, old.unknown, low, high, value, at_s)
 
 
@@ -363,7 +363,7 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
 
 
 def _judged(step: StepFact, state: _Fold) -> StepFact:
-    """A step's verdict: its results, one of each node, and a stop that fell into it."""
+    """Set the step's verdict from its results (one per node) and from a stop during it."""
     verdicts = [result.verdict for result in step.results]
     if {result.node for result in step.results} != set(step.nodes):
         verdicts.append(Verdict.UNKNOWN)

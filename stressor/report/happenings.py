@@ -1,4 +1,4 @@
-"""The records of a journal that people want to be told of, each as one line."""
+"""One-line descriptions of notable records."""
 
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
@@ -12,7 +12,7 @@ from stressor.report.planned import step_of
 
 
 def told(record: Record) -> str | None:
-    """None: routine. What hosts said stands in it as they said it: whoever shows it escapes it."""
+    """Return None for a routine record. Text from hosts is not escaped; the caller must do that."""
     words = _WORDS.get(record.kind)
     return None if words is None else words(record.data)
 
@@ -44,7 +44,7 @@ def _proof(data: Data) -> str | None:
 
 
 def _note(data: Data) -> str | None:
-    openings = {"results": "results cannot be read:", "waiting": "a pod does not start on"}
+    openings = {"results": "results cannot be read:", "waiting": "pod is not starting on"}
     opening = openings.get(read.text(data, "topic"))
     return None if opening is None else f"{opening} {read.text(data, 'text')}"
 
@@ -69,10 +69,10 @@ _WORDS: Mapping[str, Callable[[Data], str | None]] = MappingProxyType(
         "event.LeaderMoved": _moved,
         "note.Text": _note,
         "effect.StartLoad": _start,
-        "effect.MoveLeader": _with("etcd is to be led by {}", "to"),
+        "effect.MoveLeader": _with("moving etcd leadership to {}", "to"),
         "effect.SkipPhase": _with("SKIP {}: {}", "phase", "why"),
         "effect.WarnOperator": _warning,
         "effect.StopLoad": _with("ABORT {}", "detail"),
-        "effect.ColdKill": _with("{}: no proof yet, going in by a new connection", "host"),
+        "effect.ColdKill": _with("{}: no proof yet, killing over a new SSH connection", "host"),
     }
 )

@@ -1,4 +1,4 @@
-"""What runs have measured, night after night, for a terminal: 80 columns of printable ASCII."""
+"""Render run lists, metric series and run comparisons as 80 columns of printable ASCII."""
 
 import textwrap
 from collections import Counter
@@ -10,40 +10,36 @@ from stressor.report.lines import WIDTH, ascii_only, item, moment, number, obser
 from stressor.report.table import table
 
 LEVELS = "0123456789"
-"""Of a sparkline: digits read the same on every terminal, in a log, and aloud."""
+"""Digits read the same on every terminal, in logs and with a screen reader."""
 UNMEASURED = "?"
 STEPS = 30
-"""Runs that a sparkline has room for."""
 DOUBT = 60
-"""Letters of a reason in a table; JSON has all of it."""
+"""JSON output has the full reason."""
 
 
 def imported(run: PastRun | None, problem: str) -> list[str]:
-    """A line for a journal: what was kept of its run, or why nothing was."""
     if run is None:
         return row("FAILED", f"not imported: {problem}")
     good, total = counted(run)
-    ended = "" if run.exit_code is not None else "; it has not ended"
-    told = f"{good} of {total} figures count" if total else "nothing measured"
+    ended = "" if run.exit_code is not None else "; not finished"
+    told = f"{good} of {total} measurements valid" if total else "nothing measured"
     return item(f"{run.run}  {moment(run.started_unix_s)} {run.verdict}, {told}{ended}", 0)
 
 
 def counted(run: PastRun) -> tuple[int, int]:
-    """How many figures of a run count, and how many it has."""
+    """Return the number of valid measurements and the total."""
     figures = [one.figure.value is not None and not phase.doubt for phase in run.phases for one in phase.figures]
     return sum(figures), len(figures)
 
 
 def import_ending(good: int, total: int, store: str) -> Iterator[str]:
-    """The last lines of an import."""
     yield from row("IMPORTED", f"{good} of {total} runs into {store}")
     yield from row("NEXT", "stressor history show")
 
 
 def listing(runs: Sequence[PastRun], width: float = WIDTH) -> Iterator[str]:
-    """A table of runs."""
     if not runs:
-        yield from item("no run was imported yet: stressor history import", 0)
+        yield from item("No runs imported yet. Run `stressor history import`.", 0)
     head = ("started", "run", "cluster", "suite", "verdict", "exit", "plan", "revision")
     yield from table(
         head,
@@ -65,13 +61,12 @@ def listing(runs: Sequence[PastRun], width: float = WIDTH) -> Iterator[str]:
 
 
 def _minute(unix_s: float) -> str:
-    """Seconds tell no run from another."""
     told = moment(unix_s)
     return f"{told[:16]}Z" if told.endswith("Z") else told
 
 
 def series(found: Sequence[tuple[Metric, Sequence[Point]]], width: float = WIDTH) -> Iterator[str]:
-    """One metric run by run, or several with a line each."""
+    """Render one metric run by run, or several with one line each."""
     if len(found) == 1:
         yield from _whole(*found[0], width)
         return
@@ -81,13 +76,13 @@ def series(found: Sequence[tuple[Metric, Sequence[Point]]], width: float = WIDTH
             yield ""
         yield from item(f"cluster {where[0]}, suite {where[1]}", 0)
         rows = [_short(*one, alone=names[(*where, one[0].phase, one[0].name)] == 1) for one in group]
-        yield from table(("metric", "last", "range", "newest run last"), rows, width)
+        yield from table(("metric", "last", "range", "oldest to newest"), rows, width)
     yield ""
     yield from _legend()
 
 
 def spark(points: Sequence[Point]) -> str:
-    """A digit for each run, from the lowest value to the highest; `?` where nothing counts."""
+    """Return one digit per run, scaled from the lowest value to the highest; `?` for no valid value."""
     values = [one.counted for one in points]
     known = [value for value in values if value is not None]
     low, high = min(known, default=0.0), max(known, default=0.0)
@@ -95,14 +90,14 @@ def spark(points: Sequence[Point]) -> str:
 
 
 def _level(value: float, low: float, high: float) -> str:
-    """Halved first: the span of two floats may be no float."""
+    """Halve first: the difference of two floats can overflow."""
     span = high / 2 - low / 2
     share = (value / 2 - low / 2) / span if span else 0.0
     return LEVELS[round(share * (len(LEVELS) - 1))]
 
 
 def _legend() -> Iterator[str]:
-    yield from item(f"0 is the lowest value, 9 the highest; {UNMEASURED}: nothing that counts", 0)
+    yield from item(f"0 is the lowest value, 9 the highest; {UNMEASURED}: no valid value", 0)
 
 
 def _where(metric: Metric) -> tuple[str, str]:
@@ -134,9 +129,9 @@ def _whole(metric: Metric, points: Sequence[Point], width: float) -> Iterator[st
 
 
 def _point(point: Point, moved: bool) -> tuple[str, ...]:
-    """A value that does not count stands in brackets."""
+    """Show an invalid value in parentheses."""
     value = number(point.value)
-    notes = ["another plan than before"] if moved else []
+    notes = ["plan changed"] if moved else []
     if point.doubt:
         notes.append(textwrap.shorten(ascii_only(point.doubt), DOUBT, placeholder=" ..."))
     return (
@@ -150,5 +145,5 @@ def _point(point: Point, moved: bool) -> tuple[str, ...]:
 
 
 def interval(low: float | None, high: float | None) -> str:
-    """`low..high`; empty where one of them is not known."""
+    """Return `low..high`, or "" if either is unknown."""
     return "" if low is None or high is None else f"{number(low)}..{number(high)}"

@@ -1,4 +1,4 @@
-"""The report for programs: the facts as they are, under a schema version of their own."""
+"""Render a run's report as JSON, JUnit or Markdown."""
 
 import json
 
@@ -9,8 +9,10 @@ SCHEMA_VERSION = 1
 
 
 def render(report: RunReport) -> str:
-    """One JSON object, ending in a newline. `verdict`, `exit_code` (null: the run did not end),
-    `next_command` and `schema_version` come first; unknown is null."""
+    """Render one JSON object that starts with `schema_version`, `verdict`, `exit_code` and `next_command`.
+
+    Unknown values are null, as is `exit_code` if the run did not end.
+    """
     facts = encode(report)
     assert isinstance(facts, dict)
     first = ("verdict", "exit_code", "next_command")

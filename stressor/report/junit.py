@@ -1,5 +1,4 @@
-"""A run as JUnit: a case for the run, and one for each phase. A limit that broke is a failure; what
-is not known is an error, and never a pass."""
+"""JUnit. A breached limit is a failure; an unknown result is an error, never a pass."""
 
 from xml.etree import ElementTree
 
@@ -14,7 +13,7 @@ _KINDS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 
 
 def render(report: RunReport) -> str:
-    """One suite, ending in a newline."""
+    """Render one test suite, with a case for the run and for each phase."""
     where = ascii_only(f"{report.cluster or '?'}.{report.suite or '?'}")
     cases = [_run(report), *map(_phase, all_phases(report))]
     root = ElementTree.Element("testsuites", name="stressor run")
@@ -28,7 +27,7 @@ def render(report: RunReport) -> str:
 
 
 def _run(report: RunReport) -> ElementTree.Element:
-    """Load that may be alive is no mere result of a test."""
+    """Load that may be alive is an error, not a test failure."""
     is_open = report.exit_code in (None, ExitCode.NOT_PROVEN_DEAD)
     verdict = Verdict.UNKNOWN if is_open else report.verdict
     return _case("run", verdict, report.summary, f"run {report.run}; next: {report.next_command}")

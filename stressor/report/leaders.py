@@ -1,5 +1,4 @@
-"""What a plan does to etcd's leadership, for somebody who has to say yes to it; and who leads after
-a run that died."""
+"""etcd leadership: what a plan does to it, and who leads after a run that died."""
 
 from itertools import pairwise
 
@@ -10,25 +9,26 @@ from stressor.model import Plan
 from stressor.report import read
 
 UNDO = (
-    "etcd's leadership goes back to whoever had it before, by itself; after an abort it stays "
-    "where it is, and the run says where"
+    "etcd leadership returns to the original leader automatically; after an abort it stays "
+    "where it is, and the run reports the current leader"
 )
 
 
 def moves(plan: Plan) -> str:
-    """How often it is moved, and what that costs (measured in docs/phases/cpu.md). Nobody knows who
-    will lead before: the first move and the last one may not be needed."""
+    """Describe how often leadership moves and what that costs (docs/phases/cpu.md).
+
+    The initial leader is unknown, so the first and last moves may not be needed.
+    """
     wanted = [step.leader for step in plan.steps if step.leader]
     most = 2 + sum(one != other for one, other in pairwise(wanted))
     return (
-        f"etcd's leadership is moved up to {most} times, while no load is on. Each time some "
-        "writes of whoever uses the cluster fail, at once or after 7 s, and have to be tried again"
+        f"etcd leadership is moved up to {most} times, between steps. Each move makes some "
+        "client writes fail, immediately or after 7 s, so they must be retried"
     )
 
 
 def left(journal: Journal) -> str:
-    """Who leads by the last word of a run that came to no end, and so did not say it itself; empty
-    where it had moved nothing, or had given it back."""
+    """Describe who leads etcd after an unfinished run; "" if leadership was not moved or was restored."""
     lead = Lead()
     for record in journal.of(("effect.MoveLeader", "event.LeaderMoved")):
         to = read.text(record.data, "to")

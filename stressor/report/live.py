@@ -1,5 +1,4 @@
-"""What a Prometheus is told of a run that goes on, from as much of its journal as says how it
-stands now."""
+"""The current state of a run from a compacted journal, and its Prometheus metrics."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -15,13 +14,12 @@ from stressor.report.status import silent
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
 
 OLD_S = 60.0
-"""An older value says nothing of now: the slowest signals come every 15 s, and on a large cluster
-more rarely (docs/signals.md)."""
+"""The slowest signals are sampled every 15 s, and less often on a large cluster (docs/signals.md)."""
 STAGES = (
     "created", "arming", "baseline", "starting", "appearing", "loading", "proving", "aborting",
     "cleaning", "ended",
 )  # fmt: skip
-"""Those that a report knows."""
+"""Every stage that a report can have."""
 _NEWEST: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
     {
         "event.SampleTaken": (("sample", "signal"), ("sample", "source")),
@@ -34,16 +32,18 @@ _NEWEST: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
         "note.Fact": (),
     }
 )
-"""Kinds of records that come all the time, and where in them is said what they are about. Only the
-newest about each thing is kept."""
+"""Frequent record kinds, and the paths of the fields that identify their subject. Only the latest record per subject is
+kept."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stand:
-    """How a run stands. `report` says nothing of what it measured: to judge that takes the whole
-    journal, and a gigabyte of memory just when the run may be looking after an etcd. So `exit_code`
-    is the controller's until the run has recorded its verdict, and `is_final` says whether it can
-    still change. None: the run has not ended."""
+    """The current state of a run.
+
+    `report` has no phase results: they need the whole journal and up to 1 GB of memory, possibly while the run recovers
+    etcd. So `exit_code` is the controller's until the run records its verdict (`is_final`), and None before the run
+    ends.
+    """
 
     header: Header
     report: RunReport
@@ -52,29 +52,27 @@ class Stand:
 
 
 class Present:
-    """The records of a journal that still matter: few, however long the run goes on."""
+    """The records that describe a run's current state. Their number does not grow with its length."""
 
     def __init__(self) -> None:
         self._kept: dict[tuple[object, ...], Record] = {}
         self._count = 0
 
     def take(self, records: Iterable[Record]) -> None:
-        """The next records of the journal."""
         for record in records:
             self._count += 1
             about = _NEWEST.get(record.kind)
             key = (self._count,) if about is None else (record.kind, *_said(record.data, about))
-            # The order stays that of the journal.
+            # Re-insert to keep the journal's order.
             self._kept.pop(key, None)
             self._kept[key] = record
 
     @property
     def records(self) -> tuple[Record, ...]:
-        """What is kept, in the journal's order."""
+        """The retained records, in journal order."""
         return tuple(self._kept.values())
 
     def stand(self, header: Header) -> Stand:
-        """How the run of this header stands."""
         records = self.records
         by_kind = {record.kind: record for record in records}
         finish, recorded = (
@@ -96,7 +94,7 @@ def _said(data: Data, about: tuple[tuple[str, ...], ...]) -> Iterable[str]:
 
 
 def add_live(families: Families, stand: Stand, now_s: float, is_open: bool | None) -> None:
-    """The run at `now_s`, seconds since its anchor. `is_open` as in `exposition.load_unproven`."""
+    """Add the run's metrics at `now_s` since its anchor. `is_open` is as in `is_load_unproven`."""
     header, report = stand.header, stand.report
     where = {"cluster": report.cluster, "suite": report.suite}
     add_run(families, where, report.run, header.version, header.anchor_unix_s)
@@ -110,7 +108,7 @@ def add_live(families: Families, stand: Stand, now_s: float, is_open: bool | Non
     if report.last_s is not None:
         last_unix_s = header.anchor_unix_s + report.last_s
         families.add("stressor_run_last_record_timestamp_seconds", last_unix_s, **where)
-    # Of a run that was killed the last stage would look as if it went on.
+    # A killed run's last stage would look current.
     stage = report.stage if running or stand.exit_code is not None else None
     families.add_one_of("stressor_run_stage", stage, STAGES, "stage", **where)
     families.add("stressor_run_warnings_total", len(report.warnings), **where)
@@ -131,7 +129,7 @@ def _add_plan(families: Families, where: Mapping[str, str], header: Header, repo
 
 
 def _add_now(families: Families, where: Mapping[str, str], report: RunReport, now_s: float) -> None:
-    # A clean-up begins once the load is proven dead, or nobody could prove it.
+    # Cleanup starts after the load is proven dead, or the proof has failed.
     for step in report.steps[-1:] if report.stage != "cleaning" else ():
         families.add("stressor_phase_running", 1, phase=step.phase, **where)
     for guard in report.guards:

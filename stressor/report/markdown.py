@@ -1,5 +1,4 @@
-"""The scorecard of a run as a page that can be committed: no names of people or machines that ran
-it, but what was measured, how it came about, and what to do."""
+"""Markdown. The scorecard omits the user and machine that ran it, so that it can be committed."""
 
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -11,9 +10,9 @@ from stressor.report.lines import ascii_only, moment, number, observed
 from stressor.report.scorecard import HEAD, SEVERITIES, all_phases, cells, overridden, ranked
 
 _MEANS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
-"""What Markdown, or the HTML in it, would take for its own."""
+"""Characters that Markdown or inline HTML would interpret."""
 _WORD = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
-"""Text that can stand in a code span, in a table too; without punctuation at its end."""
+"""Text that is safe in a code span, also in a table, without trailing punctuation."""
 _AUTOLINK = re.compile(r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE)
 """What GitHub or GitLab turn into a link, mention, reference, formula or emoji. A backslash does
 not prevent that; a code span does."""
@@ -22,7 +21,6 @@ _BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))
 
 
 def render(report: RunReport) -> str:
-    """The page, ending in a newline."""
     return "\n".join(_lines(report)) + "\n"
 
 
@@ -45,7 +43,7 @@ def _lines(report: RunReport) -> Iterator[str]:
     yield ""
     yield f"Run {plain(report.run or '?')}, started {moment(report.started_unix_s)}."
     if report.continued is not None:
-        yield f"It goes on from run {plain(report.continued.run)}."
+        yield f"Resumed from run {plain(report.continued.run)}."
     yield ""
     yield from table([name.capitalize() for name in HEAD], [cells(phase) for phase in phases])
     yield from _findings(phases)
@@ -73,18 +71,18 @@ def _rules(report: RunReport) -> Iterator[str]:
 def _measured(phases: Sequence[PhaseResult]) -> Iterator[str]:
     told = [phase for phase in phases if phase.figures or phase.reasons]
     if told:
-        yield from ("", "## Figures")
+        yield from ("", "## Measurements")
     for phase in told:
         yield from ("", f"### {plain(phase.phase)} ({plain(phase.kind)})", "")
         yield from (f"- {_reason(phase)}: {plain(reason)}" for reason in phase.reasons)
         if phase.figures:
             yield from ("",) if phase.reasons else ()
-            head = ("Figure", "Value", "Interval", "Observations", "By")
+            head = ("Measurement", "Value", "Interval", "Observations", "Source")
             yield from table(head, [_figure(figure) for figure in phase.figures])
 
 
 def _reason(phase: PhaseResult) -> str:
-    return "Not valid" if phase.verdict is Verdict.UNKNOWN else "Left out"
+    return "Invalid" if phase.verdict is Verdict.UNKNOWN else "Excluded"
 
 
 def _figure(figure: Figure) -> tuple[str, ...]:
@@ -95,7 +93,6 @@ def _figure(figure: Figure) -> tuple[str, ...]:
 
 
 def table(head: Sequence[str], rows: Sequence[Sequence[str]], shown: Callable[[str], str] = plain) -> Iterator[str]:
-    """`shown` makes Markdown of a cell."""
     yield f"| {' | '.join(head)} |"
     yield f"|{'---|' * len(head)}"
     for row in rows:

@@ -1,5 +1,4 @@
-"""What a nightly run came to: what it measured, what that says beside the nights before, and one
-exit code for both."""
+"""The result of a nightly run: its measurements, their evaluation against the history, and one exit code."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -19,33 +18,33 @@ from stressor.report.history import counted
 from stressor.report.lines import RULE, number, row
 
 ENDED = (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
-"""Codes of a run that came through. Of any other one nothing may hide the cause."""
+"""Exit codes of a completed run. Any other code is passed on unchanged."""
 SIGNALLED = 128
-"""What shells add to the number of the signal that ended a program."""
+"""Shells add this to the number of the signal that ended a process."""
 UNSTARTED = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.LOCK_HELD)
-"""Codes of a run that never had load, though it may have a name and a journal."""
+"""Exit codes of a run that never started load, although it may have an ID and a journal."""
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
 _WHY: Mapping[int, str] = {
-    ExitCode.USAGE: "options or files are wrong, and nothing was started",
-    ExitCode.REFUSED: "it was refused, and nothing was started",
-    ExitCode.LOCK_HELD: "another run holds the cluster",
+    ExitCode.USAGE: "invalid options or files; nothing was started",
+    ExitCode.REFUSED: "the run was refused; nothing was started",
+    ExitCode.LOCK_HELD: "another run holds the cluster lock",
     ExitCode.NOT_PROVEN_DEAD: "LOAD MAY BE ALIVE",
-    ExitCode.BREACH: "a limit broke, and load was stopped",
-    ExitCode.INTERRUPTED: "it was interrupted",
-    ExitCode.TERMINATED: "it was terminated",
+    ExitCode.BREACH: "a limit was breached and the load was stopped",
+    ExitCode.INTERRUPTED: "the run was interrupted",
+    ExitCode.TERMINATED: "the run was terminated",
 }
 _REPEATS: Mapping[Repeat, str] = {
-    Repeat.SHOWN: "{} again in the same night, and the next one decides",
-    Repeat.GONE: "not again in the same night, but {}",
-    Repeat.BETWEEN: "{} in the same night, which is neither",
-    Repeat.UNKNOWN: "not measured again in the same night",
+    Repeat.SHOWN: "reproduced by the rerun ({}); the next nightly run decides",
+    Repeat.GONE: "not reproduced by the rerun ({})",
+    Repeat.BETWEEN: "the rerun was inconclusive ({})",
+    Repeat.UNKNOWN: "not measured by the rerun",
 }
 
 
 @wire.names("value repeat")
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What a second run in the same night has measured of a suspect, and what that says."""
+    """The rerun's value for a suspected metric, and what it shows."""
 
     value: float | None
     repeat: Repeat
@@ -53,12 +52,11 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Night:
-    """`run_code` is what `stressor run` ended with after `took_s`. `name` is the run's; empty: it
-    had none, or did not say it. `run`: what is kept of it; None: nothing, and `problem` may say
-    why. `found` and `context` are the judgement of `history`, which ends with this run; without
-    metrics where nothing was judged. `again` is a second run, of what that suspects, and has no
-    history; None: there was none. `seen`: by metric what it says. `unmeasured`: by metric why a
-    Prometheus that was asked has no value of it.
+    """The result of a nightly run.
+
+    `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
+    `evaluations` and `context` describe `history`, which ends with this run. `rerun` has no history. `unmeasured` maps
+    each Prometheus metric without a value to the reason.
     """
 
     run_code: int
@@ -75,21 +73,22 @@ class Night:
 
     @property
     def figures(self) -> tuple[int, int]:
-        """How many figures of this run count, and how many it has."""
+        """The number of valid measurements and the total."""
         return (0, 0) if self.run is None else counted(self.run)
 
     @property
     def stopped_code(self) -> int:
-        """That of the run; where it came through and a second one was stopped, the second one's.
-        One that was not started says nothing of the night."""
+        """The run's exit code, or the rerun's if the run completed and the rerun started but was stopped."""
         second = self.run_code if self.again is None else self.again.run_code
         is_stopped = second not in (*ENDED, *UNSTARTED)
         return second if self.run_code in ENDED and is_stopped else self.run_code
 
     @property
     def exit_code(self) -> int:
-        """That of the run, unless it came through: then the worse of it and of the judgement. What
-        was asked for and not measured is no pass, though it is too new to be judged."""
+        """The worst of run and evaluation, or the run's code if it did not complete.
+
+        A Prometheus metric without a value is inconclusive even if it is too new to evaluate.
+        """
         if self.stopped_code not in ENDED:
             return self.stopped_code
         asked = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
@@ -98,20 +97,20 @@ class Night:
 
 
 def why(night: Night) -> str:
-    """What kept the run from measuring; empty: nothing did."""
+    """Return why measurements are missing, or ""."""
     if _was_killed(night):
-        return "it was killed, and nobody has proven its load dead"
+        return "the run was killed, and its load is not proven dead"
     if night.run_code not in ENDED:
-        return _WHY.get(night.run_code, "it ended with an error")
+        return _WHY.get(night.run_code, "the run ended with an error")
     if night.problem:
         return night.problem
     if not night.figures[0]:
-        return "none of its figures counts"
-    return f"Prometheus has no value of {len(night.unmeasured)}" if night.unmeasured else ""
+        return "no measurement is valid"
+    return f"Prometheus returned no value for {len(night.unmeasured)} metric(s)" if night.unmeasured else ""
 
 
 def no_values(night: Night) -> Iterator[str]:
-    """Each reason why a Prometheus has no value, once, with the metrics that it is said of."""
+    """Yield each reason for a missing Prometheus value once, with its metrics."""
     by_reason: dict[str, list[str]] = {}
     for name, reason in night.unmeasured.items():
         by_reason.setdefault(reason, []).append(name)
@@ -121,19 +120,18 @@ def no_values(night: Night) -> Iterator[str]:
 
 
 def _was_killed(night: Night) -> bool:
-    """By a signal that it does not take: for want of memory, for one."""
+    """Return whether an unhandled signal ended the run, such as the OOM killer's."""
     return night.run_code > SIGNALLED and night.run_code not in _WHY
 
 
 def may_be_alive(night: Night) -> bool:
-    """Whether nobody has proven the run's load dead."""
     return night.run_code == ExitCode.NOT_PROVEN_DEAD or _was_killed(night)
 
 
 def headline(night: Night) -> str:
-    """The run in a line. A night without measurement is said to be one."""
+    """Summarise the run in one line."""
     good, total = night.figures
-    what = f"{good} of {total} figures count" if good else "a night without measurement"
+    what = f"{good} of {total} measurements valid" if good else "nothing measured"
     return _headed(night, what)
 
 
@@ -145,29 +143,29 @@ def _headed(night: Night, what: str) -> str:
 
 
 def second(night: Night) -> str:
-    """The second run in a line; empty: there was none."""
-    what = "of what was suspected"
+    """Summarise the rerun in one line; "" if there was none."""
+    what = "suspected phases only"
     return "" if night.again is None else _headed(night.again, what)
 
 
 def repeats(night: Night) -> dict[str, str]:
-    """By metric what a second run says of a suspect."""
+    """Describe the rerun's result for each suspected metric."""
     return {name: _REPEATS[o.repeat].format(number(o.value)) for name, o in night.seen.items()}
 
 
 def text(night: Night) -> str:
-    """For a terminal, the verdict last; ends in a newline."""
+    """Render for a terminal, with the verdict last."""
     return "\n".join(_lines(night)) + "\n"
 
 
 def _lines(night: Night) -> Iterator[str]:
-    yield from row("NIGHT", headline(night))
+    yield from row("NIGHTLY", headline(night))
     if night.problem and night.problem != why(night):
         yield from row("PROBLEM", night.problem)
     for told in no_values(night):
         yield from row("NO VALUE", told)
     if second(night):
-        yield from row("AGAIN", second(night))
+        yield from row("RERUN", second(night))
     if night.history.runs:
         yield from changepoints.body(night.history, night.found, 0, night.context)
     yield RULE
@@ -179,7 +177,7 @@ def _lines(night: Night) -> Iterator[str]:
 
 
 def next_command(night: Night) -> str:
-    """What to type now; empty: what the run has said tells more."""
+    """Return the command to run next, or "" if the run's own output is more useful."""
     if may_be_alive(night):
         return f"stressor abort --run {night.name}" if night.name else "stressor abort"
     if night.again and may_be_alive(night.again):
@@ -190,7 +188,7 @@ def next_command(night: Night) -> str:
 
 
 def as_json(night: Night) -> str:
-    """One object, ending in a newline: the run, and what `changepoints` has of the history."""
+    """Render the run and the `changepoints` document as one JSON object."""
     good, total = night.figures
     code = night.exit_code
     facts = {

@@ -1,5 +1,4 @@
-"""A night as JUnit: a case for each run, and one for each metric. What was not measured is never a
-pass."""
+"""Render a nightly result as JUnit or Markdown. A metric that was not measured never passes."""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -16,7 +15,7 @@ _KINDS = {"failure": "failures", "error": "errors", "skipped": "skipped"}
 
 
 def render(night: Night) -> str:
-    """One suite, ending in a newline."""
+    """Render one test suite, with a case for each run and each metric."""
     context = night.context
     where = ascii_only(f"{context.cluster}.{context.suite}" if context.suite else "nightly")
     cases = [_run(night), *_again(night), *_metrics(night)]
@@ -41,12 +40,12 @@ def _run(night: Night) -> ElementTree.Element:
     elif night.run_code == ExitCode.FAILED:
         _say(case, "failure", "a phase failed", headline(night))
     elif night.run_code == ExitCode.INCONCLUSIVE:
-        _say(case, "error", "a phase came to nothing valid", headline(night))
+        _say(case, "error", "a phase has no valid measurement", headline(night))
     return case
 
 
 def _again(night: Night) -> Iterator[ElementTree.Element]:
-    """A second run that says nothing of its suspects fails nothing, unless it was stopped."""
+    """An inconclusive rerun is skipped; a stopped one is an error."""
     if night.again is not None:
         took = f"{night.again.took_s:.3f}"
         case = ElementTree.Element("testcase", name="run once more", time=took)
@@ -66,7 +65,7 @@ def _metrics(night: Night) -> Iterator[ElementTree.Element]:
             _say(case, "error", one.unknown, night.unmeasured.get(name, one.unknown))
         elif name in known:
             ack = known[name].ack
-            _say(case, "skipped", f"known until {day(known[name])}: {ack.reason}")
+            _say(case, "skipped", f"acknowledged until {day(known[name])}: {ack.reason}")
         elif one.changes:
             told = " ".join(map(str.strip, reasons(night.history, {name: one}, 0, repeats(night))))
             output = ascii_only(told or _levels(night, name, one))
@@ -84,12 +83,12 @@ def _unjudged(night: Night) -> Iterator[ElementTree.Element]:
     young = {name: n for name, n in night.context.young.items() if name not in night.unmeasured}
     for name, runs in young.items():
         case = ElementTree.Element("testcase", name=ascii_only(name))
-        _say(case, "skipped", f"too new to be judged: {runs} runs have measured it")
+        _say(case, "skipped", f"too new to evaluate: measured by {runs} runs")
         yield case
 
 
 def _say(case: ElementTree.Element, kind: str, message: str, text: str = "", sort: str = "") -> None:
-    """Viewers show an element without text as nothing at all."""
+    """Always set the text: viewers hide an element without it."""
     said = ElementTree.SubElement(case, kind, message=ascii_only(message))
     if kind != "skipped":
         said.set("type", sort or kind)

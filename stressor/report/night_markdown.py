@@ -1,4 +1,4 @@
-"""A night as Markdown: for the summary of a CI step, an issue, a chat."""
+"""Markdown, for a CI step summary, an issue or a chat."""
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,18 +12,17 @@ from stressor.report.markdown import plain, table
 from stressor.report.night import Night, headline, next_command, no_values, repeats, second
 
 MOST_BYTES = 900_000
-"""GitHub refuses the summary of a step above 1 MiB, whole
-(docs.github.com, "Workflow commands", job summaries)."""
+"""GitHub rejects a step summary above 1 MiB (docs.github.com, "Workflow commands")."""
 _HEAD = ("Metric", "Before", "After", "Delta", "p", "Since", "")
 _RUNS = ("ID", "UUID", "timestamp", "build_url", "value", "is_changepoint", "delta")
 """Orion's columns."""
 LINK = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
-"""Of printable ASCII without `<`, `>`, `|` and the backslash."""
-_CUT = "The rest did not fit: `stressor changepoints` has it."
+"""Printable ASCII without `<`, `>`, `|` and backslash."""
+_CUT = "Truncated. Run `stressor changepoints` for the rest."
 
 
 def render(night: Night) -> str:
-    """The worst first, at most MOST_BYTES; ends in a newline."""
+    """Render regressions first, in at most MAX_SUMMARY_BYTES."""
     return "".join(f"{line}\n" for line in _fitting(_lines(night)))
 
 
@@ -60,7 +59,7 @@ def _lines(night: Night) -> Iterator[str]:
 
 def _again(night: Night) -> Iterator[str]:
     if night.again:
-        yield from ("", f"Once more: {plain(second(night))}")
+        yield from ("", f"Rerun: {plain(second(night))}")
     told = repeats(night)
     if told:
         yield ""
@@ -77,14 +76,14 @@ def _summary(night: Night) -> Iterator[str]:
         _change(night, name, change, word(change))
         for name, change in sorted(found, key=lambda one: not is_open(one[1]))
     ]
-    rows += [_known(night, one, "known until") for one in night.context.known]
+    rows += [_known(night, one, "acknowledged until") for one in night.context.known]
     if rows:
         yield ""
         yield from table(_HEAD, rows)
     if night.context.expired:
         yield ""
     for one in night.context.expired:
-        yield f"- {plain(one.metric)} was accepted until {day(one)}: {plain(one.ack.reason)}"
+        yield f"- {plain(one.metric)} was acknowledged until {day(one)}: {plain(one.ack.reason)}"
 
 
 def _change(night: Night, name: str, change: Change, state: str) -> tuple[str, ...]:
@@ -102,7 +101,7 @@ def _unknown(night: Night) -> Iterator[str]:
     lines += [f"- {plain(told)}" for told in no_values(night)]
     lines += [f"- {plain(name)}: too new, measured by {runs} runs" for name, runs in night.context.young.items()]
     if lines:
-        yield from ("", "### Not judged", "")
+        yield from ("", "### Not evaluated", "")
     yield from lines
 
 
@@ -123,5 +122,5 @@ def _runs(night: Night, name: str, changes: Sequence[Change]) -> list[tuple[str,
 
 
 def link(cell: str) -> str:
-    """A web address as a link, all else as plain text."""
+    """Format a URL as a link, and anything else as plain text."""
     return f"<{cell}>" if LINK.fullmatch(cell) else plain(cell)

@@ -1,7 +1,7 @@
-"""What others are told of a night: a message per event for programs, a digest for chats.
+"""Build nightly notifications: one JSON message per event, a Slack digest, and Grafana annotations.
 
-Names of metrics, runs and hosts come from journals, and may hold anything. In a chat they stand in
-a block of code, where no markup counts and nobody is called by name.
+Metric, run and host names come from journals and are untrusted. In chat they go in a code block, where markup and
+mentions have no effect.
 """
 
 import json
@@ -20,16 +20,16 @@ from stressor.report.night import Night, headline, may_be_alive, next_command, w
 from stressor.report.night_markdown import LINK
 
 MOST = 10
-"""Notices about metrics per night; one more gives the count of the rest."""
+"""Per nightly run; one more notification counts the rest."""
 SLACK_MAX_CHARS = 3990
 """Length of a chat message after escaping; Slack asks for less than 4,000 characters."""
 _MIN_SECTIONS_PER_MESSAGE = 4
-"""With at most MOST + 2 notices, this makes at most three messages."""
+"""With at most MAX_METRIC_NOTIFICATIONS + 2 notifications, this makes at most three messages."""
 _LINK_TRIGGER = re.compile(r"@|:(?=//)|\bwww(?=\.)", re.IGNORECASE)
 
 
 class Event(StrEnum):
-    """What a message is about."""
+    """The subject of a notification."""
 
     ALIVE = "load_may_be_alive"
     UNMEASURED = "not_measured"
@@ -42,12 +42,12 @@ class Event(StrEnum):
 
 _TITLES: Mapping[Event, str] = {
     Event.ALIVE: "LOAD MAY BE ALIVE",
-    Event.UNMEASURED: "A night without an answer",
-    Event.CONFIRMED: "A regression is confirmed",
-    Event.SUSPECTED: "A regression is suspected",
-    Event.RESOLVED: "A regression is resolved",
-    Event.EXPIRED: "A regression counts again: it was accepted until now",
-    Event.MORE: "More regressions than are told one by one",
+    Event.UNMEASURED: "Nightly run has missing measurements",
+    Event.CONFIRMED: "Regression confirmed",
+    Event.SUSPECTED: "Regression suspected",
+    Event.RESOLVED: "Regression resolved",
+    Event.EXPIRED: "Regression acknowledgement expired",
+    Event.MORE: "Further regressions omitted",
 }
 _EVENTS = {
     Standing.CONFIRMED: Event.CONFIRMED,
@@ -58,8 +58,7 @@ _EVENTS = {
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """One message. `lines` say it to people, `change` to programs; empty: it is about no metric.
-    `link` leads to a build; empty: none is known."""
+    """One event: `lines` for people, `change` for programs (empty if no metric is involved), and a build `link`."""
 
     event: Event
     lines: tuple[str, ...]
@@ -68,8 +67,10 @@ class Notice:
 
 
 def notices(night: Night, asked: str, build_url: str) -> tuple[Notice, ...]:
-    """Nothing on most nights. `asked` is what was to be run: of a run that was refused nothing else
-    says which cluster it was for. `build_url` is the page of this night's job."""
+    """Return the notifications of a nightly run; usually none.
+
+    `command_line` is the only thing that identifies a refused run. `build_url` is this run's CI job.
+    """
     return tuple(_notices(night, asked, build_url))
 
 
@@ -77,12 +78,12 @@ def _notices(night: Night, asked: str, build_url: str) -> Iterator[Notice]:
     if why(night):
         event = Event.ALIVE if may_be_alive(night) else Event.UNMEASURED
         command = next_command(night)
-        told = (headline(night), f"next: {command}" if command else "", f"asked for: {asked}")
+        told = (headline(night), f"next: {command}" if command else "", f"arguments: {asked}")
         yield Notice(event, tuple(filter(None, told)), build_url)
     found = news(night.history, night.found, night.context.expired)
     yield from (_of_metric(night, one) for one in found[:MOST])
     if found[MOST:]:
-        yield Notice(Event.MORE, (f"{len(found[MOST:])} more: stressor changepoints",), build_url)
+        yield Notice(Event.MORE, (f"{len(found[MOST:])} more: see `stressor changepoints`",), build_url)
 
 
 def _of_metric(night: Night, one: News) -> Notice:
@@ -104,9 +105,9 @@ def _more(night: Night, one: News, over: Run | None) -> Iterator[str]:
         return
     yield from causes(night.context, one.metric, one.change)
     if one.expired:
-        yield f"it was accepted for: {one.expired.reason}"
+        yield f"it was acknowledged with the reason: {one.expired.reason}"
     if one.change.standing is Standing.SUSPECT:
-        yield "one run shows it: the next one will confirm it, or not"
+        yield "seen in one run; the next run will confirm or clear it"
 
 
 def _run(run: Run) -> str:
@@ -128,7 +129,7 @@ def _facts(one: News, first: Run, over: Run | None) -> dict[str, object]:
 
 
 def as_json(night: Night, notice: Notice) -> bytes:
-    """For programs: one object. A text that hosts have said is in it as they said it."""
+    """Render one JSON object. Text from hosts is included unchanged."""
     document = {
         "schema_version": SCHEMA_VERSION,
         "event": notice.event,
@@ -146,7 +147,7 @@ def as_json(night: Night, notice: Notice) -> bytes:
 
 
 def render_slack_messages(night: Night, events: Sequence[Notice]) -> list[bytes]:
-    """Pack the notices, in order, into as few Slack messages as hold them: usually one."""
+    """Pack the notifications, in order, into as few Slack messages as possible: usually one."""
     where = f"{night.context.suite} on {night.context.cluster}" if night.context.suite else ""
     messages: list[str] = []
     for notice in events:
@@ -160,8 +161,10 @@ def render_slack_messages(night: Night, events: Sequence[Notice]) -> list[bytes]
 
 
 def _render_slack_section(notice: Notice, where: str, limit: int) -> str:
-    """Render one notice in at most `limit` characters. Neither the link nor a single line may
-    take all of them, so that the command to type next survives a long line before it."""
+    """Render one notification in at most `limit` characters.
+
+    Neither the link nor one line may use them all, so that the next command survives a long line before it.
+    """
     head, tail = f"*stressor: {_TITLES[notice.event]}*\n```\n", "\n```"
     link = _escaped(notice.link)
     if LINK.fullmatch(notice.link) and len(link) <= limit // 2:
@@ -187,6 +190,6 @@ def _truncate(escaped: str, limit: int) -> str:
 
 
 def _escaped(text: str) -> str:
-    """The three letters that Slack takes for its own (docs.slack.dev, "Formatting message text"):
-    without them there is no `<!channel>`."""
+    """Escape Slack's three control characters, which also disables `<!channel>` (docs.slack.dev, "Formatting message
+    text")."""
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")

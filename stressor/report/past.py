@@ -1,4 +1,4 @@
-"""From a journal to what a history keeps of its run."""
+"""Convert a journal into the run record that the history stores."""
 
 import hashlib
 import json
@@ -20,20 +20,18 @@ from stressor.report.fold import fold
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 OF_THE_RUN = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
-"""What differs in a plan from run to run though the same is done."""
+"""Plan keys that differ between runs of the same load."""
 OF_ANY_STEP = ("density", "disk")
-"""Kinds whose figures do not say which step they are of: where one is void, another one's would
-stand in its place."""
+"""Kinds whose measurements do not name their step: if one step is invalid, another's would take its place."""
 _STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
 
 
 def past(journal: Journal) -> PastRun:
-    """The run as `report` tells it, with its phases evaluated by this version. Raises JournalError
-    for a journal that does not name its run."""
+    """Evaluate a journal with this version of stressor. Raises JournalError if it has no run ID."""
     head = {} if journal.header is None else wire.to_shallow_dict(journal.header)
     run, started_unix_s = read.text(head, "run"), read.number(head, "anchor_unix_s")
     if not run or started_unix_s is None:
-        raise JournalError("its writer died before it did anything, or its header is damaged")
+        raise JournalError("the journal header is missing or damaged; the run may have died at startup")
     report = fold(journal)
     plan = _data(journal, "note.Plan")
     blank = _blank(plan)
@@ -55,8 +53,10 @@ def past(journal: Journal) -> PastRun:
 
 
 def digest(plan: Data) -> str:
-    """SHA-256 of what a plan would do, whichever run does it. Tolerations are left out: they do
-    not change the load, so runs with and without them stay comparable."""
+    """Return the SHA-256 of a plan without its run-specific keys.
+
+    Tolerations are left out: they do not change the load, so runs with and without them stay comparable.
+    """
     same = {name: value for name, value in plan.items() if name not in OF_THE_RUN}
     if steps := read.parts(plan, "steps"):
         same["steps"] = [{key: value for key, value in step.items() if key not in _TOLERATION_KEYS} for step in steps]
@@ -76,7 +76,7 @@ def _versions(data: Data) -> Iterator[Version]:
 
 
 def _blank(plan: Data) -> Callable[[str], str]:
-    """What puts `*` for the names of the plan's hosts."""
+    """Return a function that replaces the plan's host names with `*`."""
     steps = read.parts(plan, "steps")
     loaded = (node for step in steps for node in read.texts(step, "nodes"))
     names = {*read.texts(plan, "guarded"), *loaded} - {""}
@@ -88,7 +88,6 @@ def _blank(plan: Data) -> Callable[[str], str]:
 
 
 def kept_phase(judged: PhaseResult, plan: Data, report: RunReport, blank: Callable[[str], str]) -> PastPhase:
-    """What is kept of a phase. `blank` puts `*` for the names of hosts in a source."""
     steps = [one for one in read.parts(plan, "steps") if read.text(one, "phase") == judged.phase]
     phase = _alone(judged, read.whole(steps[0], "index") or 0) if steps else judged
     return PastPhase(
@@ -102,8 +101,7 @@ def kept_phase(judged: PhaseResult, plan: Data, report: RunReport, blank: Callab
 
 
 def _alone(phase: PhaseResult, first: int) -> PhaseResult:
-    """The phase with its own steps counted from 0. A run counts all of its steps: with one more in
-    another phase, a load would have the number that a heavier one had the night before."""
+    """Number the phase's steps from 0, so that adding a step to another phase does not shift its series."""
 
     def own(text: str) -> str:
         return _STEP.sub(lambda found: f"{found[1]}step {int(found[2]) - first}", text)
@@ -113,22 +111,24 @@ def _alone(phase: PhaseResult, first: int) -> PhaseResult:
 
 
 def _doubt(phase: PhaseResult, steps: int, report: RunReport) -> str:
-    """Why its figures do not count. Of UNKNOWN a judgement says that nothing valid came of the
-    phase. One that ended half-way may have failed, and has no whole figures either."""
+    """Return why the phase's measurements are invalid, or "".
+
+    They are invalid if its verdict is UNKNOWN, or if it ended early, even with FAIL.
+    """
     if report.steps and report.steps[-1].phase == phase.phase:
         if report.stop is not None:
             return f"load was stopped: {report.stop.detail}"
         if report.exit_code is None:
-            return "the run has not come to its end"
+            return "the run did not finish"
     mixed = steps > 1 and phase.kind in OF_ANY_STEP and phase.reasons
     if phase.verdict is not Verdict.UNKNOWN and not mixed:
         return ""
     unknown = (one.text for one in phase.findings if one.severity is Verdict.UNKNOWN)
-    return "; ".join(phase.reasons) or next(unknown, "") or phase.measured or "nothing valid"
+    return "; ".join(phase.reasons) or next(unknown, "") or phase.measured or "no valid measurement"
 
 
 def _told_apart(figures: Sequence[Figure]) -> Iterator[Figure]:
-    """Two steps may have a figure of one name and source: the second one is numbered."""
+    """Number measurements that repeat a name and source, as two steps may."""
     seen = set[tuple[str, str]]()
     for figure in figures:
         source, number = figure.source, 1
@@ -141,5 +141,5 @@ def _told_apart(figures: Sequence[Figure]) -> Iterator[Figure]:
 
 
 def _finite(value: float | None) -> float | None:
-    """The sum of two numbers may be none."""
+    """Return None for infinity or NaN: a sum of finite values can overflow."""
     return value if value is not None and math.isfinite(value) else None

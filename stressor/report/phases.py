@@ -1,4 +1,4 @@
-"""What became of each phase of a run: judged where it was on, and said where it was not."""
+"""Derive each phase's result, evidence, load times and sustained load from a journal."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -18,9 +18,10 @@ _SKIPPED = "skipped: "
 
 
 def results(journal: Journal) -> tuple[PhaseResult, ...]:
-    """Every phase of the plan in its order, then those that were left out for what an earlier run
-    had found, then those left to a later one. A phase of which only some steps began is no better
-    than unknown, and one in which a limit broke has failed."""
+    """Return the planned phases in order, then those skipped after an earlier run, then those deferred.
+
+    A phase that started only some of its steps is at best UNKNOWN. One that breached a limit is FAIL.
+    """
     plan = _read(journal)
     judged = {one.phase: one for one in (judge(phase) for phase in evidence(journal))}
     names = dict.fromkeys((*plan.steps, *judged, *plan.skipped))
@@ -29,17 +30,19 @@ def results(journal: Journal) -> tuple[PhaseResult, ...]:
 
 
 def earlier(continued: Continued | None, own: tuple[PhaseResult, ...]) -> tuple[PhaseResult, ...]:
-    """The phases of the runs that one goes on from, but for those that it has itself."""
+    """Return the phases of resumed runs that this run did not repeat."""
     names = {phase.phase for phase in own}
     return tuple(one for one in (continued.phases if continued else ()) if one.phase not in names)
 
 
 @dataclass(slots=True)
 class _Plan:
-    """`steps` are planned, `begun` were ordered, for each phase; `skipped` says why it was passed
-    over, or what was left of it. `last` began last, and `stopped` is what ended its load.
-    `later` and `levels` are the plan's; `earlier` is what the phases of runs before had come to.
-    `over`: the run has ended."""
+    """How far each phase got.
+
+    `steps` and `begun` count planned and started steps. `skipped` has the reason for skipping all or part of a phase.
+    `last` is the phase that started last, and `stopped` what ended its load. `inherited` has the verdicts of resumed
+    runs.
+    """
 
     steps: dict[str, int] = field(default_factory=dict)
     kinds: dict[str, str] = field(default_factory=dict)
@@ -70,11 +73,11 @@ class _Plan:
         self.last = phase
 
     def stop(self, data: Data) -> None:
-        """A limit that broke is an answer; a signal that fell silent, or a hand, is none."""
+        """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
         breach = read.breach(read.part(data, "breach"))
         broke = breach is not None and not breach.stale
         severity = Verdict.FAIL if broke else Verdict.UNKNOWN
-        self.stopped = Finding(severity, f"load was stopped: {read.text(data, 'detail')}")
+        self.stopped = Finding(severity, f"load was stopped: {read.text(data, 'detail')}", code="load-stopped")
 
     def skip(self, data: Data) -> None:
         one = read.skipped(data)
@@ -104,12 +107,12 @@ def _read(journal: Journal) -> _Plan:
 
 
 def _levelled(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
-    notes = (Finding(Verdict.PASS, text) for text in levels.get(phase.phase, ()))
+    notes = (Finding(Verdict.PASS, text, code="soak-level-derived") for text in levels.get(phase.phase, ()))
     return replace(phase, findings=(*phase.findings, *notes))
 
 
 def _later(plan: _Plan, own: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
-    """What is known at the end to be passed over is said to be."""
+    """Yield the deferred phases, as skipped if the finished run already rules them out."""
     came_to = {one.phase: one.verdict for one in own if plan.over and one.measured != NOT_RUN}
     why = {one.phase: one.why for one in go_on(plan.later, {**plan.earlier, **came_to})[1]}
     for one in plan.later:
@@ -125,7 +128,7 @@ def _result(name: str, judged: PhaseResult | None, plan: _Plan) -> PhaseResult:
     begun, steps = plan.begun.get(name, 0), plan.steps.get(name, 0)
     if begun < steps:
         told = f": {plan.skipped[name]}" if name in plan.skipped else ""
-        why = f"only {begun} of {steps} steps began{told}"
+        why = f"only {begun} of {steps} steps started{told}"
         verdict = merge((judged.verdict, Verdict.UNKNOWN))
         judged = replace(judged, verdict=verdict, reasons=(*judged.reasons, why))
     if plan.stopped is None or name != plan.last:

@@ -1,5 +1,4 @@
-"""The steps of a plan as a journal has them, back in the model's records: what shows a run can then
-ask the decider's own functions how a gate stands and what is left."""
+"""Rebuild the model's Plan from a journal, so that live views can use the controller's functions."""
 
 from collections.abc import Iterator
 
@@ -8,11 +7,11 @@ from stressor.report import read
 from stressor.report.facts import Data
 
 PERIOD_S = 1.0
-"""Of a signal whose period the plan does not name: that of the fastest ones."""
+"""For a signal without a period in the plan; that of the fastest signals."""
 
 
 def plan_of(data: Data) -> Plan:
-    """Its steps, hosts and signals. Spans that are not named are 0; raises nothing."""
+    """Parse steps, hosts and signals. Missing durations are 0. Never raises."""
     sources, periods_s = read.part(data, "sources"), read.part(data, "periods_s")
     return Plan(
         run=read.text(data, "run"),
@@ -31,7 +30,7 @@ def plan_of(data: Data) -> Plan:
 
 
 def step_of(data: Data) -> Step:
-    """A Step, with those of its gates that this program understands."""
+    """Gates that this version does not understand are dropped."""
     return Step(
         index=read.whole(data, "index") or 0,
         phase=read.text(data, "phase"),

@@ -1,4 +1,4 @@
-"""Which word of each host stands, as a journal goes on: by the rules of the decider (I5)."""
+"""Track each host's current proof through a journal, by the controller's rules (I5)."""
 
 import math
 from collections.abc import Iterable
@@ -20,10 +20,12 @@ request, and took requests less than this apart for the same one."""
 
 @dataclass(slots=True)
 class Proofs:
-    """Those since the last start or stop. `asked_s`: by host, when an order was given to which
-    no proof has come yet; `survivor_scans`: the scans that found survivors since the host's last
-    clean proof. `survived_s`: the last request that found survivors and has no host uptime.
-    `unseen_load`: by host, why the controller did not accept its scans as proof."""
+    """The proofs since the last start or stop, by host.
+
+    `requested_s`: when an unanswered proof was requested. `survivor_scans`: scans that found survivors since the last
+    clean proof. `survived_s`: the last request that found survivors and has no host uptime. `unseen_load`: why the
+    controller did not accept the host's scans as proof.
+    """
 
     words: dict[str, ProofFact] = field(default_factory=dict)
     asked_s: dict[str, float] = field(default_factory=dict)
@@ -37,13 +39,14 @@ class Proofs:
             self.unseen_load[read.text(record.data, "host")] = reason
 
     def ask(self, hosts: Iterable[str], at_s: float) -> None:
-        """What they answer to earlier orders says nothing of now."""
+        """Record a new request; answers to earlier ones no longer count."""
         self.asked_s |= dict.fromkeys(hosts, at_s)
 
     def take(self, record: Record) -> ProofFact:
-        """The proof in the record; the host's current report if the proof is older than a
-        report of survivors. Silence never replaces proof, nor does "nothing here" replace what the
-        first kill counted."""
+        """Apply a proof and return it, or the host's current one if it predates a report of survivors.
+
+        A missing answer never replaces a proof, and an empty scan never replaces the first kill's count.
+        """
         data = read.part(record.data, "proof")
         proof = read.proof(data, record.t, cold=record.data.get("cold") is True)
         ordered_s = record.t - (read.number(data, "took_s") or 0.0)
@@ -77,8 +80,11 @@ class Proofs:
         return reported
 
     def final(self, guarded: Iterable[str], *, accepted: bool) -> tuple[ProofFact, ...]:
-        """One for each host. `accepted`: the decider has ended with all of them as fresh, and it
-        knows the moments of its orders better than their records do."""
+        """Return one proof per host.
+
+        `accepted` means that the controller accepted all of them as fresh; it knows its request times better than the
+        journal does.
+        """
         return tuple(self._of(host, accepted) for host in dict.fromkeys((*guarded, *self.words)))
 
     def _of(self, host: str, accepted: bool) -> ProofFact:
@@ -87,5 +93,5 @@ class Proofs:
             return replace(word, state=HostState.UNVERIFIED, detail=self.unseen_load[host])
         if word is not None and (accepted or not word.proven or host not in self.asked_s):
             return word
-        why = "no proof in the journal" if word is None else "no proof since the last order"
+        why = "no proof in the journal" if word is None else "no proof since the last request"
         return ProofFact(host, HostState.UNVERIFIED, None, word.stopped if word else 0, (), why, False)

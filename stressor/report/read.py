@@ -1,5 +1,7 @@
-"""From a record's JSON to facts. A field that is missing or of another type is unknown, never an
-error: a report must be possible of every journal that can be read at all."""
+"""Parse journal records leniently, and describe the notable ones in a line.
+
+A missing or mistyped field is unknown, never an error: every readable journal must yield a report.
+"""
 
 import sys
 from collections.abc import Mapping
@@ -22,7 +24,7 @@ from stressor.report.facts import (
 
 
 def number(data: Data, key: str) -> float | None:
-    """A number, or None: also for NaN, infinity and what is too large, which nobody measures."""
+    """Return a finite number, or None."""
     value = data.get(key)
     if not isinstance(value, int | float) or isinstance(value, bool):
         return None
@@ -30,37 +32,37 @@ def number(data: Data, key: str) -> float | None:
 
 
 def whole(data: Data, key: str) -> int | None:
-    """A whole number, or None."""
+    """Return an integer, or None."""
     value = number(data, key)
     return None if value is None else int(value)
 
 
 def text(data: Data, key: str) -> str:
-    """Text; empty when there is none."""
+    """Return a string, or ""."""
     value = data.get(key)
     return value if isinstance(value, str) else ""
 
 
 def texts(data: Data, key: str) -> tuple[str, ...]:
-    """A list of texts; empty when there is none."""
+    """Return a list's items as strings; empty if it is no list."""
     value = data.get(key)
     return tuple(str(item) for item in value) if isinstance(value, list) else ()
 
 
 def part(data: Data, key: str) -> Data:
-    """A mapping inside; empty when there is none."""
+    """Return a nested mapping, or an empty one."""
     value = data.get(key)
     return value if isinstance(value, dict) else {}
 
 
 def parts(data: Data, key: str) -> tuple[Data, ...]:
-    """A list of mappings inside; empty when there is none."""
+    """Return the mappings in a list; empty if it is no list."""
     value = data.get(key)
     return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
 
 
 def breach(data: Data) -> BreachFact | None:
-    """A Breach; None when there is none."""
+    """Return None if the record has no breach."""
     gate = part(data, "gate")
     if not gate:
         return None
@@ -78,7 +80,7 @@ def breach(data: Data) -> BreachFact | None:
 
 
 def result(data: Data) -> ResultFact:
-    """A LoadResult; a verdict that this program does not know is unknown."""
+    """An unrecognised verdict becomes UNKNOWN."""
     metrics = part(data, "metrics")
     found = {name: number(metrics, name) for name in metrics}
     return ResultFact(
@@ -90,7 +92,7 @@ def result(data: Data) -> ResultFact:
 
 
 def proof(data: Data, at_s: float, cold: bool) -> ProofFact:
-    """A HostProof; a state that this program does not know proves nothing."""
+    """An unrecognised state becomes UNVERIFIED."""
     state = text(data, "state")
     return ProofFact(
         host=text(data, "host"),
@@ -104,7 +106,7 @@ def proof(data: Data, at_s: float, cold: bool) -> ProofFact:
 
 
 def plan(data: Data) -> PlanFact:
-    """A Plan; each gate once, in the order of the steps."""
+    """List each gate once, in step order."""
     steps = parts(data, "steps")
     gates = dict.fromkeys(_gate(one) for step in steps for one in parts(step, "gates"))
     return PlanFact(
@@ -119,7 +121,6 @@ def plan(data: Data) -> PlanFact:
 
 
 def recovery(data: Data) -> RecoveryFact:
-    """What a run knows of etcd before it does anything for it."""
     return RecoveryFact(
         quorum=text(data, "quorum"),
         why=text(data, "why"),
@@ -129,7 +130,7 @@ def recovery(data: Data) -> RecoveryFact:
 
 
 def recovered(begun: RecoveryFact, data: Data) -> RecoveryFact:
-    """What came of it. Without another command, the one from the beginning stands."""
+    """Add the outcome. The initial next command stays unless the record has another."""
     return replace(
         begun,
         members=texts(data, "members"),
@@ -141,7 +142,7 @@ def recovered(begun: RecoveryFact, data: Data) -> RecoveryFact:
 
 
 def phase(data: Data) -> PhaseResult:
-    """A PhaseResult, as a report in JSON or a journal has it."""
+    """Parse a phase result from a journal or a JSON report."""
     return PhaseResult(
         phase=text(data, "phase"),
         kind=text(data, "kind"),
@@ -157,19 +158,16 @@ def phase(data: Data) -> PhaseResult:
 
 
 def skipped(data: Data) -> SkipPhase:
-    """A phase that was passed over."""
     return SkipPhase(text(data, "phase"), text(data, "kind"), text(data, "why"))
 
 
 def continued(data: Data) -> Continued:
-    """What a run knows of the one that it goes on from."""
     phases = tuple(phase(one) for one in parts(data, "phases"))
     passed_over = tuple(map(skipped, parts(data, "skipped")))
     return Continued(text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne"))))
 
 
 def later(data: Data) -> Later:
-    """A phase that was left to another run."""
     return Later(text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on"))
 
 
@@ -192,7 +190,7 @@ def _figure(data: Data) -> Figure:
 
 def _finding(data: Data) -> Finding:
     severity = _verdict(text(data, "severity"))
-    return Finding(severity, text(data, "text"), text(data, "advice"))
+    return Finding(severity, text(data, "text"), text(data, "advice"), code=text(data, "code"))
 
 
 def _gate(data: Data) -> GateFact:

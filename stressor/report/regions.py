@@ -1,4 +1,4 @@
-"""When a run and each of its phases were on, as Grafana marks times in its graphs."""
+"""Grafana annotations for a run and its phases."""
 
 import html
 import json
@@ -10,12 +10,12 @@ from stressor.report.fold import fold
 from stressor.report.spans import spans
 
 MARK = "stressor"
-"""The tag that a dashboard asks for."""
+"""The tag that dashboards filter on."""
 
 
 @dataclass(frozen=True, slots=True)
 class Region:
-    """A stretch of time on the wall clock. `phase` is empty for the run as a whole."""
+    """A wall-clock time range. `phase` is empty for the whole run."""
 
     phase: str
     from_unix_s: float
@@ -24,8 +24,7 @@ class Region:
 
 
 def regions(journal: Journal) -> tuple[Region, ...]:
-    """The run until its journal ends, and each phase while it had load. Empty: the journal does not
-    say when that was."""
+    """Return one region for the run and one for each phase's load; none if the journal has no times."""
     return tuple(_regions(journal))
 
 
@@ -45,7 +44,7 @@ def _regions(journal: Journal) -> Iterator[Region]:
 
 
 def annotation(region: Region, cluster: str) -> bytes:
-    """The body for Grafana's annotations API. It shows the text as HTML."""
+    """Render the body for Grafana's annotations API, which displays the text as HTML."""
     kind = f"phase:{region.phase}" if region.phase else "run"
     document = {
         "time": round(1000 * region.from_unix_s),

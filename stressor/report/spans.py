@@ -1,4 +1,4 @@
-"""When the phases of a run had their load, on the wall clock: what to ask a Prometheus about."""
+"""Wall-clock load times of phases, for Prometheus queries."""
 
 from collections.abc import Iterator
 
@@ -10,9 +10,10 @@ from stressor.report.phases import results
 
 
 def spans(journal: Journal) -> tuple[Span, ...]:
-    """One for each phase of the plan, in its order: from when the load of its first step was held
-    until that of its last one ended, what lies between steps included. A phase without load has a
-    problem instead. Empty: nothing was planned."""
+    """Return a span for each planned phase, from its first step's hold to the end of its last.
+
+    A phase without load has a `problem` instead.
+    """
     return tuple(_spans(journal))
 
 
@@ -30,5 +31,5 @@ def _spans(journal: Journal) -> Iterator[Span]:
 def _held(phase: PhaseEvidence, anchor_unix_s: float) -> Span:
     held = [step.held for step in phase.steps if step.held is not None]
     if not held:
-        return Span(phase.phase, 0.0, 0.0, "no load was held, or the journal ends before it did")
+        return Span(phase.phase, 0.0, 0.0, "the load never reached its hold, or the journal ends during it")
     return Span(phase.phase, anchor_unix_s + held[0].from_s, anchor_unix_s + held[-1].to_s)

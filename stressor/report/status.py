@@ -1,4 +1,4 @@
-"""The short live view of a run from its journal: works with the API down and from any terminal."""
+"""The short status view."""
 
 from collections.abc import Iterator
 
@@ -8,18 +8,17 @@ from stressor.report.quorum import short
 from stressor.report.text import CUT_OFF
 
 SILENCE_S = 5.0
-"""A run that lives writes samples and acknowledgements every second; guards kill after as much
-silence from it (the beat time-out), so its load ends about now."""
+"""A live run writes records every second. This equals the guards' heartbeat timeout, so after this much silence they
+kill the load."""
 
 
 def render(report: RunReport, now_s: float) -> str:
-    """The view at `now_s`, seconds since the run's anchor on CLOCK_BOOTTIME; ends in a newline."""
+    """Render the status at `now_s`, in seconds since the run's anchor on CLOCK_BOOTTIME."""
     return "\n".join(_lines(report, now_s)) + "\n"
 
 
 def silent(report: RunReport, now_s: float) -> bool:
-    """Whether a run that has not ended has stopped writing. A last word from the future is of an
-    earlier boot."""
+    """Return whether an unfinished run has stopped writing. A record from the future is from an earlier boot."""
     if report.exit_code is not None:
         return False
     return report.last_s is None or abs(now_s - report.last_s) > SILENCE_S
@@ -61,11 +60,11 @@ def _end(report: RunReport, now_s: float) -> Iterator[str]:
         yield from row("NEXT", report.next_command)
     elif silent(report, now_s):
         ago = None if report.last_s is None else now_s - report.last_s
-        yield from row("SILENT", f"the process is gone or stopped: last word {seconds(ago)} ago")
+        yield from row("SILENT", f"the process is gone or stopped: last record {seconds(ago)} ago")
         yield from row("", CUT_OFF)
         if report.summary:
             yield from row("", report.summary)
         yield from row("NEXT", report.next_command)
     else:
-        yield from row("RUNNING", f"last word {seconds(now_s - (report.last_s or 0.0))} ago")
+        yield from row("RUNNING", f"last record {seconds(now_s - (report.last_s or 0.0))} ago")
         yield from row("NEXT", "stressor abort   (stops it; safe to repeat)")

@@ -1,5 +1,7 @@
-"""The report as text: what was done, what was seen, who is proven clean; verdict and next command
-come last, where a terminal leaves the eye."""
+"""Terminal output for a run: the full report, scorecard, status and final summary.
+
+The verdict and next command come last, so that they stay on screen.
+"""
 
 from collections.abc import Iterator
 
@@ -10,11 +12,11 @@ from stressor.report.lines import RULE, WIDTH, command, item, moment, number, ob
 from stressor.report.quorum import short, whole
 from stressor.report.scorecard import brief, scorecard
 
-CUT_OFF = "the run was cut off: its process was killed or still runs"
+CUT_OFF = "the run has not finished: its process was killed or is still running"
 
 
 def render(report: RunReport, width: float = WIDTH) -> str:
-    """The whole report, ending in a newline. `width` is that of its table."""
+    """Render the full report. `width` applies to its table."""
     return "\n".join(_lines(report, width)) + "\n"
 
 
@@ -38,9 +40,9 @@ def _head(report: RunReport) -> Iterator[str]:
     yield from row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}")
     yield from row("started", f"{moment(report.started_unix_s)} by {report.who or '?'} on {report.host or '?'}")
     if report.reason:
-        yield from row("why", report.reason)
+        yield from row("reason", report.reason)
     if report.continued is not None:
-        yield from row("continues", f"run {report.continued.run}")
+        yield from row("resumes", f"run {report.continued.run}")
     if report.argv:
         yield from row("command", " ".join(report.argv))
     if report.plan is None:
@@ -52,7 +54,7 @@ def _head(report: RunReport) -> Iterator[str]:
         yield from row("ACCEPTED", note)
     plan = report.plan
     guarded = f"steps {plan.steps}, guarded hosts {len(plan.guarded)}"
-    yield from row("plan", f"{guarded}, all load gone at {seconds(plan.deadline_s)} at the latest")
+    yield from row("plan", f"{guarded}, load deadline {seconds(plan.deadline_s)}")
 
 
 def _steps(report: RunReport) -> Iterator[str]:
@@ -63,14 +65,14 @@ def _steps(report: RunReport) -> Iterator[str]:
         yield from item(f"ordered {seconds(step.ordered_s)}, created {seconds(step.created_s)}")
         if step.dropped is not None:
             made = "an unknown number of" if step.created is None else step.created
-            yield from item(f"start dropped, {made} jobs made: {step.dropped}")
+            yield from item(f"start dropped, {made} Jobs created: {step.dropped}")
         yield from _results(step)
         for breach in step.breaches:
             yield from item(f"{breach.action or 'gate'}: {_breach(breach)}")
 
 
 def _figures(report: RunReport) -> Iterator[str]:
-    """What stands behind the scorecard, for who wants to know."""
+    """Render the measurements behind the scorecard."""
     for phase in report.phases:
         if not (phase.figures or phase.reasons or phase.findings):
             continue
@@ -79,7 +81,7 @@ def _figures(report: RunReport) -> Iterator[str]:
         for figure in phase.figures:
             yield from item(_figure(figure))
         for reason in phase.reasons:
-            yield from item(f"not valid: {reason}")
+            yield from item(f"invalid: {reason}")
         for finding in phase.findings:
             yield from item(finding.text)
 
@@ -88,7 +90,7 @@ def _figure(figure: Figure) -> str:
     count = "" if figure.n is None else f", n {observed(figure.n, figure.expected)}"
     ends = (figure.low, figure.high)
     interval = "" if None in ends else f" ({number(figure.low)} to {number(figure.high)})"
-    return f"{figure.name} {number(figure.value)}{interval}{count}, by {figure.source}"
+    return f"{figure.name} {number(figure.value)}{interval}{count}, from {figure.source}"
 
 
 def _params(step: StepFact) -> str:
@@ -113,7 +115,7 @@ def _breach(breach: BreachFact) -> str:
     limit = f"{breach.comparison} {number(breach.limit)}"
     value = "stale" if breach.stale else number(breach.value)
     since = f"since {seconds(breach.since_s)}"
-    return f"{breach.signal} of {breach.source} {value}, limit {limit}, {since}"
+    return f"{breach.signal} on {breach.source} {value}, limit {limit}, {since}"
 
 
 def _stop(stop: StopFact | None) -> Iterator[str]:
@@ -150,12 +152,12 @@ def _hosts(report: RunReport) -> Iterator[str]:
             yield from row("guard", f"{guard.host} {line}")
     if report.cleanup is not None:
         outcome = "done" if report.cleanup.ok else "NOT DONE"
-        yield from row("clean-up", f"{outcome} {report.cleanup.detail}")
+        yield from row("cleanup", f"{outcome} {report.cleanup.detail}")
 
 
 def _proof(proof: ProofFact) -> str:
     killed = f", {proof.stopped} processes killed" if proof.stopped else ""
-    cold = ", by a connection of its own" if proof.cold else ""
+    cold = ", over a new SSH connection" if proof.cold else ""
     detail = f": {proof.detail}" if proof.detail else ""
     return f"{proof.host} {proof.state}{killed}{cold}{detail}"
 
@@ -187,7 +189,7 @@ def _fit(text: str, width: int) -> str:
 def _by_hand(report: RunReport) -> Iterator[str]:
     if report.by_hand:
         yield ""
-        yield from row("BY HAND", "an abort from any machine, with the key and without any file:")
+        yield from row("MANUAL", "to abort from any machine, with only the SSH key:")
     for line in report.by_hand:
         yield from command(line)
 
@@ -196,13 +198,13 @@ def _end(report: RunReport) -> Iterator[str]:
     if report.unknown_kinds:
         yield from row("note", f"records of unknown kinds: {', '.join(report.unknown_kinds)}")
     if report.cut:
-        yield from row("note", "the journal's last line was torn and is not counted")
+        yield from row("note", "the journal's last line is incomplete and was ignored")
     if report.exit_code is None:
         yield from row("CUT OFF", f"{CUT_OFF} (stage {report.stage})")
     for proof in report.proofs:
         if not proof.proven:
-            yield from row("UNPROVEN", f"{proof.host}: load may still run there ({proof.state})")
-    if len(report.phases) > 1:  # Findings have pushed the table out of sight.
+            yield from row("UNPROVEN", f"{proof.host}: load may still be running ({proof.state})")
+    if len(report.phases) > 1:  # The findings have scrolled the table off screen.
         yield from brief(report.phases)
     if report.summary:
         yield from row("summary", report.summary)

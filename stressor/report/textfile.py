@@ -1,5 +1,4 @@
-"""What a Prometheus is told of a run after its end, and of how that stands beside the nights
-before."""
+"""Prometheus metrics for a finished run and its regression status."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
@@ -18,8 +17,7 @@ from stressor.report.exposition import (
 )
 
 MOST_SOURCES = 50
-"""Of one figure in one phase. Where each of hundreds of hosts has its own, they stay in the report:
-a series each, night after night, is what a Prometheus dies of."""
+"""Cardinality limit per measurement and phase. Per-host values above it appear only in the report."""
 STANDINGS = ("suspect", "confirmed", "accepted")
 
 
@@ -30,8 +28,8 @@ def ended(
     found: Mapping[str, Judgement],
     known: Sequence[Known] = (),
 ) -> Families:
-    """`is_open` as in `exposition.load_unproven`. `found` and `known` are the judgement of the
-    history that ends with this run, as `core.tonight` has it; empty: there is none."""
+    """`is_open` is as in `is_load_unproven`. `evaluations` and `acknowledged` describe the history that ends with this
+    run, and are empty without a history."""
     families, where = Families(), {"cluster": run.cluster, "suite": run.suite}
     add_run(families, where, run.run, run.version, run.started_unix_s)
     families.add("stressor_run_end_timestamp_seconds", ended_unix_s, **where)
@@ -54,7 +52,7 @@ def _add_standings(
     found: Mapping[str, Judgement],
     accepted: Set[str],
 ) -> None:
-    """Of a figure that more than MOST_SOURCES hosts have each, those only that are worse."""
+    """For a measurement with more than MAX_SOURCES sources, export only the regressed ones."""
     figures = Counter(map(_figure_of, found))
     for name, judgement in found.items():
         standing = _standing(judgement, name in accepted)
@@ -64,12 +62,12 @@ def _add_standings(
 
 
 def _figure_of(metric: str) -> str:
-    """The name of a metric without its source, as `core.past.Metric` writes it."""
+    """Remove the trailing ` (source)` from a metric name."""
     return metric.partition(" (")[0]
 
 
 def _add_phase(families: Families, where: Mapping[str, str], phase: PastPhase) -> Counter[str]:
-    """How many of its figures are valid, void, or left out for their number."""
+    """Add the phase's metrics. Return the counts of valid, invalid and omitted measurements."""
     labels = {"phase": phase.phase, **where}
     add_verdict(families, "stressor_phase_verdict", phase.verdict, labels)
     valid = [one for one in phase.figures if one.figure.value is not None and not phase.doubt]
@@ -84,15 +82,14 @@ def _add_phase(families: Families, where: Mapping[str, str], phase: PastPhase) -
 
 
 def _add_figure(families: Families, one: PastFigure, source: str, labels: Mapping[str, str]) -> None:
-    """Under what it was measured ("at 0.41 cores: ") is no part of a metric's name: there would be
-    new names whenever a plan changes."""
+    """Move a condition prefix (`at 0.41 cores: `) into the source label, so metric names survive plan changes."""
     under, colon, name = one.figure.name.rpartition(": ")
     source = f"{under}{colon}{source}"
     add_measured(families, FIGURE, name, one.figure.value, source=source, **labels)
 
 
 def _standing(found: Judgement, accepted: bool) -> str | None:
-    """Empty: it is no worse. None: nobody knows, as the newest run has not measured it."""
+    """Return "" for no regression, or None if the latest run did not measure the metric."""
     if any(changepoint.is_open(one) for one in found.changes):
         return "confirmed"
     if any(one.regression and one.standing is Standing.SUSPECT for one in found.changes):

@@ -1,4 +1,4 @@
-"""Nights from the journals of their runs: all that `stressor nightly` does, but for the load."""
+"""Evaluate prepared journals as `stressor nightly` does, without running any load."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -12,11 +12,11 @@ from tests.report.journals import HEADER, clean, raw
 
 BEGAN_S = 1_790_000_000
 Nights = Callable[[int, bytes, int], Night]
-"""The night of a day, from the journal of its run and its exit code."""
+"""Takes a day, a journal and an exit code."""
 
 
 def nights_in(folder: Path) -> Nights:
-    """Nights whose state and history are in a folder."""
+    """Keep the state and history in `folder`."""
 
     def of(day: int, journal: bytes, code: int) -> Night:
         name = f"r{day:02}"
@@ -28,7 +28,7 @@ def nights_in(folder: Path) -> Nights:
 
 
 def written(folder: Path, name: str, journal: bytes, began_s: int) -> None:
-    """The journal where the run of that name would have it."""
+    """Write the journal under the given run ID and start time."""
     path = journal_path(folder, name)
     path.parent.mkdir(parents=True)
     journal = journal.replace(f"{BEGAN_S}.0".encode(), f"{began_s}.0".encode())
@@ -36,5 +36,5 @@ def written(folder: Path, name: str, journal: bytes, began_s: int) -> None:
 
 
 def slower(per_s: float) -> bytes:
-    """A run whose load wrote so much a second on one node."""
+    """Return the journal of a clean run with this IOPS value on one node."""
     return raw(clean()).replace(b"812.5", str(per_s).encode())

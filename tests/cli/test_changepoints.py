@@ -1,4 +1,4 @@
-"""`stressor changepoints` as a nightly job starts it."""
+"""`stressor changepoints` with a table file."""
 
 import json
 from collections.abc import Iterable
@@ -16,7 +16,7 @@ CPU = (25.1, 24.6, 25.4, 24.9, 25.3, 24.7, 25.0, 25.2, 24.8, 25.1, 32.3, 31.9, 3
 
 @pytest.fixture
 def file(tmp_path: Path) -> Path:
-    """cpu rises on the eleventh day; room falls there, and says itself that this is worse."""
+    """`cpu` rises on day 11. `room` falls then, and its `worse` column says that lower is worse."""
     rows = [
         f"2025-06-{day:02},{row}"
         for day, cpu in enumerate(CPU, 1)
@@ -80,12 +80,12 @@ def test_too_short_a_history_does_not_pass(file: Path) -> None:
     [
         (("--worse", "cpu=up"), "--worse cpu=up: worse `up` is not valid"),
         (("--precision", "cpu="), "--precision cpu=: precision `` is not valid"),
-        (("--precision", "cpi=3"), "no run has measured 'cpi'\nthere are: 'cpu', 'room'"),
-        (("--metric", "cpi"), "no run has measured 'cpi'\nthere are: 'cpu', 'room'"),
+        (("--precision", "cpi=3"), "no run has measured 'cpi'\navailable metrics: 'cpu', 'room'"),
+        (("--metric", "cpi"), "no run has measured 'cpi'\navailable metrics: 'cpu', 'room'"),
         (("--since", "monday"), "--since monday: time `monday` is not a date"),
         (
             ("--since", "2025-06-14"),
-            "--since 2025-06-14: the newest run began before, at 2025-06-13T00:00:00Z",
+            "--since 2025-06-14: no run matches; the latest started at 2025-06-13T00:00:00Z",
         ),
     ],
 )
@@ -178,7 +178,7 @@ def test_short_baseline_is_reported() -> None:
         ("cpus", "r10", 8, ["metric"], "matches no metric. Did you mean cpu?"),
         ("cpu", "r61", 8, ["run"], "in run r61 matches no run"),
         ("cpu", "r1", 8, ["regression"], "matches no open regression"),
-        ("cpu", "r10", 0, [], "KNOWN cpu"),
+        ("cpu", "r10", 0, [], "ACKED cpu"),
         ("excluded", "r10", 8, [], "VERDICT FAIL"),
     ],
 )

@@ -1,4 +1,4 @@
-"""`stressor changepoints` over the store of runs: field report 001, replayed."""
+"""`stressor changepoints` with the history database, replaying a kubelet upgrade that slowed pod startup."""
 
 import json
 import shutil
@@ -26,7 +26,7 @@ Store = Callable[[Iterable[PastRun]], Path]
 
 @pytest.fixture(scope="module")
 def empty(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """To make a store takes longer than most tests."""
+    """Creating a database takes longer than most tests, so it is copied."""
     path = tmp_path_factory.mktemp("store") / "history.db"
     with open_store(str(path)):
         return path
@@ -34,7 +34,7 @@ def empty(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def store(tmp_path: Path, empty: Path) -> Store:
-    """Puts runs into a store, and says where it is."""
+    """Return a function that stores runs and returns the database's path."""
     shutil.copy(empty, tmp_path / "history.db")
 
     def put(runs: Iterable[PastRun]) -> Path:
@@ -106,7 +106,7 @@ def test_the_night_that_made_pods_slower_is_suspected_and_then_confirmed(store: 
 def test_the_least_difference_is_how_far_a_figure_may_be_off_and_a_tenth_at_least(
     store: Store, name: str, off: float | None, words: tuple[str, ...], least: float
 ) -> None:
-    """The interval of `node_pods_per_s` says how far hosts lie apart."""
+    """The interval of `node_pods_per_s` is a spread across hosts, not an uncertainty."""
     low, high = (None, None) if off is None else (800.0 - off, 800.0 + off)
     one = phase(figure(name, 800.0, low=low, high=high))
     where = store(run(number, one) for number in range(10))
@@ -124,18 +124,18 @@ def test_a_terminal_says_whose_history_it_is(store: Store) -> None:
 
 
 def test_only_what_the_newest_run_was_to_measure_is_judged(store: Store) -> None:
-    """A phase that was taken out of the suite would be unknown for ever."""
+    """Otherwise a phase that was removed from the suite would stay unknown forever."""
     where = store((*nights(SLOWER + 1), run(SLOWER + 2, phase(name="cpu"))))
     assert document(where)["metrics"] == []
     void = replace(night(SLOWER + 3).phases[0], figures=(), doubt="void", verdict=Verdict.UNKNOWN)
     store((run(SLOWER + 3, void),))
     found = document(where)
-    assert {one["unknown"] for one in found["metrics"]} == {"the newest run has not measured it"}
+    assert {one["unknown"] for one in found["metrics"]} == {"not measured in the latest run"}
     assert len(found["metrics"]) == 3
 
 
 def test_a_metric_has_one_name_whatever_else_was_measured_that_night(store: Store) -> None:
-    """Of two queues one is full every night, and the other one on some."""
+    """One queue is full in every run, the other only in some."""
     full, rare = (PastFigure(Figure("wait_s", 1.0, queue), queue) for queue in ("full", "rare"))
     where = store(run(number, phase(full, rare, name="api")) for number in range(10))
     names = [one["metric"] for one in document(where)["metrics"]]
@@ -162,7 +162,7 @@ def test_each_suite_has_a_history_of_its_own(store: Store) -> None:
     assert document(where)["suite"] == "nightly"
     missing = called("--store", where, "--suite", "x").exception
     assert isinstance(missing, ConfigError)
-    assert "no such run" in str(missing)
+    assert "no matching run" in str(missing)
 
 
 def test_a_run_is_judged_beside_those_before_it_whoever_ran_later(store: Store) -> None:
@@ -194,7 +194,7 @@ def test_a_known_regression_is_muted_until_its_acceptance_expires(store: Store, 
         (READY, "the new kubelet"),
     ]
     shown = called("--store", where, "--ack", tmp_path / "acks.yaml").stdout
-    assert f"KNOWN     {READY} +50.0% since 2026-10-19T14:13:20Z; until" in shown
+    assert f"ACKED     {READY} +50.0% since 2026-10-19T14:13:20Z; until" in shown
     found = document(where, "--ack", acks(tmp_path, f"r{SLOWER}", "2026-10-21"))
     assert (found["exit_code"], len(changes(found)), found["known"]) == (8, 2, [])
     shown = called("--store", where, "--ack", tmp_path / "acks.yaml").stdout

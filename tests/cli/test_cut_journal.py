@@ -1,7 +1,7 @@
-"""A run may die after any record, or in the middle of one: whoever reads its journal says so.
+"""A run can die after or within any record, and every reader must report it as unfinished.
 
-The journal is that of a run that passed on the lab (a CPU phase on two nodes), with shorter paths
-and without the samples and beats of its clean-up.
+The fixture is a passed lab run (a CPU phase on two nodes), with shorter paths and without the samples and heartbeats of
+its cleanup.
 """
 
 import gzip
@@ -32,7 +32,7 @@ RUN = "r965ee5"
 
 @cache
 def lines() -> tuple[bytes, ...]:
-    packed = (Path(__file__).parent / "fixtures" / "full-run.jsonl.gz").read_bytes()
+    packed = (Path(__file__).parents[1] / "cli" / "fixtures" / "full-run.jsonl.gz").read_bytes()
     return tuple(gzip.decompress(packed).splitlines(keepends=True))
 
 
@@ -41,7 +41,7 @@ def halves(line: bytes) -> tuple[bytes, bytes]:
 
 
 def cuts_at_turns() -> Iterator[bytes]:
-    """In the middle of the first record of each kind, and behind it; but for the whole."""
+    """Cut within and after the first record of each kind; never the complete journal."""
     kinds = [turn_of(line) for line in lines()]
     for at in map(kinds.index, TURNS):
         before = b"".join(lines()[:at])

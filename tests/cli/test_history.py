@@ -1,4 +1,4 @@
-"""`stressor history` and `stressor compare` as an operator calls them."""
+"""`stressor history` and `stressor compare`."""
 
 import json
 from collections.abc import Callable
@@ -30,7 +30,7 @@ def _journal(state: Path, run: str, text: bytes) -> Path:
 
 @pytest.fixture
 def state(tmp_path: Path) -> Path:
-    """Two runs, of which one was stopped."""
+    """A state directory with one passed and one aborted run."""
     _journal(tmp_path, "r1", raw(clean()))
     _journal(tmp_path, "r2", raw(aborted()).replace(b"1790000000.0", b"1790086400.0"))
     return tmp_path
@@ -38,7 +38,7 @@ def state(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def call(state: Path) -> Call:
-    """A verb in the state folder, without what the machine's own CI and configuration say."""
+    """Invoke a command, isolated from this machine's CI variables and configuration."""
     mine = {"STRESSOR_STATE": str(state), "STRESSOR_CONFIG": "/dev/null"}
     mine["XDG_CONFIG_HOME"] = str(state)
     theirs = dict.fromkeys((*REVISION, *BUILD_URL, "GITHUB_RUN_ID", "STRESSOR_HISTORY"))
@@ -58,12 +58,12 @@ def _json(done: Result) -> dict[str, Any]:
 
 
 def test_runs_are_imported_listed_and_shown(call: Call, state: Path) -> None:
-    assert isinstance(call(history, "list").exception, ConfigError), "who only looks makes no store"
+    assert isinstance(call(history, "list").exception, ConfigError), "a read-only command must not create the database"
     assert not (state / "history.db").exists()
     done = call(history, "import")
     assert done.exit_code == 0
     first, second, *_, last = done.stdout.splitlines()
-    assert first == "r1  2026-09-21T14:13:20Z pass, 2 of 2 figures count"
+    assert first == "r1  2026-09-21T14:13:20Z pass, 2 of 2 measurements valid"
     assert second == "r2  2026-09-22T14:13:20Z fail, nothing measured"
     assert last == "NEXT      stressor history show"
     assert [one.split()[1:3] for one in call(history, "list").stdout.splitlines()] == [
@@ -97,7 +97,7 @@ def test_the_ci_job_is_that_of_a_single_run(call: Call) -> None:
         return [(one["job"]["revision"], one["job"]["build_url"]) for one in runs]
 
     call(history, "import", **env)
-    assert jobs() == [("", ""), ("", "")], "old runs are none of today's job"
+    assert jobs() == [("", ""), ("", "")], "old runs do not belong to the current job"
     call(history, "import", "r2", **env)
     call(history, "import", "r1", "--revision", "def", **env)
     assert jobs() == [("def", "https://ci/7"), ("abc", "https://ci/7")]
@@ -113,7 +113,7 @@ def test_what_became_of_a_metric_as_json(call: Call) -> None:
     assert point["doubt"] == "load was stopped: slow fsyncs 7 above 0"
     missing = call(history, "show", "sync_iosp").exception
     assert "did you mean `sync_iops`?" in str(missing)
-    assert "measured anything" in str(call(history, "show", "--suite", "x").exception)
+    assert "no matching run has measurements" in str(call(history, "show", "--suite", "x").exception)
 
 
 def test_a_name_out_of_a_journal_moves_no_cursor_in_an_error() -> None:
@@ -134,7 +134,7 @@ def test_i4_json_has_a_value_that_does_not_count_and_says_so(call: Call, state: 
 
 
 def test_two_runs_are_compared_without_a_store_too(call: Call, state: Path) -> None:
-    assert call(compare, "r1", "r2").exit_code == 6, "nothing of the second one counts"
+    assert call(compare, "r1", "r2").exit_code == 6, "the second run has no valid measurement"
     _journal(state, "r3", raw(clean()).replace(b"812.5", b"900.5"))
     said = _json(call(compare, "r1", "r3", "-o", "json"))
     assert [one["change"] for one in said["figures"]] == ["unproven", "none"]
@@ -143,7 +143,7 @@ def test_two_runs_are_compared_without_a_store_too(call: Call, state: Path) -> N
     call(history, "import", "r1")
     journal_path(state, "r1").unlink()
     assert call(compare, "r1", "r3").exit_code == 0, "one from the store, one from its journal"
-    assert "no run `r9`" in str(call(compare, "r1", "r9").exception)
+    assert "run `r9` not found" in str(call(compare, "r1", "r9").exception)
 
 
 def test_a_run_that_was_imported_before_its_end_is_compared_as_it_ended(call: Call, state: Path) -> None:

@@ -1,4 +1,4 @@
-"""`stressor metrics` as an operator calls it, against a Prometheus that is played."""
+"""`stressor metrics` against a fake Prometheus."""
 
 import json
 from pathlib import Path
@@ -68,16 +68,16 @@ def test_a_time_that_is_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        (["--end", "5"], "--end belongs to --start"),
-        (["--start", "5", "--run", "x"], "contradict"),
+        (["--end", "5"], "--end needs --start"),
+        (["--start", "5", "--run", "x"], "cannot be used together"),
         (["--start", "1.7e9", "--end", "1.7e9"], "must be before"),
-        (["--start", "1.7e9", "--end", "9e9"], "not in the future"),
-        (["--start", "20260901"], "no time with its zone"),
-        (["--start", "1790000000000"], "no time with its zone"),
-        (["--start", "2026-09-01T10:00:00"], "no time with its zone"),
-        (["--start", "nan"], "no time with its zone"),
-        (["--start", "yesterday"], "no time with its zone"),
-        (["--set", "job"], "write it like"),
+        (["--start", "1.7e9", "--end", "9e9"], "must not be in the future"),
+        (["--start", "20260901"], "not a time with a time zone"),
+        (["--start", "1790000000000"], "not a time with a time zone"),
+        (["--start", "2026-09-01T10:00:00"], "not a time with a time zone"),
+        (["--start", "nan"], "not a time with a time zone"),
+        (["--start", "yesterday"], "not a time with a time zone"),
+        (["--set", "job"], "expected NAME=VALUE"),
     ],
 )
 def test_what_makes_no_sense_is_refused(tmp_path: Path, words: list[str], why: str) -> None:

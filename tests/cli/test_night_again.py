@@ -1,4 +1,4 @@
-"""`stressor nightly --confirm-within`: a second run in the same night, and what it is taken for."""
+"""`stressor nightly --confirm-within`: rerunning suspected phases."""
 
 import json
 import os
@@ -42,12 +42,12 @@ if number and not again:
 print(json.dumps({"run": "r11b" if again else "r11"}))
 sys.exit(second if again else first)
 """
-"""In the place of `stressor run`, whose journals are there already."""
+"""Replaces `stressor run`; its journals are prepared in advance."""
 
 
 @pytest.fixture(scope="module")
 def earlier(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Night]:
-    """After eleven calm nights one whose load wrote a quarter less."""
+    """Eleven stable runs, then one with 25 % fewer IOPS."""
     folder = tmp_path_factory.mktemp("nights")
     night = nights_in(folder)
     for day in range(11):
@@ -57,13 +57,13 @@ def earlier(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Night]:
 
 @pytest.fixture
 def suspicious(earlier: tuple[Path, Night], tmp_path: Path) -> Night:
-    """That night, with its history in a folder of its own."""
+    """The last run's result, with a private copy of its history."""
     copytree(earlier[0], tmp_path, dirs_exist_ok=True)
     return earlier[1]
 
 
 def again(folder: Path, first: Night, per_s: float) -> Night:
-    """The night after a second run that wrote so much a second."""
+    """Add a rerun that measured `iops`."""
     journal = slower(per_s).replace(b'"demo"', b'"demo-again"')
     written(folder, "r11b", journal, BEGAN_S + 86400 * 11 + 600)
     env = {"STRESSOR_STATE": str(folder)}
@@ -73,8 +73,8 @@ def again(folder: Path, first: Night, per_s: float) -> Night:
 @pytest.mark.parametrize(
     ("per_s", "repeat", "said"),
     [
-        (612.5, "shown", "612.5 again in the same night, and the next one decides"),
-        (811.5, "gone", "not again in the same night, but 811.5"),
+        (612.5, "shown", "reproduced by the rerun (612.5); the next nightly run decides"),
+        (811.5, "gone", "not reproduced by the rerun (811.5)"),
     ],
 )
 def test_a_suspect_is_told_with_what_a_second_run_says(
@@ -83,18 +83,18 @@ def test_a_suspect_is_told_with_what_a_second_run_says(
     night = again(tmp_path, suspicious, per_s)
     shown = " ".join(report.text(night).split())
     assert f"{SUSPECT} -25.0% in 2026-10-02T14:13:20Z only: {said}" in shown
-    assert "AGAIN run r11b, exit code 0, of what was suspected" in shown
-    assert night.exit_code == 0, "it confirms nothing"
+    assert "RERUN run r11b, exit code 0, suspected phases only" in shown
+    assert night.exit_code == 0, "a rerun never confirms a regression"
     (metric,) = json.loads(report.as_json(night))["again"]["suspects"]
     assert metric == {"metric": SUSPECT, "value": per_s, "repeat": repeat}
     summary = night_markdown.render(night)
-    assert "Once more: run r11b, exit code 0, of what was suspected" in summary
+    assert "Rerun: run r11b, exit code 0, suspected phases only" in summary
     assert said in summary
     assert said in "".join(ElementTree.fromstring(night_junit.render(night)).itertext())
 
 
 def test_a_second_run_is_no_night(suspicious: Night, tmp_path: Path) -> None:
-    """Were it one, two runs of one odd night would confirm what no other night has shown."""
+    """Otherwise two runs in one unusual night would confirm a regression."""
     again(tmp_path, suspicious, 612.5)
     with open_store(str(tmp_path / "history.db")) as store:
         assert [one.run for one in store.runs()][-2:] == ["r11", "r11b"]
@@ -115,7 +115,7 @@ def test_a_second_run_that_was_stopped_has_its_exit_code_reach_the_caller(
     assert told == ("stressor abort --run r11b" if code == 98 else "stressor report r11")
     assert replace(night, run_code=99).exit_code == 99
     (suite,) = ElementTree.fromstring(night_junit.render(night))
-    assert suite.get("errors") == ("1" if kept else "0"), "no green report of load that may live"
+    assert suite.get("errors") == ("1" if kept else "0"), "the report must not pass while load may be alive"
     assert (suite.get("failures"), suite.get("skipped")) == ("0", "0" if kept else "1")
 
 
@@ -123,13 +123,13 @@ def test_a_second_run_that_cannot_be_read_says_nothing(suspicious: Night, tmp_pa
     env = {"STRESSOR_STATE": str(tmp_path)}
     night = heard(suspicious, Ran(0, "r11b", 1.0), str(tmp_path / "history.db"), env)
     shown = " ".join(report.text(night).split())
-    assert "AGAIN run r11b, exit code 0, of what was suspected: not kept: " in shown
-    assert "only: not measured again in the same night" in shown
+    assert "RERUN run r11b, exit code 0, suspected phases only: not stored: " in shown
+    assert "only: not measured by the rerun" in shown
 
 
 @pytest.mark.slow
 def test_only_suspected_phases_are_run_and_in_a_suite_of_their_own(suspicious: Night, tmp_path: Path) -> None:
-    """The child is a real one. It is refused here, for there is no such inventory."""
+    """The child is a real `stressor run`, which fails because the inventory is missing."""
     phasefile = tmp_path / "demo.yaml"
     phasefile.write_text("suite: demo\nphases: [{name: cpu}, {name: disk, needs: [cpu]}]\n")
     how = Asked(phasefile, ("--inventory", str(tmp_path / "none.yaml")), "10m")
@@ -158,9 +158,10 @@ def test_only_suspected_phases_are_run_and_in_a_suite_of_their_own(suspicious: N
 
 @pytest.fixture
 def played(suspicious: Night, tmp_path: Path) -> Play:
-    """`stressor nightly --confirm-within` once more for the suspicious night: what the two runs end
-    with, and the signal that comes when the load of the first one is over. How it ended, and how
-    many runs there were."""
+    """Run `nightly --confirm-within` with two fake runs' exit codes, and a signal sent after the first run's load.
+
+    Returns the exit code and the number of runs.
+    """
     assert suspicious.name == "r11"
     again(tmp_path, suspicious, 612.5)
     (tmp_path / "stressor").mkdir()
@@ -188,7 +189,7 @@ def test_no_load_is_started_after_a_run_that_did_not_come_through(played: Play, 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_no_load_is_started_after_a_signal_that_came_too_late_to_stop_any(played: Play, number: signal.Signals) -> None:
-    """`run` takes them to its end. Once its load is over, its exit code does not tell of them."""
+    """Once its load has ended, `run` does not reflect a signal in its exit code."""
     assert played(0, 0, number) == (0, 1)
 
 
@@ -227,7 +228,7 @@ def test_the_second_run_has_the_options_of_the_first_but_for_those_that_chose_it
     assert how.options == (
         "--inventory", "a.yaml", "--accept", "x=y", "--accept", "z=1", "--election-timeout", "5.0",
     )  # fmt: skip
-    assert asked(("none.yaml",), "30m") is None, "the run will say that there is no such file"
+    assert asked(("none.yaml",), "30m") is None, "`run` reports the missing file"
 
 
 def test_what_cannot_be_confirmed_is_said_before_the_load(tmp_path: Path) -> None:

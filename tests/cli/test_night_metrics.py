@@ -1,4 +1,4 @@
-"""`stressor nightly --metrics`: what a Prometheus says is kept and judged like the run's own."""
+"""`stressor nightly --metrics`: Prometheus results are stored and evaluated like other measurements."""
 
 import json
 from collections.abc import Iterator
@@ -94,7 +94,7 @@ def test_a_kubelet_that_takes_more_is_confirmed_also_by_a_store_that_was_lost(si
     assert suspect.exit_code == 0
     assert f"{CPU} +27.0% in" in report.text(suspect)
     assert site.night(12, vector(0.1, 0.321)).exit_code == 8
-    anew = ("--store", str(site.folder / "anew.db"))
+    anew = ("--store", str(site.folder / "new.db"))
     assert CliRunner().invoke(history, ("import", *anew), env=site.env).exit_code == 0
     said = json.loads(CliRunner().invoke(changepoints, (*anew, "-o", "json"), env=site.env).stdout)
     assert [one["metric"] for one in said["metrics"] if one["verdict"] == "fail"] == [CPU]
@@ -116,8 +116,8 @@ def test_a_query_without_a_value_is_told_and_no_pass_though_it_never_had_one(
     assert f"NO VALUE  {name}: " in report.text(first)
     assert json.loads(report.as_json(first))["no_value"] == first.unmeasured
     assert f'<testcase name="{name}" classname="lab.demo"><error' in night_junit.render(first)
-    assert "kubelet" in night_markdown.render(first).partition("Not judged")[2]
-    assert "Prometheus has no value of 1" in report.headline(first)
+    assert "kubelet" in night_markdown.render(first).partition("Not evaluated")[2]
+    assert "Prometheus returned no value for 1" in report.headline(first)
 
 
 @pytest.mark.slow
@@ -132,7 +132,7 @@ def test_nobody_is_asked_while_somebody_waits_for_the_end(site: Site) -> None:
     for code in (98, 99, 143):
         assert night_metrics.measure(site.asked(), site.env, Ran(code, "r1", 1.0)) == {}
     late = Ran(0, "r1", 1.0, told_to_end=True)
-    assert "told to end" in night_metrics.measure(site.asked(), site.env, late)[CPU]
+    assert "was interrupted" in night_metrics.measure(site.asked(), site.env, late)[CPU]
     assert site.played.asked == []
 
 
@@ -141,12 +141,12 @@ def test_answers_that_cannot_be_kept_or_read_are_not_passed_over(site: Site) -> 
     journal = journal_path(site.folder, "r00")
     file = journal.with_name("prometheus.json")
     file.write_text("{")
-    with pytest.raises(JournalError, match=r"prometheus\.json beside it"):
+    with pytest.raises(JournalError, match=r"prometheus\.json next to the journal"):
         past_of(journal)
     file.unlink()
     file.mkdir()
     (why,) = night_metrics.measure(site.asked(), site.env, Ran(0, "r00", 1.0)).values()
-    assert why.startswith("not kept: ")
+    assert why.startswith("not saved: ")
 
 
 @pytest.mark.slow
@@ -171,7 +171,7 @@ def test_a_second_run_in_the_same_night_is_asked_about_too(site: Site) -> None:
 def test_what_is_wrong_with_the_options_is_told_before_any_load(tmp_path: Path) -> None:
     for words, why in (
         (("--metrics", "x.yaml"), "--metrics needs --prometheus"),
-        (("--metrics-phase", "cpu"), "--metrics-phase belongs to --metrics"),
+        (("--metrics-phase", "cpu"), "--metrics-phase needs --metrics"),
     ):
         assert why in CliRunner().invoke(nightly, ("x.yaml", *words)).stderr
     (tmp_path / "small.yaml").write_text(PROFILE.replace("higher", "more"))

@@ -1,4 +1,4 @@
-"""`stressor nightly --profile-phase`: which function grew, and that no abort waits for it."""
+"""`stressor nightly --profile-phase`: reports slower functions, and never delays an abort."""
 
 import json
 import os
@@ -34,7 +34,7 @@ while not os.path.islink(pid):
     time.sleep(0.01)
 sys.exit(98)
 """
-"""In the place of `stressor`: a run whose load may be alive, while profiles are being recorded."""
+"""Replaces `stressor`: the run exits 98 while the collector is still recording."""
 
 
 def recorded(folder: Path, day: int, name: str, phase: str = "disk") -> None:
@@ -87,7 +87,7 @@ def test_the_exit_code_of_a_run_that_was_stopped_waits_for_no_profile(tmp_path: 
     assert (done.exit_code, done.stderr) == (98, "")
     stat = Path("/proc", os.readlink(tmp_path / "pid"), "stat")
     end_s = time.monotonic() + LAST_S
-    # It may be reaped at any moment, in the middle of a look too.
+    # The process may be reaped at any moment, even during a read.
     with suppress(FileNotFoundError, ProcessLookupError):
         while ") Z " not in stat.read_text():
             assert time.monotonic() < end_s, "it still records"
@@ -97,7 +97,7 @@ def test_the_exit_code_of_a_run_that_was_stopped_waits_for_no_profile(tmp_path: 
 @pytest.mark.parametrize(
     ("said", "code", "told"),
     [
-        ('{"folder": "/p", "recordings": []}', 0, "kept in /p"),
+        ('{"folder": "/p", "recordings": []}', 0, "saved in /p"),
         (
             '{"recordings": [{"component": "etcd", "state": "missing", "why": "x"}]}',
             6,
@@ -125,4 +125,4 @@ def test_they_are_recorded_on_the_cluster_of_the_run() -> None:
     found = collect.make_context("collect", list(how.argv[5:])).params
     assert (found["inventory"], found["phase"]) == ("site.yaml", "disk")
     done = CliRunner().invoke(nightly, ("x.yaml", "--profile-seconds", "5"))
-    assert "--profile-seconds belongs to --profile-phase" in done.stderr
+    assert "--profile-seconds needs --profile-phase" in done.stderr

@@ -1,4 +1,4 @@
-"""`stressor nightly`: its child, what it makes of a run, and the exit code of both."""
+"""`stressor nightly`: its child process, the evaluation, and the exit code."""
 
 import io
 import json
@@ -74,7 +74,7 @@ def test_options_of_run_are_passed_on_and_what_it_refuses_is_a_night_without_mea
     done = CliRunner().invoke(nightly, (*words, *reports), env=env)
     said = json.loads(done.stdout)
     assert (done.exit_code, said["run"], said["metrics"]) == (2, None, [])
-    assert said["not_measured"] == "options or files are wrong, and nothing was started"
+    assert said["not_measured"] == "invalid options or files; nothing was started"
     assert 'errors="1"' in (tmp_path / "junit.xml").read_text()
     assert (tmp_path / "summary.md").read_text().startswith("earlier step\n## Nightly\n")
 
@@ -86,22 +86,22 @@ def night(tmp_path: Path) -> Nights:
 
 def test_each_night_is_kept_and_judged_beside_those_before(night: Nights) -> None:
     codes = [night(day, slower(812.5 + day % 3), 0).exit_code for day in range(11)]
-    assert codes == [6] * 9 + [0, 0], "what is normal is known from the tenth night on"
+    assert codes == [6] * 9 + [0, 0], "the baseline needs ten runs"
     suspect = night(11, slower(610.5), 0)
     assert suspect.exit_code == 0
-    assert "-25.0% in 2026-10-02T14:13:20Z only: run it once" in report.text(suspect)
+    assert "-25.0% in 2026-10-02T14:13:20Z only: run it" in report.text(suspect)
     confirmed = night(12, slower(611.5), 7)
-    assert confirmed.exit_code == 8, "it says more than a limit that the run has missed"
+    assert confirmed.exit_code == 8, "a regression outranks a failed run"
     shown = report.text(confirmed).splitlines()
-    assert shown[0] == "NIGHT     run r12, exit code 7, 2 of 2 figures count"
+    assert shown[0] == "NIGHTLY   run r12, exit code 7, 2 of 2 measurements valid"
     assert "VERDICT   FAIL  exit code 8" in shown
     stopped = night(13, raw(aborted()), 99)
     assert stopped.exit_code == 99
     assert report.headline(stopped) == (
-        "run r13, exit code 99, a night without measurement: a limit broke, and load was stopped"
+        "run r13, exit code 99, nothing measured: a limit was breached and the load was stopped"
     )
     said = json.loads(report.as_json(stopped))
-    assert {one["unknown"] for one in said["metrics"]} == {"the newest run has not measured it"}
+    assert {one["unknown"] for one in said["metrics"]} == {"not measured in the latest run"}
 
 
 def test_where_load_may_be_alive_no_history_is_waited_for(night: Nights, tmp_path: Path) -> None:
@@ -120,17 +120,16 @@ def test_a_run_that_cannot_be_kept_keeps_its_exit_code_and_is_no_pass(night: Nig
         7,
         99,
     ]
-    # Where the line is broken hangs on how long the path of the store is.
-    assert "not judged: " in " ".join(report.text(night(4, raw(clean()), 0)).split())
+    # The line breaks depend on the length of the store's path.
+    assert "not evaluated: " in " ".join(report.text(night(4, raw(clean()), 0)).split())
 
 
 def test_of_a_run_that_was_killed_nobody_knows_whether_its_load_is_dead(night: Nights) -> None:
     found = replace(night(0, raw(clean()), 137), name="", run=None)
     shown = report.text(found).splitlines()
-    assert shown[:2] == [
-        "NIGHT     run ?, exit code 137, a night without measurement: it was killed, and",
-        "          nobody has proven its load dead",
-    ]
+    assert " ".join(" ".join(shown).split()).startswith(
+        "NIGHTLY run ?, exit code 137, nothing measured: the run was killed, and its load is not proven dead"
+    )
     assert shown[-1] == "NEXT      stressor abort"
 
 
@@ -165,4 +164,4 @@ def test_the_child_reports_as_json() -> None:
 
 def test_a_store_that_cannot_be_used_is_told_before_any_load() -> None:
     done = CliRunner().invoke(nightly, ("x.yaml", "--store", "mysql://x"))
-    assert "a store is a file" in str(done.exception)
+    assert "must be a file" in str(done.exception)

@@ -1,4 +1,4 @@
-"""Histories from files: what is read, and what is said of files that are none."""
+"""Parsing a history from a table file."""
 
 import json
 from collections.abc import Iterable

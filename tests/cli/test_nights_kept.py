@@ -1,13 +1,12 @@
-"""A night goes on from what the one before has left in the store."""
+"""The cache that one nightly run leaves for the next."""
 
 import json
-from pathlib import Path
 
 import grimp
 import pytest
 
 from stressor.cli import nights_kept, nights_store
-from stressor.core import kept
+from stressor.core import changepoint, kept
 from stressor.core.changepoint import Rules
 from stressor.core.tonight import tonight
 from stressor.history.store import open_store
@@ -22,7 +21,7 @@ def where(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 def test_every_night_says_what_it_would_say_without_the_one_before(where: str) -> None:
-    """Field report 001 from its first night to after its fix; what is kept is used, too."""
+    """Replays a regression from the first run until after its fix."""
     used = 0
     with open_store(where) as store:
         for number in range(FIXED + 6):
@@ -55,8 +54,7 @@ def test_what_another_program_has_kept_is_not_used(where: str) -> None:
 
 
 def test_whichever_code_judges_counts() -> None:
-    """All of core that a judgement needs: a change of any of it makes what was kept void."""
-    names = {Path(str(module.__file__)).name for module in nights_kept.JUDGES}
-    imported = grimp.build_graph("stressor", cache_dir=None).find_upstream_modules(kept.__name__)
-    in_core = {name for name in imported if name.startswith("stressor.core.")} | {kept.__name__}
-    assert names == {f"{name.rpartition('.')[2]}.py" for name in in_core}
+    package = changepoint.__name__.rpartition(".")[0]
+    imported = grimp.build_graph("stressor", cache_dir=None).find_upstream_modules(changepoint.__name__)
+    expected = {name for name in imported if name.startswith(f"{package}.")} | {changepoint.__name__, kept.__name__}
+    assert {module.__name__ for module in nights_kept.JUDGES} == expected

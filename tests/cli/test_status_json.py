@@ -1,4 +1,4 @@
-"""`stressor status -o json`: the facts of the journal, and whether its run still writes."""
+"""`stressor status -o json`."""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""`stressor nightly --notify`: what others hear, and that it changes nothing else."""
+"""`stressor nightly --notify`: what is sent, and that failures never change the exit code."""
 
 import json
 import os
@@ -51,8 +51,8 @@ def test_a_chat_hears_of_a_bad_night_and_grafana_when_it_was(folder: Path) -> No
     assert [one.path for one in got] == ["/api/annotations"] * 2 + ["/s3cret"]
     assert [one.login for one in got] == ["Bearer s3cret"] * 2 + [None]
     assert [one.json["tags"][-1] for one in got[:2]] == ["run", "phase:disk"]
-    assert "a limit broke, and load was stopped" in got[2].json["text"]
-    assert "asked for: night.yaml --reason 'a b'" in got[2].json["text"]
+    assert "a limit was breached and the load was stopped" in got[2].json["text"]
+    assert "arguments: night.yaml --reason 'a b'" in got[2].json["text"]
 
 
 @pytest.mark.slow
@@ -73,8 +73,8 @@ def test_where_load_may_be_alive_only_people_are_told_and_soon(
         assert "LOAD MAY BE ALIVE" in box.got[0].json["text"]
         assert len(box.got) == 1
     said = capsys.readouterr().err
-    assert said.startswith("NOTIFY  webhook chat: 1 may not have arrived: ")
-    assert said.count("\n") == 1, "no journal is looked for"
+    assert said.startswith("NOTIFY  webhook chat: 1 message(s) may not have arrived: ")
+    assert said.count("\n") == 1, "the journal must not be read"
     assert "s3cret" not in said
 
 
@@ -91,7 +91,7 @@ def test_whatever_fails_the_exit_code_is_not_touched(folder: Path, capsys: pytes
     with inbox() as box:
         broken = Night(0, 60.0, found={"no such metric": None})  # type: ignore[dict-item]
         others(folder, box.url).tell(broken, ())
-    assert capsys.readouterr().err == "NOTIFY  not everybody was told: AttributeError\n"
+    assert capsys.readouterr().err == "NOTIFY  some notifications were not sent: AttributeError\n"
 
 
 @pytest.mark.slow
@@ -105,8 +105,8 @@ def test_nightly_tells_of_a_run_that_was_refused_and_ends_as_the_run_did(folder:
     got, retry = box.got
     assert retry == got
     text = json.loads(got.body)["text"]
-    assert "asked for: phases/nightly.yaml --inventory none" in text
-    assert "NOTIFY  webhook chat: 1 may not have arrived: it answered 500" in done.stderr
+    assert "arguments: phases/nightly.yaml --inventory none" in text
+    assert "NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 500" in done.stderr
     assert "s3cret" not in done.output
 
 
@@ -123,7 +123,7 @@ for _ in range(3000):
 print(json.dumps({"run": "r1"}))
 sys.exit(int(pathlib.Path("code").read_text()))
 """
-"""Stands in for `stressor run`: a child of `nightly` finds it in the current folder."""
+"""Replaces `stressor run`: the child of `nightly` imports it from the current directory."""
 
 
 def nightly_with(
@@ -132,7 +132,7 @@ def nightly_with(
     folder: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Result:
-    """`nightly` beside a run that ends with `code` once it has its silence."""
+    """Run `nightly` with a fake run that exits with `code` once its silence exists."""
 
     def noted(box: Inbox, got: Received) -> bytes:
         if got.path == "/api/v2/silences":
@@ -176,7 +176,7 @@ def test_who_does_not_wait_for_the_end_of_a_silence_still_hears_that_load_may_be
 
     done = nightly_with(impatient, 98, folder, monkeypatch)
     assert done.exit_code == 98
-    assert "alerts may be, until the deadline of the run" in done.stderr
+    assert "alerts may stay silenced until the run's deadline" in done.stderr
 
 
 def test_a_file_with_mistakes_ends_it_before_any_load(folder: Path) -> None:

@@ -26,7 +26,7 @@ from stressor.report.fold import fold
 from stressor.report.live import Present, add_live
 from stressor.report.past import past
 from stressor.report.verdict import RunVerdict, evaluate_run
-from tests.cli.test_cut_journal import lines as read_passed_run
+from tests.cli.test_cut_journal import lines
 from tests.exporter.pages import told, value
 from tests.report import journals
 
@@ -139,7 +139,7 @@ def test_readers_agree_with_the_run(ending, path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.ci
 def test_readers_agree_with_a_run_that_passed(path, monkeypatch):
-    path.write_bytes(b"".join(read_passed_run()))
+    path.write_bytes(b"".join(lines()))
     check_run_and_readers(path, monkeypatch, "pass", 0)
 
 

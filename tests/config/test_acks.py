@@ -1,4 +1,4 @@
-"""Accepted changes, as somebody writes them down."""
+"""Parsing the file of acknowledged regressions."""
 
 import json
 
@@ -43,8 +43,8 @@ def test_expiry_may_have_any_unambiguous_spelling(expires: str) -> None:
         ("r28", "", "acks.yaml:3: `run` is empty"),
         ("reason", "reson", "acks.yaml:4: unknown key `reson` (did you mean `reason`?)"),
         ("- metric", "metric", "acks.yaml:3: not valid YAML"),
-        (GOOD, "known: 7", "acks.yaml:1: this must be a list, each with metric, run, reason"),
-        (GOOD, "[7]", "acks.yaml:1: an entry has metric, run, reason, expires"),
+        (GOOD, "known: 7", "acks.yaml:1: expected a list of entries with metric, run, reason"),
+        (GOOD, "[7]", "acks.yaml:1: an entry must be a mapping with metric, run, reason, expires"),
     ],
 )
 def test_mistakes_are_told_with_their_line(old: str, new: str, said: str) -> None:

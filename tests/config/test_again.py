@@ -1,4 +1,4 @@
-"""A phase file with some phases of another one."""
+"""Building the phase file of a rerun."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +14,7 @@ PHASES = Path(__file__).resolve().parents[2] / "phases"
 
 @pytest.mark.parametrize("name", ["smoke", "nightly", "staging-full", "demo"])
 def test_each_phase_of_a_suite_can_be_run_alone_as_it_was(tmp_path: Path, name: str) -> None:
-    """Though the suite may have taken it from another file."""
+    """Includes phases that the suite imports from another file."""
     path = PHASES / f"{name}.yaml"
     whole = load_suite(path, inventory=None)
     for phase in whole.phases:
@@ -47,5 +47,5 @@ def test_a_file_that_has_lost_the_phase_is_said_to_have(tmp_path: Path) -> None:
     path = tmp_path / "a.yaml"
     for text in ("suite: a\nphases: [{name: b}]\n", "[]\n", "suite: a\nphases: 3\n"):
         path.write_text(text)
-        with pytest.raises(ConfigError, match=r"a\.yaml: has no phase c any more"):
+        with pytest.raises(ConfigError, match=r"a\.yaml: no longer has the phase c"):
             only(path, ("c",))

@@ -1,4 +1,4 @@
-"""Whom a night is told to: a file without secrets, and those that it names."""
+"""Loading the notification file and its secrets."""
 
 from pathlib import Path
 
@@ -109,19 +109,19 @@ annotations:
     said = [one.partition("notify.yaml:")[2] for one in caught.value.mistakes]
     expected = [
         "3: `format`: must be slack or json",
-        "4: `url`: is a secret: write {file: PATH} or {variable: NAME} in its place",
+        "4: `url`: is a secret: write {file: PATH} or {variable: NAME} instead",
         "5: missing `name`",
         "5: unknown key `nam` (did you mean `name`?)",
-        "7: `url`: everybody on the way could read it: use https://",
+        "7: `url`: it would be sent unencrypted: use https://",
         "8: `ca_file`: no certificates in PEM: ",
-        "11: `url`: the variable is not set, or is not one word",
-        "14: `url`: the variable is not set, or is not one word",
-        "16: `alertmanager`: an address only; a login is a `token`",
-        "17: `matchers`: one must name a value exactly",
+        "11: `url`: the variable is not set, or is not a single word",
+        "14: `url`: the variable is not set, or is not a single word",
+        "16: `alertmanager`: an address only; use `token` for credentials",
+        "17: `matchers`: add an exact matcher",
         "18: item 1 of `protect`: must be text",
         "19: `token`: No such file or directory",
         "21: `grafana`: no address: write it like https://server.example:9090",
-        "22: `token`: is a secret: write {file: PATH} or {variable: NAME} in its place",
+        "22: `token`: is a secret: write {file: PATH} or {variable: NAME} instead",
     ]
     assert [one[: len(begin)] for one, begin in zip(said, expected, strict=True)] == expected
     assert "s3cret" not in str(caught.value)
@@ -130,14 +130,14 @@ annotations:
 @pytest.mark.parametrize(
     ("old", "new", "said"),
     [
-        ("tickets", "team-chat", "5: `team-chat` is there already"),
+        ("tickets", "team-chat", "5: `team-chat` is already defined"),
         (
             """'cluster="staging"'""",
             """'severity="critical"'""",
             '11: `matchers`: severity="critical" is protected',
         ),
-        ("9093/", "9093/?a=1", "10: `alertmanager`: must be an address only"),
-        ("https://grafana", "http://grafana", "14: `token`: everybody on the way could read it"),
+        ("9093/", "9093/?a=1", "10: `alertmanager`: must not have a query string"),
+        ("https://grafana", "http://grafana", "14: `token`: it would be sent unencrypted"),
     ],
 )
 def test_what_does_not_fit_together_is_told(folder: Path, old: str, new: str, said: str) -> None:
@@ -148,5 +148,5 @@ def test_what_does_not_fit_together_is_told(folder: Path, old: str, new: str, sa
 
 
 def test_a_file_that_tells_nobody_is_a_mistake(folder: Path) -> None:
-    with pytest.raises(ConfigError, match="this tells nobody: write some of webhooks, silence"):
+    with pytest.raises(ConfigError, match="no notification target: add at least one of webhooks, silence"):
         loaded(folder, "webhooks: []")

@@ -1,4 +1,4 @@
-"""What a second run in the same night says of a suspect."""
+"""Classifying the rerun of a suspected regression."""
 
 import re
 from collections import Counter
@@ -13,7 +13,7 @@ HIGHER = Rules(5.0, Worse.HIGHER)
 
 
 def nights(last: float, scatter: float = 3.0, seed: int = 7) -> list[Night]:
-    """Forty at 100, and the newest one."""
+    """Forty points around 100, followed by `last`."""
     chance = Random(f"nights {seed}")
     values = [*(100 + chance.gauss(0, scatter) for _ in range(40)), last]
     return [Night(86400.0 * at, value) for at, value in enumerate(values)]
@@ -31,7 +31,7 @@ def suspected(history: list[Night], rules: Rules) -> Change:
         (3.0, 150.0, 131.0, Repeat.SHOWN),
         (3.0, 150.0, 101.0, Repeat.GONE),
         (3.0, 150.0, 60.0, Repeat.GONE),
-        # It scatters so much that 150 would be suspected by nobody.
+        # With this much noise, 150 would not be suspected.
         (18.0, 180.0, 150.0, Repeat.BETWEEN),
         (18.0, 180.0, 130.0, Repeat.BETWEEN),
         (18.0, 180.0, 110.0, Repeat.GONE),
@@ -44,7 +44,7 @@ def test_what_a_second_run_says(scatter: float, first: float, second: float | No
 
 
 def test_a_change_that_lasts_is_hardly_ever_called_gone() -> None:
-    """Though its first run looked worse than it is: else nobody would have suspected it."""
+    """Even though a suspect's first run tends to overstate the change."""
     said: Counter[Repeat] = Counter()
     for seed in range(1000):
         chance = Random(seed)
@@ -62,7 +62,7 @@ def test_what_is_odd_the_other_way_is_not_the_same_again() -> None:
 
 
 def test_only_what_the_newest_run_shows_first_is_run_again() -> None:
-    """A change that is confirmed needs no second run, and one for the better is none to fear."""
+    """Confirmed changes and improvements need no rerun."""
     for values, count in (((150.0,), 1), ((150.0, 151.0), 0), ((50.0,), 0), ((101.0,), 0)):
         history = nights(100.0)
         start_s = history[-1].at_s
@@ -73,7 +73,6 @@ def test_only_what_the_newest_run_shows_first_is_run_again() -> None:
 
 
 def test_a_second_run_never_confirms() -> None:
-    """It is the same night: whatever it shows, the suspect is one until the next."""
     history = nights(150.0)
     assert suspected(history, HIGHER).standing is Standing.SUSPECT
     assert judge(history, HIGHER).verdict().value == "pass"

@@ -1,4 +1,4 @@
-"""Which alerts may be silenced: whatever an operator asks for, the protected ones stay."""
+"""Protected alerts are never silenced, whatever the configuration."""
 
 import pytest
 from hypothesis import given
@@ -18,7 +18,7 @@ TEXT = st.text(max_size=8)
 
 
 def mutes(matchers: tuple[Matcher, ...], labels: dict[str, str]) -> bool:
-    """As Alertmanager decides it."""
+    """Apply Alertmanager's matching rule."""
     return all(one.matches(labels.get(one.label, "")) for one in matchers)
 
 
@@ -46,7 +46,7 @@ def test_all_other_alerts_that_are_meant_are_muted() -> None:
     assert mutes(matchers, alert)
     assert not mutes(matchers, {**alert, "cluster": "production"})
     assert not mutes(matchers, {**alert, "namespace": "bank"})
-    assert mutes(matchers, {**alert, "alertname": "NodeBusyBesideEtcd"}), "only names that begin so"
+    assert mutes(matchers, {**alert, "alertname": "NodeBusyBesideEtcd"}), "only name prefixes are protected"
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_matchers_are_read_as_alertmanager_writes_them(text: str, found: Matcher
 
 @pytest.mark.parametrize("text", ["", "a", "a==b", "a=b,c=d", 'a="b', 'a="b" c', "1a=b", 'a=~"("', 'a=b,c="d"'])
 def test_what_is_no_matcher_is_told(text: str) -> None:
-    with pytest.raises(ValueError, match=r"no matcher|no regular expression"):
+    with pytest.raises(ValueError, match=r"not a valid matcher|invalid regular expression"):
         matcher(text)
 
 

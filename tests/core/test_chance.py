@@ -1,4 +1,4 @@
-"""Chance from a seed is repeatable, and fair."""
+"""Seeded randomness is reproducible and uniform."""
 
 from collections import Counter
 from itertools import permutations

@@ -1,4 +1,4 @@
-"""Which night became slower, and what must not be taken for one."""
+"""Change point detection: true changes, and noise that must not count as one."""
 
 import json
 import math
@@ -37,20 +37,21 @@ def judged(values: Iterable[float | None], precision: float = 0.0, worse: Worse 
 
 
 def told(found: Judgement) -> list[tuple[int, Standing, bool]]:
-    """Of each change its first night, its standing, and whether it is for the worse."""
+    """Return each change's first position, status, and whether it is a regression."""
     return [(one.first_after, one.standing, one.regression) for one in found.changes]
 
 
 def noisy(level: float, count: int, seed: int) -> list[float]:
-    """Values that scatter by 4 % of the level."""
+    """Return values with 4 % noise around `level`."""
     chance = random.Random(seed)
     return [level * (1 + 0.04 * chance.gauss(0, 1)) for _ in range(count)]
 
 
 class Report001:
-    """Field report 001: with kubelet 1.33 its CPU went from 25 to 32 %, and pods were ready after
-    3000 ms in place of 2000, from night 28 on. Time stamps have whole seconds. Night 12 was odd, 9
-    and 21 were not measured. From night 34 on it is repaired."""
+    """From run 28, kubelet CPU goes from 25 to 32 % and pod startup from 2000 to 3000 ms (whole-second timestamps).
+
+    Run 12 is an outlier, runs 9 and 21 are missing, and run 34 has the fix.
+    """
 
     FIXED = 34
     NIGHTS = 44
@@ -73,7 +74,7 @@ class Report001:
 def test_report_001_is_found_in_its_night_and_confirmed_by_the_next(metric: str) -> None:
     values = getattr(Report001(), metric)
     precision = {"cpu": 0.1, "ready": 1000}[metric]
-    # On the thirteenth night nobody can know that it is an odd one.
+    # In the 13th run, an outlier looks like a change.
     assert told(judged(values[:13], precision)) == [(12, SUSPECT, True)]
     for count in (*range(10, 13), *range(14, 29)):
         assert told(judged(values[:count], precision)) == []
@@ -90,7 +91,7 @@ def test_report_001_is_resolved_once_by_the_fix(metric: str) -> None:
     values = getattr(Report001(), metric)
     precision = {"cpu": 0.1, "ready": 1000}[metric]
     fixed = Report001.FIXED
-    # The first good night may be an odd one: the regression is still open.
+    # The first good run may be an outlier, so the regression is still open.
     assert told(judged(values[: fixed + 1], precision))[0] == (28, CONFIRMED, True)
     for count in range(fixed + 2, Report001.NIGHTS + 1):
         found = judged(values[:count], precision)
@@ -100,17 +101,16 @@ def test_report_001_is_resolved_once_by_the_fix(metric: str) -> None:
 
 
 def test_report_001_leaves_the_other_metrics_alone() -> None:
-    """Six of them, each judged after every night; bench/changepoint says how often chance alone is
-    taken for a change."""
+    """Six metrics, evaluated after every run. bench/changepoint measures the false positive rate."""
     metrics = [Report001(seed).calm for seed in range(6)]
     counts = range(10, Report001.NIGHTS + 1)
     verdicts = {judged(one[:count], 0.1).verdict() for one in metrics for count in counts}
-    # The newest run of the 22 has no value.
+    # Run 21 has no value.
     assert verdicts == {Verdict.PASS, Verdict.UNKNOWN}
     assert all(judged(one, 0.1).changes == () for one in metrics)
 
 
-# What Otava's defaults fall for.
+# Cases in which Otava's defaults give false positives.
 
 
 def test_fewer_than_ten_runs_are_not_judged_and_do_not_pass() -> None:
@@ -118,7 +118,7 @@ def test_fewer_than_ten_runs_are_not_judged_and_do_not_pass() -> None:
     few = [100.0, 101.0, 102.0, 100.0, 200.0, 201.0, 202.0, 200.0, 201.0]
     found = judged(few)
     assert found.changes == ()
-    assert found.unknown == "too few runs have measured it: 9 of 10"
+    assert found.unknown == "measured by 9 runs; 10 are needed"
     assert found.verdict() is Verdict.UNKNOWN
     assert told(judged([*few, 203.0])) == [(4, CONFIRMED, True)]
 
@@ -190,7 +190,7 @@ def test_one_night_that_was_rounded_up_does_not_hide_a_step_of_the_precision() -
 
 
 def test_a_constant_metric_has_no_changes() -> None:
-    """Three tenths are not quite 0.1 on average."""
+    """The floating-point mean of 0.1 values is not exactly 0.1."""
     assert judged([0.1] * 97).changes == ()
     assert judged([0.0] * 30).changes == ()
 
@@ -200,7 +200,7 @@ def test_rounding_in_the_last_digit_is_no_change() -> None:
 
 
 def test_nights_without_a_value_are_left_out_and_not_filled() -> None:
-    """Otava repeats the value before; of NaN in a window it says nothing at all."""
+    """Otava repeats the previous value, and reports nothing for a window with NaN."""
     values: list[float | None] = [*noisy(25, 20, 1), *noisy(32, 10, 2)]
     gaps = {4: None, 17: math.nan, 18: math.inf, 19: None, 20: None, 25: -math.inf}
     holes = [gaps.get(at, value) for at, value in enumerate(values)]
@@ -211,12 +211,11 @@ def test_nights_without_a_value_are_left_out_and_not_filled() -> None:
 
 def test_a_night_that_was_not_measured_does_not_pass() -> None:
     found = judged([*noisy(25, 20, 1), None])
-    assert found.unknown == "the newest run has not measured it"
+    assert found.unknown == "not measured in the latest run"
     assert found.verdict() is Verdict.UNKNOWN
 
 
 def test_a_change_in_a_gap_lies_between_the_runs_on_either_side() -> None:
-    """Three weeks without a run are no single night."""
     values = [*noisy(25, 20, 1), *noisy(32, 5, 2)]
     history = [Night((at if at < 20 else at + 21) * DAY_S, value) for at, value in enumerate(values)]
     (change,) = judge(history, RULES).changes
@@ -226,7 +225,7 @@ def test_a_change_in_a_gap_lies_between_the_runs_on_either_side() -> None:
 
 def test_nights_out_of_order_are_a_mistake_of_the_caller() -> None:
     history = nights(noisy(25, 20, 1))
-    with pytest.raises(ValueError, match="order of time"):
+    with pytest.raises(ValueError, match="time order"):
         judge(history[::-1], RULES)
     for rules in (Rules(math.nan), Rules(-1.0), Rules(max_p=0.0), Rules(max_p=math.nan)):
         with pytest.raises(ValueError, match="precision"):
@@ -236,12 +235,12 @@ def test_nights_out_of_order_are_a_mistake_of_the_caller() -> None:
 @pytest.mark.parametrize(
     ("before", "between", "after", "first"),
     [
-        # One night between two levels belongs to the one that it is nearer.
+        # A single point between two levels joins the nearer one.
         ("30 30 29 31 30 29 30 31 30 30 30 31 30 30 31 31", "33", "23 21 22", 17),
         ("17 19 19 18 18 19 18 18 19 17 18 17", "28", "34 35 35 35 35 34", 12),
         ("22 22 22 23 23 22 22 22 22 23 22 23 21 23 23", "25", "17 19 18 19 18 19", 16),
         ("22 21 22 21 22 22 22 22 22 22 22 22", "18", "31 31 30", 13),
-        # Of two, the stranger one would make a level by itself.
+        # With two points, the more extreme one would form a level alone.
         ("25 24 25 24 24 25 26 25 24 24 25 25 24 25 26 25", "22 20", "29 31 30 30 31 31", 18),
         ("36 36 36 35 35 36 35 36 34 35 36 34 35 34 35 36", "29 28", "25 26 25 25 25 26", 16),
         ("25 25 26 25 26 24 25 26 25 25 25 24 25 25 24 24", "20 24", "18 17 19 18 17 18", 16),
@@ -254,12 +253,12 @@ def test_a_night_or_two_between_levels_are_no_level(before: str, between: str, a
 
 
 def test_three_nights_that_are_alike_by_chance_are_one_level() -> None:
-    """Two of them have no scatter, so that the third one is infinitely far off."""
+    """Two of them have no variance, so the third would be infinitely far from them."""
     calm = [22.0, 22, 21, 23, 22, 21, 21, 22, 22, 22, 22, 20, 21, 23, 22, 21, 23, 23, 20, 22, 23]
     assert told(judged([*calm, 26, 25, 25])) == [(21, CONFIRMED, True)]
 
 
-# Which way is worse, and back again.
+# Direction and resolution.
 
 
 @pytest.mark.parametrize(
@@ -320,11 +319,11 @@ def test_a_ratio_to_nothing_is_unknown() -> None:
     assert [one.ratio for one in changes] == [None] * 4
 
 
-# The next night costs less, and says the same.
+# Resuming from a checkpoint gives the same result.
 
 
 def lively(seed: int) -> list[float | None]:
-    """Six levels of some weeks each, with scatter, odd nights and holes."""
+    """Six levels of a few weeks each, with noise, outliers and gaps."""
     chance = random.Random(seed)
     values: list[float | None] = []
     for _ in range(6):
@@ -339,12 +338,12 @@ def lively(seed: int) -> list[float | None]:
 
 @pytest.mark.parametrize(("seed", "count"), [(2, 110), (3, 160), (53, 185), (65, 165)])
 def test_judging_on_is_the_same_as_judging_anew(seed: int, count: int) -> None:
-    """In these, nights that were not yet settled turned out otherwise later."""
+    """With these seeds, points after the checkpoint are classified differently later."""
     history = nights(lively(seed))
-    # It is kept in a file meanwhile.
+    # The checkpoint is stored as JSON in between.
     kept = json.loads(json.dumps(asdict(judge(history[:count], RULES).settled)))
-    outliers, borders = tuple(kept["outliers"]), tuple(kept["borders"])
-    settled = Settled(kept["nights"], outliers, kept["start"], borders, kept["digest"])
+    outliers, borders = tuple(kept["outliers"]), tuple(kept["boundaries"])
+    settled = Settled(kept["point_count"], outliers, kept["start"], borders, kept["digest"])
     anew = judge(history, RULES)
     assert judge(history, RULES, settled) == anew
     assert borders == tuple(one for one in anew.settled.borders if one <= settled.start)
@@ -361,8 +360,7 @@ def test_it_is_the_same_whenever_it_was_judged_before(seed: int, counts: list[in
 
 
 def test_a_window_is_settled_when_all_that_it_judges_is() -> None:
-    """Night 5 is an outlier and takes no place in a window, so that the first one ends with night
-    50. Of 70 nights, 0 to 49 are settled. Night 60 is an outlier, too, and far from the window."""
+    """Outlier 5 takes no slot, so the first window ends at point 50. Of 70 points, 0 to 49 are final."""
     values = noisy(25, 71, 3)
     values[5] = values[60] = 60.0
     assert [judged(values[:count]).settled.start for count in (70, 71)] == [0, 25]

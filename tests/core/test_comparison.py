@@ -1,4 +1,4 @@
-"""Two runs beside each other."""
+"""Comparing the measurements and versions of two runs."""
 
 from dataclasses import replace
 
@@ -62,7 +62,7 @@ def test_i4_what_one_run_did_not_measure_is_unknown_with_the_reason() -> None:
             (_only(other, measured), "before"),
         ):
             assert (found.change, found.ratio) == (Change.UNKNOWN, None)
-            assert getattr(found, side).doubt == why
+            assert getattr(found, side).invalid_reason == why
 
 
 def test_the_ratio_is_by_what_part_the_second_value_is_larger() -> None:

@@ -1,4 +1,4 @@
-"""Borders between levels: answers that others have published, and what the method promises."""
+"""E-divisive against published results, and the method's properties."""
 
 import math
 from collections.abc import Sequence
@@ -21,7 +21,7 @@ THREE_LEVELS = [0.3, 2.4, 1.5, -0.9, -0.5, 99.7, 98.3, 99.1, 149, 149.7, 149.5, 
 
 
 def relative(least: float) -> edivisive.Size:
-    """Otava's size of a step: by how much the one mean is more than the other, in `least`."""
+    """Otava's step size: the relative difference of the means, in multiples of `min_step`."""
 
     def size(before: Level, after: Level) -> float:
         if not (before.mean and after.mean):
@@ -35,14 +35,14 @@ def relative(least: float) -> edivisive.Size:
 def searched(
     values: Sequence[float], window: int, max_p: float, odds: edivisive.Odds = edivisive.odds
 ) -> frozenset[int]:
-    # Otava looks at borders with ten times the p from 0.05 down, and with twice of it above.
+    # Otava's candidate threshold is 10 times p below 0.05, and twice p above.
     first_p = max_p * 10 if max_p < 0.05 else max_p * 2
     found = edivisive.search(values, window=window, max_p=first_p, final=0, odds=odds, to_end=True)
     return found[0]
 
 
 def found(values: Sequence[float], window: int = 50, max_p: float = 0.001, least: float = 0.0) -> list[int]:
-    """The first value of each new level."""
+    """Return the first index of each new level."""
     levels = edivisive.levels(values, searched(values, window, max_p))
     return [one.start for one in edivisive.merge(levels, max_p, relative(least))][1:]
 
@@ -62,12 +62,12 @@ def test_answers_of_otavas_own_tests() -> None:
 
 @pytest.mark.parametrize("count", [2, 3, 4, 24, 25, 49, 50, 51, 99])
 def test_one_step_without_any_scatter_is_found_where_it_is(count: int) -> None:
-    """As the tests of MongoDB's signal-processing-algorithms have it, for 4 to 99."""
+    """From the tests of MongoDB's signal-processing-algorithms, for 4 to 99."""
     assert found([0.0] * count + [1.0] * count) == [count]
 
 
 TIGERBEETLE_ANSWERS = [
-    # p, least step, Otava's answer, and what it has that ours has not.
+    # p, minimum step, Otava's result, and the boundaries that only Otava finds.
     (0.01, 0.05, (15, 71), ()),
     (0.05, 0.05, (15, 71), ()),
     (0.1, 0.05, (10, 11, 15, 71, 363), (363,)),
@@ -84,7 +84,7 @@ TIGERBEETLE_ANSWERS = [
 def test_borders_judged_by_otavas_rules_give_otavas_answers(
     max_p: float, least: float, otavas: tuple[int, ...], _more: tuple[int, ...]
 ) -> None:
-    """So the search is the same, and what differs below are the two rules."""
+    """This shows that the search is the same, and that only the two rules differ."""
     borders = searched(TIGERBEETLE, 30, max_p, otavas_odds)
     levels = edivisive.levels(TIGERBEETLE, borders)
     assert otavas_merge(levels, max_p, relative(least)) == [*otavas]
@@ -94,13 +94,13 @@ def test_borders_judged_by_otavas_rules_give_otavas_answers(
 def test_fewer_borders_hold_than_with_otava(
     max_p: float, least: float, otavas: tuple[int, ...], more: tuple[int, ...]
 ) -> None:
-    """Its p are too small: it gives the standard deviation of the values for the one that they
-    estimate. And once it has removed a border, the one to the left keeps the p that it had."""
+    """Otava's p-values are too small: it uses the population standard deviation, and after removing a boundary it keeps
+    the old p of the one to the left."""
     assert found(TIGERBEETLE, 30, max_p, least) == sorted({*otavas} - {*more})
 
 
 def otavas_odds(before: Level, after: Level) -> float:
-    """Student's t with the variance of the population in the place of the sample's."""
+    """Student's t with the population variance instead of the sample variance."""
     squares = (one.squares * (one.count - 1) / one.count for one in (before, after))
     df = before.count + after.count - 2
     if df < 1:
@@ -110,7 +110,7 @@ def otavas_odds(before: Level, after: Level) -> float:
 
 
 def otavas_merge(levels: Sequence[Level], max_p: float, size: edivisive.Size) -> list[int]:
-    """`otava.analysis.merge`: it renews p and size of the two borders after a removed one."""
+    """`otava.analysis.merge`: it updates p and size only for the two boundaries after a removed one."""
     borders = [one.start for one in levels[1:]]
     known = {after.start: (before, after) for before, after in pairwise(levels)}
     while borders:
@@ -135,7 +135,7 @@ VALUES = st.lists(st.integers(-9, 9).map(float), min_size=2, max_size=14)
 @settings(max_examples=40)
 @given(VALUES)
 def test_the_first_border_has_the_largest_statistic(values: list[float]) -> None:
-    """Against the formula as it is written, with every pair of values."""
+    """Checked against the published formula over all pairs."""
     answers = iter([0.0])
     borders, _ = edivisive.search(values, window=len(values), max_p=0.5, final=0, odds=lambda *_: next(answers, 1.0))
     (border,) = borders

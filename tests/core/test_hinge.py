@@ -1,4 +1,4 @@
-"""The bend of a level line into a rise: found where it is, and only where there is one."""
+"""The hinge fit finds a bend where there is one, and only there."""
 
 import random
 from statistics import median
@@ -51,7 +51,7 @@ def test_the_seed_alone_decides_the_interval() -> None:
 
 
 def test_every_knee_is_found_where_it_is() -> None:
-    """At load 3 of 0 to 7, 8 % noise, from there on each load adds as much as there was."""
+    """The bend is at load 3 of 0 to 7, with 8 % noise; each further load adds the baseline latency."""
     rng = random.Random(2)
     found = [bend(LOADS, [median(own) for own in ramp(3, 1, 0.08, rng)]) for _ in range(200)]
     assert all(each is not None and each[1] > LEAST_F and 2.5 <= each[0] <= 3.5 for each in found)

@@ -1,4 +1,4 @@
-"""Windows of cumulative histograms, and what may be said of them."""
+"""Windows and quantiles of cumulative histograms."""
 
 import math
 from dataclasses import replace
@@ -34,7 +34,7 @@ def test_only_what_came_between_two_scrapes_counts() -> None:
     ("after", "why"),
     [
         (histogram(0.01, 0.02, start_s=8.0), "kube-apiserver was restarted: window discarded"),
-        (histogram(0.01, 0.02, start_s=None), "a restart would go unseen"),
+        (histogram(0.01, 0.02, start_s=None), "a restart could not be detected"),
         (histogram(0.01), "no request finished in the window: unknown"),
         (histogram(), "a counter went backwards: window discarded"),
         (replace(histogram(0.01, 0.02), sum_s=None), "x_seconds is missing"),

@@ -1,4 +1,4 @@
-"""What was judged of a history before, is used where it still holds, and nowhere else."""
+"""A cached evaluation is used only while its values and rules are unchanged."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -11,7 +11,7 @@ from stressor.core.changepoint import Judgement, Night, Rules, Settled, Worse, j
 from stressor.core.kept import Kept, judge_on, keep
 
 RULES = Rules(1.0, Worse.HIGHER)
-MARKED = Judgement((), (), "as it was kept", Settled())
+MARKED = Judgement((), (), "from the cache", Settled())
 
 
 def nights(values: Sequence[float | None]) -> list[Night]:
@@ -24,7 +24,7 @@ def calm(count: int) -> list[float | None]:
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[float | None]:
-    """Levels that last some nights, with odd and missing ones among them."""
+    """Levels of several runs each, with outliers and gaps."""
     values: list[float | None] = []
     for level in draw(st.lists(st.sampled_from([100.0, 110.0, 150.0]), min_size=1, max_size=6)):
         length = draw(st.integers(1, 40))
@@ -39,7 +39,7 @@ def histories(draw: st.DrawFn) -> list[float | None]:
 def test_it_is_always_what_the_whole_computation_says(
     values: list[float | None], count: int, change: int | None
 ) -> None:
-    """Whichever night it was kept in, and whether another night has been imported anew since."""
+    """For any cache position, also after a run was re-imported."""
     history = nights(values)
     known = keep(history[:count], RULES, judge(history[:count], RULES))
     if change is not None and change < len(history):
@@ -70,7 +70,7 @@ def test_a_night_that_says_otherwise_now_has_all_judged_anew(at: int) -> None:
 
 
 def test_a_longer_history_goes_on_from_what_is_settled() -> None:
-    """A border that is not there any more would be looked for in vain, if all were judged anew."""
+    """A boundary that is removed from the checkpoint stays missing, which a full search would not allow."""
     history = nights([*calm(100), *(value and value + 50 for value in calm(60))])
     found = judge(history[:150], RULES)
     assert 100 in found.settled.borders

@@ -1,4 +1,4 @@
-"""Ramps with a knee, without one, and those that say neither."""
+"""Ramps with a knee, without one, and inconclusive ramps."""
 
 import random
 from dataclasses import replace
@@ -16,7 +16,7 @@ def ramp(*ratios: float, samples: int = LEAST_SAMPLES) -> list[LoadStep]:
 
 
 def noisy(rng: random.Random, noise: float, knee: float = 99.0) -> list[LoadStep]:
-    """Six loads; from `knee` on each adds as much as the baseline has; medians of five."""
+    """Six loads with five samples each; from `knee` on, each adds the baseline latency."""
     level = {load: 0.1 * (1 + max(0.0, load - knee)) for load in range(1, 7)}
     return [
         LoadStep(float(load), tuple(value * max(0.01, rng.gauss(1, noise)) for _ in range(5)))
@@ -45,7 +45,7 @@ def test_a_rise_within_the_scatter_is_none() -> None:
     wide = (0.05, 0.1, 0.1, 0.4, 0.4)
     found = find([LoadStep(0, wide), *(LoadStep(i, wide[::-1][:3] + wide[2:4]) for i in (1, 2))], seed=1)
     assert isinstance(found, Inconclusive)
-    assert found.reasons == ("load 1: the latencies scatter as much as they rise: measure longer",)
+    assert found.reasons == ("load 1: the latency rise is within the noise; use longer steps",)
 
 
 @pytest.mark.slow
@@ -65,14 +65,14 @@ def test_the_ramp_of_the_field_report() -> None:
     steps = [LoadStep(load, (s,) * 9) for load, s in ((0, 0.173), (2, 0.157), (4, 0.408))]
     once = find(steps, seed=1)
     assert once == Inconclusive(
-        ("load 4: 2.4 times the baseline's latency, and nothing confirms it: repeat it, or go one step higher",),
+        ("load 4: 2.4 times the baseline latency, and nothing confirms it: repeat the step, or add a higher one",),
         calm_to=2,
     )
     calm_again = find([*steps, LoadStep(4, (0.2,) * 8)], seed=1, named="{:g} workers".format)
     assert calm_again == Inconclusive(
         (
-            "4 workers: 2.4 times the baseline's latency, but only 1 of 2 steps was slow: repeat"
-            " it, or go one step higher",
+            "4 workers: 2.4 times the baseline latency, but only 1 of 2 steps was slow:"
+            " repeat the step, or add a higher one",
         ),
         calm_to=2,
     )
@@ -97,10 +97,10 @@ def test_the_multiple_itself_is_calm() -> None:
     ("steps", "why"),
     [
         ([], "the ramp has no baseline"),
-        (ramp(1), "the ramp has one load only"),
-        (ramp(1, 2.6, 1, 1), "latency fell from 2.6 to 1 times the baseline's while load grew"),
-        (ramp(1, 1, 3, 3, 1.1), "latency fell from 3 to 1.1 times the baseline's while load grew"),
-        ([*ramp(1, 1, 1), *ramp(2)], "the baseline itself went from 100 ms to 200 ms"),
+        (ramp(1), "the ramp has only one load level"),
+        (ramp(1, 2.6, 1, 1), "latency fell from 2.6 to 1 times the baseline while load grew"),
+        (ramp(1, 1, 3, 3, 1.1), "latency fell from 3 to 1.1 times the baseline while load grew"),
+        ([*ramp(1, 1, 1), *ramp(2)], "the baseline latency varied from 100 ms to 200 ms"),
         (ramp(1, 1, 1, samples=LEAST_SAMPLES - 1), "load 0: 4 samples are too few: 5 are needed"),
     ],
 )
@@ -114,12 +114,12 @@ def test_a_ramp_that_says_neither_says_why(steps: list[LoadStep], why: str) -> N
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"flaws": ("the leader moved", "a worker was killed")}, "the leader moved; a worker was"),
-        ({"latencies_s": (0.1,) * 3 + (None,) * 3}, "3 of 6 answers came in time"),
-        ({"latencies_s": (None,) * 6}, "0 of 6 answers came in time"),
+        ({"invalid_reasons": ("the leader moved", "a worker was killed")}, "the leader moved; a worker was"),
+        ({"latencies_s": (0.1,) * 3 + (None,) * 3}, "only 3 of 6 requests were answered in time"),
+        ({"latencies_s": (None,) * 6}, "only 0 of 6 requests were answered in time"),
         ({"latencies_s": ()}, "0 samples are too few"),
-        ({"latencies_s": (-0.1, *(0.1,) * 5)}, "a latency is no positive number"),
-        ({"latencies_s": (float("nan"), *(0.1,) * 5)}, "a latency is no positive number"),
+        ({"latencies_s": (-0.1, *(0.1,) * 5)}, "a latency is not a positive number"),
+        ({"latencies_s": (float("nan"), *(0.1,) * 5)}, "a latency is not a positive number"),
     ],
 )
 def test_a_step_that_does_not_count_is_no_calm_one(change: dict[str, object], why: str) -> None:
@@ -128,7 +128,7 @@ def test_a_step_that_does_not_count_is_no_calm_one(change: dict[str, object], wh
     assert isinstance(top, Inconclusive)
     assert top.calm_to == 2
     assert f"load 3: {why}" in top.reasons[0]
-    # A higher load that was calm speaks for the lower one, too; without a baseline nothing speaks.
+    # A fast higher load covers an invalid lower one, but nothing replaces the baseline.
     assert find([*steps[:2], replace(steps[2], **change), steps[3]], seed=1) == NoKnee(3, 1, 0.1)  # type: ignore[arg-type]
     base = find([replace(steps[0], **change), *steps[1:]], seed=1)  # type: ignore[arg-type]
     assert isinstance(base, Inconclusive)
@@ -143,7 +143,7 @@ def test_a_step_that_does_not_count_widens_where_the_knee_is() -> None:
 
 
 def test_answers_that_never_came_do_not_make_a_cluster_faster() -> None:
-    """Six of ten came within 200 ms. Of those alone the median would be calm."""
+    """Six of ten responses took at most 200 ms. Their median alone would be fast."""
     late = LoadStep(1.0, (0.11, 0.12, 0.13, 0.16, 0.17, 0.2, None, None, None, None))
     found = find([*ramp(1), late, replace(late, load=2.0)], seed=1)
     assert isinstance(found, Knee)

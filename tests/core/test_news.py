@@ -1,4 +1,4 @@
-"""What is told of a history night by night: each step of a regression once."""
+"""Each status transition of a regression is reported once."""
 
 from collections.abc import Sequence
 
@@ -13,7 +13,7 @@ DAY_S = 86400.0
 
 
 def told(acks: Sequence[Ack] = ()) -> list[tuple[int, str, str]]:
-    """By night, over the whole of field report 001."""
+    """Replay the kubelet upgrade history run by run."""
     found = []
     for last in range(12, LAST):
         history = _history(last)
@@ -58,7 +58,7 @@ def test_what_is_accepted_is_not_told_until_it_counts_again() -> None:
 
 
 def test_what_is_confirmed_comes_first() -> None:
-    """Where only so many are told, the others may wait."""
+    """The number of notifications is limited, so order matters."""
     level = tuple(100.0 + at % 3 for at in range(28))
     values = {"a": (*level, 101.0, 200.0), "b": (*level, 200.0, 201.0)}
     rules = Rules(worse=Worse.HIGHER)

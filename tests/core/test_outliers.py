@@ -1,4 +1,4 @@
-"""Which single values are left out of a series, and when that is certain."""
+"""Outlier detection, and when its result is final."""
 
 import pytest
 from hypothesis import given, settings
@@ -11,7 +11,7 @@ VALUES = st.lists(st.sampled_from([19.0, 20.0, 21.0, 30.0, 60.0]), max_size=60)
 
 
 def with_values(**values: float) -> list[float]:
-    """CALM with others at some places: `at_7=40`."""
+    """Return STABLE with some values replaced: `at_7=40`."""
     found = list(CALM)
     for place, value in values.items():
         found[int(place.removeprefix("at_"))] = value
@@ -41,7 +41,7 @@ def test_what_happens_often_is_how_the_series_is() -> None:
 
 
 def test_near_the_end_more_values_before_say_what_is_usual() -> None:
-    """Of the ten before the odd one most scatter, of the nineteen before it most do not."""
+    """Most of the ten preceding values are noisy, but most of the nineteen are not."""
     values = [20.0] * 12 + [18.0, 22.0] * 3 + [18.0, 26.0, 20.0]
     assert outliers.lone(values, 0.0) == [19]
 

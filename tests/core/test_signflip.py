@@ -1,4 +1,4 @@
-"""Ratios of pairs, their exact test and the interval that belongs to it."""
+"""The exact sign-flip test of paired ratios, and its interval."""
 
 import math
 import random
@@ -15,7 +15,7 @@ PAIRS = st.lists(st.tuples(LATENCY, LATENCY), min_size=1, max_size=7)
 
 
 def brute_force_p(pairs: list[tuple[float, float]]) -> float:
-    """The share of all choices of signs that is as far from nothing as what was measured."""
+    """Return the share of sign choices that are at least as extreme as the data."""
     logs = [math.log(one / other) for one, other in pairs]
     sums = [abs(sum(s * x for s, x in zip(signs, logs, strict=True))) for signs in _signs(logs)]
     return sum(found >= abs(sum(logs)) - 1e-9 for found in sums) / len(sums)
@@ -62,7 +62,6 @@ def test_the_other_way_round_is_the_inverse(pairs: list[tuple[float, float]]) ->
 
 
 def test_six_pairs_are_the_fewest_that_can_show_anything() -> None:
-    """Notes of a trial on disks had 0.031 of six pairs."""
     six, five = (compare([(3.0, 1.0), *[(2.0, 1.0)] * more]) for more in (5, 4))
     assert six is not None
     assert five is not None

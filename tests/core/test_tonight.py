@@ -1,4 +1,4 @@
-"""What an acceptance is of, with steps that nobody can mistake."""
+"""Which change an ack matches."""
 
 import pytest
 
@@ -8,8 +8,7 @@ from stressor.core.tonight import Ack, tonight
 
 
 def counted(levels: str, acked: int) -> list[int]:
-    """First nights of the regressions that count, where the one of night `acked` was accepted. `_`
-    is a night at 100, `-` one at 150."""
+    """Return the starts of open regressions, given an ack for run `acked`. `_` is 100 and `-` is 150."""
     values = tuple({"_": 100.0, "-": 150.0}[one] + at % 3 for at, one in enumerate(levels))
     runs = tuple(Run(86400.0 * at, f"r{at}") for at in range(len(values)))
     history = History(runs, {"m": Metric(values, Rules(10.0, Worse.HIGHER))})

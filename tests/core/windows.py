@@ -1,4 +1,4 @@
-"""Histograms for tests, in etcd's buckets, of observations given in seconds."""
+"""Test histograms with etcd's buckets, from observations in seconds."""
 
 import math
 
@@ -8,13 +8,12 @@ EDGES_S = (*(0.001 * 2**n for n in range(14)), math.inf)
 
 
 def histogram(*durations_s: float, start_s: float | None = 7.0) -> Histogram:
-    """What a process that has seen these durations exposes."""
+    """Return the scrape of a process that has observed these durations."""
     buckets = tuple((edge, sum(d <= edge for d in durations_s)) for edge in EDGES_S)
     return Histogram("x_seconds", buckets, sum(durations_s), len(durations_s), start_s)
 
 
 def window_of(*durations_s: float) -> Window:
-    """A window in which these were observed."""
     found = window(histogram(), histogram(*durations_s))
     assert isinstance(found, Window)
     return found

@@ -1,5 +1,4 @@
-"""Telling servers that are slow, silent, broken or gone: within the budget, and without their
-secrets."""
+"""Posting to slow, silent, broken or missing servers: within the budget, and without leaking secrets."""
 
 import socket
 import threading
@@ -51,8 +50,8 @@ def test_messages_arrive_in_their_order_and_nothing_is_said() -> None:
 @pytest.mark.parametrize(
     ("say", "why"),
     [
-        (says(404), "it answered 404"),
-        (says(302, "Location: /elsewhere"), "it answered 302, which leads elsewhere"),
+        (says(404), "HTTP 404"),
+        (says(302, "Location: /elsewhere"), "HTTP 302: redirects are not followed"),
         (truncated, "the answer ended 97 bytes early"),
         (echoing, "no whole answer"),
     ],
@@ -61,7 +60,7 @@ def test_what_goes_wrong_is_said_without_the_address(say: Callable[[Inbox, Recei
     with inbox(say) as chat:
         (said,) = post_all((letter(chat.url, b"1", b"2"),), 10.0)
         assert len(chat.got) == 1, "no redirect is followed, and only 429 and 5xx are retried"
-    assert said.startswith(f"webhook chat: 2 may not have arrived: {why}")
+    assert said.startswith(f"webhook chat: 2 message(s) may not have arrived: {why}")
     assert "127.0.0.1" not in said
     assert "s3cret" not in said
 
@@ -70,7 +69,7 @@ def test_nobody_there_is_said() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
     (said,) = post_all((letter(f"http://127.0.0.1:{port}"),), 1.0)
-    assert said == "webhook chat: 1 may not have arrived: Connection refused"
+    assert said == "webhook chat: 1 message(s) may not have arrived: Connection refused"
 
 
 @pytest.mark.slow
@@ -81,7 +80,7 @@ def test_one_who_is_silent_holds_up_no_other_and_not_the_caller() -> None:
         said = post_all((*letters, letter(tickets.url)), 1.0)
         assert time.monotonic() - began_s < 4.0
         assert len(said) == 5
-        assert said[0].startswith("webhook chat: 2 may not have arrived: ")
+        assert said[0].startswith("webhook chat: 2 message(s) may not have arrived: ")
         assert len(tickets.got) == 1
 
 
@@ -96,7 +95,7 @@ def test_a_journal_that_takes_long_to_read_is_not_waited_for() -> None:
     grafana = Web("Grafana", address("http://127.0.0.1:9", ""))
     said = post_all((Letter(grafana, "", write),), 0.1)
     assert time.monotonic() - began_s < 4.0
-    assert said == ("Grafana: nothing was sent: the time is over",)
+    assert said == ("Grafana: nothing was sent: timed out",)
     read.set()
 
 
@@ -114,7 +113,7 @@ def test_who_wants_fewer_messages_a_second_gets_them(monkeypatch: pytest.MonkeyP
 def test_a_machine_without_threads_is_said() -> None:
     with no_threads():
         (said,) = post_all((letter("http://127.0.0.1:9"),), 0.2)
-    assert said.endswith("this machine has no thread left")
+    assert said.endswith("cannot start a thread")
 
 
 @pytest.fixture
@@ -139,7 +138,7 @@ def test_retry_after_beyond_the_budget_gives_up_at_once(waits):
     with inbox(says(429, "Retry-After: 30")) as chat:
         (problem,) = post_all((letter(chat.url, b"1", b"2"),), 10.0)
     assert (waits, len(chat.got)) == ([], 1)
-    assert "2 may not have arrived: it answered 429; a retry must wait 30 s" in problem
+    assert "2 message(s) may not have arrived: HTTP 429; a retry must wait 30 s" in problem
 
 
 @pytest.mark.usefixtures("waits")
@@ -149,7 +148,7 @@ def test_a_server_error_is_retried_once():
     assert [request.body for request in chat.got] == [b"1", b"1", b"2"]
     with inbox(says(500)) as chat:
         problems = post_all((letter(chat.url, b"1", b"2"),), 10.0)
-    assert problems == ("webhook chat: 2 may not have arrived: it answered 500",)
+    assert problems == ("webhook chat: 2 message(s) may not have arrived: HTTP 500",)
     assert len(chat.got) == 2
 
 

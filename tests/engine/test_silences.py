@@ -1,4 +1,4 @@
-"""A silence for the time of a run, beside a real child and an Alertmanager made of a dict."""
+"""Silences for a run, with a real child process and a fake Alertmanager."""
 
 import subprocess
 import sys
@@ -57,11 +57,11 @@ def alerts(url: str) -> Alerts:
 
 
 def test_a_run_has_a_silence_until_it_ends(tmp_path: Path) -> None:
-    """And by its deadline at the latest; runs of others have none."""
+    """The silence expires at the run's deadline, and other processes' runs get none."""
     said: list[str] = []
     manager = Alertmanager()
     with inbox(manager.say) as box, child() as run:
-        # In a container, each night's run may have the same number.
+        # In a container, every nightly run may have the same PID.
         write_journal(tmp_path, "before", run.pid)
         with silencing(alerts(box.url), tmp_path, said.append):
             write_journal(tmp_path, "foreign", 1)
@@ -100,7 +100,7 @@ def test_an_alertmanager_that_knows_no_exceptions_is_asked_for_no_silence(tmp_pa
         write_journal(tmp_path, "ours", run.pid)
         wait_for(lambda: said)
     assert manager.silences == []
-    assert said[0].endswith("it is version 0.21: upgrade it to 0.22 or newer")
+    assert said[0].endswith("Alertmanager is version 0.21: upgrade it to 0.22 or newer")
 
 
 def test_who_does_not_answer_is_not_waited_for(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ def test_who_does_not_answer_is_not_waited_for(tmp_path: Path) -> None:
             wait_for(lambda: box.got)
             began_s = time.monotonic()
         assert time.monotonic() - began_s < 4.0
-        assert said == ["Alertmanager is silent: alerts may be, until the deadline of the run"]
+        assert said == ["Alertmanager did not respond: alerts may stay silenced until the run's deadline"]
 
 
 def quoting(_: Inbox, got: Received) -> bytes:
@@ -139,7 +139,7 @@ def test_a_server_that_quotes_the_token_is_not_quoted(tmp_path: Path, say: Calla
             wait_for(lambda: said)
         assert box.got[-1].login == "Bearer s3cret"
     (line,) = said
-    assert line.startswith("no alert is silenced, or until 2026-09-21T14:17:55Z at the latest: ")
+    assert line.startswith("could not silence alerts (any silence that was created ends at 2026-09-21T14:17:55Z): ")
     assert "s3cret" not in line
 
 
@@ -156,7 +156,7 @@ def test_a_run_that_does_not_say_its_deadline_has_no_silence_and_that_is_said(
         write_journal(tmp_path, "ours", run.pid, PLANNED.replace(b"deadline_s", b"other_s"))
         time.sleep(5 * silences.LOOK_S)
     assert manager.silences == []
-    assert said == ["no alert was silenced: until when the run may have load was not known"]
+    assert said == ["alerts were not silenced: the run's deadline was not known"]
 
 
 def test_a_silence_that_could_not_be_ended_is_named(tmp_path: Path) -> None:
@@ -168,15 +168,15 @@ def test_a_silence_that_could_not_be_ended_is_named(tmp_path: Path) -> None:
     with inbox(stuck) as box, child() as run, silencing(alerts(box.url), tmp_path, said.append):
         write_journal(tmp_path, "ours", run.pid)
         wait_for(lambda: said)
-    left = "alerts may be silenced until 2026-09-21T14:17:55Z: it answered 500"
-    assert said[1:] == [f"{left}; to end that: amtool silence expire s1"]
+    left = "alerts may be silenced until 2026-09-21T14:17:55Z: HTTP 500"
+    assert said[1:] == [f"{left}; to end the silence: amtool silence expire s1"]
 
 
 def test_without_a_thread_the_run_goes_on(tmp_path: Path) -> None:
     said: list[str] = []
     with no_threads(), silencing(alerts("http://127.0.0.1:9"), tmp_path, said.append):
         pass
-    assert said == ["no alert is silenced: this machine has no thread left"]
+    assert said == ["alerts are not silenced: cannot start a thread"]
 
 
 def test_a_run_is_known_once_it_has_said_what_it_plans(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Pages of metrics, read as a Prometheus reads them."""
+"""Parse the Prometheus exposition format in tests."""
 
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
@@ -11,8 +11,7 @@ _RESERVED = ("_count", "_sum", "_bucket", "_gauge", "_counter", "_histogram", "_
 
 
 def read(page: str) -> dict[Series, float]:
-    """Every series with its labels. AssertionError: two have the same ones, which a Prometheus
-    refuses with the whole page."""
+    """Return every series. Asserts that none is duplicated, because Prometheus would reject the scrape."""
     found: dict[Series, float] = {}
     for family in text_string_to_metric_families(page):
         for one in family.samples:
@@ -23,12 +22,11 @@ def read(page: str) -> dict[Series, float]:
 
 
 def told(families: Families) -> dict[Series, float]:
-    """What a page of these families says."""
     return read(generate_latest(families).decode())
 
 
 def value(found: dict[Series, float], name: str, **labels: str) -> float | None:
-    """Of the only series of that name with these labels, and maybe others; None: there is none."""
+    """Return the value of the only series with this name and at least these labels, or None."""
     wanted = set(labels.items())
     values = [number for (its, has), number in found.items() if its == name and wanted <= has]
     assert len(values) <= 1, values
@@ -36,7 +34,7 @@ def value(found: dict[Series, float], name: str, **labels: str) -> float | None:
 
 
 def mistakes(name: str) -> list[str]:
-    """What `promtool check metrics` would say of a name; the `prometheus` experiment runs it."""
+    """Approximate `promtool check metrics`, which the `prometheus` experiment runs."""
     words = name.split("_")
     found = [f"{name}: `{word}` is abbreviated" for word in words if word in _ABBREVIATED]
     found += [f"{name}: ends in {end}" for end in _RESERVED if name.endswith(end)]

@@ -1,4 +1,4 @@
-"""What a page of metrics says of a run, and what it keeps quiet about."""
+"""The Prometheus metrics of a finished run."""
 
 import math
 from dataclasses import replace

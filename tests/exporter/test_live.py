@@ -1,4 +1,4 @@
-"""What is told of a run that goes on, and how little of its journal that takes."""
+"""Metrics of a run in progress, from a compacted journal."""
 
 from dataclasses import replace
 from itertools import chain
@@ -48,7 +48,7 @@ def test_a_run_under_load_says_what_it_is_at_and_what_it_sees() -> None:
     assert value(found, "stressor_run_warnings_total") == 1
     assert value(found, "stressor_guard_armed", host="node1") == 1
     assert value(found, "stressor_signal_etcd_wal_fsync_slow", source="node1") == 3
-    # It goes on: how it ends is not known, and its load may live.
+    # Still running, so there is no outcome yet.
     for name in ("exit_code", "verdict", "load_unproven", "end_timestamp_seconds"):
         assert value(found, f"stressor_run_{name}") is None
 

@@ -43,7 +43,7 @@ scrape_configs:
 
 
 def promtool(*words: object, page: str | None = None) -> str:
-    """What it says, of `page` on its standard input; AssertionError where it finds fault."""
+    """Run promtool with `page` on stdin. Assert that it succeeds, and return its output."""
     argv = ("promtool", *map(str, words))
     done = subprocess.run(argv, input=page, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -58,7 +58,6 @@ def test_promtool_finds_no_fault_with_the_alert_rules(tmp_path: Path) -> None:
 
 
 def journal_of(state: Path, run: str, began_unix_s: float, items: list[Item], suite: str) -> Path:
-    """The journal of a run that began then, as far as `items` go."""
     boot_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - began_unix_s)
     own = replace(HEADER, run=run, suite=suite, anchor_unix_s=began_unix_s, anchor_boot_s=boot_s)
     path = journal_path(state, run)
@@ -70,7 +69,6 @@ def journal_of(state: Path, run: str, began_unix_s: float, items: list[Item], su
 
 
 def measured(p99_s: float) -> list[Item]:
-    """A night whose writes took so long."""
     metrics = {"write_iops": 800.0, "write_p99_s": p99_s, "write_bytes_per_s": 1e6}
 
     def so(item: Item) -> Item:
@@ -83,7 +81,7 @@ def measured(p99_s: float) -> list[Item]:
 
 
 def tell_nights(state: Path, out: Path) -> None:
-    """Nights on which writes became slower two nights ago, and one that ended with 98."""
+    """Export a history whose last two runs have slower writes, and a run that exited 98."""
     now_s, env = time.time(), {"STRESSOR_STATE": str(state)}
     for day in range(NIGHTS):
         run = f"r{day}"
@@ -98,7 +96,7 @@ def tell_nights(state: Path, out: Path) -> None:
 
 @contextmanager
 def running(state: Path) -> Iterator[None]:
-    """A run that goes on while the block lasts, as far as its journal shows."""
+    """Append samples to a journal during the block."""
     began_s, over = time.time() - 12.0, threading.Event()
     path = journal_of(state, "live", began_s, loading(), "soak")
 
@@ -121,7 +119,6 @@ def running(state: Path) -> Iterator[None]:
 
 @contextmanager
 def started(*argv: str) -> Iterator[None]:
-    """A program that runs while the block lasts."""
     with subprocess.Popen(argv, stderr=subprocess.DEVNULL) as child:
         try:
             yield
@@ -144,14 +141,13 @@ def page(url: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """Addresses of the page of the running run, of node_exporter's, and of the Prometheus."""
+    """URLs of the live exporter, node_exporter and Prometheus."""
 
     live: str
     node: str
     prometheus: str
 
     def ask(self, path: str, **words: str) -> list[dict[str, Any]]:
-        """What the API answers."""
         data = json.loads(page(f"{self.prometheus}/api/v1/{path}?{urlencode(words)}"))["data"]
         found: list[dict[str, Any]] = data["result"] if "result" in data else data["alerts"]
         return found
@@ -159,7 +155,7 @@ class Scene:
 
 @pytest.fixture(scope="module")
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
-    """Nights in files, a run that goes on, and a Prometheus that is told of both."""
+    """Textfiles, a live run, and a Prometheus that scrapes both."""
     folder = tmp_path_factory.mktemp("scene")
     state, out = folder / "state", folder / "textfile"
     out.mkdir()
@@ -183,7 +179,6 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 
 
 def within(seconds: float, ask: Callable[[], T]) -> T:
-    """The first answer that is not empty."""
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
         with suppress(OSError):
@@ -213,15 +208,15 @@ def test_a_prometheus_has_data_for_each_panel_of_the_dashboard(scene: Scene) -> 
 
 
 def test_a_prometheus_alerts_on_load_that_may_live_and_on_a_regression(scene: Scene) -> None:
-    def firing() -> set[str]:
+    def firing() -> set[tuple[str, str]]:
         alerts = scene.ask("alerts")
-        return {one["annotations"]["summary"] for one in alerts if one["state"] == "firing"}
+        return {
+            (alert["labels"].get("cluster", ""), alert["annotations"]["summary"].split("`")[1])
+            for alert in alerts
+            if alert["state"] == "firing" and "`" in alert["annotations"]["summary"]
+        }
 
-    wanted = {
-        "Load may be alive on lab: run `stressor abort --cluster lab` now",
-        "disk/sync_p99_s (fio on node1) has become worse on lab: see since when by "
-        "`stressor changepoints --cluster lab --suite nightly`",
-    }
+    wanted = {("lab", "stressor abort --cluster lab"), ("lab", "stressor changepoints --cluster lab --suite nightly")}
     within(240.0, lambda: wanted <= firing())
     assert wanted <= firing()
     print(*sorted(firing()), sep="\n")

@@ -1,5 +1,4 @@
-"""`stressor exporter` and `nightly --textfile`: files as node_exporter reads them, and a page that
-follows a journal while it is written."""
+"""`stressor exporter` and `nightly --textfile`: textfile output, and live metrics from a growing journal."""
 
 import os
 import re
@@ -52,7 +51,7 @@ from tests.report.journals import (
 
 @pytest.fixture
 def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A state folder without runs, beside one for node_exporter."""
+    """An empty state directory with a textfile directory in it."""
     (tmp_path / "textfile").mkdir()
     for name, place in (("STATE", tmp_path), ("CONFIG", "/dev/null")):
         monkeypatch.setenv(f"STRESSOR_{name}", str(place))
@@ -78,7 +77,7 @@ def test_a_file_is_whole_and_readable_by_everybody_whatever_the_umask(state: Pat
     try:
         with out.open() as reader:
             done = called("textfile", "--out", out)
-            assert reader.read() == "old\n", "who reads the old file reads it to its end"
+            assert reader.read() == "old\n", "an open reader still sees the old file"
     finally:
         os.umask(before)
     assert (done.exit_code, done.output) == (0, "")
@@ -99,7 +98,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize(
     ("name", "why"),
-    [("a.txt", "end in .prom only"), (".a.prom", "end in"), ("no/a.prom", "no folder")],
+    [("a.txt", "files that end in .prom"), (".a.prom", "end in"), ("no/a.prom", "does not exist")],
 )
 def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: str, why: str) -> None:
     put(state, clean())
@@ -112,7 +111,7 @@ def test_of_a_run_that_goes_on_no_file_is_written(state: Path) -> None:
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - HEADER.anchor_boot_s
     put(state, [*loading(), sample(now_s, 0.0)])
     done = called("textfile", "--out", state / "textfile" / "a.prom")
-    assert "run 7f3a goes on" in str(done.exception)
+    assert "run 7f3a is still running" in str(done.exception)
 
 
 def entry(path: Path, **changes: object) -> RunEntry:
@@ -136,7 +135,7 @@ def test_load_counts_as_dead_once_an_abort_has_proven_it(state: Path) -> None:
 
 
 def night(state: Path, ran: Ran) -> dict[Series, float] | None:
-    """What a night leaves that was not kept in a history."""
+    """Export a nightly run that was not stored, and return the file's series."""
     out = state / "textfile" / "night.prom"
     out.unlink(missing_ok=True)
     tell(out, ran, Night(ran.exit_code, ran.took_s, ran.run), time.time())
@@ -204,13 +203,12 @@ def test_a_journal_is_read_on_from_where_it_was_read_to(tmp_path: Path) -> None:
 
 
 def shown() -> dict[Series, float]:
-    """What a page says now."""
     return read(generate_latest(ServedRuns()).decode())
 
 
 @pytest.mark.parametrize(("items", "name"), [(loading(), "7f3a"), (clean(), "later")])
 def test_a_newer_run_hides_none_whose_load_may_be_alive(state: Path, items: list[Item], name: str) -> None:
-    """One that came through is proven, though the lifeline file was not told."""
+    """A completed run is proven even if the lifeline file was not updated."""
     know(state, entry(put(state, items)))
     refused = put(state, [], "later")
     old, new = (str(HEADER.anchor_unix_s + more).encode() for more in (0.0, 60.0))
@@ -250,7 +248,7 @@ def test_a_journal_elsewhere_keeps_nobody_from_the_others(state: Path) -> None:
 
 @contextmanager
 def served(state: Path) -> Iterator[str]:
-    """The address of a `stressor exporter serve`, while the block lasts."""
+    """Run `stressor exporter serve` during the block, and yield its URL."""
     argv = (sys.executable, "-m", "stressor", "exporter", "serve", "--listen", "127.0.0.1:0")
     env = {**os.environ, "STRESSOR_STATE": str(state), "PYTHONPATH": str(ROOT)}
     with subprocess.Popen(argv, env=env, stderr=subprocess.PIPE, text=True) as child:
@@ -273,7 +271,7 @@ def test_a_page_follows_the_run_and_writes_nothing(state: Path) -> None:
     with served(state) as url:
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/metrics", url)
         assert value(scrape(url), "stressor_run_running") is None, "nothing ran from here yet"
-        # Its last word at 11.5 s is still to come: a busy machine has more time to ask.
+        # The last record, at 11.5 s, is still in the future, which gives a busy machine more time.
         anchor_boot_s = time.clock_gettime(time.CLOCK_BOOTTIME) - 7.0
         old, new = (str(encode(one)).encode() for one in (HEADER.anchor_boot_s, anchor_boot_s))
         path = put(state, loading())
@@ -291,7 +289,6 @@ def test_a_page_follows_the_run_and_writes_nothing(state: Path) -> None:
 
 @contextmanager
 def answering() -> Iterator[tuple[str, int]]:
-    """Where a server without metrics listens, while the block lasts."""
     one = server("127.0.0.1", 0, CollectorRegistry())
     thread = threading.Thread(target=one.serve_forever, args=(0.05,))
     thread.start()
@@ -321,10 +318,10 @@ def test_whoever_asks_takes_few_threads_and_none_for_long() -> None:
         assert {one.recv(1) for one in idle} == {b""}
         asked = HTTPConnection(*address, timeout=20.0)
         asked.request("GET", "/metrics")
-        assert asked.getresponse().status == 200, "their places are free again"
+        assert asked.getresponse().status == 200, "their slots are free again"
         asked.close()
 
 
 def test_an_address_that_is_none_is_refused() -> None:
     for listen in ("9000", ":9000", "localhost:x", "127.0.0.1:99999"):
-        assert "write it like 127.0.0.1:" in str(called("serve", "--listen", listen).exception)
+        assert "for example 127.0.0.1:" in str(called("serve", "--listen", listen).exception)

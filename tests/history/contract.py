@@ -1,4 +1,4 @@
-"""What every store does, whatever database it is in."""
+"""Tests that the history store must pass on every database."""
 
 import subprocess
 import sys
@@ -17,13 +17,12 @@ P99 = Metric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
 
 
 def series(store: Store, metric: Metric) -> tuple[tuple[float, float | None], ...]:
-    """When each run began, and what of it counts."""
+    """Return each run's start time and valid value."""
     return tuple((one.started_unix_s, one.counted) for one in store.points(metric))
 
 
 class StoreContract:
-    """The tests. `where` is a fixture with the place of an empty store, `nowhere` one with a place
-    where there is none yet."""
+    """Subclasses provide the fixtures `location` (an empty store) and `new_location` (no store yet)."""
 
     def test_a_run_comes_back_as_it_was_put(self, where: str) -> None:
         night = run(
@@ -139,11 +138,10 @@ class StoreContract:
                 assert found[metric].values == tuple(points.get(known.run) for known in past)
             assert found[P99].off == (1.0, None, None, None, None)
             store.put(run(8, phase(figure("fsync_p99_s", 3.0))))
-            assert store.suite(runs[4])[:2] == (past, found), "later runs are not asked for"
+            assert store.suite(runs[4])[:2] == (past, found), "later runs are excluded"
             assert store.suite(replace(runs[4], suite="none"))[:2] == ((), {})
 
     def test_what_was_read_once_is_read_again_only_where_it_was_written_anew(self, where: str) -> None:
-        """A night goes on from the last one's `known`, whatever was imported since."""
         both = (figure("fsync_p99_s", 1.0, "node1"), figure("fsync_p99_s", 2.0, "node2"))
         written = (
             run(1, phase(figure("fsync_p99_s", 1.0, low=0.5, high=2.0))),
@@ -202,7 +200,7 @@ class StoreContract:
             with subprocess.Popen(argv, stdout=subprocess.PIPE, stdin=subprocess.PIPE) as writer:
                 assert writer.stdout is not None
                 assert writer.stdout.readline() == b"half of r1 is written\n"
-                assert store.run("r1") == before, "a reader waits for nobody"
+                assert store.run("r1") == before, "a reader is not blocked"
                 killer = Timer(0.1, writer.kill)
                 killer.start()
                 store.put(run(2))

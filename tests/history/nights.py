@@ -1,4 +1,4 @@
-"""A history as in field report 001, in which a new kubelet made a cluster slower one night."""
+"""A history in which a kubelet upgrade slows the cluster."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -10,16 +10,15 @@ from tests.history.runs import run
 
 OLD, NEW = "v1.33.4", "v1.34.0"
 SLOWER, FIXED = 28, 34
-"""The first night with the new kubelet, and the first one after it was mended."""
+"""The first run with the new kubelet, and the first after the fix."""
 OUTLIER, MISSING = 12, (17, 18)
 CPU, READY = "density/kubelet_cpu_ratio", "density/pod_ready_p99_s"
 SCATTER = (0.1, -0.4, 0.4, -0.1, 0.3, -0.3, 0.0, 0.2, -0.2, 0.1, -0.3, 0.4, -0.1)
-"""Of the kubelet's CPU, in per cent."""
+"""Of kubelet CPU, in per cent."""
 
 
 def night(number: int) -> PastRun:
-    """CPU goes from 25 to 32 %, and pods, by stamps of whole seconds, are ready after 3 s instead
-    of 2 s."""
+    """Kubelet CPU goes from 25 to 32 %, and pod startup from 2 to 3 s (whole-second timestamps)."""
     slow = SLOWER <= number < FIXED
     percent = (32 if slow else 25) + SCATTER[number % len(SCATTER)]
     ready_s = 3.0 if slow else 2.0
@@ -45,7 +44,7 @@ def night(number: int) -> PastRun:
 
 
 def nights(last: int, without: Sequence[int] = MISSING) -> Iterator[PastRun]:
-    """All of them up to `last`."""
+    """Yield the runs up to `last`."""
     return (night(number) for number in range(last + 1) if number not in without)
 
 

@@ -1,4 +1,4 @@
-"""Past runs from a few words."""
+"""Builders for stored runs."""
 
 from stressor.core.findings import Figure
 from stressor.core.past import PastFigure, PastPhase, PastRun
@@ -15,18 +15,17 @@ def figure(
     low: float | None = None,
     high: float | None = None,
 ) -> PastFigure:
-    """A figure that fio has from one host."""
+    """Build an fio measurement from one host."""
     return PastFigure(Figure(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")
 
 
 def phase(*figures: PastFigure, name: str = "disk", doubt: str = "") -> PastPhase:
-    """A phase that passed, or came to nothing for the reason `doubt`."""
+    """Build a phase that passed, or is invalid for `invalid_reason`."""
     verdict = Verdict.UNKNOWN if doubt else Verdict.PASS
     return PastPhase(name, "disk", verdict, "800 a second", doubt, figures)
 
 
 def run(night: int, *phases: PastPhase, suite: str = "nightly") -> PastRun:
-    """The run of a night."""
     started_unix_s = 1_790_000_000.0 + night * NIGHT_S
     return PastRun(
         run=f"r{night}",

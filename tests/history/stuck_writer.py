@@ -1,4 +1,4 @@
-"""A process that writes half of a run, says so, and waits."""
+"""A process that writes half of a run, reports that, and blocks."""
 
 import sys
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from tests.history.runs import run
 
 
 class _Half(tuple[PastPhase, ...]):
-    """Phases that do not come to an end."""
+    """Blocks when it is iterated."""
 
     def __iter__(self) -> Iterator[PastPhase]:
         print("half of r1 is written", flush=True)

@@ -1,4 +1,4 @@
-"""A store in a real PostgreSQL, which this test starts (`make experiment NAME=postgres`)."""
+"""The store on a real PostgreSQL, which this test starts (`make experiment NAME=postgres`)."""
 
 import shutil
 import subprocess
@@ -16,7 +16,7 @@ from tests.history.contract import StoreContract
 pytestmark = pytest.mark.evidence
 
 OWNER = "postgres"
-"""The user that Debian's package makes: a server refuses to run as root."""
+"""Created by Debian's package; the server refuses to run as root."""
 
 
 def _as_owner(*argv: str) -> None:
@@ -25,7 +25,7 @@ def _as_owner(*argv: str) -> None:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Path]:
-    """The folder of the socket of a server that nobody else can reach."""
+    """The socket directory of a private server."""
     programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
     folder = Path(tempfile.mkdtemp(prefix="stressor-postgres-"))
     shutil.chown(folder, OWNER)
@@ -61,7 +61,7 @@ def where(nowhere: str) -> str:
 
 
 class TestPostgres(StoreContract):
-    """In PostgreSQL."""
+    """The store contract on PostgreSQL."""
 
     def test_a_writer_that_never_ends_is_not_waited_for_for_ever(self, where: str) -> None:
         with open_store(where) as store, writing(store.engine) as connection:

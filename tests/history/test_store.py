@@ -1,4 +1,4 @@
-"""A store in a file."""
+"""The store in a SQLite file."""
 
 import errno
 import shutil
@@ -22,7 +22,7 @@ from tests.history.runs import figure, phase, run
 
 @pytest.fixture(scope="module")
 def empty(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A store without runs: to make one takes longer than most tests."""
+    """Creating a database takes longer than most tests, so it is shared."""
     path = tmp_path_factory.mktemp("history") / "state" / "history.db"
     with open_store(str(path)):
         return path
@@ -39,7 +39,7 @@ def nowhere(tmp_path: Path) -> str:
 
 
 class TestFile(StoreContract):
-    """In SQLite."""
+    """The store contract on SQLite."""
 
 
 def test_a_new_store_is_for_this_user_alone_and_leaves_nothing_beside_it(empty: Path) -> None:
@@ -87,7 +87,6 @@ def test_a_store_that_other_machines_see_is_refused(tmp_path: Path, filesystem: 
 
 @pytest.fixture
 def raw(where: str) -> Iterator[sqlite3.Connection]:
-    """The store's file as another program opens it."""
     with closing(sqlite3.connect(where)) as connection, connection:
         yield connection
 
@@ -110,10 +109,10 @@ def test_a_database_of_another_program_is_left_alone(tmp_path: Path) -> None:
 
 
 def test_the_log_of_a_store_that_was_removed_does_not_end_up_in_a_new_one(tmp_path: Path) -> None:
-    """A killed writer leaves one; SQLite believes any that lies there (sqlite.org/howtocorrupt)."""
+    """A killed writer leaves one, and SQLite would replay it (sqlite.org/howtocorrupt)."""
     log = tmp_path / "history.db-wal"
     log.write_bytes(b"runs of old")
-    with pytest.raises(ConfigError, match=f"{log}: is left of a store that is gone"):
+    with pytest.raises(ConfigError, match=f"{log}: belongs to a deleted database"):
         open_store(str(tmp_path / "history.db")).__enter__()
     assert list(tmp_path.iterdir()) == [log]
 
@@ -132,7 +131,7 @@ def test_a_store_that_cannot_be_written_says_what_to_do(where: str) -> None:
     with open_store(where) as store:
         with reading(store.engine) as connection:
             connection.exec_driver_sql("PRAGMA query_only=ON")
-        with pytest.raises(HistoryError, match=r"readonly database: .*copy it into a folder"):
+        with pytest.raises(HistoryError, match=r"readonly database: .*copy it to a writable directory"):
             store.put(run(1))
 
 
@@ -141,9 +140,9 @@ def test_a_full_disk_is_said_with_the_remedy_and_costs_no_run(where: str) -> Non
     with open_store(where) as store:
         store.put(run(1))
         with reading(store.engine) as connection:
-            # SQLite then says what it says of a disk without room.
+            # SQLite then reports the same error as for a full disk.
             connection.exec_driver_sql("PRAGMA max_page_count=1")
-        with pytest.raises(HistoryError, match=r"history.db: .*disk is full: .*Make room"):
+        with pytest.raises(HistoryError, match=r"history.db: .*disk is full: .*Free disk space"):
             store.put(large)
     with open_store(where) as store:
         assert store.runs() == (run(1),)
@@ -155,7 +154,7 @@ def test_no_room_for_a_new_store_is_no_mistake_of_its_name(nowhere: str, monkeyp
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(Path, "mkdir", full)
-    with pytest.raises(HistoryError, match=r"No space left on device: .*Make room"):
+    with pytest.raises(HistoryError, match=r"No space left on device: .*Free disk space"):
         open_store(nowhere).__enter__()
 
 
@@ -169,9 +168,9 @@ def test_a_damaged_store_is_said_to_be_one_with_the_remedy(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("where", "why"),
     [
-        ("mysql://db/stressor", "a URL that begins with postgresql://"),
-        ("sqlite:///x.db", "a store is a file"),
-        ("/dev/null/history.db", "no store can be there"),
+        ("mysql://db/stressor", "a postgresql:// URL"),
+        ("sqlite:///x.db", "must be a file"),
+        ("/dev/null/history.db", "cannot create the database"),
     ],
 )
 def test_a_place_where_no_store_can_be(where: str, why: str) -> None:

@@ -1,4 +1,4 @@
-"""A process that writes the run of one night."""
+"""A process that stores one run."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""Nights on the lab: as it is, then with kubelets that have little of the processor."""
+"""Nightly runs on the lab: first unchanged, then with CPU-throttled kubelets."""
 
 import json
 from collections.abc import Callable, Iterator, Sequence
@@ -16,18 +16,18 @@ from tests.paths import ROOT
 
 SUITE = ROOT / "phases" / "smoke.yaml"
 QUIET = 12
-"""Nights before anything is changed. What is normal is known from the tenth on."""
+"""Runs before the throttling starts. Evaluation needs ten."""
 LEAST_SLOW, MOST_SLOW = 3, 8
 CORES = 0.02
-"""Of each kubelet, at first. With 0.025 pods take 5 s instead of 3, which is within what the stamps
-of two clocks leave open; with 0.017, on a busy machine, they do not come up in time."""
+"""Per kubelet. With 0.025, pods take 5 s instead of 3, which is within timestamp uncertainty. With 0.017 they time out
+on a busy machine."""
 LEG = "kubelet_p50_s"
-"""Of the phase density: how long half of its pods waited for their kubelet."""
+"""The density phase's median wait for the kubelet."""
 TAKES_S = 600.0
-"""A night takes two minutes, and some more with slow kubelets."""
+"""A run takes two minutes, and longer with slow kubelets."""
 WELL = (0, 6, 7, 8)
 VAIN = (3, 99)
-"""On two cores one late answer has a run refused or stopped. Another night comes in its place."""
+"""On two cores, one late response can refuse or stop a run. It is then repeated."""
 
 SHARE = """\
 group=/sys/fs/cgroup/cpu/stressor-slow
@@ -37,21 +37,20 @@ echo "$1" >$group/cpu.cfs_quota_us
 for pid in $(pgrep -x "$2"); do echo "$pid" >$group/cgroup.procs; done
 echo "$(cat $group/cpu.cfs_quota_us) $(wc -l <$group/cgroup.procs)"
 """
-"""Puts the processes called $2 into a group that has $1 microseconds in each 0.1 s; -1: any."""
+"""Limits the processes named $2 to $1 microseconds per 0.1 s; -1 is unlimited."""
 
 Night = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The next night. `cores` is what each kubelet has; None: as much as it likes."""
+    """The next run's CPU limit per kubelet; None is unlimited."""
 
     cores: float | None = None
 
 
 def planned(nights: Sequence[Night]) -> Plan | None:
-    """What comes after these nights; None: nothing. Those that have measured nothing do not
-    count."""
+    """Return the next run, or None when done. Runs without measurements do not count."""
     whole = [one for one in nights if one["figures"]]
     slow = [one for one in whole if one["cores"]]
     if len(whole) - len(slow) < QUIET:
@@ -63,22 +62,22 @@ def planned(nights: Sequence[Night]) -> Plan | None:
     if len(slow) >= MOST_SLOW or (len(slow) >= LEAST_SLOW and "confirmed" in standings):
         return None
     if slow[-1]["leg_s"] is None:
-        # So slow that pods did not come up in time.
+        # Too slow: pods did not start in time.
         return Plan(2 * cores)
     return Plan(cores)
 
 
 def trouble(nights: Sequence[Night]) -> str:
-    """Why it is no use to go on; empty: it is."""
+    """Return why continuing is pointless, or ""."""
     if len(nights) >= 2 and not any(one["figures"] for one in nights[-2:]):
-        return "two nights in a row have measured nothing"
+        return "two consecutive runs measured nothing"
     if len(nights) == 3 and not any(one["leg_s"] for one in nights):
-        return f"three nights have no {LEG}, by which a slow kubelet is to be found"
+        return f"three runs lack {LEG}, which is needed to detect a slow kubelet"
     return ""
 
 
 def kept(said: Night, plan: Plan, store: Path) -> Night:
-    """What is kept of a night, by the report that `nightly` printed."""
+    """Summarise a run from the JSON report of `nightly`."""
     with open_store(str(store)) as history:
         run = None if said["run"] is None else history.run(said["run"])
     return {
@@ -104,14 +103,13 @@ def kept(said: Night, plan: Plan, store: Path) -> Night:
 
 
 def leg_s(run: PastRun) -> float | None:
-    """LEG, where it counts."""
+    """Return KUBELET_METRIC if it is valid."""
     phases = (phase for phase in run.phases if phase.phase == "density" and not phase.doubt)
     figures = (one.figure for phase in phases for one in phase.figures)
     return next((one.value for one in figures if one.name == LEG), None)
 
 
 def figures(nights: Sequence[Night], store: Path) -> dict[str, Any]:
-    """The evidence as far as it goes."""
     whole = [one for one in nights if one["figures"]]
     with open_store(str(store)) as kept_runs:
         last = kept_runs.run(whole[-1]["run"])
@@ -125,8 +123,7 @@ def figures(nights: Sequence[Night], store: Path) -> dict[str, Any]:
 
 
 def play(bed: Bed, store: Path, plan: Plan) -> Night:
-    """One night of the product. Fails the test where it was called in a wrong way, or load may
-    be alive."""
+    """Run `nightly` once. Fails the test on a usage error, or if load may be alive."""
     words = ("nightly", str(SUITE), "--store", str(store), "-o", "json")
     done = bed.stressor(*words, timeout_s=TAKES_S)
     told = f"exit code {done.returncode}:\n{done.stderr[-5000:]}"
@@ -140,8 +137,10 @@ def play(bed: Bed, store: Path, plan: Plan) -> Night:
 
 @contextmanager
 def kubelets(bed: Bed) -> Iterator[Callable[[float | None], None]]:
-    """Call it with the cores that each kubelet has from now on, None for any. Before the first call
-    and at the end they have any: a test that was killed may have left them slow."""
+    """Yield a function that sets each kubelet's cores; None is unlimited.
+
+    The limit is removed at both ends, because a killed test may have left it in place.
+    """
 
     def share(cores: float | None) -> None:
         quota = "-1" if cores is None else f"{cores * 100_000:.0f}"

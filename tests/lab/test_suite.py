@@ -1,4 +1,4 @@
-"""The whole series of a load test on the lab, to its end."""
+"""The full staging suite on the lab."""
 
 import json
 from itertools import count
@@ -21,15 +21,14 @@ pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 SUITE = ROOT / "phases" / "staging-full.yaml"
 PAGE = ROOT / "docs" / "example-scorecard.md"
 LIMIT_S = 3 * 3600.0
-"""Twice as long as the suite takes, for what has to be gone on with."""
+"""Twice the suite's duration, to allow for resuming."""
 ENDED = (0, 6, 7, 99)
-"""A run that came to an end by itself, or by a breach, with all hosts proven clean."""
+"""The run completed or breached a limit, and all hosts are proven clean."""
 
 
 @pytest.mark.timeout(LIMIT_S)
 def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
-    """A run ends at a breach, and before the soak; `--resume` goes on after it. In the end every
-    phase has a verdict, or reasons for having none."""
+    """Resume after each breach and before the soak, until every phase has a verdict or a reason."""
     options: tuple[str, ...] = ()
     for number in count():
         run = bed.start(SUITE, *options, log=tmp_path / f"{number}.log")
@@ -40,7 +39,7 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
         finally:
             run.make_sure()
         print(run.name, code, flush=True)
-        # After each run: an hour of measurements should not be lost with the next one.
+        # Write after each run, so that a later failure does not lose an hour of measurements.
         provenance = format_provenance("suite", collect_provenance())
         PAGE.write_text(f"{page}\n{provenance}\nGenerated on the [lab](lab.md); do not edit.\n")
         assert code in ENDED, run.said()
@@ -57,7 +56,7 @@ def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
 
 
 def still_wanted(report: dict[str, Any]) -> tuple[str, ...]:
-    """The phases that `--resume` would run: without any it is refused."""
+    """Return the phases that `--resume` would run; it is refused if there are none."""
     phases = (*(report["continued"] or {"phases": []})["phases"], *report["phases"])
     left = {one["phase"] for one in report["phases"] if one["measured"] == NOT_RUN}
     came_to = {one["phase"]: Verdict(one["verdict"]) for one in phases if one["phase"] not in left}

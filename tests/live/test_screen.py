@@ -1,4 +1,4 @@
-"""The live screen, from journals: what it says, and what it must never say."""
+"""The live screen, rendered from journals."""
 
 from dataclasses import replace
 from functools import cache
@@ -59,14 +59,14 @@ def test_it_fits_any_terminal_and_keeps_the_worst_gate() -> None:
 def test_i4_a_run_that_is_silent_is_neither_armed_nor_ok() -> None:
     shown = screen(j.loading(), 30.0)
     assert ("SILENT" in shown, "STALE" in shown, "stressor abort" in shown) == (True,) * 3
-    assert ("ARMED" in shown, " ok" in shown, "left" in shown) == (False,) * 3
+    assert ("GUARDS READY" in shown, " ok" in shown, "left" in shown) == (False,) * 3
 
 
 def test_one_silent_guard_among_hundreds_is_named() -> None:
     hosts = tuple(f"n{n}" for n in range(200))
     items: list[j.Item] = [(0.0, "note.Plan", replace(j.PLAN, guarded=hosts))]
     items += [j.event(ev.GuardArmed(1.0, host, ())) for host in hosts]
-    assert "ABORT ARMED" in screen(items, 2.0)
+    assert "GUARDS READY" in screen(items, 2.0)
     items += [j.event(ev.GuardAcknowledged(5.0, host, "beat", 0.01)) for host in hosts[:-1]]
     shown = screen(items, 5.0)
     assert "GUARD MISSING" in shown

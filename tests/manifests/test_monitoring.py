@@ -1,4 +1,4 @@
-"""The alert rules and the dashboard ask for metrics that there are, and say what to do."""
+"""Alert rules and the dashboard query existing metrics, and alerts name a command to run."""
 
 import json
 import re
@@ -103,12 +103,12 @@ def test_only_exit_code_zero_is_green_and_unproven_load_is_red():
 @pytest.mark.parametrize(
     ("title", "colors"),
     [
-        ("Since the last run ended", {81: "green", 24 * 3600: "green", 48 * 3600: "red"}),
-        ("Until its deadline", {600: "green", -1: "red"}),
+        ("Time since the last run", {81: "green", 24 * 3600: "green", 48 * 3600: "red"}),
+        ("Time until the deadline", {600: "green", -1: "red"}),
         ("Guards armed", {0: "red", 3: "blue", 100: "blue"}),
         ("Warnings", {0: "green", 1: "yellow"}),
-        ("Figures of the last run", {0: "blue", 500: "blue"}),
-        ("Metrics beside the nights before", {1: "blue", 500: "blue"}),
+        ("Measurements of the last run", {0: "blue", 500: "blue"}),
+        ("Metrics by regression status", {1: "blue", 500: "blue"}),
     ],
 )
 def test_stat_colors_follow_the_meaning_of_the_value(title, colors):

@@ -1,4 +1,4 @@
-"""The report page, without a browser."""
+"""The HTML report, without a browser."""
 
 import json
 import re
@@ -32,7 +32,7 @@ def hostile() -> Journal:
 
 
 def suite() -> Journal:
-    """A ramp and legs from an earlier run; then two phases, the second with a limit of its own."""
+    """A ramp and startup stages from an earlier run, then two phases, of which the second has a gate."""
     ramp = (Figure(f"at {n} cores: apiserver_readyz_p50_s", 0.01 * 2**n, "") for n in range(14))
     knee = Figure("knee_cores", 2.0, "", low=1.0, high=2.0)
     before = (
@@ -70,7 +70,7 @@ def test_overrides_come_first_then_the_verdict_and_the_json_is_the_reports() -> 
 @pytest.mark.parametrize("journal", [j.killed(), j.journal(j.unproven())], ids=["killed", "98"])
 def test_i5_load_that_may_live_stands_beside_the_verdict(journal: Journal) -> None:
     verdict = render(journal).partition('id="verdict"')[2].partition("</section>")[0]
-    assert "Load may still run on far1" in verdict
+    assert "Load may still be running on far1" in verdict
     assert "<code>stressor abort</code>" in verdict
     assert j.BY_HAND[0] in verdict
 
@@ -79,7 +79,7 @@ def test_the_verdict_names_the_phases_that_did_not_pass_and_what_is_left_behind(
     page = render(suite())
     verdict = page.partition('id="verdict"')[2].partition("</section>")[0]
     assert re.findall(r'href="#phase-\d">(\w+)', verdict) == ["disk", "pods", "first"]
-    assert "Clean-up NOT DONE" in verdict
+    assert "Cleanup NOT DONE" in verdict
     assert "R2 node1, node2: done" in verdict
     assert "ramp, pods: measured by run r0" in page
 
@@ -93,7 +93,7 @@ def test_a_limit_is_drawn_only_while_it_holds_and_the_reading_that_broke_it_is_m
 def test_a_new_leader_is_marked_once_for_all_members() -> None:
     said = (Sample(5.0, "etcd_leader_changes_count", host, 1.0) for host in j.HOSTS)
     page = render(j.journal([*j.armed(), *(j.event(ev.SampleTaken(5.0, one)) for one in said)]))
-    assert (page.count('<line class="leader"'), page.count("has a new leader")) == (1, 1)
+    assert (page.count('<line class="leader"'), page.count("reports a new leader")) == (1, 1)
 
 
 def test_i8_a_journal_that_ends_anywhere_has_a_page_that_does_not_pass() -> None:
@@ -150,4 +150,4 @@ def test_an_hour_of_ten_hosts_is_below_one_and_a_half_mib() -> None:
 
 def test_jobs_that_are_only_suspended_are_not_called_cleaned_up() -> None:
     page = render(j.journal(j.aborted()))
-    assert ("Suspending its Jobs: " in page, "Clean-up: " in page) == (True, False)
+    assert ("Job suspension: " in page, "Cleanup: " in page) == (True, False)

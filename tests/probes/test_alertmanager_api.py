@@ -1,4 +1,4 @@
-"""What is said to an Alertmanager, and what its answers mean."""
+"""Alertmanager API requests and responses."""
 
 import json
 
@@ -44,10 +44,10 @@ def test_only_versions_with_negative_matchers_are_accepted(version):
     ],
 )
 def test_an_http_error_is_reported_with_its_status_not_as_an_old_version(status, hint):
-    with pytest.raises(ValueError, match=f"it answered {status}.*{hint}") as raised:
+    with pytest.raises(ValueError, match=f"HTTP {status}.*{hint}") as raised:
         require_negative_matchers(status, status_body("0.25.0"))
     assert "version" not in str(raised.value)
-    with pytest.raises(ValueError, match=f"it answered {status}.*{hint}"):
+    with pytest.raises(ValueError, match=f"HTTP {status}.*{hint}"):
         silence_id(status, b"", quote=False)
 
 
@@ -55,7 +55,7 @@ def test_an_http_error_is_reported_with_its_status_not_as_an_old_version(status,
 def test_no_answer_of_an_alertmanager_promises_nothing(body: bytes) -> None:
     with pytest.raises(ValueError, match="200 without a version"):
         require_negative_matchers(200, body)
-    with pytest.raises(ValueError, match="it answered 200"):
+    with pytest.raises(ValueError, match="HTTP 200"):
         silence_id(200, body, quote=True)
 
 
@@ -63,5 +63,5 @@ def test_the_id_of_a_silence_or_why_there_is_none() -> None:
     assert silence_id(200, json.dumps({"silenceID": ID}).encode(), quote=False) == ID
     with pytest.raises(ValueError, match='400: "end time'):
         silence_id(400, b'"end time can\'t be\nin the past"', quote=True)
-    with pytest.raises(ValueError, match="it answered 200"):
+    with pytest.raises(ValueError, match="HTTP 200"):
         silence_id(200, b'{"silenceID": "../alerts"}', quote=False)

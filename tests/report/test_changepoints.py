@@ -1,4 +1,4 @@
-"""What `stressor changepoints` prints: golden text, and names that mean harm."""
+"""The output of `stressor changepoints`, including hostile names."""
 
 import json
 from collections.abc import Sequence
@@ -43,11 +43,11 @@ def test_a_regression_is_shown_between_its_runs() -> None:
         "13  2025-07-02T07:00:00Z  31.9",
         "14  2025-07-03T07:00:00Z  32.4",
         "  25.05 -> 32.3 between 2025-06-28T07:00:00Z and 2025-07-01T07:00:00Z, p 2e-13",
-        "    runs between them that do not count: 2",
+        "    runs between them without a valid value: 2",
         "    last before: run-9",
         "    first after: run-12",
         "",
-        "UNKNOWN   new: too few runs have measured it: 1 of 10",
+        "UNKNOWN   new: measured by 1 runs; 10 are needed",
         "UNCHANGED 1 of 3 metrics",
         "--------------------------------------------------------------",
         "VERDICT   FAIL  exit code 8",
@@ -59,10 +59,10 @@ def test_a_phase_that_came_to_nothing_takes_a_line() -> None:
     one = history((*CPU, None))
     metrics = {f"cpu{at}": one.metrics["cpu_percent"] for at in range(5)}
     named = [line for line in text(replace(one, metrics=metrics)).splitlines() if "UNKN" in line]
-    assert named == [f"UNKNOWN   cpu{at}: the newest run has not measured it" for at in range(5)]
+    assert named == [f"UNKNOWN   cpu{at}: not measured in the latest run" for at in range(5)]
     metrics["cpu5"] = metrics["cpu0"]
     shown = text(replace(one, metrics=metrics))
-    assert "UNKNOWN   6 metrics: the newest run has not measured it" in shown
+    assert "UNKNOWN   6 metrics: not measured in the latest run" in shown
 
 
 def test_links_are_whole_and_all_else_fits_a_terminal() -> None:
@@ -79,7 +79,7 @@ def test_links_are_whole_and_all_else_fits_a_terminal() -> None:
 @pytest.mark.parametrize(
     ("values", "said"),
     [
-        (CPU[:13], "cpu_percent +28.9% in 2025-07-01T07:00:00Z only: run it once more"),
+        (CPU[:13], "cpu_percent +28.9% in 2025-07-01T07:00:00Z only: run it again to confirm"),
         ((*CPU, *CPU[:10]), "resolved by 2025-07-04T07:00:00Z"),
         ((*CPU[:10], 12.0, 12.1, 11.9), "10  2025-06-29T07:00:00Z  12     better          -52.1%"),
         (
@@ -140,4 +140,4 @@ def test_json_has_the_runs_on_either_side() -> None:
         "build_url": f"https://ci.example.org/builds/{12:070}",
         "value": 32.3,
     }
-    assert new["unknown"] == "too few runs have measured it: 1 of 10"
+    assert new["unknown"] == "measured by 1 runs; 10 are needed"

@@ -1,4 +1,4 @@
-"""What a run says last."""
+"""The final summary of a run."""
 
 from dataclasses import replace
 

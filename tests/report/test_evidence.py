@@ -1,4 +1,4 @@
-"""From a journal to what its phases showed."""
+"""Collecting each phase's evidence from a journal."""
 
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ from tests.report.journals import (
 
 
 def cooling() -> list[tuple[float, str, object]]:
-    """A run whose load is proven gone."""
+    """A run whose load is proven dead, before its cleanup."""
     return [item for item in clean() if item[0] < 68.0 and item[1] != "effect.CleanUp"]
 
 
@@ -44,7 +44,7 @@ def test_a_phase_has_its_load_and_the_quiet_around_it() -> None:
 
 
 def test_the_quiet_after_the_last_phase_is_its_cool_down() -> None:
-    """The clean-up kills once more, which makes guards send proofs; and it is load on the API."""
+    """Cleanup triggers further proofs, and loads the API."""
     story = cooling()
     cleaning = effect(97.6, fx.CleanUp(suspend_only=False))
     late = [(t + 32.0, kind, data) for t, kind, data in story if kind == "event.HostProven"]
@@ -89,7 +89,7 @@ def test_the_warm_up_does_not_count_and_steps_of_a_phase_belong_together() -> No
 
 
 def test_load_is_held_no_longer_than_it_was_asked_to_run() -> None:
-    """Its results came late, by way of the API. That of the first node ended first."""
+    """Results arrive late through the API. The first node's load ends first."""
     short = effect(6.1, fx.StartLoad(replace(STEP, hold_s=50.0), 6.1))
     first = event(ev.LoadSeen(7.0, "node1", 2, ("fio",)))
     items = [one for item in clean() for one in ((short, first) if "Start" in item[1] else (item,))]
@@ -150,7 +150,7 @@ def test_a_run_that_was_killed_has_held_no_known_time() -> None:
 def test_load_that_landed_on_the_wrong_node_is_invalid_although_its_tool_passed(
     landed: str,
 ) -> None:
-    """That of node2: beside the other one, or on a host that was to have none."""
+    """node2's load lands on node1, or on a host that should have none."""
     moved = [
         (at_s, kind, replace(data, host=landed))
         if isinstance(data, ev.LoadSeen) and data.host == "node2"

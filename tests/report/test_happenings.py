@@ -1,4 +1,4 @@
-"""Which notes of a run are told on its screen and its page."""
+"""Which notes appear on the live screen and in the HTML report."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from stressor.report.happenings import told
     ("topic", "text", "line"),
     [
         ("results", "401", "results cannot be read: 401"),
-        ("waiting", "n1: ErrImagePull", "a pod does not start on n1: ErrImagePull"),
+        ("waiting", "n1: ErrImagePull", "pod is not starting on n1: ErrImagePull"),
         ("ceiling", "403", None),
     ],
 )

@@ -1,4 +1,4 @@
-"""Histories and comparisons on a terminal."""
+"""Terminal output of `history` and `compare`."""
 
 import re
 from dataclasses import replace
@@ -17,7 +17,7 @@ COLD = Metric("lab", "nightly", "density", "kubelet_p50_s", "API and node stamps
 
 
 def points(*values: float | None, doubts: tuple[str, ...] = ()) -> tuple[Point, ...]:
-    """A night each."""
+    """One point per day."""
     told = (*doubts, *[""] * (len(values) - len(doubts)))
     return tuple(
         Point(f"r{at}", 1.79e9 + at * 86_400, value, value, value, 90, 100, doubt, f"p{at // 4}")
@@ -69,14 +69,14 @@ def test_runs(snapshot: SnapshotAssertion) -> None:
 
 
 def test_a_store_without_runs_says_so() -> None:
-    assert list(listing([])) == ["no run was imported yet: stressor history import"]
+    assert list(listing([])) == ["No runs imported yet. Run `stressor history import`."]
 
 
 def test_what_an_import_says_of_a_journal() -> None:
     half = phase(figure("fsync_p99_s", 1.0), figure("fsyncs_per_s", None))
     void = phase(figure("sync_iops", 1.0), name="pods", doubt="step 1: etcd's leader moved")
     assert imported(run(1, half, void), "") == [
-        "r1  2026-09-22T14:13:20Z pass, 1 of 3 figures count",
+        "r1  2026-09-22T14:13:20Z pass, 1 of 3 measurements valid",
     ]
     assert re.match("FAILED +not imported: damaged", imported(None, "damaged")[0])
 
@@ -120,5 +120,5 @@ def test_an_upgrade_of_a_large_cluster_takes_one_line() -> None:
 
 def test_two_runs_without_a_figure() -> None:
     shown = list(comparison.render(run(1), replace(run(2), judged_by="0.2.0"), (), ()))
-    assert "NOTE      two versions of stressor judged them: import both again" in shown
-    assert shown[-1] == "none of them has measured anything"
+    assert "NOTE      different stressor versions evaluated the runs: import both again" in shown
+    assert shown[-1] == "neither run has measurements"

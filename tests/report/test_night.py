@@ -1,4 +1,4 @@
-"""The reports of a night: field report 001 as Markdown and JUnit."""
+"""Markdown and JUnit reports of a nightly run after a kubelet regression."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -21,7 +21,7 @@ ACK = Ack(READY, f"r{SLOWER}", "issue 12 | <b>", 1801353600.0)
 
 
 def _night(last: int, acks: Iterable[Ack] = (), code: int = 0, more: int = 0) -> Night:
-    """As the verb makes it of the store. `more` metrics that went the way of the CPU."""
+    """Build a result as `nightly` does. `extra_metrics` adds copies of the CPU metric."""
     runs = tuple(nights(last))
     metrics = {
         f"density/{figure.figure.name}": _metric(runs, at) for at, figure in enumerate(runs[0].phases[0].figures)
@@ -46,20 +46,20 @@ def test_a_step_summary_has_the_verdict_first_and_orions_columns() -> None:
     assert shown[:3] == [
         "## Nightly: nightly on lab",
         "",
-        "**FAIL** (exit code 8): run r30, exit code 0, 3 of 3 figures count",
+        "**FAIL** (exit code 8): run r30, exit code 0, 3 of 3 measurements valid",
     ]
     table = shown.index("| Metric | Before | After | Delta | p | Since |  |")
     assert shown[table + 2 : table + 4] == [
         "| density/kubelet_cpu_ratio | 0.25 | 0.323 | +29.2% | \\< 1e-15 | 2026-10-19T14:13:20Z | regression |",
         "| density/pod_ready_p99_s | 2 | 3 | +50.0% | \\< 1e-15"
-        r" | 2026-10-19T14:13:20Z | known until 2027-01-31: issue 12 \| \<b\> |",
+        r" | 2026-10-19T14:13:20Z | acknowledged until 2027-01-31: issue 12 \| \<b\> |",
     ]
     head = "| ID | UUID | timestamp | build_url | value | is_changepoint | delta |"
     assert shown[shown.index(head) + 3] == (
         "| 26 | r28 | 2026-10-19T14:13:20Z | <https://ci.example.org/28> | 0.324 | regression | +29.2% |"
     )
     assert "- changed: kubelet v1.33.4 -\\> v1.34.0 on node1, node2" in shown
-    assert "- density/gone_s: the newest run has not measured it" in shown
+    assert "- density/gone_s: not measured in the latest run" in shown
     assert "- density/new_s: too new, measured by 3 runs" in shown
 
 
@@ -71,7 +71,7 @@ def test_a_summary_fits_whatever_there_is_to_tell() -> None:
     whole = replace(night, found=many, history=replace(night.history, metrics=metrics))
     shown = night_markdown.render(whole)
     assert 800_000 < len(shown.encode()) <= night_markdown.MOST_BYTES
-    assert shown.endswith("did not fit: `stressor changepoints` has it.\n")
+    assert shown.endswith("Run `stressor changepoints` for the rest.\n")
 
 
 def test_what_was_not_measured_is_no_pass_in_junit() -> None:
@@ -83,10 +83,10 @@ def test_what_was_not_measured_is_no_pass_in_junit() -> None:
     assert cases == {
         "run": [],
         CPU: [("failure", "+29.2% since 2026-10-19T14:13:20Z")],
-        READY: [("skipped", "known until 2027-01-31: issue 12 | <b>")],
+        READY: [("skipped", "acknowledged until 2027-01-31: issue 12 | <b>")],
         "density/fsync_p99_s": [],
-        "density/gone_s": [("error", "the newest run has not measured it")],
-        "density/new_s": [("skipped", "too new to be judged: 3 runs have measured it")],
+        "density/gone_s": [("error", "not measured in the latest run")],
+        "density/new_s": [("skipped", "too new to evaluate: measured by 3 runs")],
     }
     assert {case.get("classname") for case in suite} == {"lab.nightly"}
     failure = suite.find("testcase/failure")
@@ -101,15 +101,15 @@ def test_what_was_not_measured_is_no_pass_in_junit() -> None:
 @pytest.mark.parametrize(
     ("code", "said"),
     [
-        (3, [("error", "it was refused, and nothing was started")]),
+        (3, [("error", "the run was refused; nothing was started")]),
         (98, [("error", "LOAD MAY BE ALIVE")]),
-        (0, [("error", "none of its figures counts")]),
+        (0, [("error", "no measurement is valid")]),
     ],
 )
 def test_a_night_without_measurement_is_an_error(code: int, said: list[tuple[str, str]]) -> None:
     (suite,) = ElementTree.fromstring(night_junit.render(Night(code, 1.0)))
     assert [(one.tag, one.get("message")) for one in suite[0]] == said
-    assert "a night without measurement" in night_markdown.render(Night(code, 1.0))
+    assert "nothing measured" in night_markdown.render(Night(code, 1.0))
 
 
 def test_names_out_of_journals_stay_text() -> None:

@@ -1,4 +1,4 @@
-"""What a history keeps of a run, out of its journal."""
+"""Converting a journal into a stored run."""
 
 import json
 from dataclasses import replace
@@ -77,11 +77,10 @@ def test_i4_no_figure_counts_of_a_phase_that_was_stopped_or_came_to_nothing() ->
 
 
 def test_i4_no_figure_counts_of_a_phase_that_the_run_was_in_when_it_was_read() -> None:
-    """It may go on, or have been killed: the judgement is of what there was by then."""
     items = clean()
     open_end = [one for one in items if one[1] not in ("effect.CleanUp", "effect.Finish")]
     (disk,) = past(journal(open_end)).phases
-    assert (disk.verdict, disk.doubt) == (Verdict.PASS, "the run has not come to its end")
+    assert (disk.verdict, disk.doubt) == (Verdict.PASS, "the run did not finish")
 
 
 @pytest.mark.parametrize(("kind", "counts"), [("disk", False), ("density", False), ("api", True)])
@@ -137,9 +136,9 @@ def test_two_figures_of_one_name_and_source_are_numbered() -> None:
 
 @pytest.mark.parametrize("cut", [0, 20])
 def test_a_journal_that_does_not_say_whose_it_is_is_refused(cut: int) -> None:
-    with pytest.raises(JournalError, match="its writer died"):
+    with pytest.raises(JournalError, match="header is missing or damaged"):
         past(parse(raw(clean())[:cut], "j"))
-    with pytest.raises(JournalError, match="its header is damaged"):
+    with pytest.raises(JournalError, match="header is missing or damaged"):
         past(parse(raw(clean()).replace(b'"run": "7f3a"', b'"run": 7', 1), "j"))
 
 

@@ -1,4 +1,4 @@
-"""The times of a run, as Grafana marks them."""
+"""Grafana annotations of a run."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Reports of four runs, in every format; and what no report may ever say."""
+"""Reports of sample runs in every format, and the invariants of all reports."""
 
 import json as stdjson
 import shlex
@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
+from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.journal import Journal, parse
@@ -91,8 +92,8 @@ def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | 
 def test_what_is_to_be_typed_for_etcd_comes_before_the_clean_up() -> None:
     cut = fold(journal(cared_for(ended=False)))
     assert (cut.exit_code, cut.next_command) == (99, "stressor recover --cluster lab")
-    assert "or was cut off" in " ".join(text.render(cut).split())
-    assert "or was cut off" in " ".join(status.render(cut, 60.0).split())
+    assert "or was interrupted" in " ".join(text.render(cut).split())
+    assert "or was interrupted" in " ".join(status.render(cut, 60.0).split())
     whole = fold(journal(cared_for()))
     assert (whole.verdict, whole.exit_code) == (Verdict.FAIL, 99)
     assert whole.next_command == "stressor cleanup --run 7f3a"
@@ -260,8 +261,8 @@ def test_unknown_kinds_are_named() -> None:
 def test_every_event_and_effect_has_its_place() -> None:
     seen = journal([event(ev.StopRequested(1.0, StopReason.OPERATOR, "x"))])
     assert fold(seen).unknown_kinds == ()
-    names = [one.__name__ for one in (*ev.Event.__args__, *fx.Effect.__args__)]
-    kinds = [f"{'event' if hasattr(ev, n) else 'effect'}.{n}" for n in names]
+    kinds = [f"event.{wire.DECLARATIONS[cls].tag}" for cls in ev.Event.__args__]
+    kinds += [f"effect.{wire.DECLARATIONS[cls].tag}" for cls in fx.Effect.__args__]
     assert fold(journal([(1.0, kind, {}) for kind in kinds])).unknown_kinds == ()
 
 

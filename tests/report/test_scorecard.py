@@ -1,4 +1,4 @@
-"""The scorecard: every phase of the plan, what to do, and which rules did not hold."""
+"""The scorecard: phases, findings and overridden rules."""
 
 import json as stdjson
 from dataclasses import replace
@@ -49,7 +49,7 @@ MEMORY = PhaseResult("memory", "memory", PASS, "4 GiB held for 10 min, no evicti
 
 @pytest.fixture(scope="module")
 def report() -> RunReport:
-    """A run that has measured something, and goes on from another one."""
+    """A resumed run with results."""
     return replace(
         fold(journal(clean())),
         phases=PHASES,
@@ -76,7 +76,7 @@ def test_the_last_lines_of_a_run_have_its_short_form(snapshot: SnapshotAssertion
 
 
 def test_the_last_lines_of_a_report_have_each_phase_and_the_verdict(report: RunReport) -> None:
-    """However much was found: a phone shows the end."""
+    """However many findings there are, the end must fit a phone screen."""
     many = tuple(replace(phase, findings=(*phase.findings,) * 20) for phase in PHASES)
     *_, rule, cpu, disk, network, density, _, verdict, _ = text.render(replace(report, phases=many)).splitlines()
     assert set(rule) == {"-"}
@@ -101,7 +101,7 @@ def test_the_end_of_a_run_has_the_worst_of_each_phase_and_counts_the_rest() -> N
     shown = [line for line in ending("r1", Finish(7, "x"), None, phases) if "finding" in line]
     assert shown == [
         *(f"FAIL      {name}: finding 1" for name in "abc"),
-        "          5 more findings like these are in the report",
+        "          5 more FAIL findings are in the report",
     ]
 
 
@@ -113,7 +113,8 @@ def test_the_worst_findings_come_first_and_an_invalid_phase_is_one() -> None:
         ("network", UNKNOWN),
         ("cpu", PASS),
     ]
-    assert found[2][2] == "not valid: step 1: no result from node2 (and 2 more)"
+    assert found[2][2] == "invalid: step 1: no result from node2 (and 2 more)"
+    assert ranked(PHASES)[2][1].code == "measurement-invalid"
 
 
 def test_what_was_done_again_counts_as_it_is_now(report: RunReport) -> None:
@@ -127,7 +128,7 @@ def test_a_reason_that_holds_for_many_disks_is_told_once() -> None:
     plan = replace(PLAN, storage_notes=notes)
     shown = fold(journal([(0.0, "note.Plan", plan)]))
     first, second = overridden(shown)
-    assert first == f"load on storage that an etcd may share (2 pairs): {why}"
+    assert first == f"load on storage that etcd may share (2 pairs): {why}"
     assert second.startswith("preflight failed: node2: free-disk")
 
 
@@ -136,7 +137,7 @@ def test_storage_that_is_proven_apart_overrides_no_rule() -> None:
     why = "allowed by the operator: storage of a: disjoint (they say)"
     notes = (f"{pair}: disjoint (by Ceph's CRUSH rules)", f"{pair}: unknown (x); {why}")
     shown = fold(journal([(0.0, "note.Plan", replace(PLAN, storage_notes=notes, accepted=()))]))
-    assert overridden(shown) == [f"load on storage that an etcd may share (1 pair): {why}"]
+    assert overridden(shown) == [f"load on storage that etcd may share (1 pair): {why}"]
 
 
 def test_what_a_tool_said_is_no_markup(report: RunReport) -> None:
@@ -150,7 +151,6 @@ LONGER = replace(PLAN, steps=(STEP, *OTHERS))
 
 
 def planned(items: list[tuple[float, str, object]]) -> list[tuple[float, str, object]]:
-    """The same run with a longer plan."""
     return [(t, kind, LONGER if kind == "note.Plan" else data) for t, kind, data in items]
 
 
@@ -181,13 +181,13 @@ def test_a_phase_of_which_some_steps_never_began_is_not_valid() -> None:
     items = [(t, k, both if k == "note.Plan" else d) for t, k, d in clean()]
     stop = effect(67.9, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
     (phase,) = fold(journal([*items[:-4], stop])).phases
-    assert (phase.verdict, phase.reasons) == (UNKNOWN, ("only 1 of 2 steps began",))
+    assert (phase.verdict, phase.reasons) == (UNKNOWN, ("only 1 of 2 steps started",))
 
 
 def test_a_phase_in_which_a_limit_broke_has_failed_and_says_which() -> None:
     (phase,) = fold(journal(aborted())).phases
     assert phase.verdict is FAIL
-    assert phase.findings == (Finding(FAIL, "load was stopped: slow fsyncs 7 above 0"),)
+    assert phase.findings == (Finding(FAIL, "load was stopped: slow fsyncs 7 above 0", code="load-stopped"),)
     by_hand = effect(12.102, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
     (phase,) = fold(journal([*loading(), by_hand])).phases
     assert (phase.verdict, phase.findings[0].severity) == (UNKNOWN, UNKNOWN)
@@ -200,13 +200,13 @@ def test_a_run_that_goes_on_tells_what_it_knows_of_the_one_before() -> None:
     assert told(report)[-1] == ("density", UNKNOWN, "skipped: cpu was not valid")
     assert stdjson.loads(json.render(report))["continued"]["phases"][0]["phase"] == "cpu"
     shown = text.render(report)
-    assert "continues run 6e2e" in shown
+    assert "resumes   run 6e2e" in shown
     assert "  cpu: measured by run 6e2e" in shown.splitlines()
 
 
 @pytest.mark.parametrize(("verdict", "code"), [(PASS, 0), (UNKNOWN, 6), (FAIL, 7)])
 def test_a_run_that_goes_on_is_no_better_than_the_one_before(verdict: Verdict, code: int) -> None:
-    """What it has done again counts as it is now."""
+    """A repeated phase counts with its new result."""
     before = Continued("6e2e", (replace(CPU, verdict=verdict), replace(DISK, verdict=FAIL)))
     report = fold(journal([*armed()[:1], (0.0, "note.Continued", before), *clean()[1:]]))
     assert (report.verdict, report.exit_code) == (verdict, code)

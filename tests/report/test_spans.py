@@ -1,4 +1,4 @@
-"""When a run had its load, on the wall clock."""
+"""Wall-clock load times of phases."""
 
 from stressor.core.over_time import Span
 from stressor.journal import Journal
@@ -9,7 +9,7 @@ ANCHOR_S = HEADER.anchor_unix_s
 
 
 def test_a_phase_counts_from_the_last_nodes_load_to_its_end() -> None:
-    """Seen everywhere at 7.5 s, and asked for 60 s."""
+    """The load is on every node at 7.5 s, with a hold of 60 s."""
     assert spans(journal(clean())) == (Span("disk", ANCHOR_S + 7.5, ANCHOR_S + 67.0),)
 
 
@@ -20,7 +20,7 @@ def test_a_phase_that_was_stopped_ends_with_the_stop() -> None:
 def test_i4_a_phase_without_load_is_there_and_says_so() -> None:
     assert spans(journal(armed())) == (Span("disk", 0.0, 0.0, "not run"),)
     (cut,) = spans(killed())
-    assert cut.problem == "no load was held, or the journal ends before it did"
+    assert cut.problem == "the load never reached its hold, or the journal ends during it"
 
 
 def test_a_run_that_planned_nothing_has_none() -> None:

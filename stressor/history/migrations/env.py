@@ -1,5 +1,4 @@
-"""What Alembic runs to migrate a store, on the connection that `history.opening` gives it. The
-transaction is the caller's: a migration happens whole or not at all."""
+"""Alembic environment. It runs in the caller's transaction, so a migration is atomic."""
 
 from alembic import context
 

@@ -1,5 +1,8 @@
-"""Where a timeline's things are drawn. Lines are in buckets by STEPS; all else is in per cent of
-the plot, from its top left, so that text keeps its size on any screen."""
+"""Chart geometry for the HTML report: signal timelines, ramps and pod startup stages.
+
+Lines use a grid of buckets by VALUE_STEPS. Everything else is in per cent of the plot from its top left, so that text
+keeps its size on any screen.
+"""
 
 import math
 from collections.abc import Iterator, Mapping
@@ -11,16 +14,16 @@ from stressor.report.page.timeline import Bucket, Mark, Timeline
 from stressor.report.units import shown
 
 STEPS = 400
-"""Of the axis of values: more than its pixels."""
+"""Resolution of the value axis; finer than its pixels."""
 LINES = 10
-"""Of one chart: colours that can be told apart."""
+"""Per chart: the number of distinguishable colours."""
 FAR = 20.0
-"""A limit that is so many times the highest value is named and not drawn: it would flatten all."""
+"""A limit this many times the highest value is not drawn, because it would flatten the lines."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """One source's line. `path` is SVG's, and empty where no value ever came."""
+    """One source's line. `path` is an SVG path; empty if there is no value."""
 
     source: str
     colour: int
@@ -30,9 +33,11 @@ class Trace:
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """One signal, from 0 to `top`. `hidden` sources are better than all that are drawn. `rank`: 0
-    where a gate fired, 1 where there is one, else 2. Each of its `gates` has the phases in which
-    it holds; none: in all."""
+    """One signal, from 0 to `top`.
+
+    `hidden` counts sources that are healthier than all drawn ones. `rank` is 0 if a gate fired, 1 if the signal has a
+    gate, else 2. `gates` maps each gate to its phases; empty means all.
+    """
 
     signal: str
     meaning: str
@@ -45,19 +50,19 @@ class Chart:
 
     @property
     def flat(self) -> bool:
-        """Whether no reading differs from another: that takes little room to show."""
+        """Whether all readings are equal, so that the chart can be short."""
         spans = {trace.span for trace in self.traces}
         return self.rank > 0 and len(spans) == 1 and " to " not in spans.pop()
 
 
 def charts(timeline: Timeline, fired: frozenset[str]) -> list[Chart]:
-    """One for each signal that was asked for; those that `fired` first."""
+    """Build a chart for each sampled signal, those with a fired gate first."""
     found = (_chart(timeline, signal, signal in fired) for signal in timeline.series)
     return sorted(found, key=lambda chart: (chart.rank, chart.signal))
 
 
 def ceiling(highest: float) -> float:
-    """The next round number that has a round half; 1 where there is nothing to show."""
+    """Round up to a number whose half is also round; 1 if there is nothing to show."""
     if not 1e-12 < highest < 1e300:
         return 1.0
     unit = 10.0 ** math.floor(math.log10(highest))
@@ -71,7 +76,7 @@ def _chart(timeline: Timeline, signal: str, fired: bool) -> Chart:
     drawn = sorted(sorted(sources, key=lambda name: _health(sources[name], low_is_bad))[:LINES])
     highest = max((one.high for name in drawn for one in sources[name].values()), default=0.0)
     top = ceiling(max([highest, *(gate.limit for gate in gates if gate.limit < FAR * highest)]))
-    # A host keeps its colour from chart to chart where there are colours for all.
+    # Keep each host's colour across charts if there are enough colours.
     hosts = sorted({name for some in timeline.series.values() for name in some})
     order = hosts if len(hosts) <= LINES else drawn
     return Chart(
@@ -113,7 +118,7 @@ def _path(buckets: Mapping[int, Bucket], top: float) -> str:
 
 
 def _strokes(buckets: Mapping[int, Bucket], top: float) -> Iterator[str]:
-    """Relative moves, to the nearer end of each bucket first: the shortest to write."""
+    """Yield relative moves, to the nearer end of each bucket first, which keeps the path short."""
     x = y = 0
     for count, (number, bucket) in enumerate(sorted(buckets.items())):
         ends = (round(STEPS * (1 - min(1.0, max(0.0, v / top)))) for v in (bucket.low, bucket.high))
@@ -122,6 +127,6 @@ def _strokes(buckets: Mapping[int, Bucket], top: float) -> Iterator[str]:
             near, far = far, near
         begins = bucket.after_gap or not count
         yield f"{'m' if begins else 'l'}{number - x} {near - y}"
-        # Of no length it is a dot: a reading between two gaps is seen, too.
+        # A zero-length stroke draws a dot, so a reading between two gaps is visible.
         yield f"v{far - near}" if far != near or begins else ""
         x, y = number, far

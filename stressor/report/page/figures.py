@@ -1,5 +1,4 @@
-"""Charts of what a phase found: a ramp with its knee, and the legs of a pod's start. They draw the
-figures of the report and compute none of their own."""
+"""Phase charts. They draw the report's measurements and compute nothing."""
 
 from dataclasses import dataclass
 
@@ -13,8 +12,7 @@ from stressor.report.units import shown
 
 @dataclass(frozen=True, slots=True)
 class Ramp:
-    """`points` are busy cores a node and seconds; the axes end at `right` and `top`. `knee` None:
-    there is none."""
+    """`points` are (busy cores per node, seconds); the axes end at `right` and `top`."""
 
     points: tuple[tuple[float, float], ...]
     right: float
@@ -25,19 +23,19 @@ class Ramp:
 
 @dataclass(frozen=True, slots=True)
 class Legs:
-    """Percentiles of each leg, seconds; the axis ends at `right`."""
+    """Percentiles of each pod startup stage, in seconds; the axis ends at `right`."""
 
     figures: tuple[Figure, ...]
     right: float
 
 
 def value(figure: Figure, one: float | None) -> str:
-    """Its value or an end of its interval. A ratio stays a number: most are "so many times"."""
+    """Format a value or interval bound. Ratios stay plain numbers, because most are multiples."""
     return shown(figure.name, one) if figure.name.endswith("_s") else number(one)
 
 
 def ramp(phase: PhaseResult) -> Ramp | None:
-    """None: it has fewer than two loads."""
+    """Return None if the phase has fewer than two load levels."""
     points, named = latencies_s(phase), {figure.name: figure for figure in phase.figures}
     if len(points) < 2:
         return None
@@ -46,6 +44,6 @@ def ramp(phase: PhaseResult) -> Ramp | None:
 
 
 def legs(phase: PhaseResult) -> Legs | None:
-    """None: no pods were timed."""
+    """Return None if no pod startup was timed."""
     found = tuple(figure for figure in phase.figures if figure.name in LEGS)
     return Legs(found, ceiling(max(f.high or f.value or 0.0 for f in found))) if found else None

@@ -1,7 +1,7 @@
-"""The page: one file that asks nobody for anything, and says its verdict without a script.
+"""Render the HTML report: one self-contained file whose verdict is readable without JavaScript.
 
-All text is escaped by the template. Should some escape that all the same, the page's own policy
-lets no script and no style run but the two whose hashes it names.
+The template escapes all text. As a second defence, the Content-Security-Policy allows only the page's own script and
+style, by hash.
 """
 
 import base64
@@ -29,7 +29,7 @@ from stressor.report.units import clock, shown
 
 
 def render(journal: Journal) -> str:
-    """The report of a run, as far as its journal goes."""
+    """Render the report of a run, as far as its journal goes."""
     report, timeline = fold(journal), Timeline()
     timeline.take(journal.records)
     data = json.loads(as_json.render(report))
@@ -37,8 +37,7 @@ def render(journal: Journal) -> str:
 
 
 def render_live(stand: Stand, timeline: Timeline, board: Board, now_s: float) -> str:
-    """The same of a run without an end, at `now_s` since its anchor. The screen stands in the place
-    of a scorecard: nothing is judged yet. It asks its own address again and again."""
+    """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
     screen = frame(stand.header, board, now_s, View(100, 30))
     live = "silent" if board.silent(now_s) else "aborting" if stand.report.stop else "running"
     return _page(stand.report, timeline, live=live, phases=(), screen=screen)
@@ -71,14 +70,25 @@ def _template() -> jinja2.Template:
         finalize=_visible,
     )
     environment.filters |= {"number": number, "moment": moment, "clock": clock, "of": _per_cent}
-    environment.globals |= {"scorecard": scorecard, "figures": figures, "version": __version__}
-    environment.globals |= {"shown": shown, "observed": observed}
-    environment.globals |= {"STEPS": charts.STEPS, "CUT_OFF": CUT_OFF}
+    environment.globals |= {
+        "list_overrides": scorecard.overridden,
+        "get_resume_hint": scorecard.to_go_on,
+        "rank_findings": scorecard.ranked,
+        "build_ramp_chart": figures.ramp,
+        "build_startup_chart": figures.legs,
+        "format_measurement": figures.value,
+        "format_value": shown,
+        "format_count": observed,
+        "version": __version__,
+        "SEVERITY_LABELS": scorecard.SEVERITIES,
+        "VALUE_STEPS": charts.STEPS,
+        "UNFINISHED_NOTE": CUT_OFF,
+    }
     return environment.get_template("page.html.j2")
 
 
 def _visible(value: object) -> object:
-    """The file may be printed to a terminal, and half of a surrogate pair cannot be written."""
+    """The file may be printed to a terminal, and a lone surrogate cannot be encoded."""
     if type(value) is not str or value.isprintable():
         return value
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in value)

@@ -1,8 +1,5 @@
-"""Readings over time, as many as a chart can show, whatever the length of the run.
-
-Each bucket keeps its lowest and its highest value: a mean would hide the one slow fsync that the
-run was stopped for.
-"""
+"""Readings are downsampled into buckets. Each keeps its minimum and maximum: a mean would hide the single slow fsync
+that stopped the run."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -19,13 +16,13 @@ from stressor.report.happenings import told
 from stressor.report.planned import PERIOD_S, plan_of, step_of
 
 BUCKETS = 500
-"""At most, and half as many at least in a long run: two to four pixels each."""
+"""A long run has at least half as many: two to four pixels each."""
 SAME_CHANGE_S = 4.0
-"""Each member reports one change of leader, within two periods of that signal."""
+"""All members report the same leader change within two periods of that signal."""
 
 
 class Kind(StrEnum):
-    """What is marked across the charts."""
+    """The events that are marked on the charts."""
 
     ABORT = "abort"
     WARNING = "warning"
@@ -34,7 +31,7 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A moment. `signal`: the one that it is about alone; empty: all. `breach` led to it."""
+    """An event on the chart of `signal`, or on all charts if that is empty."""
 
     at_s: float
     kind: Kind
@@ -45,7 +42,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Band:
-    """From the order of a step to the end of its load. `to_s` None: no end is known."""
+    """The time from a step's start to the end of its load; `to_s` is None if unknown."""
 
     phase: str
     from_s: float
@@ -54,14 +51,13 @@ class Band:
 
 @dataclass(frozen=True, slots=True)
 class Bucket:
-    """`after_gap`: the signal was stale before one of its readings; no line leads here (I4)."""
+    """`after_gap` means that the signal was stale before a reading, so no line leads here (I4)."""
 
     low: float
     high: float
     after_gap: bool
 
     def joined(self, other: "Bucket | None") -> "Bucket":
-        """Both as one."""
         if other is None:
             return self
         gap = self.after_gap or other.after_gap
@@ -70,8 +66,7 @@ class Bucket:
 
 @dataclass(slots=True)
 class Timeline:
-    """`series` has, by signal and source, the buckets by their number; each is `bucket_s` long.
-    Times are seconds since the run's anchor."""
+    """Buckets of `bucket_s` by signal, source and number. Times are seconds since the run's anchor."""
 
     plan: Plan = field(default_factory=lambda: plan_of({}))
     bucket_s: float = 0.25
@@ -82,7 +77,6 @@ class Timeline:
     _known_s: dict[tuple[str, str], float] = field(default_factory=dict)
 
     def take(self, records: Iterable[Record]) -> None:
-        """The next records of the journal."""
         for record in records:
             if not record.kind.startswith("note."):
                 self.end_s = max(self.end_s, record.t)
@@ -90,7 +84,7 @@ class Timeline:
 
     @property
     def phases(self) -> tuple[Band, ...]:
-        """Each from the order of its first step to that of the next phase, or to the end."""
+        """A band for each phase, from its first step to the next phase or the end."""
         firsts = [next(some) for _, some in groupby(self.bands, key=lambda band: band.phase)]
         ends_s = [*(band.from_s for band in firsts[1:]), self.end_s]
         return tuple(Band(b.phase, b.from_s, s) for b, s in zip(firsts, ends_s, strict=False))
@@ -140,7 +134,7 @@ class Timeline:
     def _new_leader(self, at_s: float, source: str) -> None:
         earlier = (mark.at_s for mark in self.marks if mark.kind is Kind.LEADER)
         if all(at_s - one > SAME_CHANGE_S for one in earlier):
-            self.marks.append(Mark(at_s, Kind.LEADER, f"the etcd of {source} has a new leader"))
+            self.marks.append(Mark(at_s, Kind.LEADER, f"etcd on {source} reports a new leader"))
 
     def _coarsen(self) -> None:
         self.bucket_s *= 2

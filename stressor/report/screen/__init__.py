@@ -1,1 +1,1 @@
-"""The live screen as values: `board` follows a journal, `frame` lays out what it knows."""
+"""The live screen, without I/O: `state` follows a journal and `render` lays it out."""

@@ -1,7 +1,6 @@
-"""How a run stands, for a screen: a fold over its journal whose size does not grow with its length.
+"""The state of the live screen, built from a journal in constant memory.
 
-It decides nothing. Gates are judged by the decider's own functions, from the samples that the
-decider has had.
+It makes no decisions. Gates are evaluated with the controller's functions, on the controller's samples.
 """
 
 from collections import deque
@@ -27,18 +26,15 @@ from stressor.report.screen.pace import Pace, setting
 from stressor.report.status import SILENCE_S
 
 PAST_S = 60.0
-"""What a sparkline shows."""
 EVENTS_KEPT = 200
 
 
 @dataclass(slots=True)
 class Board:
-    """Times are seconds since the run's anchor. `step` was ordered last; None: none yet.
+    """Times are seconds since the run's anchor. `step` is the latest started step; `cause` stopped the run.
 
-    By signal and source, `watched` has the gates in force and `past` the readings of PAST_S. By
-    host, `answers` has when its guard last answered and after how long, `troubles` what became of
-    it instead, `load` what is known of the step there, and `proofs` its word since the last order.
-    `count` is how many `events` there were, of which the latest are kept. `cause` stopped the run.
+    `watched` and `recent_values` are keyed by signal and source. By host, `guard_responses` has the time and round trip
+    of the last response, and `load` the step's state. `event_count` includes events that were dropped from `events`.
     """
 
     plan: Plan = field(default_factory=lambda: plan_of({}))
@@ -61,7 +57,6 @@ class Board:
     _lead: leadership.Lead = field(default_factory=leadership.Lead)
 
     def take(self, records: Iterable[Record]) -> None:
-        """The next records of the journal."""
         for record in records:
             self.last_s = record.t
             if handler := _HANDLERS.get(record.kind):
@@ -71,29 +66,31 @@ class Board:
                 self.count += 1
 
     def silent(self, now_s: float) -> bool:
-        """Whether the run has stopped writing before its end. A last word from the future is of an
-        earlier boot. Until a host has answered there may be nothing to write."""
+        """Return whether an unfinished run has stopped writing.
+
+        A record from the future is from an earlier boot. Until a host responds, there may be nothing to write.
+        """
         limit_s = SILENCE_S + (0.0 if self.answers else ARMING_LIMIT_S)
         return self.finish is None and not -SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
 
     @property
     def unproven_end(self) -> bool:
-        """Whether it has ended with load that may be alive."""
+        """Whether the run ended with load that may be alive."""
         return self.finish is not None and self.finish.exit_code == ExitCode.NOT_PROVEN_DEAD
 
     def words(self) -> tuple[ProofFact, ...]:
-        """What stands for each guarded host."""
+        """Return the current proof of each guarded host."""
         accepted = self.finish is not None and not self.unproven_end
         return self.proofs.final(self.plan.guarded, accepted=accepted)
 
     @property
     def upcoming(self) -> tuple[Step, ...]:
-        """The steps that are still to be ordered."""
+        """The steps that have not started."""
         after = -1 if self.step is None else self.step.index
         return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
 
     def left(self, now_s: float) -> Left | None:
-        """As `core.remaining.left`, and for each step to come what those so far took on top."""
+        """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
         state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
         planned = left(state, now_s) if steps else None
@@ -104,7 +101,7 @@ class Board:
         return Left(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
 
     def _told(self, record: Record) -> str | None:
-        """A guard that is being cleaned away may fail to answer: that takes no proof back."""
+        """During cleanup a guard may stop responding; that does not revoke its proof."""
         text = told(record)
         if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
             word = self.proofs.words[read.text(read.part(record.data, "proof"), "host")]
@@ -138,7 +135,7 @@ class Board:
             self._watch(self.upcoming[:1], record.t)
 
     def on_trouble(self, record: Record) -> None:
-        """A clean-up trips every guard: that is how a run ends."""
+        """Ignore problems during cleanup, which trips every guard."""
         if self.stage not in (Stage.CLEANING, Stage.ENDED):
             word = record.kind.removeprefix("event.Guard").upper()
             self.troubles[read.text(record.data, "host")] = word
@@ -179,7 +176,7 @@ class Board:
             self._there({host: f"{count} running"}, record.t)
 
     def on_granted(self, record: Record) -> None:
-        self._there(dict.fromkeys(self.step.nodes if self.step else (), "asked"), record.t)
+        self._there(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
 
     def _there(self, load: Mapping[str, str], at_s: float) -> None:
         self.load |= load
@@ -211,7 +208,7 @@ class Board:
         self._enter(Stage.ABORTING, record.t)
 
     def on_cleaning(self, record: Record) -> None:
-        """An abort suspends Jobs while it still waits for proofs."""
+        """An abort suspends Jobs while it is still waiting for proofs."""
         if self.stage is not Stage.ABORTING:
             self._enter(Stage.CLEANING, record.t)
 

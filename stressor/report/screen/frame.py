@@ -1,6 +1,6 @@
-"""One frame of the live screen: printable ASCII that fits the terminal, however small.
+"""Render one frame of the live screen as printable ASCII that fits any terminal.
 
-What does not fit is counted, and the worst is what stays. A colour repeats what a word says.
+When space is short, the worst items stay and the rest are counted. Colour only repeats what the text says.
 """
 
 import textwrap
@@ -20,14 +20,14 @@ from stressor.report.units import clock, shown
 
 SPARK = 12
 NARROW = 74
-"""Below so many columns a gate has no source, hold or sparkline."""
+"""Below this width, gate rows have no source, hold or sparkline."""
 WIDEST = 120
 WHY_LINES = 3
-"""Of the reason for an abort; any other event has one."""
+"""For the reason of an abort; other events get one line."""
 
 
 class Tone(StrEnum):
-    """What a line is to the eye."""
+    """The values are also CSS classes in the HTML report."""
 
     PLAIN = "plain"
     HEAD = "head"
@@ -45,7 +45,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """How it is looked at. `keys` is the last line; `wide`: each gate at each of its sources."""
+    """Terminal size and options. `keys` is the footer; `wide` shows each gate at every source."""
 
     columns: int = 80
     lines: int = 24
@@ -54,8 +54,7 @@ class View:
 
 
 def frame(header: Header, board: Board, now_s: float, view: View) -> list[Line]:
-    """At most `view.lines` lines, each shorter than `view.columns`: one that fills its terminal
-    would wrap on some. `now_s` is since the run's anchor."""
+    """Return at most `view.lines` lines. Each is shorter than `view.columns`, because a full line may wrap."""
     width = max(1, min(view.columns, WIDEST) - 1)
     head, hosts = list(_head(header, board, now_s, width)), list(_hosts(board, now_s, width))
     foot = [Line(view.keys)] if view.keys else []
@@ -68,7 +67,7 @@ def frame(header: Header, board: Board, now_s: float, view: View) -> list[Line]:
 
 
 def heartbeat(header: Header, board: Board, now_s: float) -> str:
-    """The frame as one line of `key=value`, for a log."""
+    """Summarise the frame as one `key=value` line for logs."""
     stage = "SILENT" if board.silent(now_s) else board.stage
     words = [stamp(header, now_s), f"stage={stage}"]
     if board.step is not None:
@@ -83,7 +82,7 @@ def heartbeat(header: Header, board: Board, now_s: float) -> str:
 
 
 def stamp(header: Header, at_s: float) -> str:
-    """`03:07:41Z`."""
+    """Format a time since the run's anchor like `03:07:41Z`."""
     return moment(header.anchor_unix_s + at_s).rpartition("T")[2]
 
 
@@ -93,7 +92,7 @@ def _cut(text: str, width: int) -> str:
 
 
 def _apart(left: str, right: str, width: int) -> str:
-    """The right one stays whole."""
+    """Left- and right-align two texts, truncating only the left one."""
     room = max(1, width - len(right) - 1)
     return f"{_cut(left, room):<{room}} {right}"
 
@@ -137,7 +136,7 @@ def _step_of_phase(board: Board) -> str:
 
 
 def _safety(board: Board, now_s: float) -> Line:
-    """Armed is said only while every guard answers."""
+    """Show GUARDS READY only while every guard responds."""
     survived = board.stage is Stage.CLEANING and any(one.survivors for one in board.words())
     if board.unproven_end or survived:
         return Line("NOT PROVEN DEAD", Tone.BAD)
@@ -151,13 +150,13 @@ def _safety(board: Board, now_s: float) -> Line:
         return Line("NO LOAD", Tone.HEAD)
     if any(_trouble(board, host, now_s) for host in board.plan.guarded):
         return Line("GUARD MISSING", Tone.BAD)
-    return Line("ABORT ARMED", Tone.HEAD)
+    return Line("GUARDS READY", Tone.HEAD)
 
 
 def _progress(header: Header, board: Board, now_s: float, width: int) -> Line:
     if board.silent(now_s):
         last = stamp(header, board.last_s or 0.0)
-        return Line(f"no word since {last}: load may be alive: stressor abort", Tone.BAD)
+        return Line(f"no record since {last}: load may be alive: run stressor abort", Tone.BAD)
     elapsed, left = f"elapsed {clock(max(0.0, now_s))}", board.left(now_s)
     if left is None:
         return Line(elapsed)
@@ -192,7 +191,7 @@ def _gate(board: Board, row: Row, now_s: float, width: int) -> Line:
 
 
 def _now(row: Row) -> str:
-    """A share of next to nothing would have more digits than its column."""
+    """A tiny ratio would overflow its column."""
     tiny = row.gate.signal.endswith("_ratio") and 0 < (row.value or 0.0) < 0.001
     return "<0.1 %" if tiny else shown(row.gate.signal, row.value)
 
@@ -202,7 +201,7 @@ def _columns(cells: Sequence[str], width: int) -> str:
     if width < NARROW:
         return _apart(signal, f"{value:>8} {limit:>8} {state:<5}", width)
     room = width - 67
-    # Names of hosts differ at their ends.
+    # Keep the end of the host name, where names differ.
     host = ascii_only(source) if len(source) <= room else f"~{ascii_only(source)[1 - room :]}"
     figures = f"{value:>7} {limit:>7} {hold:>4}"
     return f"{_cut(signal, 26):<26} {host:<{room}} {figures} {past:<{SPARK}} {state}"
@@ -218,7 +217,7 @@ def _hosts(board: Board, now_s: float, width: int) -> Iterator[Line]:
         load = board.load
         words = [(n in load, f"{n} {load.get(n, 'not seen yet')}") for n in board.step.nodes]
         yield _listed("LOAD", words, width)
-    # No beat is sent from a stop on.
+    # Heartbeats end when the run stops.
     if board.stage not in STOPPED:
         yield _listed("LIFELINE", [_lifeline(board, host, now_s) for host in guarded], width)
 
@@ -237,7 +236,7 @@ def _lifeline(board: Board, host: str, now_s: float) -> tuple[bool, str]:
 
 
 def _listed(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> Line:
-    """Each host with whether all is well there; those first where it is not."""
+    """List (is healthy, text) pairs, unhealthy hosts first."""
     words = [word for _, word in sorted(hosts, key=lambda host: host[0])]
     for count in range(min(len(words), WIDEST), -1, -1):
         more = [f"+{len(words) - count} more"] if count < len(words) else []
@@ -248,7 +247,7 @@ def _listed(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> Line:
 
 
 def _events(header: Header, board: Board, width: int, room: int) -> list[Line]:
-    """The latest; why a run was stopped stays, however many proofs follow on it."""
+    """Render the latest events. The abort reason stays visible, however many follow it."""
     most = max(1, min(WHY_LINES, room - 1))
     told = (_event(f"{stamp(header, at_s)} ", text, width, most) for at_s, text in board.events)
     lines = list(enumerate(line for some in told for line in some))

@@ -1,4 +1,4 @@
-"""The gates of a board as rows: each where it stands worst, with the last minute as a sparkline."""
+"""Gate rows, with the last minute as a sparkline."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -9,14 +9,14 @@ from stressor.model import Comparison, Gate, GateAction
 from stressor.report.screen.board import PAST_S, Board
 
 LEVELS = "_.:-=+*"
-"""From nothing up to the limit."""
+"""From zero up to the limit."""
 BEYOND = "#"
 NEAR = 0.75
-"""Of its limit: from here on a value is worth a look. It has no part in any decision."""
+"""For display only; it affects no decision."""
 
 
 class State(StrEnum):
-    """The worst first. OVER: beyond its limit, and not yet for as long as its hold."""
+    """The worst first. OVER: past the limit, but not yet for the gate's hold time."""
 
     STOP = "STOP"
     STALE = "STALE"
@@ -34,7 +34,7 @@ class State(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One gate at one source. `value` None: there is none that is fresh."""
+    """One gate at one source. `value` is None if it is stale or missing."""
 
     gate: Gate
     source: str
@@ -43,18 +43,18 @@ class Row:
 
     @property
     def badness(self) -> tuple[int, float]:
-        """Sorts the worst first: by state, then by how much of an upper limit is used."""
+        """Sorts the worst first: by state, then by the share of the limit used."""
         used = (self.value or 0.0) / (abs(self.gate.limit) or 1.0)
         return self.state.rank, -used if self.gate.comparison is Comparison.ABOVE else used
 
 
 def rows(board: Board, now_s: float) -> list[Row]:
-    """Every gate at every source, in the plan's order."""
+    """Return a row for every gate at every source, in plan order."""
     return [_row(board, watch, now_s) for some in board.watched.values() for watch in some]
 
 
 def worst_of_each(found: Iterable[Row]) -> list[Row]:
-    """One row a gate."""
+    """Return each gate's worst row."""
     by_gate: dict[Gate, list[Row]] = {}
     for row in found:
         by_gate.setdefault(row.gate, []).append(row)
@@ -62,7 +62,7 @@ def worst_of_each(found: Iterable[Row]) -> list[Row]:
 
 
 def sparkline(board: Board, row: Row, now_s: float, width: int) -> str:
-    """The worst reading of each part of PAST_S, as a share of the limit; a blank for none (I4)."""
+    """Draw the worst reading of each interval as a share of the limit; a blank if there is none (I4)."""
     marks = f" {LEVELS}{BEYOND}"
     levels = [0] * width
     for at_s, value in board.past.get((row.gate.signal, row.source), ()):
@@ -81,7 +81,7 @@ def _mark(gate: Gate, value: float) -> str:
 
 
 def _row(board: Board, watch: Watch, now_s: float) -> Row:
-    """What has stopped the run stays in sight, with the value of now: is it well again?"""
+    """Keep showing STOP for the gate that stopped the run, with its current value."""
     state, cause, gate = _state(watch, now_s), board.cause, watch.gate
     value = None if state is State.STALE else watch.value
     if cause and (cause.signal, cause.source, cause.limit) == (

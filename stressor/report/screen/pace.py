@@ -1,5 +1,3 @@
-"""How long the steps of a run really took, and what tells one from the next."""
-
 from dataclasses import dataclass, field
 
 from stressor.core.leadership import SETTLE_S
@@ -8,7 +6,7 @@ from stressor.model import Plan, Step
 
 @dataclass(slots=True)
 class Pace:
-    """`took_s`: by phase, its steps that are over, each from its order to the next one."""
+    """How long steps really took. `took_s` sums each phase's finished steps, from one start to the next."""
 
     took_s: dict[str, float] = field(default_factory=dict)
     _last: tuple[Step, float] | None = None
@@ -16,7 +14,7 @@ class Pace:
     _beyond_s: float = 0.0
 
     def ordered(self, step: Step, at_s: float) -> None:
-        """The step before it is over."""
+        """Start timing `step`, which ends the previous one."""
         if self._last is not None:
             last, since_s = self._last
             planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
@@ -28,13 +26,12 @@ class Pace:
 
     @property
     def on_top_s(self) -> float:
-        """What a step took beyond its plan, on average: pods start, and proofs are waited for.
-        On the lab that is 10 s, and more than a short step itself."""
+        """The mean time per step beyond its plan, for pod startup and proofs. About 10 s in the lab."""
         return self._beyond_s / self._over if self._over else 0.0
 
 
 def setting(plan: Plan, step: Step, *, only_own: bool = False) -> str:
-    """Its parameters; first, or alone, those in which it differs from a step of its phase."""
+    """Format the step's parameters, starting with those that vary within its phase."""
     others = [one.params for one in plan.steps if one.phase == step.phase]
     own = [name for name, value in step.params.items() if any(o.get(name) != value for o in others)]
     names = own if only_own else dict.fromkeys((*own, *step.params))

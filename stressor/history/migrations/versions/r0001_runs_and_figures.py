@@ -1,4 +1,4 @@
-"""Runs with their phases and figures."""
+"""Create the runs, phases and figures tables."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -8,7 +8,7 @@ down_revision = None
 
 
 def upgrade() -> None:
-    """Make the first tables."""
+    """Create the initial schema."""
     op.create_table(
         "runs",
         sa.Column("id", sa.Integer, primary_key=True),

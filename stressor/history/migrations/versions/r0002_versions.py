@@ -1,4 +1,4 @@
-"""What the nodes of a run ran, and which stressor it was."""
+"""Record the versions of node components and of stressor."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -8,7 +8,7 @@ down_revision = "0001"
 
 
 def upgrade() -> None:
-    """Of runs that are there already nothing is known, until they are imported again."""
+    """Existing runs have no versions until they are imported again."""
     op.add_column("runs", sa.Column("version", sa.Text, nullable=False, server_default=""))
     op.create_table(
         "versions",

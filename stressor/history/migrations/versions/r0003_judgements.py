@@ -1,4 +1,4 @@
-"""What the last night was judged to be, for the next one."""
+"""Add the cache of regression evaluations."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -8,7 +8,7 @@ down_revision = "0002"
 
 
 def upgrade() -> None:
-    """The first night after it is judged anew."""
+    """The cache starts empty, so the next nightly run evaluates the whole history."""
     op.create_table(
         "judgements",
         sa.Column("cluster", sa.Text, primary_key=True),
