@@ -1,5 +1,4 @@
-"""Numbers and durations for people to read. The format `g` is not used for them directly: it turns
-2050 at three digits into `2.05e+03`."""
+"""The format `g` is not used directly for display: it turns 2050 at three digits into `2.05e+03`."""
 
 from decimal import Decimal
 

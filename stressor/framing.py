@@ -1,8 +1,8 @@
-"""Scripts for hosts, and the frame in which their answers come back.
+"""Build host scripts and parse their framed output.
 
-A script is POSIX sh, runs as root through `Remote.run`, and prints facts (`key=value` lines) in a
-frame with its name: noise of a login before the frame is ignored, and output that was cut off is no
-answer. Data travels as "$@" words and never becomes script.
+A script is POSIX sh, runs as root through `Remote.run`, and prints `key=value` facts between a start and an end marker.
+Login noise before the frame is ignored, and truncated output is rejected. Data is passed in "$@" and never interpolated
+into the script.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,40 +17,40 @@ export LC_ALL PATH
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """The facts in an answer: each key with its values, in the order in which they came."""
+    """The `key=value` lines of a script's output. Each key has its values in output order."""
 
     values: Mapping[str, tuple[str, ...]]
 
     def one(self, key: str) -> str | None:
-        """The last value of `key`; None when there is none or it is empty."""
+        """Return the last value of `key`, or None if it is missing or empty."""
         return (self.values.get(key) or ("",))[-1] or None
 
     def all(self, key: str) -> tuple[str, ...]:
-        """Every value of `key`."""
         return self.values.get(key, ())
 
 
 def whole(word: str) -> int | None:
-    """The integer that a host has printed, of 64 bits at most; None for anything else. `isdigit`
-    would let through what `int` refuses: a superscript, or thousands of digits."""
+    """Parse an integer of at most 64 bits from a host's output; None for anything else.
+
+    `isdigit` alone accepts input that `int` rejects: superscripts, or thousands of digits.
+    """
     digits = word.removeprefix("-")
     return int(word) if digits.isascii() and digits.isdigit() and len(digits) <= 20 else None
 
 
 def counted(word: str) -> int | None:
-    """As `whole`, without a sign."""
+    """Like `parse_int`, but reject negative numbers."""
     return None if word.startswith("-") else whole(word)
 
 
 def script_argv(name: str, body: str, *words: str) -> tuple[str, ...]:
-    """An argv that runs the constant `body` in the frame of check `name`. `words` are its "$@":
-    data never becomes script."""
+    """Build the argv that runs the constant script `body` in the frame `name`, with `args` as its "$@"."""
     framed = f"{_PROLOGUE}echo\necho 'stressor-facts {name}'\n{body}\necho 'end {name}'\n"
     return ("sh", "-c", framed, "stressor-check", *words)
 
 
 def host_port(address: str, port: int) -> str:
-    """Both in one word, as URLs and ssh have it: an IPv6 address stands in brackets."""
+    """Format `host:port`, with an IPv6 address in brackets."""
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
@@ -74,8 +74,10 @@ done
 
 
 def joined(scripts: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
-    """One argv that runs the argvs of `script_argv` one after the other, for one session instead
-    of many. Each frame of the answer is whole or missing by itself."""
+    """Combine argvs from `build_script_argv` into one, to run them in order in one SSH session.
+
+    Each script has a separate frame in the output.
+    """
     words: list[str] = []
     for argv in scripts:
         script, data = argv[2], argv[4:]
@@ -84,7 +86,7 @@ def joined(scripts: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
 
 
 def parse_facts(name: str, text: str) -> Facts | None:
-    """The facts in the frame of check `name`; None when the frame is missing or was cut off."""
+    """Parse the facts in the frame `name`. Returns None if the frame is missing or truncated."""
     lines = text.splitlines()
     try:
         start = lines.index(f"stressor-facts {name}")

@@ -1,8 +1,8 @@
-"""The log: what a verb did, as key=value lines for people and grep, on stderr and in a file.
+"""Structured logging (logfmt) to stderr and to a file.
 
-The journal is the record of a run; nothing is decided by a line here, and a log that cannot be
-written stops nothing: lines are lost, counted, and the loss is said. structlog is imported by
-`start`, because the verbs of an emergency log nothing and must start at once.
+The journal is the record of a run; no decision depends on the log. A log that cannot be written stops nothing: lines
+are dropped and the count is reported. `open_log` imports structlog lazily, because emergency commands do not log and
+must start fast.
 """
 
 import contextlib
@@ -18,14 +18,14 @@ from typing import Protocol
 from stressor.errors import ConfigError
 
 LINES_HELD = 10_000
-"""Lines that wait for the file at most, some megabytes; a disk that stands still costs lines."""
+"""Lines queued for the file (a few megabytes). If the disk stalls, further lines are dropped."""
 CLOSE_S = 2.0
-"""How long the end of a verb waits for lines that are not on disk yet."""
+"""How long a command waits at exit for queued lines to be written."""
 _ORDER = ("timestamp", "level", "event", "run", "phase", "node")
 
 
 class Level(StrEnum):
-    """How much a line matters, least first."""
+    """Log levels, lowest first."""
 
     DEBUG = "debug"
     INFO = "info"
@@ -34,8 +34,10 @@ class Level(StrEnum):
 
 
 class Log(Protocol):
-    """What a caller sees. `bind` gives a log whose every line carries the values; `run`, `phase`
-    and `node` have their place at a line's beginning. No method raises."""
+    """The logger interface. No method raises.
+
+    `bind` returns a logger that adds the values to every line. `run`, `phase` and `node` come first.
+    """
 
     def bind(self, **values: object) -> "Log": ...
 
@@ -49,7 +51,7 @@ class Log(Protocol):
 
 
 class Screen(Protocol):
-    """What lines for people are written to."""
+    """A text stream such as stderr."""
 
     def write(self, text: str, /) -> object: ...
 
@@ -57,7 +59,7 @@ class Screen(Protocol):
 
 
 class Silent:
-    """A log that keeps nothing, for whoever was given none."""
+    """A logger that discards everything."""
 
     def bind(self, **values: object) -> "Silent":
         return self
@@ -73,10 +75,10 @@ class Silent:
 
 @contextlib.contextmanager
 def start(level: Level, file: Path | None = None, stderr: Screen | None = None) -> Iterator[Log]:
-    """A log while the block runs. `stderr` (None: no screen) gets lines of `level` and above; the
-    file those and everything from INFO up, appended, mode 0600 where it is new.
+    """Provide a logger for the duration of the block.
 
-    Raises ConfigError when the file cannot be opened, and nothing afterwards.
+    `stderr`, if given, gets `level` and above. `file` gets the same and always INFO and above; it is appended to, or
+    created with mode 0600. Raises ConfigError if the file cannot be opened, and nothing afterwards.
     """
     import structlog
 
@@ -109,18 +111,17 @@ def _rank(level: Level) -> int:
 
 
 def _least(sinks: "list[tuple[int, _Screen | _File]]") -> int:
-    """The level below which no line is made; where nobody would read it, CRITICAL, which no
-    method has."""
+    """Return the lowest level of any sink. Without sinks it is CRITICAL, which no method logs at."""
     return min((rank for rank, _ in sinks), default=50)
 
 
 def _open(path: Path) -> int:
-    """Without waiting: a pipe that nobody reads is an error, not a halt."""
+    """Open without blocking, so that a pipe without a reader is an error instead of a hang."""
     flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NONBLOCK
     try:
         return os.open(path, flags, 0o600)
     except OSError as error:
-        raise ConfigError((f"{path}: the log cannot be written: {error.strerror}",)) from error
+        raise ConfigError((f"{path}: cannot open the log file: {error.strerror}",)) from error
 
 
 def _end(kept: "_File", path: Path) -> None:
@@ -131,8 +132,7 @@ def _end(kept: "_File", path: Path) -> None:
 
 
 def _plain(_logger: object, _method: str, values: MutableMapping[str, object]) -> dict[str, object]:
-    """What hosts and tools said is hostile until it went through here: one line of printable ASCII.
-    Unknown is `?`, never nothing."""
+    """Reduce each value to one line of printable ASCII: host and tool output is untrusted. None is `?`."""
     return {name: _shown(value) for name, value in values.items()}
 
 
@@ -150,7 +150,7 @@ def _shown(value: object) -> str | int | bool:
 
 
 class _Screen:
-    """Lines for a terminal, until it goes away."""
+    """Writes lines to a terminal until a write fails."""
 
     def __init__(self, stream: Screen) -> None:
         self._stream, self._gone = stream, False
@@ -165,7 +165,7 @@ class _Screen:
 
 
 class _File:
-    """A thread writes: who logs never waits for a disk."""
+    """Writes lines from a background thread, so that callers never wait for the disk."""
 
     def __init__(self, fd: int) -> None:
         self._fd, self._lost, self._torn = fd, 0, False
@@ -180,7 +180,7 @@ class _File:
             self._lost += 1
 
     def close(self, wait_s: float) -> int:
-        """Write what is left, for `wait_s` at most; how many lines are not in the file."""
+        """Flush for at most `wait_s` and return the number of lost lines."""
         with contextlib.suppress(queue.Full):
             self._lines.put(None, timeout=wait_s)
         self._thread.join(wait_s)
@@ -197,7 +197,7 @@ class _File:
                 self._lost += 1
 
     def _append(self, line: str) -> None:
-        """A line that was cut by a full disk gets its end before the next one begins."""
+        """Append a line. If a full disk truncated the previous line, terminate that one first."""
         data = ("\n" if self._torn else "").encode() + line.encode() + b"\n"
         while data:
             done = os.write(self._fd, data)
@@ -206,7 +206,7 @@ class _File:
 
 
 class _Tee:
-    """What structlog hands finished lines to, one method a level."""
+    """The structlog backend: passes rendered lines to every sink whose level they reach."""
 
     def __init__(self, sinks: tuple[tuple[int, _Screen | _File], ...]) -> None:
         self._sinks = sinks

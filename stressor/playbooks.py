@@ -1,7 +1,7 @@
-"""Programs of ansible-core as children under a deadline: no shell, no prompt, no open end.
+"""Run ansible-core programs and playbooks as child processes: no shell, no prompts, always a deadline.
 
-Nothing here knows what the programs answer; `config.ansible_inventory` does, and `engine.played` of
-playbooks. ansible-runner is a child, too: the emergency verbs import neither it nor Ansible (I6).
+Callers parse the output. ansible-runner is also a child process, because the emergency commands must import neither it
+nor Ansible (I6).
 """
 
 import contextlib
@@ -28,13 +28,13 @@ MAX_MEMORY_BYTES = 2 * 2**30
 """For reading an inventory: scripts, vault files and templates cannot be measured beforehand."""
 _REAP_S = 2.0
 CANCEL_S = 5.0
-"""For ansible-runner to end Ansible, which it does when the time is up."""
+"""Time for ansible-runner to stop Ansible after the deadline."""
 
 SETTINGS: Mapping[str, str] = {
-    # An inventory that cannot be parsed is otherwise a warning, and the answer has no hosts.
+    # Otherwise an inventory that cannot be parsed gives only a warning and no hosts.
     "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED": "True",
     "ANSIBLE_INVENTORY_UNPARSED_FAILED": "True",
-    # The shape of the answer must not hang on the operator's settings.
+    # The output format must not depend on the operator's settings.
     "ANSIBLE_INVENTORY_EXPORT": "False",
     "ANSIBLE_LOAD_CALLBACK_PLUGINS": "False",
     "ANSIBLE_VERBOSITY": "0",
@@ -45,14 +45,13 @@ SETTINGS: Mapping[str, str] = {
     # Decrypted values are for this process only.
     "ANSIBLE_LOG_PATH": "/dev/null",
 }
-"""What overrides the operator's configuration (names: Ansible's documentation of its settings).
-Everything else stays theirs, vault password files above all."""
+"""Overrides of the operator's Ansible configuration. Everything else applies, notably vault password files."""
 _HOST_KEYS = {"ansible_host_key_checking": True, "ansible_ssh_host_key_checking": True}
-"""Extra variables, which outrank the inventory, ansible.cfg and the environment: there
-ansible-runner switches the check off wherever nobody has said otherwise."""
+"""Passed as extra variables, which outrank the inventory, ansible.cfg and the environment. ansible-runner disables host
+key checking in the environment by default."""
 _NO_QUESTION = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "force"}
-"""ansible-runner gives ssh a terminal, on which it would ask about an unknown key until the
-deadline. This is "no" at once (ssh(1), from OpenSSH 8.4 on)."""
+"""ansible-runner gives ssh a terminal, where it would prompt about an unknown host key until the deadline. This answers
+"no" immediately (ssh(1), OpenSSH 8.4 and later)."""
 _RUNNER_TIMEOUT = 254
 """The exit code of ansible-runner when it has cancelled Ansible."""
 _TASK = re.compile(r"^TASK \[(.*)\]", re.MULTILINE)
@@ -68,7 +67,7 @@ _MAX_REASON_CHARS = 400
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a program left: `returncode` None means that it was killed at the deadline."""
+    """The output of a program. `returncode` is None if it was killed at the deadline."""
 
     returncode: int | None
     stdout: bytes
@@ -82,9 +81,11 @@ class Ansible:
     folder: Path
 
     def ask(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> Answer:
-        """The program's answer within `deadline_s` seconds. It runs in the current folder, where
-        Ansible looks for its configuration, and in a session of its own with an empty stdin: it
-        has no terminal to ask for a password on. Raises OSError when it cannot be started."""
+        """Run `program` for at most `deadline_s`. Raises OSError if it cannot be started.
+
+        It runs in the current directory, where Ansible looks for its configuration, and in a new session with an empty
+        stdin, so it cannot prompt for a password.
+        """
         child = subprocess.Popen(
             supervise((str(self.folder / program), *arguments), max_memory_bytes=MAX_MEMORY_BYTES),
             stdin=subprocess.DEVNULL,
@@ -106,8 +107,7 @@ class Ansible:
 
 @dataclass(frozen=True, slots=True)
 class Playbooks:
-    """The playbooks in `folder`, played for `inventory` by ansible-runner, which has `cancel_s` to
-    end Ansible."""
+    """Runs the playbooks in `folder` with ansible-runner, which gets `cancel_s` to stop Ansible."""
 
     ansible: Ansible
     inventory: Path
@@ -115,9 +115,11 @@ class Playbooks:
     cancel_s: float = CANCEL_S
 
     def play(self, name: str, variables: Mapping[str, str], hosts: int, deadline_s: float) -> str:
-        """Play `name` with `variables`, `hosts` of them at the same time; how it ended, in a line.
-        It runs in the current folder, where Ansible looks for its configuration. Raises OSError
-        when ansible-runner cannot be started."""
+        """Run the playbook `name` on `hosts` hosts in parallel, and return a one-line summary.
+
+        It runs in the current directory, where Ansible looks for its configuration. Raises OSError if ansible-runner
+        cannot be started.
+        """
         with TemporaryDirectory(prefix="stressor-runner-") as private:
             env = Path(private, "env")
             env.mkdir()
@@ -141,10 +143,10 @@ class Playbooks:
             reason = describe_timeout(output, timeout_s)
         else:
             reason = (find_failure(output) if returncode != 0 else "") or _last_line(output)
-        return f"ansible-runner ended with {returncode}: {reason}"
+        return f"ansible-runner exited with {returncode}: {reason}"
 
     def _run(self, arguments: tuple[str, ...], deadline_s: float) -> tuple[int | None, bytes]:
-        """It ends Ansible itself when the time is up, or on SIGTERM."""
+        """ansible-runner stops Ansible itself on timeout or SIGTERM."""
         path = os.pathsep.join((str(self.ansible.folder), os.environ.get("PATH", os.defpath)))
         child = subprocess.Popen(
             supervise((str(self.ansible.folder / RUNNER_PROGRAM), *arguments)),
@@ -197,8 +199,7 @@ def _last_line(output: str) -> str:
 
 
 def find_ansible(interpreter: str, search_path: str | None) -> Ansible | None:
-    """The ansible-core beside the Python `interpreter` (`sys.executable`), else the one in the
-    folders of `search_path` ($PATH); None when no `ansible-inventory` is there."""
+    """Find ansible-core next to the Python `interpreter`, else on `search_path`. None if it is not installed."""
     for places in (str(Path(interpreter).parent), search_path):
         found = shutil.which(INVENTORY_PROGRAM, path=places) if places else None
         if found is not None:
@@ -207,7 +208,7 @@ def find_ansible(interpreter: str, search_path: str | None) -> Ansible | None:
 
 
 def _told_to_end(child: subprocess.Popen[bytes], within_s: float) -> bytes:
-    """SIGTERM, and time to end its own children; what it had said."""
+    """Send SIGTERM, give the child time to stop its children, and return its stdout."""
     child.terminate()
     try:
         return child.communicate(timeout=within_s + _REAP_S)[0]
@@ -217,7 +218,7 @@ def _told_to_end(child: subprocess.Popen[bytes], within_s: float) -> bytes:
 
 
 def _ended(child: subprocess.Popen[bytes]) -> bytes:
-    """Kills the child's process group; what it had written to stderr by then."""
+    """Kill the child's process group and return its stderr so far."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(child.pid, signal.SIGKILL)
     try:

@@ -1,5 +1,3 @@
-"""Quantities as Kubernetes writes them."""
-
 import re
 from collections.abc import Mapping
 from decimal import Decimal
@@ -13,7 +11,7 @@ _SCALES: Mapping[str, Decimal] = {
 
 
 def quantity(text: object) -> float | None:
-    """A Kubernetes quantity (`1900m`, `16Gi`) as a number of its base unit; None if it is none."""
+    """Parse a Kubernetes quantity (`1900m`, `16Gi`) to its base unit; None if invalid."""
     match = _QUANTITY.fullmatch(str(text)) if text is not None else None
     if match is None or match[2] not in _SCALES:
         return None

@@ -1,9 +1,9 @@
-"""A shell function that reads settings of RKE2 and k3s on a host, for probes and for checks.
+"""A shell function that reads RKE2 and k3s settings on a host, for probes and checks.
 
-`print_server_settings DISTRIBUTION KEYS` prints KEY=VALUE lines; a later line overrides an earlier
-one. KEYS are joined by `|`. It reads config.yaml, then config.yaml.d, then the unit: the k3s
-installer writes flags there, and k3s hides them from /proc/PID/cmdline. The files are YAML or,
-under Rancher, JSON. They hold the cluster's token, so only the selected keys leave the host.
+`print_server_settings DISTRIBUTION KEYS` prints KEY=VALUE lines; a later line overrides an earlier one. KEYS are joined
+by `|`. It reads config.yaml, then config.yaml.d, then the unit: the k3s installer writes flags there, and k3s hides
+them from /proc/PID/cmdline. The files are YAML or, under Rancher, JSON. They hold the cluster's token, so only the
+selected keys leave the host.
 """
 
 PRINT_SERVER_SETTINGS = r"""

@@ -1,13 +1,13 @@
-"""Running another program so that neither it nor its descendants outlive stressor.
+"""Run another program so that neither it nor its descendants outlive stressor.
 
 A signal handler cannot do this, because SIGKILL has none. A process group cannot, because Ansible
 starts new sessions. PR_SET_PDEATHSIG reaches one process only, and fires when the starting thread
-ends. So this file is also a script, which stands between stressor and the program:
+ends. So this file is also a script, which runs between stressor and the program:
 
     stressor - proxy - reaper - program - descendants
 
 The caller treats the proxy as the program: it has the same streams and exit code, passes SIGTERM
-on, and may be killed. It exits when stressor is gone. The reaper has a process group of its own, so
+on, and may be killed. It exits when stressor is gone. The reaper has a separate process group, so
 it survives a kill of the caller's group, and adopts orphans (PR_SET_CHILD_SUBREAPER). When the
 proxy or the program ends, it kills every process that is left.
 
@@ -31,7 +31,7 @@ _HANDLED = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT)
 
 
 def supervise(argv: Sequence[str], *, max_memory_bytes: int = 0) -> tuple[str, ...]:
-    """The command line that runs `argv` under supervision, as a child of this process.
+    """Build the command line that runs `argv` under supervision, as a child of this process.
 
     Raises OSError if the program is missing or not executable, as `subprocess.Popen` would.
     """
@@ -44,7 +44,7 @@ def supervise(argv: Sequence[str], *, max_memory_bytes: int = 0) -> tuple[str, .
 
 
 def build_prefix(*, max_memory_bytes: int = 0, keep_on_success: bool = False) -> tuple[str, ...]:
-    """The arguments that go in front of a command. One that cannot be started exits with 127.
+    """Build the arguments that go in front of a command. A command that cannot be started exits with 127.
 
     `max_memory_bytes` limits each process; 0 is no limit. With `keep_on_success`, a program that
     exits with 0 may leave processes behind.
@@ -87,7 +87,7 @@ def _run_reaper(proxy: int, max_memory_bytes: int, keep_on_success: bool, argv: 
 
 
 def _wait_for_child(child: int, parent: int) -> int:
-    """The child's exit code, negative for a signal. Returns early when `parent` is gone."""
+    """Return the child's exit code, negative for a signal. Returns early when `parent` is gone."""
     while os.getppid() == parent:
         pid, status = os.waitpid(-1, os.WNOHANG)
         if pid == child:
@@ -100,7 +100,7 @@ def _wait_for_child(child: int, parent: int) -> int:
 
 
 def _kill_descendants() -> None:
-    """Kills only direct children, whose pids cannot be reused. Their orphans come next."""
+    """Kill only direct children, whose pids cannot be reused. Their orphans come next."""
     for _ in range(_KILL_ROUNDS):
         try:
             while os.waitpid(-1, os.WNOHANG)[0]:

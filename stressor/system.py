@@ -1,17 +1,19 @@
-"""What is asked of this machine in the same way by every Python that stressor runs on."""
+"""File system helpers that behave the same on every supported Python version."""
 
 import errno
 import os
 from pathlib import Path
 
 _MFD_CLOEXEC = 1
-"""linux/memfd.h."""
+"""From linux/memfd.h."""
 _ABSENT = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
 
 
 def exists(path: Path) -> bool:
-    """Whether something is there. Raises OSError where that cannot be told: from Python 3.14 on,
-    `Path.exists` says no for a disk that fails, too."""
+    """Return whether `path` exists. Raises OSError if that cannot be determined.
+
+    Since Python 3.14, `Path.exists` also returns False for a failing disk.
+    """
     try:
         path.stat()
     except OSError as error:
@@ -19,16 +21,15 @@ def exists(path: Path) -> bool:
             raise
         return False
     except ValueError:
-        return False  # A NUL in it: no file has such a name.
+        return False  # The path contains a NUL byte.
     return True
 
 
 def memory_file(name: str) -> int:
-    """The descriptor of a new file that no folder shows and no disk holds (memfd_create(2)), closed
-    on exec. Raises OSError."""
+    """Create an anonymous in-memory file (memfd_create(2)) that is closed on exec. Raises OSError."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, _MFD_CLOEXEC)
-    # A Python that was built against an old C library, as conda-forge's is.
+    # Python was built against an old C library, as conda-forge's is.
     import ctypes
 
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)

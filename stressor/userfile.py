@@ -47,7 +47,7 @@ FilePath = str | os.PathLike[str]
 
 
 def read_bytes(path: FilePath, max_bytes: int = MAX_BYTES, *, timeout_s: float = READ_TIMEOUT_S) -> bytes:
-    """The content of a file, pipe or device. Raises OSError, also for an exceeded limit."""
+    """Read a file, pipe or device. Raises OSError, also for an exceeded limit."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
     try:
         status = os.fstat(descriptor)
@@ -72,7 +72,7 @@ def check_regular_file(path: FilePath) -> None:
 
 
 def read_stream(stream: IO[bytes], max_bytes: int = MAX_BYTES) -> bytes:
-    """The content of a stream such as standard input, however slow its writer. Raises OSError."""
+    """Read a stream such as standard input, however slow its writer. Raises OSError."""
     content = bytearray()
     while chunk := stream.read(_CHUNK_BYTES):
         content += chunk
@@ -82,13 +82,13 @@ def read_stream(stream: IO[bytes], max_bytes: int = MAX_BYTES) -> bytes:
 
 
 def decode_text(content: bytes, errors: str = "strict") -> str:
-    """UTF-8, or the encoding that a byte order mark names. Raises UnicodeDecodeError."""
+    """Decode as UTF-8, or the encoding that a byte order mark names. Raises UnicodeDecodeError."""
     encodings = (name for mark, name in _BYTE_ORDER_MARKS if content.startswith(mark))
     return content.decode(next(encodings, "utf-8-sig"), errors)
 
 
 def load_text(path: FilePath, max_bytes: int = MAX_BYTES) -> str:
-    """`read_bytes` and `decode_text`, with their errors as a ConfigError that names the file."""
+    """Read and decode a text file. Raises a ConfigError that names the file."""
     try:
         return decode_text(read_bytes(path, max_bytes))
     except (OSError, UnicodeDecodeError) as error:
@@ -96,7 +96,7 @@ def load_text(path: FilePath, max_bytes: int = MAX_BYTES) -> str:
 
 
 def describe_error(path: FilePath, error: OSError | UnicodeDecodeError) -> str:
-    """The message for an error of `read_bytes`, `read_stream` or `decode_text`."""
+    """Build the message for an error of `read_bytes`, `read_stream` or `decode_text`."""
     if isinstance(error, UnicodeDecodeError):
         return f"{path}:1: is not {error.encoding.upper()} text (byte {error.start})"
     if error.errno in (errno.EFBIG, errno.EINVAL):
@@ -136,7 +136,7 @@ class YamlSize:
 def check_yaml(name: str, text: str, inspect: Callable[[Events], Events] = iter) -> YamlSize:
     """Raise ConfigError if the YAML exceeds a limit. Aliases are counted, never expanded.
 
-    The parser's events pass through `inspect`, which may enforce limits of its own.
+    The parser's events pass through `inspect`, which may enforce further limits.
     Text that is not YAML passes with size 0: the caller's own parser reports the syntax error.
     """
     import yaml  # Not at the top: the abort path reads known_hosts through this module.

@@ -12,7 +12,7 @@ import pytest
 from stressor.supervisor import build_prefix, supervise
 
 PATIENCE_S = 20
-# The grandchild is an orphan in a session of its own and ignores SIGTERM.
+# The grandchild is an orphan in a separate session and ignores SIGTERM.
 HANGING = """\
 #!/bin/sh
 trap '' TERM
@@ -21,23 +21,23 @@ exec sleep 60
 """
 CALLERS = {
     "ansible-inventory": """
-from stressor.playbooks import Ansible
-Ansible(folder).ask("ansible-inventory", (), 60)""",
+from stressor.playbooks import AnsibleInstallation
+AnsibleInstallation(folder).run_program("ansible-inventory", (), 60)""",
     "ansible-runner": """
-from stressor.playbooks import Ansible, Playbooks
-Playbooks(Ansible(folder), folder).play("x", {}, 1, 60)""",
+from stressor.playbooks import AnsibleInstallation, PlaybookRunner
+PlaybookRunner(AnsibleInstallation(folder), folder).run_playbook("x", {}, 1, 60)""",
     "kubectl": """
-from stressor.kube.kubectl import Kubectl
+from stressor.kube.drain import Kubectl
 Kubectl("kubectl", (), "c").drain("n", 60, lambda: None)""",
     "ceph": """
-from stressor.engine.own_clients import ask
-from stressor.remote.deadline import Deadline
-ask(("ceph",), str, Deadline.after(60))""",
+from stressor.storage.collector import run_client_query
+from stressor.common.concurrency import Deadline
+run_client_query(("ceph",), str, Deadline.after(60))""",
     "credential-plugin": """
-from stressor.kube.client import connect
-from stressor.kube.login import Login
+from stressor.kube.client import connect_cluster
+from stressor.kube.model import KubeLogin
 plugin = {"apiVersion": "v1", "command": "credential-plugin"}
-connect(Login({
+connect_cluster(KubeLogin({
     "current-context": "c",
     "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
     "clusters": [{"name": "c", "cluster": {"server": "https://127.0.0.1:1"}}],

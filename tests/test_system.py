@@ -1,4 +1,4 @@
-"""What differs from one Python to the next."""
+"""File system helpers behave the same on every Python version."""
 
 import os
 from pathlib import Path

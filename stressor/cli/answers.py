@@ -1,5 +1,3 @@
-"""What a playbook has brought, from a file or from standard input."""
-
 import sys
 from collections.abc import Callable
 from typing import TypeVar
@@ -11,7 +9,7 @@ T = TypeVar("T")
 
 
 def read(path: str, parse: Callable[[str], T]) -> T:
-    """What `parse` makes of the answers at `path` (-: stdin). Raises ConfigError."""
+    """Read a playbook's results from `path` (`-` for stdin) and parse them. Raises ConfigError."""
     try:
         if path == "-":
             content = userfile.read_stream(sys.stdin.buffer, userfile.MAX_DATA_BYTES)
@@ -19,6 +17,6 @@ def read(path: str, parse: Callable[[str], T]) -> T:
             content = userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
         return parse(userfile.decode_text(content))
     except OSError as error:
-        raise ConfigError((f"{path}: no answers of a playbook: {error.strerror}",)) from error
+        raise ConfigError((f"{path}: cannot read the playbook results: {error.strerror}",)) from error
     except (ValueError, KeyError, RecursionError) as error:
-        raise ConfigError((f"{path}: no answers of a playbook: {error}",)) from error
+        raise ConfigError((f"{path}: not valid playbook results: {error}",)) from error

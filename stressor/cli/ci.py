@@ -1,4 +1,4 @@
-"""What a CI job says of itself in its environment: the revision it checked out, and its page."""
+"""Read the revision and the build URL from the environment variables of common CI systems."""
 
 from collections.abc import Iterable, Mapping
 
@@ -12,7 +12,7 @@ REVISION = (
     "CIRCLE_SHA1",
     "GIT_COMMIT",
 )
-"""Ours, which anybody may set; then GitHub's, GitLab's, Buildkite's, CircleCI's and Jenkins'."""
+"""In order: stressor's override, GitHub, GitLab, Buildkite, CircleCI, Jenkins."""
 BUILD_URL = (
     "STRESSOR_BUILD_URL",
     "CI_JOB_URL",
@@ -20,12 +20,12 @@ BUILD_URL = (
     "CIRCLE_BUILD_URL",
     "BUILD_URL",
 )
-"""Ours, then GitLab's, Buildkite's, CircleCI's and Jenkins'. GitHub has no such variable."""
+"""In order: stressor's override, GitLab, Buildkite, CircleCI, Jenkins. GitHub has no such variable."""
 _GITHUB = ("GITHUB_SERVER_URL", "GITHUB_REPOSITORY", "GITHUB_RUN_ID")
 
 
 def job(env: Mapping[str, str]) -> Job:
-    """The job that this process belongs to; empty where no CI is, or one that is not known here."""
+    """Return the current CI job. Its fields are empty outside a known CI system."""
     server, repository, run = (env.get(name, "") for name in _GITHUB)
     github = f"{server}/{repository}/actions/runs/{run}" if server and repository and run else ""
     url = _first(env, BUILD_URL[:1]) or github or _first(env, BUILD_URL[1:])

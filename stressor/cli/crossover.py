@@ -1,5 +1,3 @@
-"""`stressor crossover`: what a setting does, from a file of measurements. Touches nothing."""
-
 import click
 
 from stressor.cli.output import output_option
@@ -10,21 +8,24 @@ from stressor.report.crossover import as_json, exit_code, text
 from stressor.tables.numbers import DecimalMark
 
 
-@click.command()
+@click.command("crossover")
 @click.argument("file")
-@click.option("--baseline", metavar="NAME", help="Of the two treatments; default: the file's first.")
+@click.option("--baseline", metavar="NAME", help="The treatment to compare against.  [default: the first in FILE]")
 @decimal_option
 @output_option
 @click.pass_context
 def crossover(ctx: click.Context, file: str, baseline: str | None, decimal: DecimalMark | None, output: str) -> None:
-    """What a setting does, measured on two groups of hosts that swapped it half-way.
+    """Analyse an A/B crossover test of a host setting.
 
-    FILE (-: standard input) is CSV with the columns host, period (1 or 2), treatment, value and, if
-    this was repeated, block; or JSON with these keys (docs/tables.md). Nothing is switched or
-    measured here: `stressor psi crossover` does that for PSI, docs/crossover.md says how for
-    anything else.
+    FILE (- for standard input) is CSV or JSON with host, period (1 or 2), treatment, value and, for repeated
+    experiments, block (docs/tables.md). This command only reads the file. `stressor psi crossover` runs the
+    experiment for PSI; see docs/crossover.md for other settings.
 
-    Exit 0: it could show an effect, and the answer says whether it did. 6: it could not.
+    Exits with 0 if the experiment could detect an effect (the result says whether it did), else with 6.
+
+    \b
+    Example:
+      stressor crossover measurements.csv --baseline psi=0
     """
     experiment = parse_experiment(file, read_table_text(file), baseline, decimal)
     found = judge(experiment.pairs)

@@ -1,5 +1,4 @@
-"""What the verbs that reboot hosts stand on: the cluster, its lock, a journal, and an ear for
-`stressor abort`."""
+"""Set up commands that reboot hosts: the cluster, its lock, a journal and the socket for `stressor abort`."""
 
 import os
 import queue
@@ -52,7 +51,7 @@ _CLOSE_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Ground:
-    """What a verb works on. `hosts` are those that it may reboot."""
+    """The cluster that a maintenance works on. `hosts` are those that it may reboot."""
 
     aim: Aim
     inventory: Inventory
@@ -62,22 +61,22 @@ class Ground:
     kubectl: Kubectl
 
     def survey(self, *, on: bool | None) -> dict[Host, Boot]:
-        """See rolling.survey. Raises Refused, and LockHeld where a run is on."""
-        warn(f"PSI       {self.inventory.cluster}: looking at hosts, nodes and etcd")
+        """See `survey_hosts`. Raises Refused, or LockHeld if a run is active."""
+        warn(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
         refuse_held_hosts(self.inventory.hosts, connect_any)
         return survey(self.site, self.hosts, Loader(self.aim.platform), on=on)
 
     def planned(self, lines: Sequence[str], *more: str) -> Ending:
-        """The end of a verb that was not confirmed; `more` are words that keep it to this plan."""
+        """Build the result of an unconfirmed command. `extra_args` make the confirmed command use the same plan."""
         words = [word for word in sys.argv[1:] if word != "--dry-run"]
         following = shlex.join(("stressor", *words, *more, "--confirm", self.inventory.cluster))
-        told = "hosts, nodes and etcd allow it; nothing was done"
+        told = "hosts, nodes and etcd are ready; nothing was changed"
         return Ending(ExitCode.PASS, told, following, (*lines,), {"plan": lines})
 
 
 @dataclass(frozen=True, slots=True)
 class Maintenance:
-    """One that is under way. `name` is what `stressor abort --run` calls it."""
+    """A maintenance in progress. `name` identifies it for `stressor abort --run`."""
 
     name: str
     folder: Path
@@ -87,20 +86,24 @@ class Maintenance:
     rolling: Rolling
 
     def switch(self, hosts: Sequence[Host], *, on: bool) -> None:
-        """All of them in turn. Raises Halted."""
+        """Switch PSI on each host in turn. Raises MaintenanceHalted."""
         for host in hosts:
             self.rolling.switch(host, on=on)
 
     def announce(self, load_s: float) -> None:
-        """Tell the lifeline file of it, and that its load may live for so long from now: until then
-        an abort has late-comers killed. Raises ConfigError."""
+        """Record in the lifeline file that load may run for `load_s` from now. Raises ConfigError.
+
+        Until then, an abort also kills load that starts late.
+        """
         entry = _entry(self.ground, self.folder, self.course.clock.unix_s(), load_s)
         record_run(self.ground.state, self.ground.inventory.cluster, entry)
 
 
 def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
-    """Hosts of `spared` roles are never rebooted, and neither are bystanders. Raises ConfigError,
-    and Refused where the API does not say that it is the inventory's."""
+    """Open the inventory and cluster. Bystanders and hosts with `excluded_roles` are never rebooted.
+
+    Raises ConfigError, or Refused if the API cannot confirm the cluster's identity.
+    """
     chosen = settings(os.environ, inventory_flag=aim.inventory)
     inventory = open_inventory(chosen.inventory_path)
     if aim.confirm not in (None, inventory.cluster):
@@ -110,13 +113,13 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
     hosts = select_hosts(inventory, aim.names, spared | {Role.BYSTANDER})
     program, config = shutil.which("kubectl"), kubeconfig_for(inventory)
     if program is None:
-        raise ConfigError(("nodes are drained by kubectl, and there is none on PATH",))
+        raise ConfigError(("kubectl is not on PATH. Install it: it is needed to drain nodes",))
     try:
         kube = pinned(inventory)
         if aim.confirm is not None:
             refuse_stranger(chosen.state_dir, inventory, kube)
     except KubeError as error:
-        why = f"the API does not say which cluster it is: {error}"
+        why = f"cannot verify the cluster's identity: {error}"
         raise Refused(f"{why}. Next: stressor diagnose") from error
     hand = stagehand(str(chosen.inventory_path)) if aim.via == "ansible" else None
     here = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
@@ -137,12 +140,12 @@ def select_hosts(inventory: Inventory, names: Sequence[str], spared: frozenset[R
 
 
 def has_psi(boots: Mapping[Host, Boot]) -> dict[str, bool | None]:
-    """By the hosts' names."""
+    """Return each host's PSI state by name."""
     return {host.name: boot.psi for host, boot in boots.items()}
 
 
 def switch(aim: Aim, *, on: bool) -> Ending:
-    """`psi enable` and `psi disable` on hosts. Raises as `ground_of` and `Ground.survey`."""
+    """Run `psi enable` or `psi disable`. Raises ConfigError, Refused or LockHeld before any change."""
     ground = ground_of(aim)
     boots = ground.survey(on=on)
     if aim.confirm is None:
@@ -157,8 +160,10 @@ def switch(aim: Aim, *, on: bool) -> Ending:
 
 
 def maintain(ground: Ground, work: Callable[[Maintenance], Ending]) -> Ending:
-    """Do `work` under the cluster's lock; however it ends, what it left is said. Raises
-    ConfigError and JournalError before anything is done."""
+    """Run `work` under the cluster lock, and report leftovers however it ends.
+
+    Raises ConfigError or JournalError before any change.
+    """
     with _begun(ground) as one:
         try:
             one.mandate.take(ground.hosts)
@@ -166,7 +171,7 @@ def maintain(ground: Ground, work: Callable[[Maintenance], Ending]) -> Ending:
             ending = work(one)
         except StressorError as error:
             ending = Ending(error.exit_code, str(error), "stressor psi status")
-        one.course.note("", f"ended with {ending.exit_code:d}")
+        one.course.note("", f"finished with exit code {ending.exit_code:d}")
         if ending.exit_code is ExitCode.NOT_PROVEN_DEAD:
             ending = replace(ending, next_command="stressor abort")
         else:
@@ -184,11 +189,11 @@ def _close(one: Maintenance) -> None:
 
 
 def conclude(verb: Callable[[], Ending], output: str) -> NoReturn:
-    """Say how `verb` ended, and end with its exit code."""
+    """Run `command`, print its result and exit with its code."""
     try:
         ending = verb()
     except Refused as refusal:
-        ending = Ending(ExitCode.REFUSED, f"{refusal}\nnothing was done")
+        ending = Ending(ExitCode.REFUSED, f"{refusal}\nnothing was changed")
     sys.stdout.write(ending.as_json() if output == "json" else ending.text())
     sys.exit(int(ending.exit_code))
 
@@ -205,7 +210,7 @@ def _begun(ground: Ground) -> Iterator[Maintenance]:
         stack.callback(journal.close, _CLOSE_S)
         control = Control(name, clock, stops)
         if (why := control.listen(socket_path(path))) is not None:
-            raise ConfigError((f"{path.parent}: `stressor abort` would not be heard: {why}",))
+            raise ConfigError((f"{path.parent}: cannot listen for `stressor abort`: {why}",))
         stack.callback(control.close, _CLOSE_S)
         course = RealCourse(clock, stops, journal, lambda line: warn("\n".join(folded(line, 22))))
         stack.enter_context(_signals(course))
@@ -220,7 +225,7 @@ def _begun(ground: Ground) -> Iterator[Maintenance]:
 
 @contextmanager
 def _signals(course: RealCourse) -> Iterator[None]:
-    """They end it between two steps. A terminal that hangs up leaves no node half done."""
+    """Stop between steps on SIGINT or SIGTERM. Ignore SIGHUP, so that a lost terminal leaves no node half done."""
 
     def stop(number: int, _frame: object) -> None:
         reason = StopReason.TERMINATED if number == signal.SIGTERM else StopReason.OPERATOR
@@ -256,7 +261,7 @@ def _entry(ground: Ground, folder: Path, now_unix_s: float, load_s: float) -> Ru
         run=folder.name,
         started_unix_s=now_unix_s,
         deadline_unix_s=now_unix_s + load_s,
-        # Whoever follows runs would take our journal, silent for minutes, for that of a dead one.
+        # This journal can be silent for minutes, which watchers would mistake for a dead run.
         journal_path=os.devnull,
         namespace="",
         kubeconfig_path=os.pathsep.join(ground.kubectl.kubeconfigs),

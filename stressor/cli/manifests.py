@@ -1,4 +1,4 @@
-"""`stressor manifests`: YAML, JSON and unit files for others to apply. Changes nothing."""
+"""`stressor manifests`: print YAML, JSON and unit files for the user to apply."""
 
 import os
 import re
@@ -20,34 +20,36 @@ from stressor.manifests.systemd import usable
 from stressor.report.lines import WIDTH, command
 
 _LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
-"""RFC 1123, as the API has it of namespaces."""
+"""An RFC 1123 label, as Kubernetes requires for namespaces."""
 _USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _CALENDAR = re.compile(r"[A-Za-z0-9*:,./~_ +-]+")
-_PATHS = "systemd would read this path otherwise: letters, digits and `_@+:,./-` only"
-_more_argument = click.argument("more", nargs=-1, metavar="[-- OPTION OF NIGHTLY...]")
+_PATHS = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
+_more_argument = click.argument("nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]")
 _ABOUT = {
     Profile.READONLY: """\
-# What `stressor preflight` reads. This login cannot run load, and preflight
-# says so.
+# Read-only permissions for `stressor preflight`. This service account cannot
+# run load, and preflight reports that.
 """,
     Profile.PPROF: """\
-# What `stressor profile collect` asks for, and no other verb. `get` on nodes/proxy
-# also runs commands in every container of the cluster: whoever has this login is
-# an administrator. Bind it for as long as profiles are wanted.
+# Permissions for `stressor profile collect` only. `get` on nodes/proxy also
+# allows running commands in every container, so this service account is in
+# effect an administrator. Bind it only while you collect profiles.
 """,
     Profile.RUN: """\
-# What `stressor run` asks for, its clean-up included. Each run makes a
-# namespace with a new name, and Kubernetes grants nothing by the beginning of a
-# name: whoever has this login may make Jobs in every namespace, with every
-# service account there, and delete any. Keep it like an administrator's.
+# Permissions for `stressor run`, including cleanup. Each run creates a new
+# namespace, and RBAC cannot match a name prefix. This service account can
+# therefore create Jobs in every namespace, with any service account there, and
+# delete any namespace. Protect it like an administrator's credentials.
 """,
 }
 
 
 @click.group()
 def manifests() -> None:
-    """Print what others need for stressor: a cluster, a machine, a Prometheus, a Grafana. Applies
-    nothing: read it first."""
+    """Print RBAC, CronJob, systemd, alert and dashboard manifests.
+
+    Nothing is applied. Review the output first.
+    """
 
 
 @manifests.command(name="rbac")
@@ -56,16 +58,20 @@ def manifests() -> None:
     type=click.Choice([str(one) for one in Profile]),
     default=str(Profile.READONLY),
     show_default=True,
-    help="readonly: what preflight reads. run: what a run needs. pprof: `profile collect`.",
+    help="Permission preset. readonly: for preflight. run: for runs. pprof: for `profile collect`.",
 )
-@click.option("--namespace", default="stressor", show_default=True, help="Of the service account.")
-@click.option("--api-load", is_flag=True, help="For phases of kind api.")
-@click.option("--ceph", is_flag=True, help="Where a Ceph is asked what volumes stand on.")
-@click.option("--openshift", is_flag=True, help="For quotas of a whole OpenShift cluster.")
+@click.option("--namespace", default="stressor", show_default=True, help="Namespace of the service account.")
+@click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
+@click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
+@click.option("--openshift", is_flag=True, help="Add permissions to read OpenShift cluster quotas.")
 def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool) -> None:
-    """A service account and the least rights for it, for: kubectl apply -f -
+    """Print a service account with least-privilege roles.
 
-    The profile `run` is nearly an administrator's. What it prints says why.
+    The `run` profile is close to administrator access. The header of the output explains why.
+
+    \b
+    Example:
+      stressor manifests rbac --profile run | kubectl apply -f -
     """
     _refuse_namespace(namespace)
     extras = Extras(api_load=api_load, ceph=ceph, openshift=openshift)
@@ -74,12 +80,14 @@ def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: b
 
 
 @manifests.command(name="cronjob")
-@click.option("--image", required=True, help="With stressor in it. None is published: make one.")
-@click.option("--schedule", required=True, metavar="CRON", help="When: '0 2 * * *' is at two.")
-@click.option("--time-zone", default="Etc/UTC", show_default=True, help="Of that, as Europe/Berlin.")
-@click.option("--max-duration", required=True, metavar="2h", help="As of `stressor run`.")
-@click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot end it.")
-@click.option("--namespace", default="stressor", show_default=True, help="Must be there already.")
+@click.option("--image", required=True, help="Container image with stressor. None is published: build one.")
+@click.option("--schedule", required=True, metavar="CRON", help="Cron schedule, such as '0 2 * * *' for 02:00.")
+@click.option(
+    "--time-zone", default="Etc/UTC", show_default=True, help="Time zone of the schedule, such as Europe/Berlin."
+)
+@click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
+@click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot kill this pod.")
+@click.option("--namespace", default="stressor", show_default=True, help="Existing namespace for the CronJob.")
 @_more_argument
 def nightly(
     image: str,
@@ -90,10 +98,10 @@ def nightly(
     namespace: str,
     more: tuple[str, ...],
 ) -> None:
-    """A CronJob that starts `stressor nightly`, for another cluster than the tested one.
+    """Print a CronJob that runs `stressor nightly` from another cluster.
 
-    In the tested cluster the load may end the pod that watches it. A run in a pod is refused
-    unless somebody writes down why that cannot be; REASON stands in the report.
+    In the tested cluster, the load could kill the pod that monitors it. A run in a pod is therefore refused unless you
+    state why that cannot happen. REASON is recorded in the report.
     """
     _refuse_namespace(namespace)
     told = cronjob.Nightly(
@@ -108,40 +116,48 @@ def nightly(
     )
     files = " ".join(f"--from-file={name}" for name in cronjob.FILES)
     secret = command(f"kubectl create secret generic stressor --namespace {namespace} {files}")
-    about = "".join(f"#{line}\n" for line in (" It needs a Secret, made of these files:", *secret))
+    about = "".join(f"#{line}\n" for line in (" The CronJob needs a Secret with these files:", *secret))
     click.echo(about + as_yaml(cronjob.cronjob(told)), nl=False)
 
 
 @manifests.group(name="systemd")
 def units() -> None:
-    """A service that starts `stressor nightly` on this machine, and its timer."""
+    """Print a systemd service and timer that run `stressor nightly`."""
 
 
-@units.command()
+@units.command("service")
 @click.argument("phasefile")
-@click.option("--inventory", required=True, help="An Ansible inventory (YAML).")
-@click.option("--max-duration", required=True, metavar="2h", help="As of `stressor run`.")
-@click.option("--user", default="stressor", show_default=True, help="Who can read its files.")
+@click.option("--inventory", required=True, help="Path of the Ansible inventory (YAML).")
+@click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
+@click.option(
+    "--user", default="stressor", show_default=True, help="User that runs the service. Must be able to read its files."
+)
 @_more_argument
 def service(phasefile: str, inventory: str, max_duration: str, user: str, more: tuple[str, ...]) -> None:
-    """The service, for /etc/systemd/system/NAME.service. Its state is in /var/lib/stressor."""
+    """Print the service that runs PHASEFILE.
+
+    Save it as /etc/systemd/system/NAME.service. It keeps its state in /var/lib/stressor.
+    """
     suite = str(resolve_phase_file(phasefile))
     python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
     mistakes = [f"{path!a}: {_PATHS}" for path in (python, phases, hosts) if not usable(path)]
     if _USER.fullmatch(user) is None:
-        mistakes.append(f"--user {user!a}: is no name of a user")
+        mistakes.append(f"--user {user!a}: is not a valid user name")
     if mistakes:
         raise ConfigError(tuple(mistakes))
     told = systemd.Service(python, phases, hosts, max_duration, _seconds(max_duration), user, _more(more))
     click.echo(systemd.service(told), nl=False)
 
 
-@units.command()
-@click.option("--on-calendar", required=True, metavar="TIME", help="As '*-*-* 02:00', at two.")
+@units.command("timer")
+@click.option(
+    "--on-calendar", required=True, metavar="TIME", help="systemd calendar expression, such as '*-*-* 02:00'."
+)
 def timer(on_calendar: str) -> None:
-    """The timer, for /etc/systemd/system/NAME.timer, with the NAME of the service.
+    """Print the timer for the service.
 
-    `systemd-analyze calendar TIME` says when that is.
+    Save it as /etc/systemd/system/NAME.timer, with the same NAME as the service. Check the schedule with
+    `systemd-analyze calendar TIME`.
     """
     if _CALENDAR.fullmatch(on_calendar) is None:
         raise ConfigError((f"--on-calendar {on_calendar!a}: write it like '*-*-* 02:00'",))
@@ -155,24 +171,24 @@ def timer(on_calendar: str) -> None:
     default=alerts.MISSING_AFTER_H,
     show_default=True,
     metavar="HOURS",
-    help="A run is missed when none has ended for so long.",
+    help="Alert when no run has ended for this many hours.",
 )
 def alert_rules(missing_after: int) -> None:
-    """Alert rules, for rule_files of a Prometheus that is told of runs by stressor exporter."""
-    # Each sentence on one line, however long: it names commands, which somebody will copy.
+    """Print Prometheus alert rules for the metrics of `stressor exporter`."""
+    # Do not wrap lines: they contain commands that users copy.
     found = yaml.safe_dump(alerts.rules(missing_after), sort_keys=False, width=sys.maxsize)
     click.echo(found, nl=False)
 
 
 @manifests.command(name="dashboard")
 def grafana() -> None:
-    """A dashboard, for Grafana to import."""
+    """Print a Grafana dashboard to import."""
     click.echo(dashboard(), nl=False)
 
 
 def _refuse_namespace(name: str) -> None:
     if _LABEL.fullmatch(name) is None:
-        raise ConfigError((f"--namespace {name!a}: use small letters, digits and `-`",))
+        raise ConfigError((f"--namespace {name!a}: use lowercase letters, digits and `-`",))
 
 
 def _reason(text: str) -> str:
@@ -182,26 +198,26 @@ def _reason(text: str) -> str:
 
 
 def _more(words: tuple[str, ...]) -> More:
-    """What no night would take is told now, and not at two. Raises ConfigError."""
+    """Validate the extra nightly options now, instead of failing at the scheduled time. Raises ConfigError."""
     if not words:
         return More()
-    # Here and not above: they bring all that a run needs.
+    # Imported lazily: these modules load everything that a run needs.
     from stressor.cli.nightly import nightly as night
     from stressor.cli.run import run
 
     try:
         own = night.make_context("nightly", [os.devnull, *words]).params
-        passed = run.make_context("run", list(own["words"])).params
+        passed = run.make_context("run", list(own["run_args"])).params
         if passed["max_duration"] or passed["inventory"] or passed["detach"]:
-            raise ValueError("--max-duration, --inventory and --detach are not for here")
+            raise ValueError("--max-duration, --inventory and --detach cannot be passed after `--`")
         if not all(word.isprintable() for word in words):
-            raise ValueError("printable letters only")
+            raise ValueError("use printable characters only")
         within = own["confirm_within"]
         return More(words, None if within is None else duration_s(within))
     except click.UsageError as error:
-        raise ConfigError((f"options of nightly: {error.format_message()}",)) from error
+        raise ConfigError((f"invalid nightly options: {error.format_message()}",)) from error
     except ValueError as error:
-        raise ConfigError((f"options of nightly: {error}",)) from error
+        raise ConfigError((f"invalid nightly options: {error}",)) from error
 
 
 def _seconds(max_duration: str) -> float:
@@ -211,5 +227,5 @@ def _seconds(max_duration: str) -> float:
 
 
 def as_yaml(documents: Iterable[Manifest]) -> str:
-    """One file for kubectl, its keys in the order in which people write them."""
+    """Serialize manifests to one YAML file for kubectl, preserving key order."""
     return yaml.safe_dump_all(documents, sort_keys=False, explicit_start=True, default_flow_style=None, width=WIDTH)

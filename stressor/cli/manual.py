@@ -1,5 +1,7 @@
-"""What the program says of itself: `completion`, `man`, `exit-codes`, `examples`. Help, man pages
-and the reference in docs/ are all made of the commands as click has them."""
+"""The `completion`, `man`, `exit-codes` and `examples` commands.
+
+Help, man pages and the reference in docs/ are all generated from the click commands.
+"""
 
 import shutil
 from collections.abc import Iterator
@@ -15,14 +17,14 @@ from stressor.report.document import document
 from stressor.report.table import table
 
 COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"
-"""A zsh has no `compdef` until its completion is started, and a new account's does not do that."""
+"""zsh has no `compdef` until `compinit` has run, and a new account does not run it."""
 
 
-@click.command()
+@click.command("completion")
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(ctx: click.Context, shell: str) -> None:
-    """Print what makes a shell complete verbs and options.
+    """Print the shell completion script.
 
     \b
     bash:  eval "$(stressor completion bash)"
@@ -38,7 +40,7 @@ def completion(ctx: click.Context, shell: str) -> None:
 @click.command("exit-codes")
 @output_option
 def exit_codes(output: str) -> None:
-    """What each exit code means. They are the same for every verb."""
+    """List the exit codes. They are the same for every command."""
     if output == "json":
         codes = [{"code": int(c), "name": c.name, "meaning": MEANINGS[c]} for c in ExitCode]
         click.echo(document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)
@@ -47,33 +49,38 @@ def exit_codes(output: str) -> None:
         click.echo("\n".join(table(("CODE", "NAME", "MEANING"), rows)))
 
 
-@click.command()
+@click.command("examples")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 def examples(folder: Path) -> None:
-    """Copy what comes with stressor into FOLDER: phase files, an inventory, playbooks, and what
-    images are built from. Nothing is overwritten."""
+    """Copy the shipped examples into FOLDER.
+
+    These are phase files, an inventory, playbooks and image build files. Nothing is overwritten.
+    """
     if there := [name for name in shipped.FOLDERS if (folder / name).exists()]:
-        raise ConfigError((f"{folder} has {', '.join(there)} already: name another folder",))
+        raise ConfigError((f"{folder} already contains {', '.join(there)}: choose another directory",))
     for name in shipped.FOLDERS:
         click.echo(shutil.copytree(shipped.folder(name), folder / name))
 
 
-@click.command()
+@click.command("man")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.pass_context
 def man(ctx: click.Context, folder: Path) -> None:
-    """Write a man page for each verb into FOLDER, such as ~/.local/share/man/man1."""
+    """Write a man page for each command into FOLDER.
+
+    For example, FOLDER can be ~/.local/share/man/man1.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     verbs = list(commands(ctx.find_root().command))
     for one in verbs:
         (folder / f"{_title(one)}.1").write_text("\n".join(_roff(one)) + "\n", encoding="ascii")
-    click.echo(f"{len(verbs)} pages in {folder}: man stressor, man stressor-abort")
+    click.echo(f"Wrote {len(verbs)} pages to {folder}. Try: man stressor, man stressor-abort")
 
 
 def commands(
     command: click.Command, name: str = "stressor", parent: click.Context | None = None
 ) -> Iterator[click.Context]:
-    """It and all below it, each as on a terminal of 80 columns. Imports every verb."""
+    """Yield an 80-column context for `command` and each of its subcommands. Imports every command."""
     ctx = click.Context(command, parent, name, terminal_width=78, **command.context_settings)
     yield ctx
     for word, below in _below(ctx):
@@ -117,7 +124,7 @@ def _section(name: str, entries: list[tuple[str, str]]) -> Iterator[str]:
 
 
 def _plain(text: str) -> str:
-    """As text to roff, whatever a line begins with; hyphens are those that can be typed."""
+    """Escape text for roff, including leading control characters. Hyphens stay ASCII, so options can be pasted."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-").replace("'", "\\(aq")
     letters = "".join(c if c.isascii() else f"\\[u{ord(c):04X}]" for c in escaped)
     return "\n".join(f"\\&{line.strip()}" for line in letters.split("\n"))

@@ -1,4 +1,4 @@
-"""Options that several verbs have, as one decorator. Light: --help imports it."""
+"""Shared click options, including `-o`. Keep the imports light: every `--help` loads this module."""
 
 from collections.abc import Callable
 
@@ -6,7 +6,7 @@ Verb = Callable[..., None]
 
 
 def together(*options: Callable[[Verb], Verb]) -> Callable[[Verb], Verb]:
-    """All `options`, which --help lists in this order."""
+    """Combine option decorators into one. `--help` lists them in this order."""
 
     def add(verb: Verb) -> Verb:
         for option in reversed(options):

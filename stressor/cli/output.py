@@ -1,5 +1,4 @@
-"""The option `-o`. A verb prints text or JSON; YAML and JSON lines are made of its JSON here, so
-that they cannot say anything else. Light, as --help of each verb imports it."""
+"""The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here."""
 
 import io
 import json
@@ -12,25 +11,24 @@ import click
 
 Verb = TypeVar("Verb", bound=Callable[..., Any])
 FORMS = ("text", "table", "wide", "json", "jsonl", "yaml")
-"""`table` is kubectl's word for text. So is `wide`, unless a verb names it as its own."""
-WIDE = "wide: each row of a table on one line."
+"""`table` is an alias of `text`, as in kubectl. So is `wide`, unless a command implements it."""
+WIDE = "Output format. wide keeps each table row on one line."
 
 
 def outputs(*own: str, says: str | None = None) -> Callable[[Verb], Verb]:
-    """`-o` with FORMS and the verb's `own`, which `says` explains. The verb is told `text`, `json`
-    or one of its own."""
+    """Add `-o` with OUTPUT_FORMATS and `extra_formats`. The command receives `text`, `json` or an extra format."""
     choice = click.Choice(list(dict.fromkeys((*FORMS, *own))))
-    option = click.option("-o", "--output", type=choice, default="text", help=says)
+    option = click.option("-o", "--output", type=choice, default="text", help=says or "Output format.")
     return lambda verb: option(_converting(verb, {"table", "wide"}.difference(own)))
 
 
 def output_option(verb: Verb) -> Verb:
-    """`-o` of a verb that has no form of its own."""
+    """Add `-o` with the standard formats."""
     return outputs()(verb)
 
 
 def table_output(verb: Verb) -> Verb:
-    """`-o` of a verb that prints a table."""
+    """Add `-o` for a command that prints a table."""
     return outputs("wide", says=WIDE)(verb)
 
 
@@ -48,7 +46,7 @@ def _converting(verb: Verb, as_text: set[str]) -> Verb:
 def _dumper(form: str) -> Callable[[object], str]:
     if form == "jsonl":
         return lambda value: json.dumps(value, separators=(",", ":")) + "\n"
-    # Now: at a run's end the disk may hang.
+    # Import now: the disk may hang by the end of a run.
     import yaml
 
     return lambda value: yaml.safe_dump(value, sort_keys=False)
@@ -56,8 +54,10 @@ def _dumper(form: str) -> Callable[[object], str]:
 
 @contextmanager
 def _converted(dump: Callable[[object], str]) -> Iterator[None]:
-    """What is no JSON (a script that was asked for, nothing at all) is passed on as it is. The exit
-    code of a verb that ends with one stays, whatever becomes of its output."""
+    """Capture stdout and convert it from JSON. Other output, such as a requested script, passes through.
+
+    If the command raises to set an exit code, an output error does not replace that code.
+    """
     taken = io.BytesIO()
     stream = io.TextIOWrapper(taken, encoding="utf-8", write_through=True)
     try:

@@ -1,5 +1,7 @@
-"""The HTTP server of `exporter serve` and `watch --serve`. It stands beside a run that may have to
-be aborted: whoever asks, it takes few threads, and none for long."""
+"""The HTTP server of `exporter serve` and `watch --serve`.
+
+It runs next to a run that may need to be aborted, so clients can hold only a few threads, briefly.
+"""
 
 import threading
 from contextlib import suppress
@@ -13,9 +15,9 @@ from prometheus_client import CollectorRegistry, MetricsHandler
 from stressor.remote.web import is_here
 
 AT_ONCE = 16
-"""Connections; a Prometheus needs one. Further ones are closed unheard."""
+"""Prometheus needs one connection. Connections above the limit are closed without a response."""
 PATIENCE_S = 5.0
-"""For the next bytes of who asks, or for it to take those of the answer."""
+"""Timeout of each read from, and write to, a client."""
 
 
 class _Page(MetricsHandler):
@@ -23,21 +25,20 @@ class _Page(MetricsHandler):
     only_own = True
 
     def do_GET(self) -> None:  # noqa: N802
-        """A page on the web can have its own name lead to this machine, and then read what a
-        browser here may read (DNS rebinding): a request for such a name has no answer."""
+        """Reject non-loopback Host headers, so that a web page cannot read the metrics by DNS rebinding."""
         asked = self.headers.get("Host", "")
         if self.only_own and asked and not is_here(_name(asked)):
-            self.send_error(HTTPStatus.MISDIRECTED_REQUEST, "Ask for 127.0.0.1 or localhost")
+            self.send_error(HTTPStatus.MISDIRECTED_REQUEST, "Use 127.0.0.1 or localhost")
             return
-        # Who asks may be gone before the answer is there.
+        # The client may disconnect before the response is sent.
         with suppress(ConnectionError, TimeoutError):
             super().do_GET()
 
 
 class BoundedServer(ThreadingHTTPServer):
-    """A thread for each connection, and AT_ONCE of them."""
+    """A server with one thread per connection, up to MAX_CONNECTIONS."""
 
-    # With fewer waiting, a Prometheus would have to knock again after a second, and after three.
+    # With a shorter backlog, Prometheus would have to retry its SYN after one second, then after three.
     request_queue_size = 4 * AT_ONCE
 
     def __init__(self, address: tuple[str, int], page: type[BaseHTTPRequestHandler]) -> None:
@@ -45,7 +46,7 @@ class BoundedServer(ThreadingHTTPServer):
         super().__init__(address, page)
 
     def process_request(self, request: socket | tuple[bytes, socket], client_address: object) -> None:
-        """One thread for each connection, as long as there are few."""
+        """Start a thread for the connection, or close it if the limit is reached."""
         if not self._places.acquire(blocking=False):
             self.shutdown_request(request)
             return
@@ -56,7 +57,6 @@ class BoundedServer(ThreadingHTTPServer):
             raise
 
     def process_request_thread(self, request: socket | tuple[bytes, socket], client_address: object) -> None:
-        """In that thread."""
         try:
             super().process_request_thread(request, client_address)
         finally:
@@ -68,9 +68,9 @@ class _Server6(BoundedServer):
 
 
 def server(address: str, port: int, registry: CollectorRegistry) -> ThreadingHTTPServer:
-    """Listens already; `serve_forever` answers. Raises OSError."""
+    """Create a listening server; call `serve_forever` to handle requests. Raises OSError."""
     kind = _Server6 if ":" in address else BoundedServer
-    page = type("Page", (_Page,), {"registry": registry, "only_own": is_here(address)})
+    page = type("Page", (_Page,), {"registry": registry, "loopback_only": is_here(address)})
     return kind((address, port), page)
 
 

@@ -1,8 +1,9 @@
-"""Files beside a journal are their owner's alone, also in a copy of their folder."""
-
 import os
 
 
 def private(path: str, flags: int) -> int:
-    """An `opener` for `open`: mode 0600, and through no link. Raises OSError."""
+    """An `opener` for `open` that uses mode 0600 and does not follow symlinks. Raises OSError.
+
+    The mode keeps files next to a journal private even in a copy of their directory.
+    """
     return os.open(path, flags | os.O_NOFOLLOW, 0o600)

@@ -1,4 +1,4 @@
-"""`stressor profile`: where a Go program's CPU time goes, and which function became slower."""
+"""`stressor profile`: show where a Go program spends CPU time, and which functions regressed."""
 
 import os
 import sys
@@ -16,55 +16,56 @@ from stressor.profiles.change import pair
 from stressor.profiles.components import Component
 from stressor.profiles.flame import differential, flame
 from stressor.profiles.stacks import folded, speedscope
-from stressor.report import profiles as told
+from stressor.report import profiles as profile_report
 from stressor.report.profiles import Named
 
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _EITHER = click.Path(exists=True, path_type=Path)
 _OUT = click.Path(dir_okay=False, path_type=Path)
-_SVG = click.option("--svg", type=_OUT, help="Draw a flame graph into this file, for a browser.")
-_SPEEDSCOPE = click.option("--speedscope", type=_OUT, help="Write a file for speedscope.app, a viewer of profiles.")
-_FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope replace a file.")
+_SVG = click.option("--svg", type=_OUT, help="Write a flame graph to this SVG file.")
+_SPEEDSCOPE = click.option("--speedscope", type=_OUT, help="Write a file for the profile viewer speedscope.app.")
+_FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope overwrite an existing file.")
 _COMPONENT = click.Choice([str(one) for one in Component])
 MOST_S = 300
-"""A server with many busy cores has more stacks by then than are read."""
+"""With a longer recording, a server with many busy cores exceeds the decoder's stack limit."""
 
 
 @click.group()
 def profile() -> None:
-    """CPU profiles of Go programs such as kubelet, kube-apiserver and etcd, as pprof writes them.
+    """Collect and compare CPU profiles of Kubernetes components.
 
-    Only `collect` asks a cluster; the others read files.
+    Works with pprof profiles of Go programs such as kubelet, kube-apiserver and etcd. Only `collect` contacts a
+    cluster; the other commands read files.
     """
 
 
-@profile.command()
-@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
+@profile.command("collect")
+@click.option("--inventory", help="Path of the Ansible inventory (YAML). Default: $STRESSOR_INVENTORY.")
 @click.option(
     "--component",
     "components",
     multiple=True,
     type=_COMPONENT,
-    help="Only this one. May be repeated.  [default: all of them]",
+    help="Profile only this component. Repeatable.  [default: all]",
 )
 @click.option(
     "--node",
     "nodes",
     multiple=True,
     metavar="HOST",
-    help="Only on this host of the inventory. May be repeated.  [default: on all]",
+    help="Profile only on this inventory host. Repeatable.  [default: all]",
 )
 @click.option(
     "--seconds",
     type=click.IntRange(1, MOST_S),
     default=30,
     show_default=True,
-    help="How long to record. All are recorded at the same time.",
+    help="Recording duration. All components are recorded in parallel.",
 )
 @click.option(
     "--phase",
     default="",
-    help="Wait until a run from this machine has its load of this phase, and record then.",
+    help="Wait for a run on this machine to reach the load of this phase, then record.",
 )
 @output_option
 def collect(
@@ -75,69 +76,78 @@ def collect(
     phase: str,
     output: str,
 ) -> None:
-    """Record profiles of a cluster's own programs, so that a later night can be compared.
+    """Record CPU profiles of the cluster's components for later comparison.
 
-    Kubelets and API servers over the API; etcd, controllers and scheduler over SSH. A program that
-    is profiled works a little more. Exit 6: some component has no profile, and it is said why.
+    Kubelets and API servers are profiled through the API; etcd, the controller manager and the scheduler
+    over SSH. Profiling adds a little CPU load. Exits with 6 if a component has no profile.
+
+    \b
+    Example:
+      stressor profile collect --component kubelet --seconds 60
     """
-    # Here and not above: --help does not pay for it.
+    # Imported lazily to keep --help fast.
     from stressor.cli.profile_collect import Asked
-    from stressor.cli.profile_collect import collect as collected
+    from stressor.cli.profile_collect import collect as collect_profiles
     from stressor.report.collected import collected_json, collected_text, exit_code
 
     asked = Asked(tuple(map(Component, components)), nodes, seconds, phase)
-    found = collected(inventory, asked)
+    found = collect_profiles(inventory, asked)
     render = collected_json if output == "json" else collected_text
     click.echo(render(found.collection, found.folder, found.following), nl=False)
     sys.exit(int(exit_code(found.collection)))
 
 
-@profile.command()
+@profile.command("show")
 @click.argument("file", type=_FILE)
 @_SVG
 @_SPEEDSCOPE
 @_FORCE
-@outputs("folded", says="folded: a line a stack, for flamegraph.pl.")
+@outputs("folded", says="Output format. folded prints one stack per line, for flamegraph.pl.")
 def show(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
-    """Which functions took the CPU time of FILE."""
+    """Show which functions use the most CPU time in the profile FILE."""
     one = _read(file)
     scale = pair(one.profile, one.profile)
     if svg is not None:
-        _write(svg, flame(one.profile, [told.heading("", one, scale.after, scale.unit)]), force)
+        _write(svg, flame(one.profile, [profile_report.heading("", one, scale.after, scale.unit)]), force)
     _write_speedscope(speedscope, (one,), force)
     if output == "folded":
         for line in folded(one.profile):
             click.echo(line)
     else:
-        render = told.show_json if output == "json" else told.show_text
+        render = profile_report.show_json if output == "json" else profile_report.show_text
         click.echo(render(one, scale), nl=False)
 
 
-@profile.command()
+@profile.command("diff")
 @click.argument("before", type=_EITHER)
 @click.argument("after", type=_EITHER)
 @click.option(
     "--cores",
     type=(click.IntRange(1), click.IntRange(1)),
     metavar="BEFORE AFTER",
-    help="Shares of all cores, for machines of which the larger had as much more to do.",
+    help="Core counts of the two machines. Use this if the load scaled with the core count.",
 )
-@click.option("--component", type=_COMPONENT, help="Of two folders: all that is known of this one.")
+@click.option("--component", type=_COMPONENT, help="With two directories: show the details of this component.")
 @_SVG
 @_SPEEDSCOPE
 @_FORCE
 @output_option
 def diff(before: Path, after: Path, component: str | None, output: str, **wanted: Any) -> None:
-    """Which function became slower from BEFORE to AFTER: two files, or two folders of `collect`.
+    """Show which functions got slower from BEFORE to AFTER.
 
-    The one to look at first comes first. More load, or a busier machine, is no function's fault.
+    Give two profile files, or two directories written by `collect`. The most likely cause is listed
+    first. Changes that more load or a busier machine can explain are ignored.
+
+    \b
+    Example:
+      stressor profile diff before.pb.gz after.pb.gz --svg diff.svg
     """
     folders = {before.is_dir(), after.is_dir()}
     if len(folders) == 2:
-        raise click.UsageError("name two files, or two folders that `collect` has written")
+        raise click.UsageError("give two files, or two directories written by `collect`")
     if folders == {False}:
         if component is not None:
-            raise click.UsageError("--component chooses from two folders")
+            raise click.UsageError("--component needs two directories")
         _diff(_read(before), _read(after), output, wanted)
     elif component is not None:
         from stressor.cli.profile_nights import open_night, together
@@ -145,18 +155,18 @@ def diff(before: Path, after: Path, component: str | None, output: str, **wanted
         both = together(open_night(before), open_night(after), Component(component))
         _diff(*both, output, wanted, "--component", component)
     elif any(wanted.values()):
-        raise click.UsageError("--svg, --speedscope and --cores of two folders need a --component")
+        raise click.UsageError("with two directories, --svg, --speedscope and --cores need --component")
     else:
         _show_nights(before, after, output)
 
 
-@profile.command()
+@profile.command("since")
 @click.argument("time")
-@click.option("--phase", help="Only nights that were recorded under the load of this phase.")
-@click.option("--cluster", help="The cluster; needed only when several are known.")
+@click.option("--phase", help="Use only profiles recorded under the load of this phase.")
+@click.option("--cluster", help="Cluster name. Needed only if several clusters have profiles.")
 @output_option
 def since(time: str, phase: str | None, cluster: str | None, output: str) -> None:
-    """Which function became slower since TIME, by the nights before and after it.
+    """Compare the profiles recorded just before and just after TIME.
 
     TIME is that of the first bad run, as `stressor changepoints` shows it: 2026-10-19T14:13:20Z.
     """
@@ -167,34 +177,34 @@ def since(time: str, phase: str | None, cluster: str | None, output: str) -> Non
 
 
 def _diff(before: Named, after: Named, output: str, wanted: dict[str, Any], *chosen: str) -> None:
-    """All that two profiles say. `chosen`: the words that chose them from their folders."""
-    found = told.difference(before, after, pair(before.profile, after.profile, wanted["cores"]))
+    """Print the diff of two profiles and exit. `selection_args` selected them from their directories."""
+    found = profile_report.difference(before, after, pair(before.profile, after.profile, wanted["cores"]))
     if wanted["svg"] is not None:
-        lines = told.headings(found)
+        lines = profile_report.headings(found)
         drawn = differential(found.before.profile, after.profile, found.scale, lines)
         _write(wanted["svg"], drawn, wanted["force"])
     _write_speedscope(wanted["speedscope"], (before, after), wanted["force"])
-    following = None if wanted["svg"] else told.drawing_command(found, *chosen)
-    render = told.diff_json if output == "json" else told.diff_text
+    following = None if wanted["svg"] else profile_report.drawing_command(found, *chosen)
+    render = profile_report.diff_json if output == "json" else profile_report.diff_text
     click.echo(render(found, following), nl=False)
     sys.exit(int(found.exit_code))
 
 
 def _show_nights(before: Path, after: Path, output: str) -> None:
-    """Each component in short, the slower ones first."""
-    from stressor.cli import profile_nights as nights
+    """Print a summary for each component, regressed ones first, and exit."""
+    from stressor.cli import profile_nights
     from stressor.report.collected import compared_code, compared_json, compared_text
 
-    one, other = nights.open_night(before), nights.open_night(after)
-    found = nights.compared(one, other)
+    one, other = profile_nights.open_night(before), profile_nights.open_night(after)
+    found = profile_nights.compared(one, other)
     render = compared_json if output == "json" else compared_text
-    following = nights.detail_command(found)
+    following = profile_nights.detail_command(found)
     click.echo(render(one.collection, other.collection, found, following), nl=False)
     sys.exit(int(compared_code(found)))
 
 
 def _read(path: Path) -> Named:
-    """Raises ProfileError, with the file's name."""
+    """Raises ProfileError, which names the file."""
     return Named(str(path), read(path), program_of(path))
 
 
@@ -205,11 +215,11 @@ def _write_speedscope(path: Path | None, profiles: tuple[Named, ...], force: boo
 
 
 def _write(path: Path, text: str, force: bool) -> None:
-    """Raises ConfigError where a file is there already, or none can be written."""
+    """Raises ConfigError if the file exists or cannot be written."""
     try:
         with path.open("w" if force else "x", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError as error:
-        raise ConfigError((f"{path} exists: name another file, or add --force",)) from error
+        raise ConfigError((f"{path} exists: choose another file, or add --force",)) from error
     except OSError as error:
         raise ConfigError((f"{path}: {error.strerror}",)) from error

@@ -1,4 +1,4 @@
-"""`stressor profile collect`: record CPU profiles of a cluster's own programs, and keep them."""
+"""Collect and store CPU profiles at the right moment of a run, and compare stored collections."""
 
 import os
 import shlex
@@ -27,13 +27,12 @@ from stressor.profiles.decode import decode
 from stressor.remote.connect import connect_any
 
 MOST = 64
-"""Profiles at once: each may take 8 MiB here until it is on the disk."""
+"""Profiles recorded at once. Each may take 8 MiB of memory until it is written."""
 
 
 @dataclass(frozen=True, slots=True)
 class Collected:
-    """A collection, its folder, and the one before it. None: nothing was recorded, or it is the
-    first."""
+    """A collection, its directory (None if nothing was recorded), and the previous one's, if any."""
 
     collection: Collection
     folder: Path | None = None
@@ -41,7 +40,7 @@ class Collected:
 
     @property
     def following(self) -> str | None:
-        """What to type next: a comparison with the one before, else a look at a profile."""
+        """A diff with the previous collection, or else a command that shows a profile."""
         if self.folder is None:
             return None
         if self.earlier is not None:
@@ -52,8 +51,7 @@ class Collected:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What to record: `components` on the hosts of these `names` (empty: all), each for `seconds`.
-    `phase`: while a run has its load of that one; empty: now."""
+    """Record `components` on the hosts in `names` (empty: all) for `seconds`, under the load of `phase` if set."""
 
     components: Sequence[Component]
     names: Sequence[str]
@@ -62,8 +60,10 @@ class Asked:
 
 
 def collect(inventory: str | None, asked: Asked) -> Collected:
-    """Record it, and keep it in the state folder. Raises ConfigError, and Refused while a run is
-    being stopped."""
+    """Record profiles and store them in the state directory.
+
+    Raises ConfigError, or Refused while a run is being stopped.
+    """
     hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
     wanted, state = _targets(hosts, asked), state_dir(os.environ)
     root = profile_folder.root_of(state, hosts.cluster).absolute()
@@ -74,7 +74,7 @@ def collect(inventory: str | None, asked: Asked) -> Collected:
         recordings, files = _recorded(wanted, _api(hosts), asked.seconds, began_unix_s)
     collection = Collection(hosts.cluster, began_unix_s, asked.seconds, run, asked.phase, recordings)
     if not files:
-        # It would only take the place of one that has some.
+        # An empty collection would only displace a useful one.
         return Collected(collection)
     folder = profile_folder.store(root, collection, files)
     profile_folder.trim(root)
@@ -84,7 +84,7 @@ def collect(inventory: str | None, asked: Asked) -> Collected:
 def _recorded(
     wanted: Sequence[Target], api: Api | str, seconds: int, began_unix_s: float
 ) -> tuple[tuple[Recording, ...], dict[str, bytes]]:
-    """What came of each, and the profiles by the names of their files."""
+    """Return the result for each target, and the profiles by file name."""
     recorder = Recorder(api, lambda host, route: connect_any(host, route=route), seconds)
     recordings, files = list[Recording](), dict[str, bytes]()
     for target, found in recorder.all(wanted):
@@ -96,7 +96,7 @@ def _recorded(
 
 
 def _targets(hosts: Inventory, asked: Asked) -> tuple[Target, ...]:
-    """Raises ConfigError for names that nobody has, and for no profile or too many."""
+    """Raises ConfigError for unknown hosts, no targets, or too many."""
     known = [host.name for host in hosts.hosts]
     mistakes = [
         f"--node {name}: {hosts.source_path} has no such host{did_you_mean(name, known)}"
@@ -107,14 +107,14 @@ def _targets(hosts: Inventory, asked: Asked) -> tuple[Target, ...]:
     if not mistakes and not found:
         mistakes.append("nothing to profile: none of these components runs on these hosts")
     if len(found) > MOST:
-        mistakes.append(f"{len(found)} profiles, and {MOST} at most at once: choose by --node")
+        mistakes.append(f"{len(found)} profiles requested (limit {MOST}): select hosts with --node")
     if mistakes:
         raise ConfigError(tuple(mistakes))
     return found
 
 
 def _make(root: Path) -> None:
-    """A folder that cannot be written is told before anybody waits for a profile."""
+    """Fail on an unwritable directory before the recording starts."""
     try:
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
@@ -122,7 +122,7 @@ def _make(root: Path) -> None:
 
 
 def _api(hosts: Inventory) -> Api | str:
-    """The inventory's API, or why there is none: etcd does not need it."""
+    """Return the API access, or the reason why it is unavailable. etcd can be profiled without it."""
     try:
         return api_of(login_for(hosts), pinned(hosts), hosts.hosts)
     except (ConfigError, KubeError) as error:
@@ -135,7 +135,7 @@ def _name(target: Target, began_unix_s: float) -> str:
 
 
 def _recording(target: Target, found: Profiled | Problem, name: str) -> Recording:
-    """What came of it, by the profile itself: one that cannot be read now helps nobody later."""
+    """Decode the profile now to classify it: an unreadable one is useless later."""
     who = (target.component, target.host.name)
     if isinstance(found, Problem):
         state = State.ABSENT if found.absent else State.MISSING

@@ -1,6 +1,3 @@
-"""`stressor profile diff` of two folders: which function of which component became slower between
-two collections."""
-
 import shlex
 from collections.abc import Collection as Names
 from collections.abc import Sequence
@@ -20,61 +17,58 @@ from stressor.report.profiles import Named, difference, drawing_command
 
 @dataclass(frozen=True, slots=True)
 class Night:
-    """A collection and where it is."""
+    """A collection and its directory."""
 
     folder: Path
     collection: Collection
 
     def has(self, component: Component, hosts: Names[str]) -> bool:
-        """Whether there is a profile of it, of one of these hosts."""
         found = self.collection.of(component)
         return any(found[host].state is State.RECORDED for host in hosts if host in found)
 
     def lack(self, component: Component) -> str:
-        """Why there is none at all; empty: there is one."""
+        """Return why the component has no profile at all, or empty if it has one."""
         found = self.collection.of(component)
         if self.has(component, found):
             return ""
         idle = any(one.state is State.IDLE for one in found.values())
-        other = "it took no CPU time" if idle else "it was not asked for"
+        other = "it used no CPU time" if idle else "it was not selected"
         why = next((one.why for one in found.values() if one.why), other)
         return f"no profile in {self.folder}: {why}"
 
     def together(self, component: Component, hosts: Names[str]) -> Named:
-        """Its profiles on these hosts as one. Who was idle was recorded, too."""
+        """Merge the component's profiles on `hosts`. Idle hosts count toward the duration."""
         side = {host: self.collection.of(component)[host] for host in hosts}
         idle = sum(one.state is State.IDLE for one in side.values())
         idle_ns = idle * self.collection.seconds * 10**9
         return Named(str(self.folder), merged(profiles(self.folder, side), idle_ns))
 
     def version(self, component: Component, hosts: Names[str]) -> str:
-        """Of the component there; several where hosts differ, empty where none is known."""
+        """Return the component's versions on `hosts`, comma-separated; empty if unknown."""
         found = self.collection.of(component)
         return ", ".join(versions(found[host] for host in hosts))
 
 
 def open_night(folder: Path) -> Night:
-    """The collection in `folder`. Raises ProfileError."""
+    """Raises ProfileError."""
     return Night(folder, load(folder))
 
 
 def compared(before: Night, after: Night) -> tuple[Compared, ...]:
-    """Each component that one of them has. Raises ProfileError where there is nothing to
-    compare."""
+    """Compare each component that either collection has. Raises ProfileError if none can be compared."""
     found = tuple(
         _compared(before, after, component)
         for component in Component
-        # What neither has is no news.
         if not (before.lack(component) and after.lack(component))
     )
     if all(one.difference is None for one in found):
         why = "; ".join(one.why for one in found) or "no profiles"
-        raise ProfileError(f"{before.folder} and {after.folder} do not compare: {why}")
+        raise ProfileError(f"{before.folder} and {after.folder} cannot be compared: {why}")
     return found
 
 
 def together(before: Night, after: Night, component: Component) -> tuple[Named, Named]:
-    """The profiles of a component, of all hosts that both know. Raises ProfileError."""
+    """Merge a component's profiles over the hosts common to both collections. Raises ProfileError."""
     hosts = _shared(before, after, component)
     return before.together(component, hosts), after.together(component, hosts)
 
@@ -98,18 +92,18 @@ def _compared(before: Night, after: Night, component: Component) -> Compared:
 
 
 def _shared(before: Night, after: Night, component: Component) -> tuple[str, ...]:
-    """The hosts of which both know what it did. Raises ProfileError where one has no profile."""
+    """Return the hosts with a result in both collections. Raises ProfileError if either has no profile."""
     for one in (before, after):
         if lack := one.lack(component):
             raise ProfileError(f"{component}: {lack}")
     hosts = tuple(common(before.collection, after.collection, component))
     if not (before.has(component, hosts) and after.has(component, hosts)):
-        raise ProfileError(f"{component}: no host has a profile of it in both folders")
+        raise ProfileError(f"{component}: no host has a profile in both directories")
     return hosts
 
 
 def detail_command(found: Sequence[Compared]) -> str:
-    """What shows all of the component that comes first, and draws it."""
+    """Build the command that shows and draws the first component in detail."""
     for one in sorted(found, key=lambda one: not one.slower):
         if one.difference is not None:
             return drawing_command(one.difference, "--component", one.component)
@@ -117,22 +111,25 @@ def detail_command(found: Sequence[Compared]) -> str:
 
 
 def nights(state: Path, cluster: str | None, unix_s: float, phase: str | None) -> tuple[Path, Path]:
-    """The last collection of `cluster` before that time, and the first one since, both under the
-    load of `phase` (None: of the same one). Raises ConfigError where there are none."""
+    """Return the last collection before `unix_s` and the first one since. Raises ConfigError if there are none.
+
+    Both were recorded under the load of `phase`, or of the same phase if it is None.
+    """
     root = _only_root(state) if cluster is None else root_of(state, cluster)
     found = around(root, stamp(unix_s), phase) if root.is_dir() else None
     if found is None:
         load_ = "the same load" if phase is None else f"the load of phase {phase}"
-        why = f"no profiles were recorded under {load_} before {moment(unix_s)} and since"
+        why = f"no profiles were recorded under {load_} both before and after {moment(unix_s)}"
         raise ConfigError((f"{root}: {why}",))
     return found
 
 
 def _only_root(state: Path) -> Path:
-    """That of the only cluster that has one. Raises ConfigError."""
+    """Return the profile directory of the only cluster that has one. Raises ConfigError."""
     roots = sorted(path for path in (state / "profiles").glob("*") if path.is_dir())
     if len(roots) != 1:
         lines = (f"  --cluster {shlex.quote(unquote(path.name))}" for path in roots)
-        why = "which cluster? One of:" if roots else f"no profiles in {state}: profile collect"
+        several = "several clusters have profiles. Choose one:"
+        why = several if roots else f"no profiles in {state}. Run `stressor profile collect` first."
         raise ConfigError((why, *lines))
     return roots[0]

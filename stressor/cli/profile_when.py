@@ -1,8 +1,5 @@
-"""When profiles are recorded: not while a run is being stopped, and if it is wished, while a phase
-has its load. Two nights compare only under the same load.
-
-All of it is read from what the run writes on this machine; the run knows nothing of it.
-"""
+"""Profiles are never recorded while a run is being stopped, and are comparable only under the same load. Both are read
+from the run's files on this machine; the run is not involved."""
 
 import contextlib
 import json
@@ -20,17 +17,16 @@ from stressor.lifeline import RunEntry, path_of, read
 from stressor.system import exists
 
 BEGIN_S = 900.0
-"""How long somebody who waits for a phase waits for its run: that may drill and inspect first."""
+"""How long `--phase` waits for a run to start. The run may do a drill and preflight first."""
 LOOK_S = 1.0
 _TAIL_BYTES = 4 * 2**20
-"""Of a journal: more than a run of 64 hosts writes while it proves that its load is dead."""
+"""More than a run on 64 hosts writes to its journal while it verifies the kill."""
 _KIND_BYTES = 80
 """A record begins with its time and kind."""
 
 
 class Load(StrEnum):
-    """Where the load of a phase stands. ON: it was seen on a host, and has not ended. OVER: there
-    will be none, by the end of the run or by its plan."""
+    """The state of a phase's load. ON: seen on a host and not ended. OVER: the run ended or has no such phase."""
 
     AWAITED = "awaited"
     BEGUN = "begun"
@@ -41,8 +37,7 @@ class Load(StrEnum):
 
 @dataclass(slots=True)
 class Follower:
-    """Reads the journal of a run as it grows, for the load of `phase`. `steps` counts those of any
-    phase that were begun."""
+    """Tails a run's journal to track the load of `phase`. `steps` counts the started steps of all phases."""
 
     run: RunEntry
     phase: str
@@ -56,8 +51,8 @@ class Follower:
         self._journal = Growing(Path(self.run.journal_path))
 
     def look(self) -> Load:
-        """Where it stands by what is written now."""
-        # A run is named before its journal is there.
+        """Read new journal records and return the current state."""
+        # A run is registered before its journal exists.
         with contextlib.suppress(FileNotFoundError):
             for lines in self._journal.news():
                 for line in lines.splitlines():
@@ -65,12 +60,11 @@ class Follower:
         return self.load
 
     def is_warm(self) -> bool:
-        """Whether the load is there now, and has been for as long as its step warms up."""
+        """Return whether the load is running and its step's warm-up has passed."""
         return self.look() is Load.ON and time.monotonic() >= self._warm_s and self._is_driven()
 
     def _is_driven(self) -> bool:
-        """A run writes once a second. One that was killed writes no end, and its guards have ended
-        the load when they have heard nothing of it for so long."""
+        """A run writes once a second. A killed run writes no end, but its guards kill the load after this timeout."""
         written_unix_s = Path(self.run.journal_path).stat().st_mtime
         return time.time() - written_unix_s < self.run.beat_timeout_s
 
@@ -96,15 +90,17 @@ class Follower:
 
 
 def _is_load(kind: bytes, line: bytes) -> bool:
-    """A process on a host; or requests to API servers, which have none."""
+    """Return whether the record shows load: processes on a host, or API requests, which need none."""
     if b'"event.LoadSeen"' in kind:
         return bool(json.loads(line)["data"]["processes"] > 0)
     return b'"effect.GrantRequests"' in kind
 
 
 def run_on(state: Path, cluster: str) -> str:
-    """The run that may have load on the cluster, by this machine's lifeline file; empty: it knows
-    of none. Raises Refused where its load was stopped and is not proven dead: nobody adds work."""
+    """Return the run that may have load on the cluster according to the lifeline file, or empty.
+
+    Raises Refused if its load was stopped but is not proven dead, so that profiling adds no work.
+    """
     run = _live(state, cluster)
     if run is not None and _was_stopped(Path(run.journal_path)):
         raise _stopped(run)
@@ -113,14 +109,16 @@ def run_on(state: Path, cluster: str) -> str:
 
 @contextmanager
 def load_of(phase: str, state: Path, cluster: str, look_s: float = LOOK_S, begin_s: float = BEGIN_S) -> Iterator[str]:
-    """Wait until a run has its load of `phase`, and has warmed up; its name. Raises Refused when
-    none begins, when it is stopped, when it ends without, and when that load has not lasted until
-    the end of the block."""
+    """Wait until a run's load of `phase` has warmed up, and yield the run's name.
+
+    Raises Refused if no run starts, if it is stopped or ends without that load, or if the load ends before the block
+    does.
+    """
     end_s, follower = time.monotonic() + begin_s, None
     while follower is None or not follower.is_warm():
         live = _live(state, cluster)
         if live is not None and live.deadline_unix_s < time.time():
-            # One that nobody has proven over. No load of it is to come.
+            # The run is not proven dead, but it is past its deadline and will start no load.
             live = None
         if live is not None and (follower is None or live.run != follower.run.run):
             follower = Follower(live, phase)
@@ -128,32 +126,32 @@ def load_of(phase: str, state: Path, cluster: str, look_s: float = LOOK_S, begin
         if follower is not None:
             _refuse_ended(follower, live)
         elif time.monotonic() > end_s:
-            raise Refused(f"REFUSED: no run began on {cluster} within {begin_s:.0f} s")
+            raise Refused(f"REFUSED: no run started on {cluster} within {begin_s:.0f} s")
         time.sleep(look_s)
     step = follower.steps
     yield follower.run.run
     if not follower.is_warm() or follower.steps != step:
         why = f"the load of phase {phase} ended while profiles were recorded"
-        raise Refused(f"REFUSED: {why}. Nothing was kept: try fewer --seconds.")
+        raise Refused(f"REFUSED: {why}. Nothing was saved: try fewer --seconds.")
 
 
 def _refuse_ended(follower: Follower, live: RunEntry | None) -> None:
     if follower.load is Load.STOPPED:
         raise _stopped(follower.run)
     if follower.load is Load.OVER or live is None:
-        why = f"run {follower.run.run} has no load of a phase {follower.phase}, or no more"
+        why = f"run {follower.run.run} has no remaining load in phase {follower.phase}"
         raise Refused(f"REFUSED: {why}. Nothing was recorded.")
 
 
 def _live(state: Path, cluster: str) -> RunEntry | None:
-    """The one that began last."""
+    """Return the most recently started run that may be alive."""
     path = path_of(state, cluster)
     live = may_live(read(path).open_runs, time.time()) if exists(path) else ()
     return max(live, key=lambda run: run.started_unix_s, default=None)
 
 
 def _was_stopped(journal: Path) -> bool:
-    """By the end of the journal, which may be hours long."""
+    """Read only the tail: the journal may cover hours."""
     try:
         with journal.open("rb") as file:
             file.seek(max(0, journal.stat().st_size - _TAIL_BYTES))

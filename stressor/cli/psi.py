@@ -1,4 +1,4 @@
-"""`stressor psi`: pressure (PSI) of containers, what it costs, and how to have less of it."""
+"""`stressor psi`: check, switch and measure the cost of container pressure (PSI) metrics."""
 
 import sys
 from pathlib import Path
@@ -26,29 +26,33 @@ _TIMEOUT = click.option(
     default=60.0,
     show_default=True,
     type=click.FloatRange(1.0),
-    help="Seconds for all nodes together; a thousand of them need more.",
+    help="Time limit in seconds for all nodes together. Raise it for about 1,000 nodes.",
 )
 
 _BOTH = (
-    "--pods and --containers belong together: --containers counts the cgroups of a pod as its "
-    "kubelet reports them, 3 for a pod of one container"
+    "--pods and --containers must be given together. --containers is the number of cgroups that the kubelet "
+    "reports per pod: 3 for a pod with one container"
 )
 
 
 @click.group()
 def psi() -> None:
-    """Pressure (PSI) of containers: is it measured, and what does it cost?"""
+    """Check, switch and measure the cost of container pressure (PSI) metrics."""
 
 
-@psi.command()
-@click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY.")
+@psi.command("status")
+@click.option("--inventory", help="Path of the Ansible inventory (YAML). Default: $STRESSOR_INVENTORY.")
 @_TIMEOUT
 @output_option
 def status(inventory: str | None, timeout: float, output: str) -> None:
-    """Whether each node measures and publishes pressure of its containers, and if not, why.
+    """Show whether each node collects and exposes container PSI, and if not, why.
 
-    Kernel, boot argument, files (by reading them), cgroup version, the kubelet's KubeletPSI, and
-    the series at its endpoint. Over SSH and the API. Exit 7: some node does not; 6: not known.
+    Checks the kernel, boot argument, pressure files, cgroup version, KubeletPSI feature gate and the kubelet's
+    series, over SSH and the API. Exits with 7 if a node does not expose PSI, and with 6 if that is unknown.
+
+    \b
+    Example:
+      stressor psi status --inventory inventory.yaml
     """
     from stressor.cli.psi_cluster import node_statuses
     from stressor.report.psi import status_code, status_json, status_text
@@ -59,19 +63,19 @@ def status(inventory: str | None, timeout: float, output: str) -> None:
     sys.exit(int(status_code(found)))
 
 
-@psi.command()
+@psi.command("relabel")
 @click.option(
     "--for",
     "setup",
     type=click.Choice(["prometheus", "servicemonitor", "openshift"]),
     required=True,
-    help="Who configures the scrape.",
+    help="How the kubelet scrape is configured.",
 )
 def relabel(setup: str) -> None:
-    """Print a rule with which Prometheus stores fewer of these series.
+    """Print a relabeling rule that drops redundant PSI series.
 
-    It drops those of pods' own cgroups and sandboxes; containers, the node, its slices and services
-    stay. YAML to paste; nothing is applied.
+    It drops the series of pod cgroups and sandboxes, and keeps those of containers, the node, slices and services.
+    Paste the YAML into your configuration; nothing is applied.
     """
     from stressor.report.relabel import Setup, relabelling
 
@@ -79,31 +83,31 @@ def relabel(setup: str) -> None:
 
 
 _CHANGE = aim_options("openshift", "kubelet")
-_DRY_RUN = click.option("--dry-run", is_flag=True, help="Look, and say what --confirm would do.")
+_DRY_RUN = click.option("--dry-run", is_flag=True, help="Inspect the hosts and show what --confirm would do.")
 
 
-@psi.command()
+@psi.command("enable")
 @_CHANGE
 @_DRY_RUN
 @output_option
 def enable(**words: Any) -> None:
-    """Print how to have pressure measured; with --confirm, do it.
+    """Print how to enable PSI, or enable it with --confirm.
 
-    One host at a time is drained, rebooted with psi=1, verified and uncordoned, and only while all
-    nodes and etcd are well. For openshift, and for the kubelet's KubeletPSI, it is only printed.
-    Exit 3: refused, nothing was done; 7: stopped half-way.
+    One host at a time is drained, rebooted with psi=1, verified and uncordoned, and only while all nodes and etcd are
+    healthy. For OpenShift and the KubeletPSI feature gate, the steps are only printed. Exits with 3 if refused before
+    any change, and with 7 if stopped partway.
     """
     _change(words, on=True)
 
 
-@psi.command()
+@psi.command("disable")
 @_CHANGE
 @_DRY_RUN
 @output_option
 def disable(**words: Any) -> None:
-    """Print how to have pressure measured no more; with --confirm, do it as `enable` does.
+    """Print how to disable PSI, or disable it with --confirm.
 
-    The gates and guards of stressor that watch for stalls then have nothing to go by.
+    It works like `enable`. Without PSI, stressor's gates and guards cannot detect stalls.
     """
     _change(words, on=False)
 
@@ -114,45 +118,48 @@ def _change(words: dict[str, Any], *, on: bool) -> None:
         from stressor.report.psi_change import Platform, change
 
         if words["output"] == "json":
-            raise click.UsageError("-o json belongs to --dry-run or --confirm")
+            raise click.UsageError("-o json needs --dry-run or --confirm")
         sys.stdout.write(change(Platform(aim.platform), on=on))
         return
     if aim.platform not in LOADERS:
-        raise click.UsageError(f"--for {aim.platform} is only printed, never applied")
+        raise click.UsageError(f"--for {aim.platform} can only be printed, not applied")
     if aim.confirm is not None and words["dry_run"]:
-        raise click.UsageError("--dry-run and --confirm contradict each other")
+        raise click.UsageError("--dry-run and --confirm cannot be combined")
     from stressor.cli.maintenance import conclude, switch
 
     conclude(lambda: switch(aim, on=on), words["output"])
 
 
-@psi.command()
+@psi.command("crossover")
 @aim_options()
-@click.option("--blocks", type=click.IntRange(1, 20), help="[default: the fewest that can show an effect]")
-@duration("--washout", "5m", "From the last reboot until anything is measured.")
-@duration("--hold", "10m", "For so long the CPU load of the hosts' own work is watched.")
+@click.option(
+    "--blocks", type=click.IntRange(1, 20), help="Number of blocks.  [default: the fewest that can detect an effect]"
+)
+@duration("--washout", "5m", "Wait between the last reboot and the measurement.")
+@duration("--hold", "10m", "How long to measure the CPU usage of the hosts' normal workload.")
 @click.option(
     "--loops",
     type=click.IntRange(0),
     default=500_000,
     show_default=True,
-    help="Round trips of `perf bench sched pipe`; 0: without it.",
+    help="Round trips of `perf bench sched pipe`; 0 skips it.",
 )
 @click.option(
     "--probe",
     "probes",
     multiple=True,
     metavar="NAME=COMMAND",
-    help="Run it as root, 60 s at most; its last line is a number. May be repeated.",
+    help="Run COMMAND as root for at most 60 s. Its last line must be a number. Repeatable.",
 )
-@click.option("--repeats", type=click.IntRange(1, 100), default=5, show_default=True, help="Of each of them.")
-@click.option("--seed", type=click.IntRange(0), help="Of the lot.  [default: a new one]")
+@click.option("--repeats", type=click.IntRange(1, 100), default=5, show_default=True, help="Runs of each benchmark.")
+@click.option("--seed", type=click.IntRange(0), help="Seed for the random assignment of hosts.  [default: random]")
 @output_option
 def crossover(**words: Any) -> None:
-    """What PSI costs a kernel: two groups of workers swap it, by reboots.
+    """Measure the kernel overhead of PSI with a crossover experiment.
 
-    Without --confirm it only looks, and shows the plan. In the end each host is as it was found.
-    Exit 0: it could show an effect, and says whether it did; 6: it could not; 7: stopped half-way.
+    Two groups of workers swap the setting by rebooting, and each host ends in its original state. Without --confirm,
+    only the plan is shown. Exits with 0 if the experiment could detect an effect (the result says whether it did), 6 if
+    it could not, and 7 if stopped partway.
     """
     from stressor.cli import psi_crossover
     from stressor.cli.maintenance import conclude
@@ -161,18 +168,18 @@ def crossover(**words: Any) -> None:
     conclude(lambda: psi_crossover.crossover(*asked), words["output"])
 
 
-@psi.command()
+@psi.command("experiment")
 @aim_options()
 @source_options
-@click.option("--load", type=PHASE_FILE, metavar="PHASEFILE", help="Containers to add, before and after.")
-@duration("--settle", "1h", "Before each of the two spans.")
-@duration("--observe", "2h5m", "Each span; with --load, the hold of its last phase instead.")
+@click.option("--load", type=PHASE_FILE, metavar="PHASEFILE", help="Phase file to run in both periods.")
+@duration("--settle", "1h", "Wait before each of the two periods.")
+@duration("--observe", "2h5m", "Length of each period. With --load, the hold of its last phase is used.")
 @output_option
 def experiment(**words: Any) -> None:
-    """What PSI costs Prometheus and kubelets: watch, enable it, watch again.
+    """Measure what PSI costs Prometheus and the kubelets.
 
-    Without --confirm it only looks, and shows the plan. PSI stays on. Exit 6: something else may
-    explain the difference, or was not measured; 7: stopped half-way.
+    Observes the cluster, enables PSI and observes it again. PSI stays enabled. Without --confirm, only the plan is
+    shown. Exits with 6 if data is missing or something else may explain the difference, and with 7 if stopped partway.
     """
     from stressor.cli import psi_experiment
     from stressor.cli.maintenance import conclude
@@ -181,16 +188,16 @@ def experiment(**words: Any) -> None:
     conclude(lambda: psi_experiment.experiment(*asked), words["output"])
 
 
-@psi.command()
-@click.option("--before", required=True, metavar="SPAN", help="Without PSI: START/END, or a run.")
-@click.option("--after", required=True, metavar="SPAN", help="With it.")
+@psi.command("compare")
+@click.option("--before", required=True, metavar="SPAN", help="Period without PSI: START/END, or a run.")
+@click.option("--after", required=True, metavar="SPAN", help="Period with PSI: START/END, or a run.")
 @source_options
 @output_option
 def compare(before: str, after: str, **words: Any) -> None:
-    """The table of `experiment`, where somebody else has enabled PSI. Changes nothing.
+    """Compare Prometheus data from before and after PSI was enabled.
 
-    Times are like 2026-08-31T10:00:00Z. Exit 6: something else may explain the difference, or was
-    not measured.
+    Prints the table of `experiment` and changes nothing. Write times like 2026-08-31T10:00:00Z. Exits with 6 if data is
+    missing or something else may explain the difference.
     """
     from stressor.cli import psi_experiment
     from stressor.cli.maintenance import conclude
@@ -198,24 +205,24 @@ def compare(before: str, after: str, **words: Any) -> None:
     conclude(lambda: psi_experiment.compare(taken(Source, words), before, after), words["output"])
 
 
-@psi.command()
-@click.option("--pods", type=click.IntRange(1), help="So many pods, and no cluster is asked.")
+@psi.command("estimate")
+@click.option("--pods", type=click.IntRange(1), help="Estimate for this many pods, without querying a cluster.")
 @click.option(
     "--containers",
     type=click.IntRange(1),
-    help="With --pods: cgroups of each, as its kubelet reports them (3 for one container).",
+    help="With --pods: cgroups that the kubelet reports per pod (3 for one container).",
 )
-@click.option("--metrics", type=click.IntRange(1), default=6, show_default=True, help="Series of each cgroup.")
+@click.option("--metrics", type=click.IntRange(1), default=6, show_default=True, help="Series per cgroup.")
 @click.option(
     "--churned",
     type=click.IntRange(0),
-    help="Other series that come anew while nodes reboot: about prometheus_tsdb_head_series, more "
-    "where pods move several times.",
+    help="Other series that node reboots recreate: about prometheus_tsdb_head_series, or more if pods move "
+    "several times.",
 )
 @prometheus_options(required=False)
-@click.option("--inventory", help="Whose API is asked. Also $STRESSOR_INVENTORY.")
-@click.option("--kubeconfig", help="This one instead. Without both: as kubectl.")
-@click.option("--context", help="Of the kubeconfig.")
+@click.option("--inventory", help="Inventory of the cluster to query. Default: $STRESSOR_INVENTORY.")
+@click.option("--kubeconfig", help="Kubeconfig to use instead of an inventory. With neither, kubectl's is used.")
+@click.option("--context", help="Kubeconfig context.")
 @_TIMEOUT
 @output_option
 def estimate(
@@ -232,13 +239,17 @@ def estimate(
     timeout: float,
     output: str,
 ) -> None:
-    """How many series container_pressure_* are, and what memory they take.
+    """Estimate the number of container_pressure_* series and their memory.
 
-    Counted by the kubelets of a cluster, or from --pods and --containers. Three answers, each with
-    its formula and source: steady, at the peak while nodes reboot, and the most that was observed.
-    With --prometheus that one counts the cgroups that it stores, and the series that may churn.
+    The counts come from the cluster's kubelets, from --pods and --containers, or from --prometheus, which also
+    gives the series that may churn. Prints three estimates with formula and source: steady state, the peak
+    during reboots, and the largest observed.
+
+    \b
+    Example:
+      stressor psi estimate --pods 500 --containers 3
     """
-    # Here and not above: --help does not pay for it, nor does who names all counts for a cluster.
+    # Imported lazily: --help and offline estimates do not need the cluster modules.
     from stressor.core.psi_cost import Cost
     from stressor.report.psi import Counts, estimate_json, estimate_text
 

@@ -1,5 +1,3 @@
-"""The cluster that `stressor psi` asks: an inventory's, or a kubeconfig's."""
-
 import os
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,7 +22,7 @@ _API_DEADLINE_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """The options that say which."""
+    """The options that select a cluster."""
 
     inventory: str | None = None
     kubeconfig: str | None = None
@@ -32,14 +30,15 @@ class Asked:
 
 
 def counted(asked: Asked, timeout_s: float) -> tuple[Reported, ...]:
-    """What its kubelets report, asked for so long. Raises ConfigError, and KubeError when the API
-    does not answer."""
+    """Count the cgroups of the selected cluster. Raises ConfigError, or KubeError if the API does not respond."""
     return reported(_cluster(asked), timeout_s)
 
 
 def node_statuses(inventory: str | None, timeout_s: float) -> tuple[Status, ...]:
-    """Of each host of the inventory's cluster, asked for so long. Raises ConfigError; an API that
-    cannot be asked leaves its part unknown."""
+    """Return the PSI status of the inventory's nodes. Raises ConfigError.
+
+    If the API is unavailable, the kubelet part of each status is unknown.
+    """
     hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
     own = [h for h in hosts.hosts if Role.BYSTANDER not in h.roles and not h.is_dedicated_etcd]
     kube: Kube | str
@@ -51,7 +50,7 @@ def node_statuses(inventory: str | None, timeout_s: float) -> tuple[Status, ...]
 
 
 def _cluster(asked: Asked) -> Kube:
-    """A kubeconfig that was named, else the inventory's, else what kubectl would use."""
+    """Use an explicit kubeconfig, else the inventory's, else kubectl's default."""
     path = resolve(os.environ, flags={"inventory": asked.inventory}).given("inventory").value
     if asked.kubeconfig or asked.context or path is None:
         found = load_kubeconfig(asked.kubeconfig, os.environ, context=asked.context)
@@ -60,11 +59,11 @@ def _cluster(asked: Asked) -> Kube:
 
 
 def pinned(hosts: Inventory) -> Kube:
-    """The inventory's API. Raises ConfigError when that is of another cluster than it pins."""
+    """Connect to the inventory's API. Raises ConfigError if the cluster UID differs from the pinned one."""
     kube = open_cluster(hosts)
     if hosts.cluster_uid is not None:
         uid = kube.cluster_uid(deadline_s=_API_DEADLINE_S)
         if uid != hosts.cluster_uid:
-            told = f"stressor_cluster_uid is {hosts.cluster_uid}, the API's cluster is {uid}"
+            told = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
             raise ConfigError((f"{hosts.source_path}: {told}",))
     return kube

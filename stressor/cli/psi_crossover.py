@@ -1,4 +1,4 @@
-"""`stressor psi crossover`: the plan, the guards, and a table of measurements for each outcome."""
+"""`stressor psi crossover`, which runs the experiment, and `stressor crossover`, which analyses a table."""
 
 import csv
 import queue
@@ -42,12 +42,12 @@ from stressor.report.maintenance import Ending, crossed, lot
 from stressor.tables.formulas import escape_formula
 
 SLOW_FSYNC_S = 0.5
-"""Half of etcd's usual election time-out, as in a run."""
+"""Half of etcd's default election timeout, as in a run."""
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,59}")
 
 
 def crossover(aim: Aim, asked: Crossed) -> Ending:
-    """Raises ConfigError, Refused and LockHeld before anything is done."""
+    """Plan the experiment, and run it if confirmed. Raises ConfigError, Refused or LockHeld before any change."""
     ground = ground_of(aim, spared=frozenset({Role.CONTROL_PLANE, Role.ETCD}))
     seed = secrets.randbelow(10**6) if asked.seed is None else asked.seed
     design = design_of([host.name for host in ground.hosts], asked, seed)
@@ -69,12 +69,12 @@ def crossover(aim: Aim, asked: Crossed) -> Ending:
 def design_of(hosts: Sequence[str], asked: Crossed, seed: int) -> Design:
     """Raises ConfigError."""
     if len(hosts) < 2:
-        raise ConfigError(("a crossover takes two workers that are not of the control plane",))
+        raise ConfigError(("a crossover needs at least two workers outside the control plane",))
     benchmarks = (*([sched_pipe(asked.loops)] if asked.loops else []), *map(_probe, asked.probes))
     periods = dealt(hosts, asked.blocks or blocks_needed(len(hosts)), seed)
     design = Design(periods, benchmarks, asked.washout_s, asked.hold_s, asked.repeats)
     if len({*design.outcomes}) < len(design.outcomes):
-        raise ConfigError((f"--probe: a name is there twice: {', '.join(design.outcomes)}",))
+        raise ConfigError((f"--probe: duplicate name among: {', '.join(design.outcomes)}",))
     return design
 
 
@@ -95,7 +95,7 @@ def _guarded(ground: Ground) -> tuple[Host, ...]:
 
 
 def _refuse_undrilled(ground: Ground) -> None:
-    """No load where nobody has tried an abort (I1)."""
+    """Allow no load on hosts without an abort drill (I1)."""
     path = path_of(ground.state, ground.inventory.cluster)
     drills = read(path).drills if path.exists() else ()
     found = drill.judge(
@@ -135,10 +135,9 @@ def _run(work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[s
 
 
 def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
-    """Add them to the tables of their outcomes, as `stressor crossover` reads those. Raises
-    Halted."""
+    """Append values to each outcome's CSV file, in the format of `stressor crossover`. Raises MaintenanceHalted."""
     try:
-        # Whoever reads a table takes its first treatment for the baseline.
+        # Write baseline hosts first: the reader takes the first treatment as the baseline.
         for one in sorted(values, key=lambda one: one.host in period.treated):
             with open(folder / f"{one.outcome}.csv", "a", newline="", opener=private) as file:
                 rows = csv.writer(file, lineterminator="\n")
@@ -152,7 +151,7 @@ def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
 
 
 def experiment_of(path: Path) -> Experiment | str:
-    """What `keep` wrote there, or why it is nothing to judge."""
+    """Load a table that `save_measurements` wrote, or return why it cannot be analysed."""
     try:
         return parse_experiment(path.name, userfile.decode_text(userfile.read_bytes(path, userfile.MAX_DATA_BYTES)))
     except FileNotFoundError:

@@ -1,5 +1,4 @@
-"""`stressor psi experiment` and `psi compare`: a span of time without PSI, one with it, and what a
-Prometheus saw in both."""
+"""`stressor psi experiment` and `psi compare`: compare Prometheus data from spans without and with PSI."""
 
 import os
 import shlex
@@ -28,32 +27,32 @@ from stressor.report.lines import moment, row
 from stressor.report.maintenance import Ending, turns
 
 QUERIES_S = 600.0
-"""For some 170 queries, one after the other."""
+"""For about 170 sequential queries."""
 _RECENT_S = 3600.0
-"""Longer than any window of a rate."""
-_OWN_NODE = "a Prometheus whose own node is drained begins anew, and cannot be compared: --host"
+"""Longer than any rate window."""
+_OWN_NODE = "draining Prometheus's node restarts it and invalidates the comparison: exclude it with --host"
 
 
 @dataclass(frozen=True, slots=True)
 class Witness:
-    """A Prometheus, and what it is asked."""
+    """A Prometheus server and the queries to run on it."""
 
     server: Server
     profile: Profile
 
     @classmethod
     def of(cls, source: Source) -> "Witness":
-        """Nothing is sent yet. Raises ConfigError."""
+        """Sends no request. Raises ConfigError."""
         path = source.profile or Path(str(files("stressor.config") / "psi-experiment.yaml"))
         profile = load_profile(path, assigned(source.given), source.step)
         return cls(prometheus(source.url, source.token_file, source.ca_file), profile)
 
     def saw(self, span: Span) -> tuple[Measured, ...]:
-        """Each query over each batch of it."""
+        """Run each query over each batch of `span`."""
         return collect(self.profile, before_after.batches(span), self.server, QUERIES_S)
 
     def lacks(self) -> dict[str, str]:
-        """By query, why it has no answer just now."""
+        """Return, by query, why it has no result right now."""
         queries = tuple(replace(one, instant=True) for one in self.profile.queries)
         now = replace(self.profile, queries=queries)
         span = Span("now", time.time() - _RECENT_S, time.time())
@@ -61,25 +60,25 @@ class Witness:
 
 
 def compare(source: Source, before: str, after: str) -> Ending:
-    """Each is a run, or START/END. Raises ConfigError."""
+    """`before` and `after` are each a run or START/END. Raises ConfigError."""
     witness, first, last = Witness.of(source), span_of("before", before), span_of("after", after)
     if first.to_unix_s > last.from_unix_s:
-        raise ConfigError(("--before has to be over when --after begins",))
+        raise ConfigError(("--before must end before --after begins",))
     return ending(before_after.compare(first, last, (*witness.saw(first), *witness.saw(last))))
 
 
 def span_of(name: str, text: str) -> Span:
-    """START/END, or the time in which a run held the load of its last phase. Raises ConfigError."""
+    """Parse START/END, or return the hold of a run's last phase. Raises ConfigError."""
     start, slash, end = text.partition("/")
     span = Span(name, unix_s(start), unix_s(end)) if slash else phases_of(text)[1][-1]
     if span.problem or span.length_s < 1 or span.to_unix_s > time.time():
-        why = span.problem or "START must be before END, and that not in the future"
+        why = span.problem or "START must be before END, and END must not be in the future"
         raise ConfigError((f"--{name} {text}: {why}",))
     return replace(span, name=name)
 
 
 def experiment(aim: Aim, source: Source, asked: Observed) -> Ending:
-    """Raises ConfigError, Refused and LockHeld before anything is done."""
+    """Plan the experiment, and run it if confirmed. Raises ConfigError, Refused or LockHeld before any change."""
     witness, ground = Witness.of(source), ground_of(aim)
     if asked.load is not None:
         load_suite(asked.load, inventory=ground.inventory)
@@ -88,10 +87,10 @@ def experiment(aim: Aim, source: Source, asked: Observed) -> Ending:
         raise Refused("\n".join(whys))
     boots = ground.survey(on=True)
     if on := [host for host, psi in has_psi(boots).items() if psi]:
-        raise Refused(f"{', '.join(on)}: PSI is on, so there is no before: stressor psi disable")
+        raise Refused(f"{', '.join(on)}: PSI is already on, so there is no baseline: run stressor psi disable")
     plan = [*_side("BEFORE", asked), *turns(has_psi(boots), on=True), *_side("AFTER", asked)]
     plan += row("NOTE", _OWN_NODE)
-    plan += row("WARNING", f"Prometheus knows nothing of {', '.join(lacks)}") if lacks else ()
+    plan += row("WARNING", f"Prometheus has no data for {', '.join(lacks)}") if lacks else ()
     if aim.confirm is None:
         return ground.planned(plan)
     warn("\n".join(plan))
@@ -104,19 +103,19 @@ def experiment(aim: Aim, source: Source, asked: Observed) -> Ending:
 
 
 def conduct(witness: Witness, observe: Callable[[str], Span], enable: Callable[[], None]) -> Ending:
-    """Before, enable, after. Raises Halted."""
+    """Observe, enable PSI, observe again, and compare. Raises MaintenanceHalted."""
     before = observe("before")
-    # Now: a Prometheus without a volume forgets it when its node is drained.
+    # Query now: a Prometheus without a volume loses its data when its node is drained.
     seen = witness.saw(before)
     if whys := before_after.useless(before, seen):
-        raise Halted("\n".join((*whys, "nobody was rebooted for that")), ExitCode.INCONCLUSIVE)
+        raise Halted("\n".join((*whys, "no host was rebooted")), ExitCode.INCONCLUSIVE)
     enable()
     after = observe("after")
     return ending(before_after.compare(before, after, (*seen, *witness.saw(after))))
 
 
 def _side(label: str, asked: Observed) -> Iterator[str]:
-    watched = f"watch the pods that are there for {asked.observe_s:g} s"
+    watched = f"observe the existing pods for {asked.observe_s:g} s"
     if asked.load is not None:
         watched = shlex.join(("stressor", "run", str(asked.load)))
     yield from row(label, f"settle for {asked.settle_s:g} s; {watched}")
@@ -138,21 +137,23 @@ def _observe(work: Maintenance, asked: Observed, name: str) -> Span:
 
 
 def _run(work: Maintenance, load: Path) -> str:
-    """The containers are load like any other: a run of its own, with its gates and guards."""
+    """Start the load as a separate run, with the usual gates and guards. Returns the run's name."""
     words = (str(load.absolute()), "--inventory", work.ground.inventory.source_path)
     until(work.course, lambda: work.mandate.doubts(()), work.ground.aim.timeout_s)
     work.mandate.release()
     with followed(argv_of(words), os.environ, work.course.stopped) as ran:
         if ran.exit_code != ExitCode.PASS or ran.told_to_end:
             report = f": stressor report {ran.run}" if ran.run else ""
-            raise Halted(f"its run ended with {ran.exit_code}{report}", code_after(ran))
+            raise Halted(f"the load run exited with {ran.exit_code}{report}", code_after(ran))
     work.mandate.take(())
     return ran.run
 
 
 def code_after(ran: Ran) -> ExitCode:
-    """Of an experiment whose run did not pass. One that was killed has proven nothing; that one was
-    refused does not mean that nothing was done before."""
+    """Return the experiment's exit code after a run that did not pass.
+
+    A killed run has not proven its load dead. A refused run is not REFUSED here: hosts may have been changed.
+    """
     if ran.exit_code in (ExitCode.BREACH, ExitCode.INTERRUPTED, ExitCode.TERMINATED):
         return ExitCode(ran.exit_code)
     if ran.exit_code >= ExitCode.NOT_PROVEN_DEAD:

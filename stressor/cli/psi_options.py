@@ -1,4 +1,4 @@
-"""Options that several verbs of `stressor psi` have. Light: --help imports it."""
+"""Options shared by the `stressor psi` commands. Keep the imports light: `--help` loads this module."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, fields
@@ -16,7 +16,7 @@ PATH = click.Path(path_type=Path)
 
 @dataclass(frozen=True, slots=True)
 class Aim:
-    """Whom to reboot, and how: see `aim_options`."""
+    """Which hosts to reboot, and how. The fields are the parameters of `reboot_options`."""
 
     platform: str
     inventory: str | None
@@ -29,7 +29,7 @@ class Aim:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Which Prometheus to ask, and what: see `source_options`."""
+    """Which Prometheus to query, and with what. The fields are the parameters of `metrics_source_options`."""
 
     url: str
     token_file: Path | None
@@ -41,7 +41,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Crossed:
-    """What `psi crossover` is to measure."""
+    """The options of `psi crossover`."""
 
     blocks: int | None
     seed: int | None
@@ -54,7 +54,7 @@ class Crossed:
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """How `psi experiment` is to watch."""
+    """The options of `psi experiment`."""
 
     load: Path | None
     settle_s: float
@@ -65,12 +65,12 @@ _Options = TypeVar("_Options", Aim, Source, Crossed, Observed)
 
 
 def taken(kind: type[_Options], words: dict[str, Any]) -> _Options:
-    """Those of a verb's options that are the fields of `kind`."""
+    """Build the dataclass `options_type` from the command parameters that match its fields."""
     return kind(**{one.name: words[one.name] for one in fields(kind)})
 
 
 def duration(flag: str, default: str, meaning: str) -> Callable[[Verb], Verb]:
-    """An option like `--hold 5m`, which the verb gets as `hold_s`."""
+    """Define an option like `--hold 5m`, which the command receives as `hold_s`."""
     name = f"{flag.removeprefix('--')}_s"
     return click.option(flag, name, type=_seconds, default=default, metavar="TIME", show_default=True, help=meaning)
 
@@ -80,53 +80,55 @@ def _seconds(value: object) -> float:
 
 
 def aim_options(*printed: str) -> Callable[[Verb], Verb]:
-    """Those of an Aim. `printed` are platforms for which nothing is ever applied."""
+    """Add the options of RebootOptions. `print_only` are extra platforms for which nothing is applied."""
     return together(
         click.option(
             "--for",
             "platform",
             type=click.Choice([*LOADERS, *printed]),
             required=True,
-            help="grub: Debian, Ubuntu. grubby: RHEL, Fedora. rpm-ostree: Fedora CoreOS.",
+            help="Platform. grub: Debian, Ubuntu. grubby: RHEL, Fedora. rpm-ostree: Fedora CoreOS.",
         ),
-        click.option("--confirm", metavar="CLUSTER", help="Do it: drain and reboot its hosts."),
-        click.option("--inventory", help="An Ansible inventory (YAML). Also $STRESSOR_INVENTORY."),
-        click.option("--host", "names", multiple=True, metavar="NAME", help="Only it; repeatable."),
+        click.option("--confirm", metavar="CLUSTER", help="Apply the change to CLUSTER: drain and reboot its hosts."),
+        click.option("--inventory", help="Path of the Ansible inventory (YAML). Default: $STRESSOR_INVENTORY."),
+        click.option(
+            "--host", "names", multiple=True, metavar="NAME", help="Change only this inventory host. Repeatable."
+        ),
         click.option(
             "--via",
             type=click.Choice(["ssh", "ansible"]),
             default="ssh",
             show_default=True,
-            help="How changes get to a host.",
+            help="How to apply changes on a host.",
         ),
         click.option(
             "--delete-emptydir-data",
             "empty_dirs",
             is_flag=True,
-            help="Evict pods with an emptyDir, too; what is in it is lost.",
+            help="Also evict pods with an emptyDir volume. Its data is lost.",
         ),
-        duration("--timeout", "15m", "For each drain, each boot, each wait for the cluster."),
+        duration("--timeout", "15m", "Time limit for each drain, boot and wait for a healthy cluster."),
     )
 
 
 def prometheus_options(*, required: bool) -> Callable[[Verb], Verb]:
-    """Where a Prometheus is, and the login there."""
+    """Add the options for the Prometheus URL and credentials."""
     return together(
-        click.option("--prometheus", "url", required=required, metavar="URL", help="Its address."),
-        click.option("--token-file", type=PATH, help="A bearer token; it is never shown."),
-        click.option("--ca-file", type=PATH, help="Who vouches for an https address, in PEM."),
+        click.option("--prometheus", "url", required=required, metavar="URL", help="Prometheus base URL."),
+        click.option("--token-file", type=PATH, help="File with a bearer token. The token is never printed."),
+        click.option("--ca-file", type=PATH, help="CA certificates (PEM) for an https URL."),
     )
 
 
 source_options = together(
     prometheus_options(required=True),
-    click.option("--profile", type=PATH, help="Queries of your own, in place of stressor's."),
+    click.option("--profile", type=PATH, help="Metrics profile to use instead of the built-in queries."),
     click.option(
         "--set",
-        "given",
+        "overrides",
         multiple=True,
         metavar="NAME=VALUE",
-        help="Another prometheus_job, kubelet_job or rate. May be repeated.",
+        help="Override a profile variable: prometheus_job, kubelet_job or rate. Repeatable.",
     ),
-    click.option("--step", metavar="TIME", help="Between two values.  [default: 30s]"),
+    click.option("--step", metavar="TIME", help="Query resolution.  [default: 30s]"),
 )

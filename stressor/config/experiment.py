@@ -1,4 +1,4 @@
-"""What an experimenter noted of a crossover: a table with one measured value a line.
+"""Parse a table of crossover measurements with one value per line.
 
     host,block,period,treatment,value
     web1,1,1,psi=1,5.59
@@ -25,15 +25,14 @@ COLUMNS = ("host", "period", "treatment", "value")
 BLOCK = "block"
 _PERIODS = {"1": 1, "2": 2}
 _LARGEST = 1e100
-"""Its square, summed up, is still a number."""
+"""Sums of squares of smaller values stay finite."""
 _TOLD = 20
-"""Mistakes that are told one by one."""
 _WORD_LENGTH = 40
 
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """One line. `value` None: nothing was measured."""
+    """One line of the table. `value` is None if nothing was measured."""
 
     line: int
     host: str
@@ -44,7 +43,7 @@ class _Entry:
 
 
 class _Wrong(Exception):
-    """What is wrong in one line."""
+    """The validation errors of one line."""
 
     def __init__(self, *told: str) -> None:
         super().__init__(*told)
@@ -60,8 +59,10 @@ def parse_experiment(
     baseline: str | None = None,
     decimal: DecimalMark | None = None,
 ) -> Experiment:
-    """Parse the text of the file named `shown`. The default `baseline` is the first treatment in
-    the file. Raises ConfigError with the errors of all lines."""
+    """Parse the text of `file_name`. The default `baseline` is the first treatment in the file.
+
+    Raises ConfigError with the errors of all lines.
+    """
     mistakes: list[Mistake] = []
     entries: list[_Entry] = []
     ignored: tuple[str, ...] = ()
@@ -144,7 +145,7 @@ def _word(row: Mapping[str, object], name: str, told: list[str]) -> str:
     value = row[name]
     if isinstance(value, str | int | float) and str(value).strip():
         return str(value).strip()
-    told.append(f"`{name}` is empty" if value in ("", None) else f"`{name}` must be a word")
+    told.append(f"`{name}` is empty" if value in ("", None) else f"`{name}` must be text or a number")
     return ""
 
 
@@ -160,16 +161,16 @@ def _unify_treatments(entries: list[_Entry]) -> list[_Entry]:
 
 
 def _strangers(entries: Sequence[_Entry], two: Sequence[str]) -> Iterator[Mistake]:
-    """Treatments beside the two most frequent ones: mostly misspelt."""
+    """Report treatments other than the two most frequent ones, which are usually typos."""
     for entry in entries:
         if entry.treatment not in two:
             first, second = map(_shown, two)
-            what = f"treatment `{_shown(entry.treatment)}` is a third one"
-            yield Mistake(entry.line, f"{what}: two are compared, `{first}` and `{second}`")
+            what = f"treatment `{_shown(entry.treatment)}` is a third treatment"
+            yield Mistake(entry.line, f"{what}: only `{first}` and `{second}` are compared")
 
 
 def _cells(entries: Sequence[_Entry]) -> dict[tuple[str, str], tuple[_Half, _Half]]:
-    """By host and block what was noted of each period."""
+    """Group the entries by (host, block), then by period."""
     found: dict[tuple[str, str], tuple[list[_Entry], list[_Entry]]]
     found = defaultdict(lambda: ([], []))
     for entry in entries:
@@ -178,7 +179,7 @@ def _cells(entries: Sequence[_Entry]) -> dict[tuple[str, str], tuple[_Half, _Hal
 
 
 def _unchanged(periods: tuple[_Half, _Half]) -> Iterator[Mistake]:
-    """A host keeps its treatment for a period, and has the other one in the other."""
+    """Check that a host has one treatment within a period, and the other one in the other period."""
     for half in periods:
         for entry in half:
             if entry.treatment != half[0].treatment:
@@ -201,19 +202,19 @@ def _nothing_to_compare(names: Sequence[str], baseline: str | None) -> Iterator[
         yield Mistake(1, f"has one treatment only, `{_shown(names[0])}`: nothing to compare it with")
     elif baseline is not None and baseline not in names:
         told = " and ".join(f"`{_shown(name)}`" for name in names)
-        yield Mistake(0, f"has no treatment `{_shown(baseline)}` as the baseline, but {told}")
+        yield Mistake(0, f"has no treatment `{_shown(baseline)}` to use as the baseline; it has {told}")
 
 
 def _few(mistakes: Sequence[Mistake]) -> list[Mistake]:
-    """The first ones in the file, and how many more there are."""
+    """Keep the first errors in the file, and count the rest."""
     ordered = sorted(mistakes, key=lambda one: one.line)
     rest = ordered[_TOLD:]
-    more = [Mistake(rest[0].line, f"and {len(rest)} more mistakes from here on")] if rest else []
+    more = [Mistake(rest[0].line, f"and {len(rest)} more errors from here on")] if rest else []
     return [*ordered[:_TOLD], *more]
 
 
 def _pair(key: tuple[str, str], periods: tuple[_Half, _Half], baseline: str) -> Pair | None:
-    """None: a period has no value."""
+    """Returns None if a period has no value."""
     first, second = ([entry.value for entry in half if entry.value is not None] for half in periods)
     if not first or not second:
         return None
@@ -223,7 +224,7 @@ def _pair(key: tuple[str, str], periods: tuple[_Half, _Half], baseline: str) -> 
 
 
 def _shown(value: object) -> str:
-    """As a message may show it: on one line, in letters that move no cursor."""
+    """Escape and truncate a value for an error message."""
     scalar = isinstance(value, str | int | float)
     text = ascii(str(value))[1:-1] if scalar else type(value).__name__
     return text if len(text) <= _WORD_LENGTH else f"{text[:_WORD_LENGTH]}..."

@@ -1,7 +1,6 @@
-"""Metrics profiles: YAML in, a `Profile` out, or every mistake at once with its line.
+"""Load and validate a metrics profile (docs/metrics.md). All errors are reported at once, with line numbers.
 
-Whether a query means something to a Prometheus, only that one can say. The format is described in
-docs/metrics.md.
+Only Prometheus can check whether a query is valid PromQL.
 """
 
 import re
@@ -21,20 +20,20 @@ from stressor.core.promql import ELAPSED, Kind, Profile, Query
 from stressor.errors import ConfigError
 
 LEAST_STEP_S = 1.0
-"""Scrapes are 15 s to 60 s apart as a rule: a shorter step asks for the same values again."""
+"""Scrape intervals are usually 15 to 60 s, so a shorter step would only repeat values."""
 
 _NAME = re.compile(r"[a-z][a-z0-9_]{0,59}")
 
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """What a variable stands for, and the token that is put in for it."""
+    """A variable's kind, and the PromQL token that replaces it."""
 
     kind: Kind
     token: str
 
     def set(self, text: str) -> "Variable":
-        """The same with another value. Raises ValueError with the remedy."""
+        """Return a copy with another value. Raises ValueError."""
         return Variable(self.kind, _token(self.kind, text))
 
 
@@ -42,7 +41,7 @@ def _token(kind: Kind, text: object) -> str:
     if kind is Kind.DURATION:
         return promql.duration(duration_s(text))
     if not isinstance(text, str):
-        raise ValueError("must be text (put it in quotes if it is)")
+        raise ValueError("must be text (put it in quotes)")
     return promql.label(text) if kind is Kind.LABEL else promql.quoted(text)
 
 
@@ -101,8 +100,10 @@ _PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {(): ProfileEntry, ("queries
 
 
 def load_profile(path: Path, given: Mapping[str, str], step: str | None = None) -> Profile:
-    """The profile in the file at `path`, with the values that somebody has `given` for some of its
-    variables, and with another step where there is one. Raises ConfigError with all mistakes."""
+    """Load the profile at `path`, with `overrides` for its variables and an optional `step`.
+
+    Raises ConfigError with all validation errors.
+    """
     document = read_yaml(path)
     mistakes = [*document.mistakes, *_across(document)]
     entry: ProfileEntry | None = None
@@ -130,7 +131,7 @@ def _given_step_s(text: str) -> float:
 
 
 def _profile(entry: ProfileEntry, tokens: Mapping[str, str]) -> Profile:
-    """`$elapsed` stays: it is another one for each span."""
+    """`$elapsed` is not substituted here, because it differs for each span."""
     filling = {**tokens, ELAPSED: f"${ELAPSED}"}
     queries = (Query(q.name, promql.filled(q.query, filling), q.instant, q.worse) for q in entry.queries)
     return Profile(entry.profile, entry.step, tuple(queries))
@@ -161,8 +162,7 @@ def _ranges(document: Document, profile: Profile) -> Iterator[Mistake]:
 
 
 def _across(document: Document) -> Iterator[Mistake]:
-    """Names that stand twice, and variables that are used and not there, or there and not used.
-    The file may have any shape here."""
+    """Find duplicate query names, and undeclared or unused variables. The file may have any shape here."""
     data = document.data if isinstance(document.data, dict) else {}
     variables, queries = data.get("variables"), data.get("queries")
     declared = variables if isinstance(variables, dict) else {}
@@ -173,7 +173,7 @@ def _across(document: Document) -> Iterator[Mistake]:
         name = entry.get("name")
         if isinstance(name, str) and seen.setdefault(name, index) != index:
             where = document.where(("queries", seen[name], "name"))
-            yield document.mistake(("queries", index, "name"), f"`{name}` is there already, {where}")
+            yield document.mistake(("queries", index, "name"), f"`{name}` is already defined, {where}")
         used |= _used(entry.get("query"))
         for text in _unfilled(entry.get("query"), (*declared, ELAPSED)):
             yield document.mistake(("queries", index, "query"), text)
@@ -181,16 +181,16 @@ def _across(document: Document) -> Iterator[Mistake]:
 
 
 def _unfilled(query: object, known: Sequence[str]) -> Iterator[str]:
-    """What would reach a Prometheus with its `$`."""
+    """Find variables that would reach Prometheus unsubstituted."""
     for name in sorted(_used(query).difference(known)):
         near = did_you_mean(name, known)
         yield f"`query` uses ${name}, which is not among the variables{near}"
     for name in sorted(promql.in_strings(str(query)).intersection(known)):
-        yield f"`query`: ${name} in quotes is no variable: write it without them"
+        yield f"`query`: ${name} is not substituted inside quotes: remove the quotes"
 
 
 def _used(query: object) -> frozenset[str]:
-    """What cannot be read is told by the model."""
+    """The pydantic model reports queries that cannot be parsed."""
     try:
         return promql.variables(query) if isinstance(query, str) else frozenset()
     except ValueError:
@@ -198,9 +198,9 @@ def _used(query: object) -> frozenset[str]:
 
 
 def _idle(document: Document, declared: Mapping[str, object], used: set[str]) -> Iterator[Mistake]:
-    """Whoever sets one of these would wait in vain for an effect."""
+    """Setting an unused variable would silently have no effect."""
     for name in declared:
         if name == ELAPSED:
-            yield document.mistake(("variables", name), f"`{name}` is there by itself")
+            yield document.mistake(("variables", name), f"`{name}` is built in and cannot be declared")
         elif name not in used:
             yield document.mistake(("variables", name), f"no query uses `{name}`")

@@ -1,6 +1,6 @@
-# What `stressor psi compare` and `psi experiment` ask: a metrics profile (docs/metrics.md) in which each
-# query is one series, of one Prometheus or one kubelet on average. Addresses and names of pods change with
-# a reboot, so single series of before could not be matched with those of after.
+# The metrics profile (docs/metrics.md) of `stressor psi compare` and `psi experiment`. Each query returns one
+# series, averaged over Prometheus instances or kubelets. Pod addresses and names change with a reboot, so
+# individual series from before could not be matched with those from after.
 profile: psi-experiment
 step: 30s
 variables:
@@ -8,12 +8,12 @@ variables:
   kubelet_job: {value: kubelet}
   rate: {duration: 2m}                                # at least twice the time between two scrapes
 queries:
-  # Without kube-state-metrics, by the kubelets' own word.
+  # Falls back to the kubelets' metrics without kube-state-metrics.
   - name: containers_count
     query: >-
       count(kube_pod_container_info)
       or count(count by (namespace, pod, container) (container_memory_rss{container!~"POD|"}))
-  # None are a zero only where other series of cAdvisor are there.
+  # No series count as zero only if other cAdvisor series exist.
   - name: pressure_series_count
     query: count({__name__=~"container_pressure_.*"}) or 0 * count(container_memory_rss)
   # Some kubelets publish zeros where nothing is measured (kubernetes#136333).
@@ -37,7 +37,7 @@ queries:
   - name: node_cpu_cores
     query: avg(sum by (instance) (rate(node_cpu_seconds_total{mode!~"idle|iowait|steal"}[$rate])))
 
-  # These four are not compared: they say what else happened.
+  # These four are not compared. They detect restarts, head truncations and churn.
   - name: prometheus_start_s
     query: >-
       max(process_start_time_seconds

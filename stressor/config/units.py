@@ -1,8 +1,5 @@
-"""Literals with units, as phase files write them: `90s`, `1h30m`, `250ms`, `4GiB`, `40%`.
-
-A bare number is refused where a unit is needed: `hold: 10` has been read as seconds, minutes and
-milliseconds by different tools. Zero alone needs none, it is the same in every unit.
-"""
+"""Phase-file literals need a unit, because tools variously read `hold: 10` as seconds, minutes or milliseconds. Only
+zero may omit it."""
 
 import math
 import re
@@ -15,19 +12,19 @@ _DURATION = re.compile(r"(?:\d+(?:\.\d+)?(?:us|ms|s|m|h))+")
 
 
 def duration_s(value: object) -> float:
-    """Seconds of a literal like `90s` or `1h30m`. Raises ValueError with the remedy."""
+    """Parse `90s` or `1h30m` to seconds. Raises ValueError."""
     if _is_zero(value):
         return 0.0
     if isinstance(value, str) and _DURATION.fullmatch(value):
         seconds = sum(float(n) * _SECONDS[unit] for n, unit in _DURATION_PART.findall(value))
-        # So many digits that they are infinite, now or as milliseconds, are no length of time.
+        # Reject a value that overflows to infinity, in seconds or in milliseconds.
         if math.isfinite(seconds * 1000):
             return seconds
     raise ValueError(f"{_shown(value)} is not a duration: write it like 90s, 10m or 2h")
 
 
 def size_bytes(value: object) -> int:
-    """Bytes of a literal like `4GiB` or `500MB`. Raises ValueError with the remedy."""
+    """Parse `4GiB` or `500MB` to bytes. Raises ValueError."""
     if _is_zero(value):
         return 0
     size = literals.size_bytes(value)
@@ -37,27 +34,29 @@ def size_bytes(value: object) -> int:
 
 
 def ratio(value: object) -> float:
-    """The part of one of a literal like `40%` (0.4). Raises ValueError with the remedy."""
+    """Parse `40%` to 0.4. Raises ValueError."""
     if _is_zero(value):
         return 0.0
     share = literals.share(value)
     if share is None:
-        raise ValueError(f"{_shown(value)} is not a share: write it like 40%")
+        raise ValueError(f"{_shown(value)} is not a percentage: write it like 40%")
     return share
 
 
 def number(value: object) -> float:
-    """A bare, finite number. Raises ValueError for anything else, a bool included."""
+    """Return a finite number without a unit. Raises ValueError for anything else, including a bool."""
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise ValueError(f"{_shown(value)} is not a bare number")
+        raise ValueError(f"{_shown(value)} is not a number without a unit")
     if value != value or value in (float("inf"), float("-inf")):
         raise ValueError(f"{_shown(value)} is not a finite number")
     return float(value)
 
 
 def in_unit_of(signal: str, value: object) -> float:
-    """The limit of a gate in the unit that the signal's name ends in (`_s`, `_bytes`, `_ratio`;
-    anything else counts things and takes a bare number). Raises ValueError with the remedy."""
+    """Parse a gate's limit in the unit that the signal's name ends in. Raises ValueError.
+
+    The suffixes are `_s`, `_bytes` and `_ratio`. Any other signal is a count and takes a plain number.
+    """
     if signal.endswith("_ratio"):
         return ratio(value)
     if signal.endswith("_bytes"):
@@ -72,4 +71,4 @@ def _is_zero(value: object) -> bool:
 
 
 def _shown(value: object) -> str:
-    return "nothing" if value is None else f"`{value}`"
+    return "an empty value" if value is None else f"`{value}`"

@@ -1,9 +1,8 @@
-"""What PSI cost a cluster: figures of a Prometheus before and after, and what else was different.
+"""Compare Prometheus data from before and after enabling PSI, and flag confounders.
 
-Before and after is no experiment by lot: a restart, a head that was not truncated, other pods, or
-a rise that began before all look like an effect. A difference that one of them may explain is
-marked, and called neither a cost nor none. And memory wanders by itself: each span is cut into
-batches, and how far their means move says how far it may have wandered from one span to the other.
+This is not a randomized experiment: a restart, an untruncated head block, other pods or an earlier trend all look like
+an effect. A difference that one of them may explain is flagged and stays inconclusive. Memory also drifts, so each span
+is split into batches, whose means bound the drift between the spans.
 """
 
 import math
@@ -19,24 +18,24 @@ from stressor.core.over_time import Figures, Measured, Span
 from stressor.core.signflip import ALPHA, CONFIDENCE
 
 BATCHES = 6
-"""Our own choice: with two hours a side, each has 20 minutes and ten windows of a rate."""
+"""Chosen so that a two-hour span has batches of 20 minutes, or ten rate windows."""
 SAME_RATIO = 0.05
-"""Counts that differ by no more are the same; our own choice."""
+"""Counts that differ by at most this fraction are treated as equal (a project choice)."""
 _START_SLACK_S = 2.0
-"""A process's start is reckoned from the time of the boot, which moves when the clock is set."""
+"""A process's start time is derived from the boot time, which moves when the clock is set."""
 
 CONTAINERS, MEASURING = "containers_count", "measuring_series_count"
 PROMETHEUS_START, KUBELET_START = "prometheus_start_s", "kubelet_start_s"
 TRUNCATIONS, CREATED = "prometheus_truncations_total", "prometheus_created_series_total"
 WITNESSES = (PROMETHEUS_START, KUBELET_START, TRUNCATIONS, CREATED)
-"""Queries that say what happened, and are not compared."""
+"""Queries that detect confounders and are not compared."""
 MEMORY = "prometheus_rss_bytes"
 NEEDED = (CONTAINERS, MEASURING, MEMORY, PROMETHEUS_START, TRUNCATIONS)
-"""Without these nothing can be said of Prometheus's memory."""
+"""Prometheus's memory cannot be evaluated without these."""
 
 
 class Mark(StrEnum):
-    """What else may explain a difference."""
+    """Something other than PSI that may explain a difference."""
 
     RESTART = "restart"
     HEAD = "head"
@@ -45,13 +44,13 @@ class Mark(StrEnum):
 
 Batches = Sequence[Figures]
 Side = Mapping[str, Batches | str]
-"""By query: its figures in each batch, or why some are missing."""
+"""By query: its statistics in each batch, or the reason why some are missing."""
 
 
 @wire.names("before after low high marks")
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """The means of a query, and after less before within `low` to `high` at 95 %."""
+    """A query's means, and the 95 % interval (`low` to `high`) of after minus before."""
 
     before: float
     after: float
@@ -65,16 +64,19 @@ class Difference:
 
     @property
     def shown(self) -> bool:
-        """Whether the interval leaves out zero."""
+        """Whether the interval excludes zero."""
         return self.low > 0 or self.high < 0
 
 
 @wire.names("spans rows prometheus_restarted kubelets_restarted truncations churned flaws")
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """`rows`: by query, or why it is unknown. `truncations`: of Prometheus's head within each span.
-    `churned`: series created from the end of the first span to that of the second. None: unknown.
-    `flaws`: why this does not say what PSI costs a Prometheus; empty: it does."""
+    """The comparison of two spans. None means unknown.
+
+    `rows` has each query's difference, or the reason why it is unknown. `truncations` counts head truncations in each
+    span, and `churned` the series created between the ends of the two spans. `problems` says why the result does not
+    show what PSI costs.
+    """
 
     spans: tuple[Span, Span]
     rows: Mapping[str, Difference | str]
@@ -86,14 +88,14 @@ class Compared:
 
 
 def batches(span: Span) -> tuple[Span, ...]:
-    """Its equal parts, each with its name."""
+    """Split a span into equal parts that keep its name."""
     each_s = span.length_s / BATCHES
     starts = (span.from_unix_s + at * each_s for at in range(BATCHES))
     return tuple(Span(span.name, at_s, at_s + each_s, span.problem) for at_s in starts)
 
 
 def compare(before: Span, after: Span, measured: Sequence[Measured]) -> Compared:
-    """`measured` is of the `batches` of both, in their order; the spans' names tell them apart."""
+    """`results` has the batches of both spans, in order. The span names distinguish them."""
     sides = _side(before, measured), _side(after, measured)
     prometheus, kubelets = (_restarted(sides, name) for name in (PROMETHEUS_START, KUBELET_START))
     truncations = _rise(sides[0].get(TRUNCATIONS, "")), _rise(sides[1].get(TRUNCATIONS, ""))
@@ -114,21 +116,21 @@ def compare(before: Span, after: Span, measured: Sequence[Measured]) -> Compared
 
 
 def lacking(span: Span, measured: Sequence[Measured]) -> dict[str, str]:
-    """By query, why it is not known all through `span`."""
+    """Return, by query, why it has no data for the whole span."""
     side = {**dict.fromkeys(NEEDED, "the profile has no such query"), **_side(span, measured)}
     return {name: why for name, why in side.items() if isinstance(why, str)}
 
 
 def fatal(lacks: Mapping[str, str]) -> list[str]:
-    """A line for each of them that is NEEDED."""
+    """Describe the gaps that affect REQUIRED_QUERIES."""
     return [f"{name}: {why}" for name, why in lacks.items() if name in NEEDED]
 
 
 def useless(span: Span, measured: Sequence[Measured]) -> list[str]:
-    """Why no other span could be compared with this one, whatever is measured there."""
+    """Return the reasons why this span cannot be compared with any other."""
     whys = fatal(lacking(span, measured))
     if not whys and not _rise(_side(span, measured)[TRUNCATIONS]):
-        return [f"{span.name}: Prometheus's head was not truncated in it; it takes over 2 h"]
+        return [f"{span.name}: Prometheus did not truncate its head block; observe for more than 2 h"]
     return whys
 
 
@@ -142,12 +144,12 @@ def _side(span: Span, measured: Sequence[Measured]) -> Side:
 def _whole(span: Span, own: Sequence[Measured]) -> Batches | str:
     for one in own:
         if one.problems or len(one.figures) != 1:
-            return f"{span.name}: {'; '.join(one.problems) or 'several series, one is needed'}"
+            return f"{span.name}: {'; '.join(one.problems) or 'several series, but one is expected'}"
     return [one.figures[0] for one in own]
 
 
 def _restarted(sides: Sequence[Side], name: str) -> bool | None:
-    """Within a span or between them."""
+    """Return whether the process restarted within or between the spans, or None if unknown."""
     first, last = (side.get(name, "") for side in sides)
     if isinstance(first, str) or isinstance(last, str):
         return None
@@ -156,7 +158,7 @@ def _restarted(sides: Sequence[Side], name: str) -> bool | None:
 
 
 def _rise(own: Batches | str) -> int | None:
-    """Of a counter; None where it fell."""
+    """Return a counter's increase, or None if it is unknown or was reset."""
     if isinstance(own, str) or own[-1].max < own[0].min:
         return None
     return round(own[-1].max - own[0].min)
@@ -178,19 +180,18 @@ def _row(
         return after
     first, last = [one.mean for one in before], [one.mean for one in after]
     value = fmean(last) - fmean(first)
-    # Never narrower than rounding: the means of one constant differ in their last digits.
+    # Never narrower than rounding: means of a constant differ in their last digits.
     reach = max(_wandering(spans, first, last), 1e-9 * abs(fmean(first)))
     drift = (Mark.DRIFT,) * (abs(value) > reach and _drifts(spans, first, value))
     return Difference(fmean(first), fmean(last), value - reach, value + reach, marks + drift)
 
 
 def _wandering(spans: tuple[Span, Span], *sides: Sequence[float]) -> float:
-    """How far apart the means of both spans may be, at 95 %, if the series is a random walk.
+    """Return the 95 % bound on the difference of the span means if the series is a random walk.
 
-    With a variance of q a second, the means of two spans differ with a variance of q times the gap
-    plus a third of each length; for two neighbouring batches that gives q. A t-test that takes
-    batches for independent calls 4 of 10 such walks changed. For a series that always comes back to
-    its level this is too wide, never too narrow.
+    With variance q per second, the difference has variance q times (the gap plus a third of each length). Neighbouring
+    batches give q. A t-test that treats batches as independent reports a change in 4 of 10 such walks. For a
+    mean-reverting series this bound is too wide, never too narrow.
     """
     q = fmean(
         (later - earlier) ** 2 / (2 / 3 * span.length_s / BATCHES)
@@ -203,8 +204,7 @@ def _wandering(spans: tuple[Span, Span], *sides: Sequence[float]) -> float:
 
 
 def _drifts(spans: tuple[Span, Span], means: Sequence[float], value: float) -> bool:
-    """Whether it was on its way before: the first span has a slope beyond chance which, kept up,
-    makes half of the difference or more."""
+    """Return whether the first span has a significant slope that explains at least half of the difference."""
     turns = range(BATCHES)
     slope, level = linear_regression(turns, means)
     rest = math.fsum((mean - level - slope * at) ** 2 for at, mean in enumerate(means))
@@ -220,8 +220,8 @@ def _flaws(rows: Mapping[str, Difference | str]) -> Iterator[str]:
         yield f"not measured: {', '.join(unknown)}"
     containers, measuring, memory = (rows.get(name) for name in needed)
     if isinstance(containers, Difference) and abs(containers.value) > SAME_RATIO * containers.before:
-        yield "the number of containers changed, too"
+        yield "the number of containers also changed"
     if isinstance(measuring, Difference) and measuring.value <= SAME_RATIO * measuring.before:
-        yield "no more pressure is measured after than before: stressor psi status"
+        yield "the number of active PSI series did not increase: run stressor psi status"
     if isinstance(memory, Difference) and memory.marks:
         yield f"Prometheus's memory may differ for another reason: {', '.join(memory.marks)}"

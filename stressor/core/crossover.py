@@ -1,8 +1,8 @@
-"""Two groups of hosts that swap once, at half time: what a treatment does, apart from time.
+"""Design and analyse a two-period crossover experiment, which separates a treatment's effect from time.
 
-One group has the treatment first and the baseline later, the other the contrary; this may be
-repeated in blocks. The values of one host, or of one block, resemble each other: `Unit` says which
-of the two counts as one observation.
+One group of hosts gets the treatment first and the baseline second, the other the reverse. This may be repeated in
+blocks. Values of one host or one block are correlated, so `ObservationUnit` says which of the two counts as one
+observation.
 """
 
 import math
@@ -16,14 +16,13 @@ from stressor.core import signflip, student
 from stressor.core.signflip import ALPHA, CONFIDENCE
 
 _MOST_CHOICES = 200_000
-"""Ten hosts of twenty can be chosen in 184,756 ways, which takes a tenth of a second."""
+"""Choosing 10 of 20 hosts has 184,756 combinations, which take 0.1 s."""
 _TIE = 1e-12
-"""What differs by less, relative to the largest figure, is equal but for rounding."""
+"""Smaller differences, relative to the largest value, are rounding errors."""
 
 
 class Unit(StrEnum):
-    """What one observation is. Of hosts the answer holds for others like them, too; of blocks for
-    the very hosts that were measured."""
+    """What counts as one observation. Results by host generalize to similar hosts; by block, only to these."""
 
     HOST = "host"
     BLOCK = "block"
@@ -31,8 +30,7 @@ class Unit(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """One host in one block: its figure in the first and in the second half. `treated_first`: it
-    had the treatment in the first half and the baseline in the second."""
+    """One host's values in the first and second period of one block."""
 
     host: str
     block: str
@@ -42,26 +40,26 @@ class Pair:
 
     @property
     def baseline(self) -> float:
-        """The figure without the treatment."""
+        """The value without the treatment."""
         return self.second if self.treated_first else self.first
 
     @property
     def gain(self) -> float:
-        """The figure with the treatment less that without."""
+        """The value with the treatment minus the value without."""
         return self.drift if self.treated_first else -self.drift
 
     @property
     def drift(self) -> float:
-        """The first half less the second."""
+        """The first period minus the second."""
         return self.first - self.second
 
 
 @dataclass(frozen=True, slots=True)
 class Experiment:
-    """What was measured with `treatment` and with `baseline`, by the names that they were given.
+    """The measurements of a crossover between the named `treatment` and `baseline`.
 
-    `incomplete`: (host, block) without a value in one of the halves. `values`: how many were
-    measured. `ignored`: what was noted beside them and not read.
+    `incomplete` lists each (host, block) that lacks a period. `values` is the number of measurements, and `ignored`
+    lists the unused columns.
     """
 
     treatment: str
@@ -74,7 +72,7 @@ class Experiment:
 
 @dataclass(frozen=True, slots=True)
 class TTest:
-    """Student's t: the value lies within `low` to `high` with 95 % confidence; `p` is two-sided."""
+    """Student's t-test: `low` to `high` is the 95 % confidence interval, and `p` is two-sided."""
 
     low: float
     high: float
@@ -84,8 +82,7 @@ class TTest:
 
 @dataclass(frozen=True, slots=True)
 class Estimate:
-    """A difference in the unit measured. `test` None: nothing says how sure it is, because there
-    are too few observations or because they do not differ at all."""
+    """An effect in the measured unit. `test` is None with too few observations or zero variance."""
 
     value: float
     test: TTest | None
@@ -93,13 +90,14 @@ class Estimate:
 
 @dataclass(frozen=True, slots=True)
 class Crossover:
-    """`treatment`: with it less the baseline. `period`: the first half less the second, whatever
-    was on. `carry_over`: what the treatment leaves behind in the second half less what the baseline
-    does; the treatment's value is off by minus half of it. None: blocks do not tell it.
+    """The effects estimated from a crossover.
 
-    `pairs` are those that counted. `groups`: how many hosts had the treatment first in the first
-    block, and how many the baseline. `exact_p` is two-sided, by counting every way in which chance
-    could have dealt the orders; None: they are too many to count.
+    `treatment` is treatment minus baseline; `period` is first period minus second. `carry_over` is the treatment's
+    residual effect in the second period minus the baseline's; it biases `treatment` by minus half its value, and is
+    None if the unit is blocks.
+
+    `pairs` are those used. `groups` counts the hosts that started the first block with the treatment and with the
+    baseline. `exact_p` is the two-sided permutation p-value, or None if there are too many permutations.
     """
 
     unit: Unit
@@ -114,40 +112,41 @@ class Crossover:
 
     @property
     def p(self) -> float | None:
-        """The exact one where there is one, else that of the t-test."""
+        """The exact p-value if available, else that of the t-test."""
         if self.exact_p is not None:
             return self.exact_p
         return None if self.treatment.test is None else self.treatment.test.p
 
     @property
     def able(self) -> bool:
-        """Whether such an experiment can show anything beyond chance."""
+        """Whether this design can give a significant result at all."""
         return self.least_p <= ALPHA and self.p is not None and not self.in_one_order
 
     @property
     def in_one_order(self) -> bool:
-        """Whether blocks count, and each host had the same order in all of its blocks: what time
-        does to one group alone then looks like the treatment, in every block."""
+        """Whether the unit is blocks and each host had the same order in all of them.
+
+        A time effect on only one group then looks like the treatment in every block.
+        """
         hosts = {pair.host for pair in self.pairs}
         orders = {(pair.host, pair.treated_first) for pair in self.pairs}
         return self.unit is Unit.BLOCK and len(orders) == len(hosts) < len(self.pairs)
 
     @property
     def baseline(self) -> float:
-        """The mean figure without the treatment."""
+        """The mean value without the treatment."""
         return _mean([pair.baseline for pair in self.pairs])
 
 
 _Own = Sequence[Pair]
-"""All pairs of one host, one a block, in the order of the blocks."""
+"""The pairs of one host in block order, or those of one block."""
 
 
 def judge(pairs: Sequence[Pair]) -> Crossover | None:
-    """None: in no block there are hosts of both orders, so that time and treatment are one.
+    """Estimate the effects. Returns None if no block has both orders, so time and treatment are confounded.
 
-    Hosts are the unit where they are enough to show something, else whichever can show more. That
-    follows from their number alone, never from what was measured. Blocks without hosts of both
-    orders do not count, and of hosts neither do those that miss a block.
+    The unit is hosts if there are enough for significance, else whichever allows the smaller p. This depends only on
+    counts, never on the values. Blocks without both orders are ignored and, by host, so are hosts that miss a block.
     """
     blocks = _blocks(pairs)
     if not blocks:
@@ -161,19 +160,21 @@ def judge(pairs: Sequence[Pair]) -> Crossover | None:
 
 
 def least_p(treated_first: int, baseline_first: int) -> float:
-    """The smallest two-sided p that an exact permutation test of such groups can show: 0.33 of two
-    and two hosts, 0.10 of three and three, 0.029 of four and four."""
+    """Return the smallest two-sided p of an exact permutation test with these group sizes.
+
+    It is 0.33 for 2 + 2 hosts, 0.10 for 3 + 3, and 0.029 for 4 + 4.
+    """
     extremes = 2 if treated_first == baseline_first else 1
     return min(1.0, extremes / math.comb(treated_first + baseline_first, treated_first))
 
 
 def hosts_needed() -> int:
-    """From how many hosts in each group on one block can show anything: four."""
+    """Return the hosts per group that one block needs for significance: four."""
     return next(each for each in range(1, 100) if least_p(each, each) <= ALPHA)
 
 
 def _blocks(pairs: Sequence[Pair]) -> list[_Own]:
-    """The pairs of each block that has hosts of both orders."""
+    """Return the pairs of each block that has both orders."""
     found = defaultdict(list)
     for pair in pairs:
         found[pair.block].append(pair)
@@ -181,8 +182,10 @@ def _blocks(pairs: Sequence[Pair]) -> list[_Own]:
 
 
 def _groups(blocks: Sequence[_Own]) -> tuple[Sequence[_Own], Sequence[_Own]] | None:
-    """The hosts that are in every block, in two groups of contrary order throughout; None where
-    they were dealt anew for some block. The first group began with the treatment."""
+    """Split the hosts that are in every block into two groups with opposite orders, treatment-first group first.
+
+    Returns None if hosts were reassigned between blocks.
+    """
     hosts = defaultdict(list)
     for pair in (pair for block in blocks for pair in block):
         hosts[pair.host].append(pair)
@@ -198,14 +201,15 @@ def _groups(blocks: Sequence[_Own]) -> tuple[Sequence[_Own], Sequence[_Own]] | N
 
 
 def _of_hosts(one: Sequence[_Own], other: Sequence[_Own], least: float) -> Crossover:
-    """Senn, Cross-over Trials in Clinical Research, 2nd ed., chapter 3: half of each host's
-    difference; the two groups compared by t with pooled variance. Without the swap's balance a
-    plain paired comparison takes a part of the period's effect for the treatment's. Carry-over by
-    the sums of both halves: Grizzle, The two-period change-over design, Biometrics 21, 1965."""
+    """Compare half of each host's period difference between the groups, with a pooled t-test.
+
+    See Senn, Cross-over Trials in Clinical Research, 2nd ed., chapter 3. With unbalanced groups, a plain paired test
+    would attribute part of the period effect to the treatment. Carry-over uses the sums of both periods: Grizzle, The
+    two-period change-over design, Biometrics 21, 1965.
+    """
 
     def contrast(figure: Callable[[Pair], float]) -> tuple[list[float], list[float]]:
-        """One figure a host; with the other sign in the other group, so that the difference of
-        the two adds them up."""
+        """Return one value per host, negated in the second group so that the difference adds the groups."""
         ours, theirs = ([_mean(list(map(figure, own))) for own in group] for group in (one, other))
         return ours, [-value for value in theirs]
 
@@ -226,7 +230,7 @@ def _of_hosts(one: Sequence[_Own], other: Sequence[_Own], least: float) -> Cross
 
 
 def _of_blocks(blocks: Sequence[_Own]) -> Crossover:
-    """One value a block, free of the block's period and of what its hosts are by themselves."""
+    """Use one value per block, from which period and host effects cancel out."""
     pairs = tuple(pair for block in blocks for pair in block)
     tie = _tie(pairs)
     gains = [_balanced(block, lambda pair: pair.gain) for block in blocks]
@@ -253,13 +257,13 @@ def _signed_sum(pair: Pair) -> float:
 
 
 def _balanced(block: _Own, figure: Callable[[Pair], float]) -> float:
-    """The mean of the means of both orders, however many hosts each has."""
+    """Return the mean of the two orders' means, regardless of the group sizes."""
     orders = ([figure(one) for one in block if one.treated_first is order] for order in (True, False))
     return _mean([_mean(order) for order in orders])
 
 
 def _between(one: Sequence[float], other: Sequence[float], tie: float) -> Estimate:
-    """The difference of two groups' means, by their pooled variance."""
+    """Estimate the difference of two means with pooled variance."""
     df = len(one) + len(other) - 2
     squares = _squares(one) + _squares(other)
     error = math.sqrt(squares / df * (1 / len(one) + 1 / len(other))) if df else 0.0
@@ -267,7 +271,7 @@ def _between(one: Sequence[float], other: Sequence[float], tie: float) -> Estima
 
 
 def _alone(values: Sequence[float], tie: float) -> Estimate:
-    """The mean of two values or more against nothing."""
+    """Test the mean of two or more values against zero."""
     df = len(values) - 1
     return _estimate(_mean(values), math.sqrt(_squares(values) / df / len(values)), df, tie)
 
@@ -280,8 +284,7 @@ def _estimate(value: float, error: float, df: int, tie: float) -> Estimate:
 
 
 def _permutation_p(one: Sequence[float], other: Sequence[float], tie: float) -> float | None:
-    """The share of all ways to deal the same values to two such groups that sets them at least as
-    far apart; None where there are too many ways."""
+    """Return the fraction of group assignments with at least this difference, or None if there are too many."""
     ways = math.comb(len(one) + len(other), len(one))
     if ways > _MOST_CHOICES:
         return None

@@ -1,8 +1,5 @@
-"""What a Prometheus says of a span of time, as figures that say how many values stand behind them.
-
-A value that is missing, NaN or infinite is unknown and counts for nothing. So a query that came to
-nothing is never a zero, and one with too little is never valid.
-"""
+"""Missing, NaN and infinite values are unknown and are not counted. An empty result is never a zero, and a result with
+too few values is never valid."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,13 +9,13 @@ from stressor import wire
 from stressor.core.validity import LEAST_SHARE
 from stressor.formatting import format_number
 
-NO_SERIES = "no series; are jobs and labels called otherwise there? (--set)"
+NO_SERIES = "no series; check the job and label names (--set)"
 
 
 @wire.names("name from_unix_s to_unix_s problem")
 @dataclass(frozen=True, slots=True)
 class Span:
-    """A time to ask about, in Unix seconds. `problem` says why there is none; it is empty else."""
+    """A time range in Unix seconds. If it could not be determined, `problem` is the reason."""
 
     name: str
     from_unix_s: float
@@ -27,13 +24,12 @@ class Span:
 
     @property
     def length_s(self) -> float:
-        """Seconds from its beginning to its end."""
         return self.to_unix_s - self.from_unix_s
 
 
 @dataclass(frozen=True, slots=True)
 class Sampled:
-    """One series of an answer: its labels, and a value for each Unix time. None: not a number."""
+    """One series of a response: its labels and (Unix time, value) pairs. NaN and infinity are None."""
 
     labels: Mapping[str, str]
     values: tuple[tuple[float, float | None], ...]
@@ -41,8 +37,7 @@ class Sampled:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a Prometheus answered. `warnings`: something is missing in it; `infos`: it found
-    something odd about the query."""
+    """A parsed Prometheus response. `warnings` mean that data is missing; `infos` are hints about the query."""
 
     series: tuple[Sampled, ...]
     warnings: tuple[str, ...] = ()
@@ -62,8 +57,7 @@ class Grid:
 @wire.names("labels n min mean p50 p99 max")
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """A series over a span. `n` values are known, of as many as its query has times; percentiles
-    are the smallest value that so many of them do not exceed."""
+    """Statistics of the `n` known values of a series over a span. Percentiles use the nearest rank."""
 
     labels: Mapping[str, str]
     n: int
@@ -77,8 +71,10 @@ class Figures:
 @wire.names("name span asked n expected figures problems infos")
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """One query over one span. `problems` say why it is not valid; empty: it is. `asked` is the
-    query as it was sent, empty where it was not. At `n` of `expected` times something was known."""
+    """The result of one query over one span. It is valid if `problems` is empty.
+
+    `query` is the text that was sent, if any. `n` of the `expected` evaluation times have a value.
+    """
 
     name: str
     span: str
@@ -91,13 +87,15 @@ class Measured:
 
 
 def grid(span: Span, step_s: float, looks_back_s: float) -> Grid:
-    """When to evaluate, so that no range reaches into what was before the span. Raises ValueError
-    where the span is too short for that. `step_s` 0: once, at its end."""
+    """Choose evaluation times so that no range selector reaches back before the span.
+
+    If `step_s` is 0, evaluate once at the end. Raises ValueError if the span is too short.
+    """
     from_unix_s = span.from_unix_s + looks_back_s
     if from_unix_s > span.to_unix_s:
         raise ValueError(
-            f"it looks back {format_number(looks_back_s)} s, and there are {span.length_s:.0f} s: "
-            "what was before would count, too"
+            f"the query looks back {format_number(looks_back_s)} s, but the span is only {span.length_s:.0f} s: "
+            "earlier data would be included"
         )
     if not step_s:
         return Grid(span.to_unix_s, span.to_unix_s, 0.0, 1)
@@ -106,12 +104,12 @@ def grid(span: Span, step_s: float, looks_back_s: float) -> Grid:
 
 
 def _ms(seconds: float) -> int:
-    """Prometheus counts in these: a fraction lost would be a value too few."""
+    """Prometheus counts in milliseconds. Truncating a fraction could lose one evaluation."""
     return round(seconds * 1000)
 
 
 def measured(name: str, span: str, asked: str, answer: Answer, expected: int) -> Measured:
-    """The figures of an answer that should have values for `expected` times."""
+    """Summarize a response that should have values at `expected` times."""
     known = {at for one in answer.series for at, value in one.values if value is not None}
     return Measured(
         name=name,
@@ -126,14 +124,14 @@ def measured(name: str, span: str, asked: str, answer: Answer, expected: int) ->
 
 
 def _problems(answer: Answer, n: int, expected: int) -> Iterator[str]:
-    """A part of an answer is no answer: what is missing may be what matters."""
+    """A partial response is invalid, because the missing part may be the one that matters."""
     yield from (f"Prometheus warns: {text}" for text in answer.warnings)
     if not answer.series:
         yield NO_SERIES
     elif not n:
-        yield "no value is a number"
+        yield "all values are NaN or infinite"
     elif n < LEAST_SHARE * expected:
-        yield f"values for {n} of {expected} times"
+        yield f"values at only {n} of {expected} evaluation times"
 
 
 def _figures(series: Sequence[Sampled]) -> Iterator[Figures]:

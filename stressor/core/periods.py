@@ -1,5 +1,3 @@
-"""Who has the treatment when in a crossover, by lot."""
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count
@@ -11,7 +9,7 @@ from stressor.core.crossover import least_p
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """One half (`number` 1 or 2) of a block, counted from 1, and the hosts that are `treated`."""
+    """Period `number` (1 or 2) of `block` (from 1), and the hosts that have the treatment in it."""
 
     block: int
     number: int
@@ -19,8 +17,10 @@ class Period:
 
 
 def dealt(hosts: Sequence[str], blocks: int, seed: int) -> tuple[Period, ...]:
-    """Two hosts or more in two groups that stay together, and a coin for each block for who begins.
-    Coins that all fall alike are tossed again: `core.crossover` could say nothing of them."""
+    """Randomly split two or more hosts into two fixed groups, and choose which starts each block.
+
+    A draw in which the same group starts every block is repeated, because it could not be analysed.
+    """
     (order,) = orders(hosts, 1, seed)
     groups = frozenset(order[::2]), frozenset(order[1::2])
     tosses = ([one < 0.5 for one in numbers(again, blocks)] for again in count(seed + 1))
@@ -31,16 +31,16 @@ def dealt(hosts: Sequence[str], blocks: int, seed: int) -> tuple[Period, ...]:
 
 
 def reboots(periods: Sequence[Period], treated: frozenset[str]) -> int:
-    """Every host in every period, and those that have to go back to who is `treated` now."""
+    """Count one reboot per host and period, plus those that restore the currently `treated` hosts."""
     hosts = periods[0].treated | periods[1].treated
     return len(hosts) * len(periods) + len(periods[-1].treated ^ treated)
 
 
 def best_p(hosts: int, blocks: int) -> float:
-    """The smallest p that so many could show, whatever is measured."""
+    """Return the smallest p that this design can give."""
     return min(least_p(hosts // 2, hosts - hosts // 2), signflip.least_p(blocks))
 
 
 def blocks_needed(hosts: int) -> int:
-    """The fewest with which so many hosts can show an effect."""
+    """Return the fewest blocks with which this many hosts can give a significant result."""
     return next(blocks for blocks in count(1) if best_p(hosts, blocks) <= signflip.ALPHA)

@@ -1,8 +1,7 @@
-"""PromQL with variables: `$name` outside of a string stands for one token, so that no value can
-change the query around it.
+"""Build PromQL queries from variables, parse Prometheus responses, and summarize them over a time span.
 
-Clusters name their scrape jobs, namespaces and labels differently. A value is put in as a string
-with its quotes, a label and a duration only as what they are, whatever somebody typed.
+Clusters name their scrape jobs, namespaces and labels differently. `$name` outside a string is replaced by exactly one
+token (a quoted string, a label name or a duration), so no value can alter the query around it.
 """
 
 import json
@@ -14,14 +13,14 @@ from enum import StrEnum
 from stressor.core.changepoint import Worse
 
 ELAPSED = "elapsed"
-"""The variable that every query has: how long the time is that it is asked about."""
+"""The built-in variable with the length of the queried span."""
 
 _PIECES = re.compile(
     r"""
     (?P<string>"(?:[^"\\]|\\.)*" | '(?:[^'\\]|\\.)*' | `[^`]*`)   # a $ in one ends a regex
     | \#[^\n]*                                        # comments
     | \$(?P<name>\w*)
-    | (?P<stray>["'`])                                # a string without an end
+    | (?P<stray>["'`])                                # an unterminated string
     """,
     re.VERBOSE | re.DOTALL,
 )
@@ -33,8 +32,7 @@ _SECONDS = {"ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800, "y"
 
 
 class Kind(StrEnum):
-    """What a variable stands for: the text that a label is compared with, the name of a label, or a
-    duration."""
+    """A variable is a label value, a label name or a duration."""
 
     VALUE = "value"
     LABEL = "label"
@@ -43,8 +41,10 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """One query of a profile: `text` with all variables filled in but `$elapsed`. `instant`: asked
-    once, at the end of a span, and not every step of it. `worse` is for whoever compares nights."""
+    """A query of a profile, with all variables substituted except `$elapsed`.
+
+    An `instant` query is evaluated once, at the end of a span. `worse` is the direction of a regression.
+    """
 
     name: str
     text: str
@@ -54,7 +54,7 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """Queries to ask together."""
+    """A set of queries that run together."""
 
     name: str
     step_s: float
@@ -62,22 +62,20 @@ class Profile:
 
 
 def quoted(text: str) -> str:
-    """The text as a PromQL string. What JSON escapes, PromQL reads in the same way (it follows Go).
-    Raises ValueError for what is no Unicode."""
+    """Quote `text` as a PromQL string, which accepts JSON's escapes. Raises ValueError for invalid Unicode."""
     text.encode("utf-8")
     return json.dumps(text, ensure_ascii=False)
 
 
 def label(text: str) -> str:
-    """The name of a label, as it is. Raises ValueError for anything else."""
+    """Return `text` if it is a valid label name. Raises ValueError."""
     if _LABEL.fullmatch(text):
         return text
-    raise ValueError(f"`{text}` is no name of a label: letters, digits and underscores")
+    raise ValueError(f"`{text}` is not a valid label name: use letters, digits and underscores")
 
 
 def duration(seconds: float) -> str:
-    """A duration as PromQL takes it, which knows no fractions and nothing below 1 ms. Raises
-    ValueError."""
+    """Format a PromQL duration, which has no fractions. Raises ValueError below 1 ms."""
     if seconds < 1e-3:
         raise ValueError("must be at least 1ms")
     whole_ms = round(seconds * 1000)
@@ -85,29 +83,27 @@ def duration(seconds: float) -> str:
 
 
 def variables(query: str) -> frozenset[str]:
-    """The names that the query uses. Raises ValueError for a string without an end, and for a `$`
-    without a name."""
+    """Return the variables that `query` uses. Raises ValueError for an unterminated string or a bare `$`."""
     return frozenset(_names(query))
 
 
 def _names(query: str) -> Iterator[str]:
     for piece in _PIECES.finditer(query):
         if piece["stray"]:
-            raise ValueError(f"a string that begins with {piece['stray']} has no end")
+            raise ValueError(f"a string that begins with {piece['stray']} is not terminated")
         if piece["name"] == "":
-            raise ValueError("a `$` outside of a string begins the name of a variable")
+            raise ValueError("a `$` outside a string must be followed by a variable name")
         if piece["name"]:
             yield piece["name"]
 
 
 def in_strings(query: str) -> frozenset[str]:
-    """The names after each `$` in a string, where it stands for nothing."""
+    """Return the `$name` references inside strings, which are not substituted."""
     strings = (piece["string"] or "" for piece in _PIECES.finditer(query))
     return frozenset(name for text in strings for name in re.findall(r"\$(\w+)", text))
 
 
 def filled(query: str, tokens: Mapping[str, str]) -> str:
-    """The query with a token for each variable."""
 
     def put(piece: re.Match[str]) -> str:
         return tokens[piece["name"]] if piece["name"] else piece[0]
@@ -116,13 +112,12 @@ def filled(query: str, tokens: Mapping[str, str]) -> str:
 
 
 def looks_back_s(query: str) -> float:
-    """The longest time that the filled query looks back with one range, as in `x[5m]`; 0: it has
-    none. Raises ValueError for a range that is no plain duration."""
+    """Return the longest range selector, as in `x[5m]`, or 0. Raises ValueError if one is not a plain duration."""
     bare = _PIECES.sub(" ", query)
     return max((_range_s(found.strip()) for found in _RANGE.findall(bare)), default=0.0)
 
 
 def _range_s(text: str) -> float:
     if not _DURATION.fullmatch(text):
-        raise ValueError(f"`[{text}]` is no range: write it like [5m]")
+        raise ValueError(f"`[{text}]` is not a valid range: write it like [5m]")
     return sum(int(count) * _SECONDS[unit] for count, unit in _PART.findall(text))

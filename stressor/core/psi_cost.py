@@ -1,8 +1,7 @@
-"""What pressure (PSI) of containers costs a Prometheus: how many series, and how much memory.
+"""Estimate the Prometheus series and memory that container pressure (PSI) costs, and how to drop some.
 
-A kubelet writes METRICS series of container_pressure_* for each cgroup that it reports. What one of
-them takes in memory nobody knows for your Prometheus, so there are three answers, each with its
-formula and its source.
+A kubelet exposes SERIES_PER_CGROUP container_pressure_* series for each cgroup. Memory per series varies between
+installations, so there are three estimates, each with its formula and source.
 """
 
 import math
@@ -13,25 +12,26 @@ from stressor import wire
 METRICS = 6
 """cpu, memory and io, each waiting and stalled (cAdvisor, metrics/prometheus.go)."""
 AROUND = 2
-"""Cgroups of a pod that are none of its containers: its own, and its sandbox's. So with CRI-O
-(kubernetes#136642) and with containerd (grafana/k8s-monitoring-helm#2561)."""
+"""A pod's cgroups that are not containers: the pod's and its sandbox's. This holds for CRI-O (kubernetes#136642) and
+containerd (grafana/k8s-monitoring-helm#2561)."""
 OWN = 4
-"""Cgroups that every node reports beside its pods: the root, that of all pods, and those of the
-classes Burstable and BestEffort (kubernetes#109398). Most report some services, too."""
+"""Cgroups that every node reports besides its pods: root, all pods, Burstable and BestEffort (kubernetes#109398). Most
+nodes also report some services."""
 LEAN_BYTES = 3_000
-"""A series that stays: robustperception.io, "Why does Prometheus use so much RAM?", for 2.20."""
+"""A stable series: robustperception.io, "Why does Prometheus use so much RAM?", for version 2.20."""
 FULL_BYTES = 8_000
-"""A series with the churn around it: the maintainers' rule of thumb (prometheus#4553)."""
+"""A series including churn: the maintainers' rule of thumb (prometheus#4553)."""
 OBSERVED_BYTES, OBSERVED_SERIES = 1_300_000_000, 9_000
-"""kubernetes#136642: what each Prometheus of an OpenShift cluster grew by, at most, when PSI was
-enabled with 500 pods of 3 cgroups."""
+"""kubernetes#136642: the largest growth of an OpenShift Prometheus when PSI was enabled with 500 pods of 3 cgroups."""
 
 
 @wire.names("node cgroups around problem")
 @dataclass(frozen=True, slots=True)
 class Reported:
-    """What the kubelet of a node reports. `around`: the cgroups that belong to a pod and are none
-    of its containers. `counted` False: reckoned from the node's pods, and `problem` says why."""
+    """The cgroups that a node's kubelet reports. `pod_level` of them belong to pods but are not containers.
+
+    If `problem` is set, the kubelet could not be queried and the counts are estimated from the node's pods.
+    """
 
     node: str
     cgroups: int
@@ -40,15 +40,14 @@ class Reported:
 
     @property
     def counted(self) -> bool:
-        """Whether the kubelet itself was asked."""
+        """Whether the counts come from the kubelet."""
         return not self.problem
 
 
 @wire.names("name least_bytes most_bytes formula source")
 @dataclass(frozen=True, slots=True)
 class Estimate:
-    """Memory that one Prometheus needs more. None: there is no bound on that side, or nobody knows
-    it."""
+    """The additional memory for one Prometheus. A bound is None if there is none or it is unknown."""
 
     name: str
     least_bytes: int | None
@@ -59,28 +58,28 @@ class Estimate:
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """`churned` counts other series that come anew because nodes reboot; None: not known."""
+    """The cost of `series` PSI series. `churned` counts other series that reboots recreate, if known."""
 
     series: int
     churned: int | None = None
 
     @property
     def own_bytes(self) -> int:
-        """The most that the series themselves take."""
+        """The upper bound for the series themselves."""
         return self.series * FULL_BYTES
 
     @property
     def observed_bytes(self) -> int:
-        """What so many would take if they were to blame for all that was observed."""
+        """Their memory if they alone caused the growth observed in kubernetes#136642."""
         return self.series * OBSERVED_BYTES // OBSERVED_SERIES
 
     @property
     def unexplained_series(self) -> int:
-        """How many more series it would take to fill what was observed."""
+        """How many more series it would take to explain the observed growth."""
         return max(math.ceil(self.observed_bytes / FULL_BYTES) - self.series - (self.churned or 0), 0)
 
     def estimates(self) -> tuple[Estimate, ...]:
-        """Steady, peak and observed bound."""
+        """Return the steady, peak and observed estimates."""
         return (self._steady(), self._peak(), self._observed())
 
     def _steady(self) -> Estimate:
@@ -89,7 +88,7 @@ class Cost:
         return Estimate("steady", self.series * LEAN_BYTES, self.own_bytes, formula, source)
 
     def _peak(self) -> Estimate:
-        """Until the head is truncated, series that are gone stay in memory beside the new ones."""
+        """Until the head block is truncated, stale series stay in memory beside the new ones."""
         known = "churned" if self.churned is None else f"{self.churned:,} churned"
         formula = f"({self.series:,} + {known} series) x {FULL_BYTES // 1000} kB"
         least = (self.series + (self.churned or 0)) * FULL_BYTES
@@ -104,6 +103,5 @@ class Cost:
 
 
 def reckoned(node: str, pods: int, containers: int, problem: str) -> Reported:
-    """The least that a kubelet that could not be asked reports of so many pods and containers: it
-    is never nothing."""
+    """Estimate a lower bound, never zero, for a kubelet that could not be queried."""
     return Reported(node, OWN + AROUND * pods + containers, AROUND * pods, problem)

@@ -1,8 +1,8 @@
-"""Whether the pressure (PSI) of a node's containers is measured and published, and if not, why.
+"""Determine whether a node collects and exposes container pressure (PSI), and if not, why.
 
-Five things have to come together: a kernel that has PSI, booted with it, cgroup v2, a kubelet whose
-KubeletPSI is on, and series at its endpoint that move. Only the last one proves anything.
-Sources: Documentation/accounting/psi.rst; KEP-4205; kubernetes#136333 and #137326.
+Five things are needed: a kernel with PSI, PSI enabled at boot, cgroup v2, the kubelet's KubeletPSI feature gate, and
+non-zero series at its endpoint. Only the last is proof. Sources: Documentation/accounting/psi.rst; KEP-4205;
+kubernetes#136333 and #137326.
 """
 
 import re
@@ -14,20 +14,20 @@ from stressor import wire
 
 ENABLE = "stressor psi enable"
 FIRST_KERNEL = (4, 20)
-"""RHEL 8 has it in its 4.18."""
+"""RHEL 8 backports PSI to 4.18."""
 RESOURCES = ("cpu", "io", "memory")
 _NUMBERS = re.compile(r"v?(\d+)\.(\d+)")
 _TRUTH = re.compile(r"(?P<yes>[yYtT1]|[oO][nN])|(?P<no>[nNfF0]|[oO][fF])")
-"""How the beginning of a value reads to the kernel (lib/kstrtox.c, kstrtobool)."""
+"""How the kernel parses a boolean argument (lib/kstrtox.c, kstrtobool)."""
 _ABSENT = re.compile(r"no such file|not supported", re.IGNORECASE)
-"""What the read of a kernel without PSI answers (ENOENT, EOPNOTSUPP), by glibc and by musl. Any
-other trouble, such as a missing right, says nothing of the kernel."""
+"""The read errors without PSI (ENOENT, EOPNOTSUPP) in glibc and musl. Other errors, such as a denied permission, say
+nothing about the kernel."""
 _BOOT = f"boot with psi=1: {ENABLE}"
-_BUILD = "a kernel with CONFIG_PSI=y"
+_BUILD = "install a kernel with CONFIG_PSI=y"
 
 
 class Says(StrEnum):
-    """Whether a fact lets pressure be measured."""
+    """Whether a requirement for PSI is met."""
 
     YES = "yes"
     NO = "no"
@@ -37,7 +37,7 @@ class Says(StrEnum):
 @wire.names("name says text fix")
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """One of the things that have to come together. `fix` is what to do where it says no."""
+    """The result of checking one requirement. `fix` is the remedy if it is not met."""
 
     name: str
     says: Says
@@ -47,10 +47,12 @@ class Fact:
 
 @dataclass(frozen=True, slots=True)
 class Support:
-    """What a host says. `built_in` and `off_by_default` are its kernel's configuration, None where
-    nobody has it. `boot`: the value of its last argument `psi=`, empty without one, None where the
-    command line could not be read. `unread`: by resource why its file cannot be read, empty where
-    it can; a resource that is missing was not tried. `cgroup`: 1, 2, or None."""
+    """A host's PSI support. None means unknown.
+
+    `built_in` and `off_by_default` come from the kernel configuration. `boot` is the value of the last `psi=` argument,
+    or empty. `read_errors` has each resource's error: empty if the file was read, missing if it was not tried. `cgroup`
+    is the cgroup version.
+    """
 
     kernel: str = ""
     built_in: bool | None = None
@@ -61,12 +63,12 @@ class Support:
 
     @property
     def readable(self) -> bool:
-        """Whether every file was read: that proves a kernel that measures."""
+        """Whether every pressure file was read, which proves that PSI is enabled."""
         return all(self.unread.get(name) == "" for name in RESOURCES)
 
 
 def measures(support: Support) -> bool | None:
-    """Whether its kernel does, by what reading the files answered; None: that says neither."""
+    """Return whether PSI is enabled according to the file reads, or None if they do not show it."""
     if support.readable:
         return True
     absent = all(_ABSENT.search(support.unread.get(name, "")) for name in RESOURCES)
@@ -75,20 +77,22 @@ def measures(support: Support) -> bool | None:
 
 @dataclass(frozen=True, slots=True)
 class Kubelet:
-    """A kubelet by the API's word. `gates` are the feature gates that its configuration sets; None:
-    nobody knows. `series` counts those of container_pressure_* and, of them, those above zero; a
-    text says why nobody knows."""
+    """A kubelet's PSI state according to the API.
+
+    `gates` are its configured feature gates, or None if unknown. `series` is the number of container_pressure_* series
+    and of those above zero, or the reason why it is unknown.
+    """
 
     version: str
     gates: Mapping[str, bool] | None = None
-    series: tuple[int, int] | str = "its endpoint was not asked"
+    series: tuple[int, int] | str = "its endpoint was not queried"
 
 
 @wire.names("node says facts why")
 @dataclass(frozen=True, slots=True)
 class Status:
-    """A node: whether pressure of its containers is there to be scraped, and everything that was
-    found. `why` is the first fact that forbids it, else the first that is unknown."""
+    """Whether a node exposes container PSI, with all checks. `cause` is the first failed one, else the first
+    unknown."""
 
     node: str
     says: Says
@@ -97,9 +101,9 @@ class Status:
 
 
 def judge(node: str, support: Support | str, kubelet: Kubelet | str) -> Status:
-    """Both as they answered, or why they did not."""
+    """A string in place of `support` or `kubelet` is the reason why it is unknown."""
     before = (*_of_host(support), _gate(kubelet))
-    series = "nobody was asked" if isinstance(kubelet, str) else kubelet.series
+    series = "not queried" if isinstance(kubelet, str) else kubelet.series
     facts = (*before, _series(series, alone=all(one.says is Says.YES for one in before)))
     if facts[-1].says is Says.YES:
         return Status(node, Says.YES, facts)
@@ -107,7 +111,7 @@ def judge(node: str, support: Support | str, kubelet: Kubelet | str) -> Status:
         for fact in facts:
             if fact.says is says:
                 return Status(node, says, facts, fact)
-    raise AssertionError("a last fact that says no or unknown was found above")
+    raise AssertionError("unreachable: the last check is NO or UNKNOWN")
 
 
 def _of_host(support: Support | str) -> Iterator[Fact]:
@@ -126,7 +130,7 @@ def _kernel(support: Support) -> Fact:
         return Fact("kernel", Says.YES, f"{name} has PSI")
     if support.built_in is None:
         old = numbers is not None and numbers < FIRST_KERNEL
-        told = "older than PSI, unless its maker added it" if old else "whether it has PSI"
+        told = "predates PSI, unless the vendor backported it" if old else "PSI support is unknown"
         return Fact("kernel", Says.UNKNOWN, f"{name}: {told}")
     if not support.built_in:
         return Fact("kernel", Says.NO, f"{name} was built without PSI", _BUILD)
@@ -144,28 +148,27 @@ def _boot(support: Support) -> Fact:
         return Fact("boot", Says.YES, told)
     on = _asked_for(support.boot)
     if on is None and support.off_by_default is None:
-        return Fact("boot", Says.UNKNOWN, f"{told}: what this kernel does then is not known")
+        return Fact("boot", Says.UNKNOWN, f"{told}: this kernel's default is unknown")
     if on is None:
         on = not support.off_by_default
     return Fact("boot", Says.YES, told) if on else Fact("boot", Says.NO, told, _BOOT)
 
 
 def _asked_for(boot: str | None) -> bool | None:
-    """Whether the boot argument switches PSI on; None without one that the kernel understands."""
+    """Return whether the boot argument enables PSI, or None if there is no valid one."""
     truth = _TRUTH.match(boot or "")
     return None if truth is None else bool(truth["yes"])
 
 
 def _files(support: Support) -> Fact:
-    """By reading them."""
     if support.readable:
         return Fact("files", Says.YES, "/proc/pressure: cpu, io, memory can be read")
     bad = {name: why for name in RESOURCES if (why := support.unread.get(name)) != ""}
     told = f"/proc/pressure: {', '.join(bad)} cannot be read"
-    why = next((why for why in bad.values() if why), "no answer")
+    why = next((why for why in bad.values() if why), "no output")
     if not _ABSENT.search(why):
         return Fact("files", Says.UNKNOWN, f"{told}: {why}")
-    # Booted with psi=1 already, or nothing to switch on.
+    # A boot argument cannot help if psi=1 is already set or the kernel lacks PSI.
     vain = support.built_in is False or _asked_for(support.boot)
     return Fact("files", Says.NO, f"{told}: {why}", _BUILD if vain else _BOOT)
 
@@ -175,7 +178,7 @@ def _cgroup(version: int | None) -> Fact:
         return Fact("cgroup", Says.UNKNOWN, "nothing is mounted at /sys/fs/cgroup")
     if version == 2:
         return Fact("cgroup", Says.YES, "v2")
-    text = "v1, which has no pressure of single cgroups"
+    text = "v1, which has no per-cgroup pressure"
     return Fact("cgroup", Says.NO, text, "boot with systemd.unified_cgroup_hierarchy=1")
 
 
@@ -185,18 +188,18 @@ def _gate(kubelet: Kubelet | str) -> Fact:
         return Fact("kubelet", Says.UNKNOWN, kubelet)
     numbers, version = _numbers(kubelet.version), kubelet.version or "?"
     if not isinstance(kubelet.series, str) and kubelet.series[0]:
-        return Fact("kubelet", Says.YES, f"{version}: KubeletPSI is on, for there are series")
+        return Fact("kubelet", Says.YES, f"{version}: KubeletPSI is on (series are present)")
     if numbers is None:
-        return Fact("kubelet", Says.UNKNOWN, f"{version}: no version that says what it has")
+        return Fact("kubelet", Says.UNKNOWN, f"{version}: unrecognized version")
     if numbers < (1, 33):
-        return Fact("kubelet", Says.NO, f"{version} has no KubeletPSI", "Kubernetes 1.34 or later")
+        return Fact("kubelet", Says.NO, f"{version} has no KubeletPSI", "upgrade to Kubernetes 1.34 or later")
     if numbers >= (1, 36):
-        return Fact("kubelet", Says.YES, f"{version}: KubeletPSI is on, and cannot be off")
+        return Fact("kubelet", Says.YES, f"{version}: KubeletPSI is on, and cannot be disabled")
     return _configured(version, kubelet.gates, alpha=numbers == (1, 33))
 
 
 def _configured(version: str, gates: Mapping[str, bool] | None, *, alpha: bool) -> Fact:
-    """A gate's own setting beats the one for all of its stage (component-base, featuregate)."""
+    """The gate's setting overrides AllAlpha and AllBeta (component-base, featuregate)."""
     stage, for_all = ("alpha", "AllAlpha") if alpha else ("beta", "AllBeta")
     told = f"{version}: KubeletPSI ({stage}) is"
     usual = "off" if alpha else "on"
@@ -206,22 +209,22 @@ def _configured(version: str, gates: Mapping[str, bool] | None, *, alpha: bool) 
     by = next((name for name in ("KubeletPSI", for_all) if name in gates), None)
     on = not alpha if by is None else gates[by]
     text = f"{told} {'on' if on else 'off'} by {'default' if by is None else f'{by}={on}'}"
-    fix = "" if on else f"its feature gate: {ENABLE}"
+    fix = "" if on else f"enable the feature gate: {ENABLE}"
     return Fact("kubelet", Says.YES if on else Says.NO, text, fix)
 
 
 def _series(series: tuple[int, int] | str, *, alone: bool) -> Fact:
-    """`alone`: nothing else is known to be missing."""
+    """`others_pass` means that all other requirements are met."""
     if isinstance(series, str):
         return Fact("series", Says.UNKNOWN, series)
     total, moved = series
     if moved:
-        return Fact("series", Says.YES, f"{total} of container_pressure_* at /metrics/cadvisor")
+        return Fact("series", Says.YES, f"{total} container_pressure_* series at /metrics/cadvisor")
     if total:
-        text = f"{total} of container_pressure_*, all zero: nothing is measured"
-        return Fact("series", Says.NO, text, "see the kernel and the cgroups")
-    text = "none of container_pressure_* at /metrics/cadvisor"
-    fix = "restart the kubelet: it looks for PSI when it starts" if alone else ""
+        text = f"{total} container_pressure_* series, all zero: nothing is measured"
+        return Fact("series", Says.NO, text, "check the kernel and the cgroup version")
+    text = "no container_pressure_* series at /metrics/cadvisor"
+    fix = "restart the kubelet: it detects PSI only at startup" if alone else ""
     return Fact("series", Says.NO, text, fix)
 
 

@@ -1,18 +1,13 @@
-"""The rule that drops series of container pressure which nobody needs, and keeps the others.
-
-Of a pod, kubelets report each container, the pod's own cgroup and its sandbox. Without the latter
-two, a third of the series of small pods is left. The label `pod` must be filled for a series to go:
-of a node, its slices and its services nothing else tells the pressure by cgroup, and their
-`container` is empty, too. A rule that looks at `container` alone loses them.
-"""
+"""Kubelets report each container, the pod's cgroup and its sandbox. Dropping the last two leaves a third of a small
+pod's series. The rule requires a non-empty `pod` label: the node, its slices and its services also have an empty
+`container`, and no other series reports their pressure."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A relabelling rule of Prometheus: the values of `labels`, joined by `;`, against the whole of
-    `regex`."""
+    """A Prometheus relabeling rule: `regex` must match all of the values of `labels`, joined by `;`."""
 
     labels: tuple[str, ...]
     regex: str
@@ -20,4 +15,4 @@ class Rule:
 
 
 DROP_AROUND = Rule(("__name__", "container", "pod"), "container_pressure_.*;(POD|);.+", "drop")
-"""CRI-O calls the sandbox POD, containerd gives it no name."""
+"""CRI-O names the sandbox POD; containerd gives it no name."""

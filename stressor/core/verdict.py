@@ -1,4 +1,4 @@
-"""Merging verdicts: fail beats unknown beats pass, and nothing at all is unknown (I4)."""
+"""Merge verdicts and map them to exit codes."""
 
 from collections.abc import Iterable
 
@@ -9,7 +9,7 @@ _FAILED = frozenset({ExitCode.FAILED, ExitCode.REGRESSION, ExitCode.BREACH})
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
-    """One verdict for many; UNKNOWN for none (the order is Jepsen's checker merge)."""
+    """Merge as Jepsen's checkers do: FAIL beats UNKNOWN beats PASS. No verdicts give UNKNOWN (I4)."""
     found = set(verdicts)
     if Verdict.FAIL in found:
         return Verdict.FAIL
@@ -19,7 +19,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 def worse(results: tuple[LoadResult, ...], new: LoadResult) -> tuple[LoadResult, ...]:
-    """`results` with a new one. Of two results of a node, the worse one stands."""
+    """Add `new` to `results`. Of two results for one node, keep the worse."""
     others = tuple(r for r in results if r.node != new.node)
     for old in results:
         if old.node == new.node and merge((old.verdict, new.verdict)) is old.verdict:
@@ -28,7 +28,7 @@ def worse(results: tuple[LoadResult, ...], new: LoadResult) -> tuple[LoadResult,
 
 
 def exit_code(verdict: Verdict) -> ExitCode:
-    """The code of a run that ended by itself with all hosts proven clean."""
+    """Return the exit code of a run that finished normally with all hosts proven clean."""
     return {
         Verdict.PASS: ExitCode.PASS,
         Verdict.FAIL: ExitCode.FAILED,
@@ -37,14 +37,14 @@ def exit_code(verdict: Verdict) -> ExitCode:
 
 
 def of_exit_code(code: int | None) -> Verdict:
-    """What an exit code of a run says of the cluster; None (no end was written) is unknown."""
+    """Return the verdict that a run's exit code implies. None (no end was recorded) is UNKNOWN."""
     if code == ExitCode.PASS:
         return Verdict.PASS
     return Verdict.FAIL if code in _FAILED else Verdict.UNKNOWN
 
 
 def stop_code(reason: StopReason, *, proven: bool) -> ExitCode:
-    """The code of a run that was stopped: 98 without proof, whatever the cause."""
+    """Return the exit code of a stopped run: 98 unless the load is proven dead, whatever the reason."""
     if not proven:
         return ExitCode.NOT_PROVEN_DEAD
     if reason is StopReason.OPERATOR:
@@ -55,7 +55,7 @@ def stop_code(reason: StopReason, *, proven: bool) -> ExitCode:
 
 
 def refusal_code(reason: StopReason) -> ExitCode:
-    """The code of a run that was stopped before any load was started."""
+    """Return the exit code of a run that was stopped before any load started."""
     if reason is StopReason.OPERATOR:
         return ExitCode.INTERRUPTED
     if reason is StopReason.TERMINATED:

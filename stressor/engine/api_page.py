@@ -1,8 +1,5 @@
-"""Pages of single API servers that are none of the API's objects, such as profiles.
-
-Each is asked by its own address, with everything that the login of the kubeconfig has: a token that
-a plug-in makes, and whom it stands for. How much comes back is bounded.
-"""
+"""Non-resource paths, such as profiles, are requested from each API server directly, with the kubeconfig's full
+credentials (plugin token, impersonation) and a limit on the response size."""
 
 import ssl
 import time
@@ -26,9 +23,11 @@ NODES_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """Who asks, and where. `url` is the kubeconfig's own; `nodes` says which node each host is, by
-    the host's name, or why that is not known. `unproven` shows the same client certificate to a
-    server that nobody vouches for."""
+    """Credentials and node names for direct requests to API servers.
+
+    `url` is the kubeconfig's server. `nodes` maps host names to nodes, or is the reason why they are unknown.
+    `unverified_tls` presents the same client certificate without verifying the server.
+    """
 
     url: str
     credentials: Credentials = field(repr=False)
@@ -38,16 +37,16 @@ class Api:
 
     @property
     def shows_token(self) -> bool:
-        """Whether somebody who hears a request could make others in its name."""
+        """Whether requests carry a token that the server could reuse."""
         return any(name.lower() == "authorization" for name, _ in self.headers)
 
     def node(self, host: Host) -> NodeFacts | None:
-        """The node that `host` is, where that is known."""
+        """Return the node of `host`, if known."""
         return None if isinstance(self.nodes, str) else self.nodes.get(host.name)
 
 
 def api_of(login: Login, kube: Kube, hosts: Sequence[Host]) -> Api:
-    """The API that `login` leads to. Raises KubeError for a login that cannot be used."""
+    """Build the access for `login`. Raises KubeError if the credentials cannot be used."""
     unproven = credentials(login).context
     unproven.check_hostname = False
     unproven.verify_mode = ssl.CERT_NONE
@@ -61,7 +60,7 @@ def api_of(login: Login, kube: Kube, hosts: Sequence[Host]) -> Api:
 
 
 def page(api: Api, url: str, path: str, *, deadline_s: float, limit_bytes: int) -> HttpAnswer:
-    """Any answer of the API server at `url`. Raises KubeError where none came whole."""
+    """GET `path` from the API server at `url`. Raises KubeError if no complete response arrives."""
     deadline = Deadline.after(deadline_s)
     try:
         place = urlsplit(url)
@@ -82,6 +81,6 @@ def page(api: Api, url: str, path: str, *, deadline_s: float, limit_bytes: int) 
         finally:
             stream.close()
     except TimeoutError as error:
-        raise KubeError(f"{url}: no whole answer within {deadline_s:.0f} s") from error
+        raise KubeError(f"{url}: no complete response within {deadline_s:.0f} s") from error
     except (RemoteError, OSError, ValueError) as error:
         raise KubeError(f"{url}: {error}") from error

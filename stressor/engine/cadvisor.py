@@ -1,5 +1,3 @@
-"""What each kubelet of a cluster reports of cgroups, asked through the API."""
-
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -13,12 +11,12 @@ from stressor.probes.cadvisor import CadvisorPage, parse
 from stressor.remote.deadline import Deadline
 
 AT_ONCE = 4
-"""Pages under way at once: one may be some ten MB long, and the API server carries them all."""
+"""A cAdvisor page may be tens of MB, and all of them pass through the API server."""
 PAGE_S = 15.0
-"""For one page: the API server dials a machine that is down for longer, and others would wait."""
+"""The API server would wait longer for a node that is down, which would block the other requests."""
 PROXY = AccessQuestion("get", "nodes", subresource="proxy")
-NO_TIME = "no time was left to ask (--timeout)"
-_NOT_ALLOWED = "this login may not get nodes/proxy"
+NO_TIME = "not queried: the time limit was reached (--timeout)"
+_NOT_ALLOWED = "these credentials may not get nodes/proxy"
 
 T = TypeVar("T")
 
@@ -26,9 +24,10 @@ T = TypeVar("T")
 def each(
     kube: Kube, nodes: Iterable[NodeFacts], ask: Callable[[str, Deadline], T], deadline_s: float
 ) -> Mapping[str, T | str]:
-    """By the name of each node what `ask` brings from its kubelet, or why that was not asked.
-    `deadline_s` is for all of them together; those that are not ready come last. The right to ask
-    also runs commands in pods: it is used where it is granted, and asked for nowhere."""
+    """Call `query` for each node within `deadline_s` in total, Ready nodes first. Returns results or reasons.
+
+    nodes/proxy also allows running commands in pods, so it is used if granted but never requested.
+    """
     end = Deadline.after(deadline_s)
     names = [node.name for node in sorted(nodes, key=lambda node: node.ready is not True)]
     (access,) = kube.may((PROXY,), deadline_s=end.remaining_s())
@@ -39,7 +38,7 @@ def each(
 
 
 def page(kube: Kube, node: str, end: Deadline) -> CadvisorPage | str:
-    """The node's page, counted, or why there is none."""
+    """Return the node's parsed cAdvisor metrics, or the reason why they are unavailable."""
     if end.passed():
         return NO_TIME
     try:
@@ -49,9 +48,11 @@ def page(kube: Kube, node: str, end: Deadline) -> CadvisorPage | str:
 
 
 def reported(kube: Kube, deadline_s: float) -> tuple[Reported, ...]:
-    """The cgroups of every node, by name. Where a kubelet could not be asked, they are reckoned
-    from its pods, which are listed for nothing else. `deadline_s` is for all kubelets, and again
-    for each list. Raises KubeError when the API does not tell nodes, or pods that it takes."""
+    """Count each node's cgroups. If a kubelet cannot be queried, estimate them from its pods.
+
+    `deadline_s` applies to all kubelets together, and again to each list request. Raises KubeError if nodes or pods
+    cannot be listed.
+    """
     nodes = kube.nodes(deadline_s=deadline_s)
     found = each(kube, nodes, partial(page, kube), deadline_s)
     pods: Mapping[str, NodeRequests] = {}

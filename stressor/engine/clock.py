@@ -1,4 +1,4 @@
-"""The clocks of a run: boot time for durations, wall time only where other machines read it."""
+"""Clocks for a run: boot time for durations, Unix time only where other machines read it."""
 
 import time
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Seconds of the run's clock, and seconds since the epoch."""
+    """A source of monotonic run time and of Unix time, both in seconds."""
 
     def now_s(self) -> float: ...
 
@@ -15,16 +15,18 @@ class Clock(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class BootClock:
-    """CLOCK_BOOTTIME since `anchor_s`: it goes on while a laptop sleeps and never jumps. The wall's
-    time is read once, at `anchor_unix_s`, when preflight has just compared the clocks: whoever sets
-    it later moves neither the last start of load nor its end."""
+    """CLOCK_BOOTTIME since `anchor_s`. It keeps counting during suspend and never jumps.
+
+    The wall clock is read once (`anchor_unix_s`), right after preflight has compared the clocks, so a later clock
+    change moves neither the latest start time of load nor its deadline.
+    """
 
     anchor_s: float
     anchor_unix_s: float
 
     @classmethod
     def start(cls) -> "BootClock":
-        """A clock whose zero is now."""
+        """Create a clock that reads zero now."""
         return cls(time.clock_gettime(time.CLOCK_BOOTTIME), time.time())
 
     def now_s(self) -> float:

@@ -1,7 +1,4 @@
-"""A metrics profile, asked of a Prometheus: each query over each span, one after the other.
-
-Whatever goes wrong is said of its query, and the next one is asked: none is ever left out.
-"""
+"""Queries run one at a time. An error is recorded for its query and the next one runs; none is skipped."""
 
 import math
 import time
@@ -17,21 +14,21 @@ from stressor.remote.http import HttpAnswer
 from stressor.report.lines import moment
 
 QUERY_S = 30.0
-"""For one query. Whoever asks more of a Prometheus takes from those who watch the cluster by it."""
+"""Heavier queries would take capacity from the cluster's monitoring."""
 LEAST_S = 0.1
-"""With less time left nobody is asked."""
+"""With less time remaining, a query is not sent."""
 
 
 class Server(Protocol):
-    """A Prometheus, or what answers like one."""
+    """Prometheus or a compatible server."""
 
     def ask(self, path: str, asked: Mapping[str, str], deadline_s: float) -> HttpAnswer:
-        """The answer to a GET. Raises RemoteError."""
+        """Send a GET. Raises RemoteError."""
         ...
 
 
 def collect(profile: Profile, spans: Iterable[Span], server: Server, timeout_s: float) -> tuple[Measured, ...]:
-    """Each query over each span, in their order, within `timeout_s` for all."""
+    """Run each query over each span, in order, within `timeout_s` in total."""
     deadline = Deadline.after(timeout_s)
     asked = [(span, query) for span in spans for query in profile.queries]
     trouble = _trouble(server, profile.step_s, min(QUERY_S, timeout_s))
@@ -41,8 +38,10 @@ def collect(profile: Profile, spans: Iterable[Span], server: Server, timeout_s: 
 
 
 def _trouble(server: Server, step_s: float, deadline_s: float) -> str:
-    """Why no query can have a valid answer; empty: some may. Spans are told by the clock here: one
-    that differs by more than a step would have us ask about another time."""
+    """Return why no query can have a valid result, or empty.
+
+    Spans use the local clock. If the server's differs by more than a step, queries would cover the wrong time.
+    """
     try:
         before_s = time.time()
         answer = server.ask("/api/v1/query", {"query": "time()"}, deadline_s)
@@ -52,7 +51,7 @@ def _trouble(server: Server, step_s: float, deadline_s: float) -> str:
         return str(error)
     if there_s is not None and before_s - step_s <= there_s <= after_s + step_s:
         return ""
-    return f"its clock says {moment(there_s)}, and the one here {moment(after_s)}"
+    return f"clock skew: the server's time is {moment(there_s)}, the local time {moment(after_s)}"
 
 
 def _measure(query: Query, step_s: float, span: Span, server: Server, deadline: Deadline) -> Measured:
@@ -64,7 +63,7 @@ def _measure(query: Query, step_s: float, span: Span, server: Server, deadline: 
         at = grid(span, 0.0 if query.instant else step_s, looks_back_s(text))
         left_s = min(QUERY_S, deadline.remaining_s())
         if left_s < LEAST_S:
-            raise ValueError("not asked: the time was over (--timeout)")
+            raise ValueError("not sent: the time limit was reached (--timeout)")
         answer = server.ask(*_request(text, at, left_s), left_s)
         if prometheus_api.has_too_many_points(answer.status, answer.body):
             raise ValueError(_describe_point_limit(span, at))
@@ -85,7 +84,7 @@ def _describe_point_limit(span: Span, at: Grid) -> str:
 
 
 def _request(text: str, at: Grid, left_s: float) -> tuple[str, dict[str, str]]:
-    """Prometheus gives up when we do: `timeout` bounds the evaluation there."""
+    """Pass `timeout`, so that Prometheus stops evaluating when the client gives up."""
     asked = {"query": text, "timeout": duration(left_s)}
     if not at.step_s:
         return "/api/v1/query", {**asked, "time": f"{at.to_unix_s:.3f}"}

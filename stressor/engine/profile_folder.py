@@ -1,6 +1,7 @@
-"""Where collections of profiles are kept: a folder for each, by its time, the oldest removed in
-time. They hold names of functions and nothing of the cluster's own, but only their owner reads
-them."""
+"""Store profile collections on disk: one timestamped directory each, with the oldest pruned.
+
+They contain only function names and no cluster data, but only their owner can read them.
+"""
 
 import contextlib
 import os
@@ -30,31 +31,29 @@ from stressor.system import exists
 T = TypeVar("T")
 
 KEPT = 30
-"""Collections of a phase, so that somebody who looks for a cause does not push the good nights out
-of it. A change for the worse is told after two nights, and looked into within
-days: the last good night is then a week ago or two."""
+"""Collections kept per phase, so that ad hoc recordings do not displace the good nightly runs. A regression is reported
+after two runs and investigated within days, when the last good run is one or two weeks old."""
 MOST_KEPT_BYTES = 2**30
-"""Of a cluster. 5 s of the lab's three nodes took 60 KB."""
+"""Per cluster. 5 s on the lab's three nodes took 60 KB."""
 KEEP = "keep"
-"""A collection with a file of this name stays, and does not count."""
+"""A collection with a file of this name is never pruned and does not count toward the limits."""
 _NAME = re.compile(r"\d{8}T\d{6}Z")
 _STAMP = "%Y%m%dT%H%M%SZ"
 _MOST_LISTING_BYTES = 2**20
 
 
 def stamp(unix_s: float) -> str:
-    """The time as names have it: 20261222T031500Z."""
+    """Format a time for a file name: 20261222T031500Z."""
     return time.strftime(_STAMP, time.gmtime(unix_s))
 
 
 def root_of(state: Path, cluster: str) -> Path:
-    """Where the collections of a cluster are."""
+    """Return the directory of a cluster's collections."""
     return state / "profiles" / quote(cluster, safe="")
 
 
 def store(root: Path, collection: Collection, profiles: Mapping[str, bytes]) -> Path:
-    """Write a collection into a new folder below `root`, whole or not at all. Raises
-    ConfigError."""
+    """Write a collection atomically into a new directory under `root`. Raises ConfigError."""
     path = root / stamp(collection.began_unix_s)
     part = root / f".{path.name}.{os.getpid()}.part"
     texts = {**profiles, LISTING: as_json(collection).encode()}
@@ -72,12 +71,13 @@ def store(root: Path, collection: Collection, profiles: Mapping[str, bytes]) -> 
 
 
 def trim(root: Path, kept: int = KEPT, most_bytes: int = MOST_KEPT_BYTES) -> None:
-    """Remove the oldest collections below `root`, so that no more than `kept` of each phase are
-    left, and of all together no more than `most_bytes`; the newest of a phase always stays. What is
-    no collection, cannot be removed, or was put into one by somebody else, is left alone."""
+    """Remove the oldest collections above `max_per_phase` for a phase, or `max_bytes` in total.
+
+    The newest of each phase always stays. Foreign files, and files that cannot be removed, are left alone.
+    """
     counts, size_bytes = Counter[str](), 0
     for path in sorted(_collections(root), reverse=True):
-        # Another one may be at the same work.
+        # Another process may be pruning too.
         with contextlib.suppress(ProfileError, OSError):
             found = load(path)
             if exists(path / KEEP):
@@ -91,8 +91,7 @@ def trim(root: Path, kept: int = KEPT, most_bytes: int = MOST_KEPT_BYTES) -> Non
 
 
 def _files(folder: Path, collection: Collection) -> Iterator[Path]:
-    """What `store` has written there. The listing may be somebody else's: it leads to no other
-    folder."""
+    """Yield the files that `store_collection` wrote. The index is untrusted and must not lead elsewhere."""
     for one in collection.recordings:
         if one.file:
             yield folder / Path(one.file).name
@@ -100,15 +99,13 @@ def _files(folder: Path, collection: Collection) -> Iterator[Path]:
 
 
 def earlier(root: Path, name: str, phase: str) -> Path | None:
-    """The newest collection below `root` that is older than one of this `name` would be, and was
-    recorded under the load of the same phase."""
+    """Return the newest collection that is older than `name` and has the same phase."""
     older = (path for path in sorted(_collections(root), reverse=True) if path.name < name)
     return next((path for path in older if _phase(path) == phase), None)
 
 
 def around(root: Path, name: str, phase: str | None) -> tuple[Path, Path] | None:
-    """The last collection before a time, and the first one since, both under the load of `phase`;
-    None: of the same one, whichever that is."""
+    """Return the last collection before `name` and the first one since, both of `phase` (None: any common one)."""
     for path in sorted(_collections(root)):
         load_ = _phase(path) if path.name >= name else None
         if load_ is not None and phase in (None, load_):
@@ -119,29 +116,28 @@ def around(root: Path, name: str, phase: str | None) -> tuple[Path, Path] | None
 
 
 def of_run(root: Path, run: str, phase: str) -> Path:
-    """The newest collection below `root` that was recorded while `run` had its load of `phase`.
-    Raises ProfileError where there is none."""
+    """Return the newest collection recorded during `phase` of `run`. Raises ProfileError if there is none."""
     for path in sorted(_collections(root), reverse=True) if root.is_dir() else ():
         with contextlib.suppress(ProfileError):
             found = load(path)
             if (found.run, found.phase) == (run, phase):
                 return path
-    raise ProfileError(f"none are kept of run {run}")
+    raise ProfileError(f"no profiles are stored for run {run}")
 
 
 def _phase(folder: Path) -> str | None:
-    """None: its listing cannot be read."""
+    """Returns None if the index cannot be read."""
     with contextlib.suppress(ProfileError):
         return load(folder).phase
     return None
 
 
 def load(folder: Path) -> Collection:
-    """The collection in `folder`. Raises ProfileError."""
+    """Raises ProfileError."""
     try:
         content = userfile.read_bytes(folder / LISTING, _MOST_LISTING_BYTES)
     except OSError as error:
-        why = f"{folder}: no collection of profiles: {LISTING}: {error.strerror}"
+        why = f"{folder}: not a profile collection: {LISTING}: {error.strerror}"
         raise ProfileError(why) from error
     try:
         return parse(userfile.decode_text(content, "replace"))
@@ -150,20 +146,20 @@ def load(folder: Path) -> Collection:
 
 
 def profiles(folder: Path, recordings: Mapping[str, Recording]) -> Iterator[Profile]:
-    """Those that were recorded, one after the other: together they may be large."""
+    """Yield the recorded profiles one at a time, because together they may be large."""
     for one in recordings.values():
         if one.state is State.RECORDED:
-            # The listing may be somebody else's: it leads to no other folder.
+            # The index is untrusted and must not lead to another directory.
             yield read(folder / Path(one.file).name)
 
 
 def read(path: Path) -> Profile:
-    """The profile at `path`. Raises ProfileError, with the file's name."""
+    """Raises ProfileError, which names the file."""
     return _with_name(path, decode)
 
 
 def program_of(path: Path) -> str:
-    """Which program it is of; empty: it does not say. Raises ProfileError, with the file's name."""
+    """Return the profiled program, or empty if unknown. Raises ProfileError, which names the file."""
     return _with_name(path, program)
 
 
@@ -183,8 +179,10 @@ def _collections(root: Path) -> Iterator[Path]:
 
 
 def _remove(folder: Path, names: Iterable[str]) -> None:
-    """The files, and the folder unless something else is in it. The listing goes last: what was
-    removed by half is found again."""
+    """Remove the files, and the directory if it is then empty.
+
+    The index goes last, so that a partly removed collection is found again.
+    """
     for name in sorted(names, key=LISTING.__eq__):
         (folder / name).unlink(missing_ok=True)
     if folder.is_dir() and not any(folder.iterdir()):

@@ -1,7 +1,7 @@
-"""Recording CPU profiles of a cluster's own programs, all at the same time.
+"""Record CPU profiles of a cluster's components in parallel.
 
-Kubelets and API servers are asked over the API; etcd, controllers and scheduler over SSH, because
-they listen on their own host only. Who cannot be profiled says why, and keeps nobody from the rest.
+Kubelets and API servers are reached through the API. etcd, the controller manager and the scheduler listen only on
+their host and are reached over SSH. A failure is reported and does not affect the others.
 """
 
 import json
@@ -33,16 +33,14 @@ from stressor.remote.tls import TlsStream
 
 PATH = "/debug/pprof/profile"
 PORTS: Mapping[Component, int] = {Component.CONTROLLERS: 10257, Component.SCHEDULER: 10259}
-"""--secure-port of each, by default (kubernetes, cmd/kube-controller-manager,
-cmd/kube-scheduler)."""
+"""The default --secure-port (kubernetes, cmd/kube-controller-manager and cmd/kube-scheduler)."""
 LOGIN_S = 14.0
 VERSION_S = 5.0
 VERSION_BYTES = 65536
 MARGIN_S = 20.0
-"""Beside the recording itself: handshakes, and the way back of some hundred KB."""
+"""Added to the recording time for handshakes and the transfer of a few hundred KB."""
 MOST_S = 120.0
-"""Beside the recording, for all that is done on the way to it: logins by each route, and the search
-for etcd's certificate."""
+"""Added to the recording time for all setup: SSH logins on each route, and finding etcd's certificate."""
 _ANYWHERE = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 
 Connect = Callable[[Host, int], Remote]
@@ -58,14 +56,14 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Profiled:
-    """A profile as it came, and the version of the program; empty: not known."""
+    """A raw profile and the program's version (empty if unknown)."""
 
     data: bytes = field(repr=False)
     version: str = ""
 
 
 class _NoProfile(Exception):
-    """Carries a Problem from where it is found to `Recorder.one`."""
+    """Carries a ProfileProblem up to `ProfileRecorder.record_target`."""
 
     def __init__(self, problem: Problem) -> None:
         super().__init__(problem.why)
@@ -73,8 +71,10 @@ class _NoProfile(Exception):
 
 
 def targets(hosts: Sequence[Host], components: Collection[Component], names: Collection[str]) -> tuple[Target, ...]:
-    """What is profiled: each of `components` where it may run, on the hosts of these `names`
-    (empty: on all). Bystanders belong to other clusters."""
+    """List each component on the hosts where it may run, limited to `names` if given.
+
+    Bystanders belong to other clusters and are never profiled.
+    """
     plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
     places: Mapping[Component, Sequence[Host]] = {
         Component.KUBELET: [host for host in hosts if host.roles & _ANYWHERE],
@@ -91,9 +91,11 @@ def targets(hosts: Sequence[Host], components: Collection[Component], names: Col
 
 @dataclass(frozen=True, slots=True)
 class Recorder:
-    """Records each for `seconds`. `api` is a text where there is none: why. `ports` are those of
-    controllers and scheduler. Nobody is waited for longer than `most_s` beside that: each step has
-    a time of its own, but a peer that trickles may pass it."""
+    """Records each target for `seconds`.
+
+    If the API is unavailable, `api` is the reason. `ports` are those of the controller manager and scheduler.
+    `max_overhead_s` bounds the total extra wait, because a slow peer can exceed the timeouts of single steps.
+    """
 
     api: Api | str
     connect: Connect
@@ -102,25 +104,23 @@ class Recorder:
     ports: Mapping[Component, int] = field(default_factory=lambda: PORTS)
 
     def all(self, wanted: Sequence[Target]) -> Iterator[tuple[Target, Profiled | Problem]]:
-        """Each with what came of it, in the order of `wanted`. All are recorded at once: they see
-        the same load, and it takes no longer than one."""
+        """Record all targets in parallel, so they see the same load. Yields the results in order."""
         deadline = Deadline.after(self.seconds + self.most_s)
         begun = [_begin(partial(self.one, target), str(target.component)) for target in wanted]
         for target, future in zip(wanted, begun, strict=True):
             try:
                 found = future.result(deadline.remaining_s())
             except TimeoutError:
-                found = Problem(f"no end within {self.seconds + self.most_s:.0f} s")
+                found = Problem(f"timed out after {self.seconds + self.most_s:.0f} s")
             yield target, found
 
     def one(self, target: Target) -> Profiled | Problem:
-        """Record one."""
         try:
             return self._recorded(target.component, target.host)
         except _NoProfile as error:
             return error.problem
         except TimeoutError:
-            return Problem(f"no whole answer within {self._limit_s:.0f} s")
+            return Problem(f"no complete response within {self._limit_s:.0f} s")
         except (KubeError, RemoteError) as error:
             return Problem(str(error))
 
@@ -153,7 +153,7 @@ class Recorder:
     def _kubelet(self, api: Api, host: Host) -> Profiled:
         node = api.node(host)
         if node is None:
-            told = api.nodes if isinstance(api.nodes, str) else "no node of the cluster is this host"
+            told = api.nodes if isinstance(api.nodes, str) else "this host is not a node of the cluster"
             raise _NoProfile(Problem(told))
         path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._asked}"
         found = self._page(api, api.url, path)
@@ -161,8 +161,8 @@ class Recorder:
 
     def _api_server(self, api: Api, host: Host) -> Profiled:
         if host.apiserver_url is None:
-            why = "the inventory does not say where it listens"
-            raise _NoProfile(Problem(why, "apiserver_url: docs/inventory.md"))
+            why = "the inventory has no apiserver_url for this host"
+            raise _NoProfile(Problem(why, "set apiserver_url; see docs/inventory.md"))
         found = self._page(api, host.apiserver_url, self._asked)
         data = _profile(Component.API_SERVER, found.status, found.body)
         return Profiled(data, _version(api, host.apiserver_url))
@@ -171,11 +171,11 @@ class Recorder:
         return page(api, url, path, deadline_s=self._limit_s, limit_bytes=MOST_GZIP_BYTES)
 
     def _etcd(self, host: Host) -> Profiled:
-        """By a certificate that lies on its own host, as that for health checks."""
+        """Authenticate with a client certificate from etcd's host, such as the one for health checks."""
         (own,) = Diagnoser(self.connect).ask((host,))
         files, gateway = own.client_files, own.gateway
         if files is None or gateway is None:
-            why = own.problem or "not known which certificate it accepts"
+            why = own.problem or "no client certificate found for etcd"
             raise _NoProfile(Problem(why, "stressor diagnose"))
         with self._inside(host, ("true",)) as (remote, _):
             tls = client_tls(remote, files)
@@ -192,33 +192,35 @@ class Recorder:
         return Profiled(_profile(Component.ETCD, found.status, found.body), version)
 
     def _beside(self, api: Api, component: Component, host: Host) -> Profiled:
-        """Controllers and scheduler make their certificates themselves, so that nobody can vouch
-        for them: a token is shown to a program of root's alone."""
+        """Profile the controller manager or scheduler.
+
+        Their certificates are self-signed and cannot be verified, so a token is sent only to a port that root owns.
+        """
         port = self.ports[component]
         with self._inside(host, port_owner.ARGV) as (remote, outcome):
             rows = _rows(outcome)
             found = port_owner.owner(rows, port)
             if found is None:
-                why = f"nobody listens on port {port}" if rows else "who listens there is not known"
+                why = f"nothing listens on port {port}" if rows else "cannot list the host's listening ports"
                 raise _NoProfile(Problem(why, absent=bool(rows)))
             if api.shows_token and found.uid != 0:
-                why = f"port {port} belongs to uid {found.uid}, not to root: it is shown no token"
-                raise _NoProfile(Problem(why, "a kubeconfig with a client certificate"))
+                why = f"port {port} belongs to uid {found.uid}, not to root, so the token was not sent"
+                raise _NoProfile(Problem(why, "use a kubeconfig with a client certificate"))
             at = Endpoint(found.address, port, api.unproven)
             stream = at.opened_by(remote, LOGIN_S)
             if isinstance(stream, Unreachable | TimedOut):
                 raise _unreached(stream)
-            # It may have ended after the first look, and anybody have taken its port.
+            # The process may have exited since the first check, and another may have taken its port.
             again = remote.run(port_owner.ARGV, deadline_s=LOGIN_S) if api.shows_token else outcome
             if port_owner.owner(_rows(again), port) != found:
                 stream.close()
-                raise _NoProfile(Problem(f"port {port} changed hands: it is shown no token"))
+                raise _NoProfile(Problem(f"port {port} changed its owner, so the token was not sent"))
             answer = self._spoken(api, stream, at)
         return Profiled(_profile(component, answer.status, answer.body))
 
     def _spoken(self, api: Api, stream: Stream, at: Endpoint) -> HttpAnswer:
         try:
-            # The handshake comes with the first byte: nothing is to be read off the certificate.
+            # The handshake happens with the first write; the certificate is not inspected.
             return get(
                 TlsStream(stream, api.unproven),
                 self._asked,
@@ -232,7 +234,7 @@ class Recorder:
 
     @contextmanager
     def _inside(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, Outcome]]:
-        """The first route that leads there, with what `argv` said; else the last one."""
+        """Connect on the first route that works, or else the last one, and yield the outcome of `argv`."""
         remote = self.connect(host, 0)
         outcome = remote.run(argv, deadline_s=LOGIN_S)
         for route in range(1, len(host.routes)):
@@ -248,14 +250,14 @@ class Recorder:
 
 
 def _rows(outcome: Outcome) -> str:
-    """What the kernel says of a host's listeners."""
+    """Return the host's listening sockets as /proc/net/tcp rows."""
     if not isinstance(outcome, Completed):
         raise _unreached(outcome)
     return outcome.stdout.decode("ascii", "replace")
 
 
 def _version(api: Api, url: str) -> str:
-    """Of an API server. Every login may ask for it; without an answer it is not known."""
+    """Return the API server's version, or empty if unknown. Any user may read /version."""
     try:
         found = page(api, url, "/version", deadline_s=VERSION_S, limit_bytes=VERSION_BYTES)
         return str(json.loads(found.body)["gitVersion"])
@@ -271,18 +273,18 @@ def _profile(component: Component, status: int, body: bytes) -> bytes:
 
 def _unreached(outcome: Outcome) -> _NoProfile:
     if isinstance(outcome, Unreachable):
-        return _NoProfile(Problem(f"not reached: {outcome.reason}: {outcome.detail}"))
-    return _NoProfile(Problem("no answer over SSH"))
+        return _NoProfile(Problem(f"unreachable: {outcome.reason}: {outcome.detail}"))
+    return _NoProfile(Problem("SSH timed out"))
 
 
 def _begin(work: Callable[[], Profiled | Problem], name: str) -> Future[Profiled | Problem]:
-    """Do `work` in a thread that keeps no process from ending: Ctrl-C waits for no profile."""
+    """Run `work` on a daemon thread, so that Ctrl-C does not wait for a profile."""
     future: Future[Profiled | Problem] = Future()
 
     def do() -> None:
         try:
             future.set_result(work())
-        except BaseException as error:  # noqa: BLE001 - raised again by the thread that waits
+        except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
             future.set_exception(error)
 
     threading.Thread(target=do, name=f"profile {name}", daemon=True).start()

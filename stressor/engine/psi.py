@@ -1,4 +1,4 @@
-"""Asks nodes and their kubelets whether pressure (PSI) of containers is measured and published."""
+"""Collect PSI support from hosts, cgroup counts from kubelets, and series counts from Prometheus."""
 
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -27,9 +27,11 @@ Gates = Mapping[str, bool]
 
 
 def statuses(hosts: Sequence[Host], connect: Connect, kube: Kube | str, deadline_s: float) -> tuple[Status, ...]:
-    """Of each host, in their order. `kube` is the cluster's API, or why there is none; `deadline_s`
-    is for all hosts, and at the same time for all that the API is asked. Raises nothing: who does
-    not answer is unknown."""
+    """Return the PSI status of each host, in order. Never raises: a host that does not respond is unknown.
+
+    `kube` is the API, or the reason why it is unavailable. Hosts and API are queried in parallel, each within
+    `deadline_s` in total.
+    """
     ask = partial(_support, connect, Handshakes(), Deadline.after(deadline_s))
     with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="psi") as pool:
         told = pool.submit(kubelets, hosts, kube, deadline_s)
@@ -39,7 +41,7 @@ def statuses(hosts: Sequence[Host], connect: Connect, kube: Kube | str, deadline
 
 
 def _support(connect: Connect, handshakes: Handshakes, end: Deadline, host: Host) -> Support | str:
-    """Over the first route that leads there."""
+    """Use the first route that reaches the host."""
     if end.passed():
         return cadvisor.NO_TIME
     for route in range(max(len(host.routes), 1)):
@@ -51,14 +53,14 @@ def _support(connect: Connect, handshakes: Handshakes, end: Deadline, host: Host
             break
     if isinstance(outcome, Completed):
         text = outcome.stdout.decode("utf-8", "replace")
-        return psi_support.parse(text) or "its answer was cut off"
+        return psi_support.parse(text) or "its output was truncated"
     if isinstance(outcome, Unreachable):
-        return f"not reached: {outcome.reason}"
-    return f"no answer within {outcome.after_s:g} s"
+        return f"unreachable: {outcome.reason}"
+    return f"no response within {outcome.after_s:g} s"
 
 
 def kubelets(hosts: Sequence[Host], kube: Kube | str, deadline_s: float) -> Mapping[str, Kubelet | str]:
-    """What the API says of each host's kubelet, by the host's name, or why it says nothing."""
+    """Return each host's kubelet PSI state by host name, or the reason why it is unknown."""
     if isinstance(kube, str):
         return {host.name: kube for host in hosts}
     end = Deadline.after(deadline_s)
@@ -67,19 +69,19 @@ def kubelets(hosts: Sequence[Host], kube: Kube | str, deadline_s: float) -> Mapp
     except KubeError as error:
         return {host.name: str(error) for host in hosts}
     found = nodes_of(hosts, nodes)
-    # By name: two hosts of an inventory may be one node.
+    # Deduplicate by name: two inventory hosts may be the same node.
     asked = {node.name: node for node in found.values()}.values()
     told = cadvisor.each(kube, asked, partial(_ask, kube), end.remaining_s())
     return {host.name: _kubelet(found.get(host.name), told) for host in hosts}
 
 
 Told = tuple[Gates | None, CadvisorPage | str]
-"""A kubelet's own feature gates, and its page."""
+"""A kubelet's feature gates and its cAdvisor metrics."""
 
 
 def _kubelet(node: NodeFacts | None, told: Mapping[str, Told | str]) -> Kubelet | str:
     if node is None:
-        return "no node of the cluster is this host"
+        return "this host is not a node of the cluster"
     answer = told[node.name]
     gates, page = (None, answer) if isinstance(answer, str) else answer
     series = page if isinstance(page, str) else (page.pressure, page.moved)
@@ -91,7 +93,7 @@ def _ask(kube: Kube, node: str, end: Deadline) -> Told:
 
 
 def _gates(kube: Kube, node: str, end: Deadline) -> Gates | None:
-    """Those that its configuration sets; None where it could not be read."""
+    """Return the feature gates that the kubelet's configuration sets, or None if it cannot be read."""
     try:
         document: Any = kube.configz(node, deadline_s=min(end.remaining_s(), GATES_S))
         gates = document["kubeletconfig"].get("featureGates") or {}

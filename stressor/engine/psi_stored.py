@@ -1,5 +1,3 @@
-"""What a Prometheus stores now, for an estimate of what pressure series will cost it."""
-
 import time
 
 from stressor.core.over_time import Span
@@ -8,14 +6,16 @@ from stressor.engine.metrics import Server, collect
 from stressor.errors import Refused
 
 CGROUPS = "count(container_memory_rss)"
-"""One series for each cgroup that a kubelet reports, and on no other page of it."""
+"""This metric has one series per cgroup, and no other kubelet endpoint exposes it."""
 HEAD_SERIES = "max(prometheus_tsdb_head_series)"
 _CLOCKS_S = 30.0
 
 
 def ask(server: Server, timeout_s: float) -> tuple[int, int]:
-    """How many cgroups it stores, and how many series in all. Raises Refused where it does not say
-    both: no series is not a count of zero."""
+    """Return the number of cgroups and of head series in Prometheus.
+
+    Raises Refused if either is missing: an empty result is not a count of zero.
+    """
     queries = tuple(Query(text, text, instant=True) for text in (CGROUPS, HEAD_SERIES))
     now = Span("now", time.time() - 1, time.time())
     found = collect(Profile("psi-estimate", _CLOCKS_S, queries), [now], server, timeout_s)

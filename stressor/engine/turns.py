@@ -1,9 +1,3 @@
-"""Turns at something that only few may do at once, and that may hang.
-
-A semaphore would let the hanging ones keep everybody else out. Here a turn that lasts longer than
-expected no longer counts: whoever hangs waits for somebody else and uses none of what is scarce.
-"""
-
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -11,13 +5,16 @@ from contextlib import contextmanager
 
 Clock = Callable[[], float]
 SLOWER = 3.0
-"""So many times as long as the slowest turn that did not hang, another one may take. Where all are
-slow, the machine is busy, and letting in more would make it worse."""
+"""A holder counts as hung after this multiple of the slowest one that made progress. If all are slow, the machine is
+busy, and admitting more would make it worse."""
 
 
 class Turns:
-    """At most `limit` turns at once that are not taken to hang: those younger than `patience_s`, or
-    than SLOWER times what others needed to show that they do not."""
+    """Limits concurrent operations that may hang.
+
+    With a semaphore, hung holders would block all others although they use none of the scarce resource. Here a slot
+    stops counting toward `limit` after `hang_after_s`, or HANG_FACTOR times the slowest observed progress.
+    """
 
     def __init__(self, limit: int, patience_s: float, now_s: Clock = time.monotonic) -> None:
         self._limit, self._patience_s, self._now_s = limit, patience_s, now_s
@@ -26,8 +23,10 @@ class Turns:
 
     @contextmanager
     def turn(self, wait_s: float | None = None) -> Iterator[Callable[[], None]]:
-        """Waits for a turn and takes it. It yields what its holder calls when he has shown that he
-        does not hang: his time starts over. Raises TimeoutError after `wait_s` without a turn."""
+        """Wait for a slot and hold it. Raises TimeoutError after `wait_s` without one.
+
+        Yields a callback with which the holder reports progress, which restarts its timer.
+        """
         me = object()
         self._enter(me, None if wait_s is None else self._now_s() + wait_s)
         try:
@@ -45,13 +44,13 @@ class Turns:
                 young = [end_s for end_s in ends_s if end_s > now_s]
                 if len(young) < self._limit:
                     self._began_s[me] = now_s
-                    # The next one may find room, too: several turns can age at the same moment.
+                    # Wake the next waiter too: several slots can expire at the same moment.
                     self._changed.notify()
                     return
                 if until_s is not None and until_s <= now_s:
-                    # Whoever goes may have been woken in somebody else's place.
+                    # Pass on a notification that this waiter may have consumed.
                     self._changed.notify()
-                    raise TimeoutError(f"{len(young)} are at it")
+                    raise TimeoutError(f"all {len(young)} slots are in use")
                 ends_s = young if until_s is None else [young[0], until_s]
                 self._changed.wait(min(ends_s) - now_s)
 

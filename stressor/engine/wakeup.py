@@ -1,5 +1,3 @@
-"""A descriptor that wakes a selecting thread (the self-pipe trick)."""
-
 import contextlib
 import os
 from dataclasses import dataclass
@@ -7,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Wakeup:
-    """`reader` selects readable after `wake` until `drain`."""
+    """A self-pipe that wakes a thread in `select`. `reader` is readable from `wake` until `drain`."""
 
     reader: int
     writer: int

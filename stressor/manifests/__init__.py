@@ -1,1 +1,1 @@
-"""What a cluster or a machine needs for stressor, as data that others apply. No I/O."""
+"""Generate Kubernetes, systemd, Prometheus and Grafana configuration for stressor. Nothing is applied."""

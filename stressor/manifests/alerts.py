@@ -1,7 +1,7 @@
-"""Alert rules for the Prometheus that is told of runs (docs/exporter.md).
+"""Prometheus alert rules and a Grafana dashboard for the exporter's metrics (docs/exporter.md).
 
-Each goes by cluster and suite alone: two sources that tell of one run, a file and `stressor
-exporter serve`, make one alert.
+Alerts aggregate by cluster and suite, so a run that both a textfile and `stressor exporter serve` report fires one
+alert.
 """
 
 from collections.abc import Iterator
@@ -12,12 +12,12 @@ DAY_HOURS = 24
 MISSING_AFTER_H = 26
 """A nightly run counts as missing after a day and two hours, by default."""
 MEMORY_DAYS = 7
-"""For so long a night is missed after its file, or the machine with it, is gone."""
+"""How long the missing-run alert keeps firing after the textfile, or its host, is gone."""
 _BY = "max by (cluster, suite)"
 
 
 def rules(missing_after_hours: int) -> Manifest:
-    """A file for `rule_files`. A night is missing when no run has ended for so many hours."""
+    """Build a file for `rule_files`. A nightly run is missing if none has ended for `missing_after_hours`."""
     return {"groups": [{"name": "stressor", "rules": list(_rules(missing_after_hours))}]}
 
 
@@ -25,25 +25,23 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
     yield _alert(
         "StressorLoadNotProvenDead",
         f"{_BY} (stressor_run_load_unproven) == 1",
-        # A process that was only stopped for a moment looks like one that was killed.
+        # A briefly stopped process looks like a killed one.
         "30s",
         "critical",
         "Load may be alive on {{ $labels.cluster }}: run `stressor abort --cluster {{ $labels.cluster }}` now",
-        "A run of {{ $labels.suite }} is over (exit code 98, or it was killed), and nobody has "
-        "proven its load dead. An abort needs no Kubernetes API. Repeat it until it ends with 0. "
-        "Then write its textfile anew, if it has one: "
-        "stressor exporter textfile RUN --out FILE.prom",
+        "A run of {{ $labels.suite }} exited with code 98 or was killed, and its load is not proven dead. "
+        "Abort does not need the Kubernetes API. Repeat it until it exits with 0. "
+        "Then rewrite the run's textfile, if it has one: stressor exporter textfile RUN --out FILE.prom",
     )
     yield _alert(
         "StressorRunOverdue",
         f"{_BY} (stressor_run_deadline_timestamp_seconds) < time() and {_BY} (stressor_run_running) == 1",
-        # A run that is stopped at its deadline has two minutes to prove and clean.
+        # A run that is stopped at its deadline has two minutes to verify the kill and clean up.
         "5m",
         "critical",
-        "A run on {{ $labels.cluster }} goes on after its deadline: run "
-        "`stressor abort --cluster {{ $labels.cluster }}`",
+        "A run on {{ $labels.cluster }} is past its deadline: run `stressor abort --cluster {{ $labels.cluster }}`",
         "All load of {{ $labels.suite }} should have ended at {{ $value | humanizeTimestamp }}. "
-        "`stressor status` says what it is at.",
+        "`stressor status` shows its current stage.",
     )
     days = max(MEMORY_DAYS, 4 * missing_after_hours // DAY_HOURS)
     ended = f"last_over_time(stressor_run_end_timestamp_seconds[{days}d])"
@@ -53,26 +51,26 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "15m",
         "warning",
         "No run of {{ $labels.suite }} on {{ $labels.cluster }} has ended for "
-        "{{ $value | humanizeDuration }}: see why none began",
-        "Look at the timer or the CI job that starts it. `stressor preflight` says whether a run would be refused now.",
+        "{{ $value | humanizeDuration }}: check why none started",
+        "Check the timer or CI job that starts it. `stressor preflight` shows whether a run would be refused now.",
     )
     yield _alert(
         "StressorNightNotPassed",
         f'{_BY} (stressor_run_verdict{{verdict!="pass"}}) == 1',
         "1m",
         "warning",
-        "The last run of {{ $labels.suite }} on {{ $labels.cluster }} did not pass: see why by `stressor report`",
-        "It failed, was stopped, or measured nothing that counts.",
+        "The last run of {{ $labels.suite }} on {{ $labels.cluster }} did not pass: see `stressor report`",
+        "It failed, was stopped, or produced no valid measurement.",
     )
     yield _alert(
         "StressorRegressionConfirmed",
         'max by (cluster, suite, metric) (stressor_regression{standing="confirmed"}) == 1',
         "1m",
         "warning",
-        "{{ $labels.metric }} has become worse on {{ $labels.cluster }}: see since when by "
+        "{{ $labels.metric }} has regressed on {{ $labels.cluster }}: find the first bad run with "
         "`stressor changepoints --cluster {{ $labels.cluster }} --suite {{ $labels.suite }}`",
-        "More than one night shows it, and none has resolved it. Mend what it names as changed, or "
-        "accept it in the file of --ack.",
+        "More than one nightly run shows the regression, and none has resolved it. "
+        "Fix the reported change, or acknowledge it in the --ack file.",
     )
 
     yield _alert(
@@ -80,8 +78,8 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "max(stressor_unreadable_journals) > 0",
         "5m",
         "warning",
-        "The journal of a run is damaged, and nobody is told how that run stands: see why by `stressor status`",
-        "No other alert goes by that run. `stressor abort` needs no journal, if load may be alive.",
+        "A run's journal is damaged, so its state is unknown: see `stressor status`",
+        "No other alert covers that run. If load may be alive, run `stressor abort`, which needs no journal.",
     )
 
 

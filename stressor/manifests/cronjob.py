@@ -1,4 +1,4 @@
-"""A CronJob that starts `stressor nightly` in a pod of another cluster than the tested one."""
+"""Schedule `stressor nightly` with a Kubernetes CronJob (in another cluster) or with systemd units."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -8,21 +8,23 @@ from stressor.manifests.rbac import Manifest
 from stressor.manifests.schedule import DRILL_S, STOP_S, More, whole_s
 
 FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
-"""What the Secret holds. The inventory names the last three without a folder."""
+"""The keys of the Secret. The inventory refers to the last three by file name only."""
 _NAME = "stressor"
 _CONFIG, _STATE, _TMP = "/etc/stressor", "/var/lib/stressor", "/tmp"
 _UID = 1000
 _LATE_S = 600
-"""A run that could not start for so long is left out, as its time of the day is over."""
+"""A run that starts later than this has missed its window and is skipped."""
 _FINAL = (ExitCode.NOT_PROVEN_DEAD, ExitCode.BREACH, ExitCode.REGRESSION)
-"""One rule each, so that the Job's condition says by the rule's index which it was."""
+"""One rule per code, so that the rule index in the Job's condition identifies the exit code."""
 
 
 @dataclass(frozen=True, slots=True)
 class Nightly:
-    """`image` has stressor in it. `schedule` goes by the clocks of `time_zone`. `why_in_pod`: why
-    the tested cluster cannot end this pod; a run in a pod is refused without. `max_duration` is
-    written as for `stressor run`, and `max_duration_s` says the same in seconds."""
+    """Options for the CronJob.
+
+    `why_in_pod` states why the tested cluster cannot kill this pod; a run in a pod is refused without it.
+    `max_duration` is the literal for `stressor run`, and `max_duration_s` the same in seconds.
+    """
 
     image: str
     schedule: str
@@ -35,7 +37,7 @@ class Nightly:
 
 
 def cronjob(told: Nightly) -> tuple[Manifest, ...]:
-    """The claim for the state folder and the CronJob, in the order in which they can be applied."""
+    """Build the PVC for the state directory and the CronJob, in apply order."""
     metadata = {"name": _NAME, "namespace": told.namespace}
     claim = {
         "apiVersion": "v1",
@@ -54,7 +56,7 @@ def cronjob(told: Nightly) -> tuple[Manifest, ...]:
 
 
 def _job(told: Nightly) -> Manifest:
-    """Never tried twice, whatever ended it."""
+    """Build the Job spec. It is never retried, whatever ended it."""
     return {
         "backoffLimit": 0,
         "activeDeadlineSeconds": DRILL_S + whole_s(told.max_duration_s, told.more),
@@ -71,13 +73,13 @@ def _fails(code: ExitCode) -> Manifest:
 def _pod(told: Nightly) -> Manifest:
     own = ("--max-duration", told.max_duration, "--accept", f"orchestrator={told.why_in_pod}")
     words = ("stressor", "nightly", f"{_CONFIG}/phases.yaml", *own, *told.more.words)
-    # Kubernetes puts variables into a command where it reads $(NAME); $$ stands for $.
+    # Kubernetes expands $(NAME) in a command; $$ escapes $.
     run = [word.replace("$", "$$") for word in words]
     return {
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": STOP_S,
-        # Else the night is process 1, which SIGTERM does not end before its run begins (signal(7)
-        # has no default there): it would go on, start its load, and be killed with that alive.
+        # Otherwise `nightly` is PID 1 and ignores SIGTERM until its run begins (signal(7): PID 1 has no default
+        # handlers). It would start the load and then be killed with the load alive.
         "shareProcessNamespace": True,
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
@@ -86,15 +88,15 @@ def _pod(told: Nightly) -> Manifest:
             "runAsUser": _UID,
             "runAsGroup": _UID,
             "fsGroup": _UID,
-            # Else each start opens the lifeline file to the group.
+            # Otherwise each start makes the lifeline file accessible to the group.
             "fsGroupChangePolicy": "OnRootMismatch",
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        # Whether a drill that failed forbids the run is for the run to say.
+        # The run decides whether a failed drill blocks it.
         "initContainers": [_container("drill", told.image, ["sh", "-c", "stressor drill || true"])],
         "containers": [_container("run", told.image, run)],
         "volumes": [
-            # 0400 and the group's right to read, which Kubernetes adds: ssh takes such a key.
+            # Kubernetes adds group read permission to 0400. ssh accepts such a key.
             {"name": "config", "secret": {"secretName": _NAME, "defaultMode": 0o400}},
             {"name": "state", "persistentVolumeClaim": {"claimName": _NAME}},
             {"name": "tmp", "emptyDir": {}},
@@ -134,7 +136,7 @@ def _of_secret(variable: str, key: str) -> Manifest:
 
 
 _STORE: Mapping[str, str] = {"STRESSOR_HISTORY": "history", "PGPASSWORD": "history-password"}
-"""Keys that the Secret may have, by variable. Without them the history is on the state's volume."""
+"""Optional Secret keys by environment variable. Without them the history is kept on the state volume."""
 _ENV: Mapping[str, str] = {
     "HOME": _TMP,
     "STRESSOR_INVENTORY": f"{_CONFIG}/inventory.yaml",

@@ -1,5 +1,3 @@
-"""A Grafana dashboard over the metrics of runs (docs/exporter.md)."""
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -9,9 +7,9 @@ from stressor.manifests.alerts import MISSING_AFTER_H
 from stressor.manifests.rbac import Manifest
 
 UID = "stressor"
-"""Fixed, so that a newer version takes the place of the old one, and links stay."""
+"""Fixed, so that an import replaces the old dashboard and links keep working."""
 SCHEMA = 39
-"""Of Grafana 10.4; newer ones read it, too."""
+"""The schema of Grafana 10.4. Newer versions also read it."""
 _COLUMNS = 24
 _SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 _OF = 'cluster=~"$cluster", suite=~"$suite"'
@@ -43,14 +41,16 @@ _ANNOTATIONS = {
     "iconColor": _NEUTRAL,
     "target": {"type": "tags", "tags": ["stressor"], "matchAny": False, "limit": 1000},
 }
-"""The query for the regions that `nightly --notify` writes."""
+"""The query for the region annotations that `nightly --notify` writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """`kind` and `unit` are Grafana's own words. `legend` names a series of `query`; of a table it
-    is empty, as its labels are columns. `meanings`: text and colour for a value. Any other value
-    has `color`, or the colour of the highest of `thresholds` that it reaches."""
+    """A dashboard panel. `kind` and `unit` are Grafana's identifiers.
+
+    `legend` names a series of `query` and is empty for tables, whose labels are columns. `value_mappings` gives the
+    text and colour for a value. Other values get `color`, or that of the highest threshold that they reach.
+    """
 
     title: str
     kind: str
@@ -88,7 +88,7 @@ PANELS: Sequence[Panel] = (
         color="red",
     ),
     Panel(
-        "Since the last run ended",
+        "Time since the last run",
         "stat",
         f"time() - {_BY} (stressor_run_end_timestamp_seconds{{{_OF}}})",
         _WHO,
@@ -99,7 +99,7 @@ PANELS: Sequence[Panel] = (
         thresholds=((MISSING_AFTER_H * 3600, "red"),),
     ),
     Panel(
-        "Figures of the last run",
+        "Measurements of the last run",
         "stat",
         f"max by (cluster, suite, state) (stressor_run_figures{{{_OF}}})",
         f"{_WHO}: {{{{state}}}}",
@@ -107,23 +107,23 @@ PANELS: Sequence[Panel] = (
         height=5,
     ),
     Panel(
-        "Metrics beside the nights before",
+        "Metrics by regression status",
         "stat",
         f"sum by (standing) ({_REGRESSION})",
         "{{standing}}",
         width=6,
         height=5,
     ),
-    Panel("What became worse", "table", f"{_REGRESSION} == 1", "", width=12),
+    Panel("Regressions", "table", f"{_REGRESSION} == 1", "", width=12),
     Panel(
-        "Verdicts of phases",
+        "Phase verdicts",
         "table",
         f"stressor_phase_verdict{{{_OF_PHASE}}} == 1",
         "",
         width=12,
     ),
     Panel(
-        "Measured: times",
+        "Measurements: durations",
         "timeseries",
         _measured("figure", _TIMES, _OF_PHASE),
         _FIGURE,
@@ -131,7 +131,7 @@ PANELS: Sequence[Panel] = (
         unit="s",
     ),
     Panel(
-        "Measured: bytes",
+        "Measurements: bytes",
         "timeseries",
         _measured("figure", _SIZES, _OF_PHASE),
         _FIGURE,
@@ -139,14 +139,14 @@ PANELS: Sequence[Panel] = (
         unit="bytes",
     ),
     Panel(
-        "Measured: rates, ratios, counts",
+        "Measurements: rates, ratios, counts",
         "timeseries",
         _other("figure", f"{_TIMES}|{_SIZES}", _OF_PHASE),
         _FIGURE,
         width=8,
     ),
     Panel(
-        "Stage of the newest run",
+        "Stage of the latest run",
         "stat",
         f"stressor_run_stage{{{_OF}}} == 1",
         f"{_WHO}: {{{{stage}}}}",
@@ -154,7 +154,7 @@ PANELS: Sequence[Panel] = (
         height=5,
     ),
     Panel(
-        "Until its deadline",
+        "Time until the deadline",
         "stat",
         f"({_BY} (stressor_run_deadline_timestamp_seconds{{{_OF}}}) - time()) "
         f"and {_BY} (stressor_run_running{{{_OF}}}) == 1",
@@ -186,7 +186,7 @@ PANELS: Sequence[Panel] = (
         thresholds=((1, "yellow"),),
     ),
     Panel(
-        "Signals: times",
+        "Signals: durations",
         "timeseries",
         _measured("signal", _TIMES, _OF),
         _SIGNAL,
@@ -204,7 +204,7 @@ PANELS: Sequence[Panel] = (
 
 
 def dashboard() -> str:
-    """The JSON that Grafana imports or is provisioned with; ends in a newline."""
+    """Render the dashboard JSON for import or provisioning, with a trailing newline."""
     variables = [
         {"name": "datasource", "label": "Prometheus", "type": "datasource", "query": "prometheus"},
         *(_variable(name, metric) for name, metric in _VARIABLES),
@@ -246,7 +246,7 @@ def _variable(name: str, metric: str) -> Manifest:
 
 
 def _placed(panels: Sequence[Panel]) -> Iterator[Manifest]:
-    """In rows from left to right, each as high as its first panel."""
+    """Place the panels in rows from left to right. A row is as high as its first panel."""
     x = y = height = 0
     for number, panel in enumerate(panels, 1):
         if x + panel.width > _COLUMNS:

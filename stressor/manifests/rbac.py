@@ -1,4 +1,4 @@
-"""Roles for the logins that stressor uses: what `checks.rbac` lists, and nothing more."""
+"""Least-privilege RBAC manifests, generated from the permissions that preflight's RBAC check lists."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,7 +12,7 @@ _API = "rbac.authorization.k8s.io"
 
 
 class Profile(StrEnum):
-    """Whom a role is for."""
+    """A preset of permissions."""
 
     READONLY = "readonly"
     RUN = "run"
@@ -21,8 +21,7 @@ class Profile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Extras:
-    """What only some sites need. `api_load`: phases of kind api; `ceph`: a Ceph that is asked where
-    volumes are; `openshift`: quotas of a whole cluster."""
+    """Optional permissions: for phases of kind api, Ceph placement queries, and OpenShift cluster quotas."""
 
     api_load: bool = False
     ceph: bool = False
@@ -30,8 +29,11 @@ class Extras:
 
 
 def needs(profile: Profile, extras: Extras) -> tuple[Need, ...]:
-    """Every access of the profile. The namespace of a run is made by it and has a new name each
-    time, so what a run needs in there it needs everywhere: a role knows no patterns of names."""
+    """List the permissions of a profile.
+
+    Each run creates a namespace with a new name and RBAC cannot match name patterns, so a run's namespaced permissions
+    are granted cluster-wide.
+    """
     sites = {"cluster_quotas": extras.openshift, "ceph": extras.ceph}
     if profile is Profile.READONLY:
         return looked_at(storage_class=True, **sites)
@@ -41,8 +43,7 @@ def needs(profile: Profile, extras: Extras) -> tuple[Need, ...]:
 
 
 def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, ...]:
-    """A service account `stressor-PROFILE` in `namespace`, its roles and their bindings, in the
-    order in which they can be applied."""
+    """Build the service account `stressor-PROFILE` with its roles and bindings, in apply order."""
     name = f"stressor-{profile}"
     wanted = needs(profile, extras)
     account = {"kind": "ServiceAccount", "name": name, "namespace": namespace}
@@ -59,7 +60,7 @@ def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, .
 
 
 def _role(name: str, place: str, wanted: Sequence[Need], account: Mapping[str, str]) -> Iterator[Manifest]:
-    """The role for a namespace, or for the cluster where `place` is empty, and its binding."""
+    """Build the Role for `namespace`, or the ClusterRole if it is empty, and its binding."""
     here = [need for need in wanted if need.namespace == place and not _is_covered(need, wanted)]
     if not here:
         return
@@ -81,13 +82,13 @@ def _role(name: str, place: str, wanted: Sequence[Need], account: Mapping[str, s
 
 
 def _is_covered(need: Need, wanted: Sequence[Need]) -> bool:
-    """Whether the same is needed of all such objects everywhere."""
+    """Return whether a cluster-wide permission for all such objects already includes this one."""
     of_all = replace(need, namespace="", name="")
     return need != of_all and of_all in wanted
 
 
 def _rules(here: Sequence[Need]) -> Iterator[Mapping[str, object]]:
-    """One for each resource, and one more where only some of its objects are meant."""
+    """Build one rule per resource, and one more for each named object."""
     verbs = defaultdict(list)
     for need in here:
         resource = f"{need.resource}/{need.subresource}" if need.subresource else need.resource

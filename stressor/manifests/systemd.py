@@ -1,5 +1,3 @@
-"""A service that starts `stressor nightly` on this machine, and a timer that starts it."""
-
 import re
 from dataclasses import dataclass
 
@@ -11,9 +9,11 @@ _BARE = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """What is run, by paths that are `usable`, and as whom. `python` is the interpreter that has
-    stressor: its script may lie anywhere. `max_duration` is written as for
-    `stressor run`, and `max_duration_s` says the same in seconds."""
+    """Options for the systemd service. Paths must pass `is_safe_unit_path`.
+
+    `python` is the interpreter that has stressor installed; its console script may be anywhere. `max_duration` is the
+    literal for `stressor run`, and `max_duration_s` the same in seconds.
+    """
 
     python: str
     phases_path: str
@@ -25,13 +25,12 @@ class Service:
 
 
 def usable(path: str) -> bool:
-    """Whether it is absolute and means the same everywhere in a unit file, without quotes."""
+    """Return whether `path` is absolute and needs no quoting anywhere in a unit file."""
     return _PATH.fullmatch(path) is not None
 
 
 def _word(text: str) -> str:
-    """Printable text as one word of a command line, in which systemd puts nothing in
-    (systemd.service(5), "Command lines")."""
+    """Quote printable text as one argument that systemd does not expand (systemd.service(5), "Command lines")."""
     if _BARE.fullmatch(text):
         return text
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
@@ -39,8 +38,7 @@ def _word(text: str) -> str:
 
 
 def service(told: Service) -> str:
-    """The text of a .service file. Never two at a time, and none again by itself: a timer starts
-    it, or somebody by hand."""
+    """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
     words = (told.phases_path, "--max-duration", told.max_duration, *told.more.words)
     return f"""\
 [Unit]
@@ -53,17 +51,17 @@ Type=exec
 User={told.user}
 Environment=STRESSOR_STATE=%S/stressor
 Environment=STRESSOR_INVENTORY={told.inventory_path}
-# Whether a drill that failed forbids the run is for the run to say.
+# The run decides whether a failed drill blocks it.
 ExecStartPre=-{told.python} -m stressor drill
 ExecStart={told.python} -m stressor nightly {" ".join(map(_word, words))}
 
-# Exit codes 98 and 99 are for people: nothing may start load again.
+# Exit codes 98 and 99 need an operator: never restart the load automatically.
 Restart=no
 TimeoutStartSec={DRILL_S}
-# The run refuses what would take longer. This ends one that hangs.
+# The run refuses a plan that takes longer. This limit stops a run that hangs.
 RuntimeMaxSec={whole_s(told.max_duration_s, told.more)}
-# Only the night itself is told to stop, and tells its run: that needs its SSH
-# connections to prove that the load is dead.
+# Send SIGTERM to the main process only, which stops the run. The run needs its
+# SSH connections to prove that the load is dead.
 KillMode=mixed
 TimeoutStopSec={STOP_S}
 
@@ -73,10 +71,10 @@ UMask=0077
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 ProtectSystem=strict
-# Keys and kubeconfigs may lie there. Leave this out where a login needs a cache
-# at home, as those of aws and gcloud do.
+# Keys and kubeconfigs may be in a home directory. Remove this line if a
+# credential plugin, such as aws or gcloud, writes a cache there.
 ProtectHome=read-only
-# Ansible, which reads some inventories, does not start without such a folder.
+# Ansible, which reads some inventories, needs a writable temporary directory.
 Environment=ANSIBLE_LOCAL_TEMP=/tmp
 PrivateTmp=yes
 PrivateDevices=yes
@@ -96,15 +94,15 @@ SystemCallArchitectures=native
 
 
 def timer(on_calendar: str) -> str:
-    """The text of a .timer file for the service of the same name."""
+    """Render the .timer file for the service of the same name."""
     return f"""\
 [Unit]
-Description=when stressor runs
+Description=Schedule for stressor nightly
 
 [Timer]
 OnCalendar={on_calendar}
-# A night that was missed stays missed: load must not start at nine in the
-# morning because this machine did.
+# Skip a missed run: load must not start during working hours just because
+# this machine booted then.
 Persistent=false
 
 [Install]

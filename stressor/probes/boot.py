@@ -1,5 +1,3 @@
-"""What a host says of its boot, and the commands that change its next one."""
-
 import re
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -12,7 +10,7 @@ from stressor.probes import psi_support
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _PROGRAMS = {"update-grub": Loader.GRUB, "grubby": Loader.GRUBBY, "rpm-ostree": Loader.RPM_OSTREE}
 
-# A kubelet that is down at the moment has left its pods running, and their folder.
+# A kubelet that is down has left its pods running, and their directory.
 _LOOK = """\
 read -r id </proc/sys/kernel/random/boot_id && echo "boot_id=$id"
 echo "uid=$(id -u)"
@@ -43,24 +41,24 @@ update-grub
         Loader.RPM_OSTREE: ("rpm-ostree kargs --delete-if-present=psi={other} --append-if-missing=psi={bit}\n"),
     }
 )
-"""What is printed to paste is what is run. Sources: grubby(8); rpm-ostree(1); Debian's
-grub-mkconfig, which reads /etc/default/grub.d. Only 0 and 1 are ever put in."""
+"""The printed commands are the ones that run. Only 0 and 1 are substituted. Sources: grubby(8), rpm-ostree(1), and
+Debian's grub-mkconfig, which reads /etc/default/grub.d."""
 
-# An order that comes late, twice, or to another machine finds another boot, and does nothing.
+# A command that arrives late, twice or on another machine sees another boot ID and does nothing.
 _SAME_BOOT = """\
 set -e
 read -r id </proc/sys/kernel/random/boot_id
-[ "$id" = "$1" ] || { echo "this is another boot than the one that was looked at" >&2; exit 78; }
+[ "$id" = "$1" ] || { echo "the boot ID has changed since the host was inspected" >&2; exit 78; }
 """
 
 
 def argv() -> tuple[str, ...]:
-    """What to run on the host; it changes nothing."""
+    """Build the read-only command that reports a host's boot state."""
     return joined((script_argv("boot", _LOOK, *_PROGRAMS), psi_support.argv()))
 
 
 def parse(text: str) -> Boot | None:
-    """None when the answer did not arrive whole, or names no boot."""
+    """Returns None if the output is truncated or has no boot ID."""
     facts, support = parse_facts("boot", text), psi_support.parse(text)
     if facts is None or support is None or not _ID.fullmatch(boot_id := facts.one("boot_id") or ""):
         return None
@@ -80,18 +78,20 @@ def parse(text: str) -> Boot | None:
 
 
 def aborts_argv(state_dir: str, run: str) -> tuple[str, ...]:
-    """Prints a line with its time for the last kill of `run` on the host, and one for that of all
-    runs (guard/kill.sh writes their proofs anew each time)."""
+    """Build a command that prints the time of the last kill of `run`, and of all runs, on a host.
+
+    guard/kill.sh rewrites these proof files on every kill.
+    """
     script = 'for file; do [ ! -e "$file" ] || stat -c "%n %y" "$file" || exit; done'
     return ("sh", "-c", script, "sh", *(f"{state_dir}/{one}/proof" for one in (run, "all")))
 
 
 def set_argv(boot: Boot, loader: Loader, *, on: bool) -> tuple[str, ...]:
-    """Have the host that is in `boot` start with PSI on or off from its next boot on."""
+    """Build the command that turns PSI on or off from the next boot. It acts only during `boot`."""
     setting = SETTINGS[loader].format(bit=int(on), other=int(not on))
     return script_argv("boot", _SAME_BOOT + setting, boot.boot_id)
 
 
 def reboot_argv(boot: Boot) -> tuple[str, ...]:
-    """End `boot` in good order. The answer may get lost in that."""
+    """Build the command for an orderly reboot. Its response may be lost."""
     return script_argv("boot", _SAME_BOOT + "systemctl --no-block reboot", boot.boot_id)

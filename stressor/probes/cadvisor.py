@@ -1,9 +1,5 @@
-"""What a kubelet's page /metrics/cadvisor says of pressure: how many cgroups it reports, and which
-series of container_pressure_* it has.
-
-cAdvisor writes container_last_seen once for every cgroup that it reports, whatever else is switched
-off, and each series of pressure for the same ones (metrics/prometheus.go).
-"""
+"""cAdvisor writes one container_last_seen series for every cgroup that it reports, whatever else is disabled, and
+pressure series for the same cgroups (metrics/prometheus.go)."""
 
 import re
 from dataclasses import dataclass
@@ -16,11 +12,10 @@ _LABEL = re.compile(rb'(\w+)="((?:[^"\\]|\\.)*)"')
 
 @dataclass(frozen=True, slots=True)
 class CadvisorPage:
-    """One page, counted.
+    """Counts from a kubelet's /metrics/cadvisor.
 
-    `around`: those of the `cgroups` that belong to a pod and are none of its containers. `pressure`
-    counts series, `moved` those of them above zero: some kubelets write zeros where the
-    kernel measures nothing (kubernetes#136333).
+    `pod_level` of the `cgroups` belong to a pod but are not containers. `pressure` counts series and `nonzero` those
+    above zero: some kubelets write zeros when the kernel has no PSI (kubernetes#136333).
     """
 
     cgroups: int
@@ -30,9 +25,9 @@ class CadvisorPage:
 
 
 def parse(page: bytes) -> CadvisorPage | str:
-    """The page's counts, or why there are none: one without any cgroup says nothing (I4)."""
+    """Return the counts, or the reason why there are none. A page without cgroups is unknown, not zero (I4)."""
     cgroups = around = pressure = moved = 0
-    # Line by line: a page of 100 MB is not copied.
+    # Read line by line to avoid copying a 100 MB page.
     for line in BytesIO(page):
         if line.startswith(_SEEN):
             cgroups += 1
@@ -44,16 +39,16 @@ def parse(page: bytes) -> CadvisorPage | str:
             except ValueError:
                 return f"not a metric: {line[:100].decode('utf-8', 'replace')}"
     if not cgroups:
-        return "the page names no cgroup"
+        return "the response lists no cgroups"
     return CadvisorPage(cgroups, around, pressure, moved)
 
 
 def _is_around(line: bytes) -> bool:
-    """A pod's own cgroup, or its sandbox, which CRI-O calls POD and containerd nothing."""
+    """Match a pod's cgroup or its sandbox, which CRI-O names POD and containerd leaves unnamed."""
     labels = dict(_LABEL.findall(line))
     return bool(labels.get(b"pod")) and labels.get(b"container", b"") in (b"", b"POD")
 
 
 def _value(line: bytes) -> float:
-    """The number behind the labels; a time stamp may follow. Raises ValueError."""
+    """Parse the value after the labels, ignoring a timestamp. Raises ValueError."""
     return float(line.rpartition(b"} ")[2].partition(b" ")[0])

@@ -1,24 +1,22 @@
-"""What a crossover measures on a host: how busy its CPUs are, and what a command prints."""
-
 import math
 from dataclasses import dataclass
 
 CPU = "cpu_busy_ratio"
 CPU_ARGV = ("head", "-n", "1", "/proc/stat")
 _TICKS, _IDLE, _IOWAIT = 7, 3, 4
-"""Of proc(5)'s columns, user to softirq. Guests are part of user, and stolen time is not ours."""
+"""The columns user to softirq of proc(5). Guest time is part of user; steal time is excluded."""
 
 
 @dataclass(frozen=True, slots=True)
 class Benchmark:
-    """A command whose last line is a number; times `factor` it has the unit of `name`."""
+    """A command whose last output line is a number. Multiplied by `factor`, it has the unit in `name`."""
 
     name: str
     argv: tuple[str, ...]
     factor: float = 1.0
 
     def parse(self, text: str) -> float | None:
-        """None for anything but a finite number."""
+        """Returns None unless the result is a finite number."""
         try:
             value = float(text.strip().rpartition("\n")[2]) * self.factor
         except ValueError:
@@ -27,14 +25,16 @@ class Benchmark:
 
 
 def sched_pipe(loops: int) -> Benchmark:
-    """Microseconds of one round trip between two processes. perf prints the seconds of all, to the
-    millisecond (perf-bench(1))."""
+    """Measure the microseconds per round trip between two processes.
+
+    perf prints the total in seconds, to the millisecond (perf-bench(1)).
+    """
     argv = ("perf", "bench", "-f", "simple", "sched", "pipe", "-l", str(loops))
     return Benchmark("sched_pipe_us", argv, 1e6 / loops)
 
 
 def cpu_busy_ratio(before: str, after: str) -> float | None:
-    """Of all CPUs between two answers to CPU_ARGV; None where one is none, or no time went by."""
+    """Return the CPU utilization between two outputs of CPU_ARGV; None if one is invalid or no time passed."""
     first, last = _ticks(before), _ticks(after)
     if first is None or last is None:
         return None

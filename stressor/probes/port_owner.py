@@ -1,23 +1,21 @@
-"""Who listens on a port of a host, by the kernel's word (proc(5), /proc/net/tcp)."""
-
 from dataclasses import dataclass
 from ipaddress import ip_address
 
 ARGV = ("grep", "-hs", " 0A ", "/proc/net/tcp", "/proc/net/tcp6")
-"""The rows of all listeners. On a host that was logged in to, sshd is one of them."""
+"""Prints all listening sockets (proc(5), /proc/net/tcp). On a host reached over SSH, sshd is among them."""
 _WORD = 4
 
 
 @dataclass(frozen=True, slots=True)
 class PortOwner:
-    """`address` is what it is bound to; `uid` whose socket it is."""
+    """The bound address of a listening socket, and the uid that owns it."""
 
     address: str
     uid: int
 
 
 def owner(rows: str, port: int) -> PortOwner | None:
-    """Who listens on `port`; None: nobody does."""
+    """Return the listener on `port`, or None if there is none."""
     for row in rows.splitlines():
         words = row.split()
         try:
@@ -30,7 +28,6 @@ def owner(rows: str, port: int) -> PortOwner | None:
 
 
 def _address(digits: str) -> str:
-    """The kernel writes each four bytes as a number, the lowest byte first on the machines that
-    Kubernetes runs on, but for s390x."""
+    """The kernel prints 32-bit words in host byte order: little-endian on all Kubernetes platforms but s390x."""
     raw = bytes.fromhex(digits)
     return str(ip_address(b"".join(raw[at : at + _WORD][::-1] for at in range(0, len(raw), _WORD))))

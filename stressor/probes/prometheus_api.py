@@ -1,5 +1,3 @@
-"""What a Prometheus answers to a query, in the JSON of its HTTP API (v1)."""
-
 import json
 import math
 from collections.abc import Iterator, Mapping
@@ -10,15 +8,13 @@ from stressor.core.over_time import Answer, Sampled
 MAX_POINTS = 11_000
 """Per series of a range query. Prometheus has no setting for it; some other servers allow more."""
 _WORDS = 300
-"""Letters that are shown of what a server says in its own words."""
+"""Messages from the server are truncated to this length."""
 _INFO = "PromQL info:"
-"""Begins what is only odd about a query. Prometheus 2.47 to 2.53 says it among the warnings
-(prometheus#14135)."""
+"""Marks a hint about a query. Prometheus 2.47 to 2.53 return these among the warnings (prometheus#14135)."""
 
 
 def parse(status: int, body: bytes) -> Answer:
-    """The series of a matrix, a vector or a scalar. Raises ValueError with what Prometheus says is
-    wrong, or when this is no whole answer of one."""
+    """Parse a matrix, vector or scalar result. Raises ValueError for an error or an incomplete response."""
     document = _document(body)
     if document.get("status") == "success" and status == 200:
         said, infos = (tuple(_texts(document.get(key))) for key in ("warnings", "infos"))
@@ -26,30 +22,29 @@ def parse(status: int, body: bytes) -> Answer:
         odd = tuple(text for text in said if text.startswith(_INFO))
         return Answer(tuple(_series(document.get("data"))), warnings, odd + infos)
     if document.get("status") == "error":
-        raise ValueError(f"Prometheus says: {str(document.get('error'))[:_WORDS]}")
+        raise ValueError(f"Prometheus error: {str(document.get('error'))[:_WORDS]}")
     raise ValueError(_refusal(status))
 
 
 def has_too_many_points(status: int, body: bytes) -> bool:
-    """Whether a range query was rejected for exceeding MAX_POINTS. Query frontends send the same
-    words as Prometheus, but not always as JSON."""
+    """Return whether a range query exceeded MAX_POINTS. Query frontends send the same text, not always as JSON."""
     return status != 200 and b"exceeded maximum resolution" in body
 
 
 def _refusal(status: int) -> str:
     if status in (401, 403):
-        return f"refused ({status}): it wants a login that may query: --token-file"
+        return f"HTTP {status}: pass a token that may run queries with --token-file"
     if 300 <= status < 400:
-        return f"answered {status}: it sends us elsewhere, and no login is taken there"
+        return f"HTTP {status}: redirects are not followed; give the final URL in --prometheus"
     if status == 429:
-        return "answered 429: a gateway limits the request rate; try later, or with fewer queries"
+        return "HTTP 429: a gateway limits the request rate; try later, or with fewer queries"
     if status in (502, 503):
-        return f"answered {status}: Prometheus is not ready, or a gateway cannot reach it; try later"
+        return f"HTTP {status}: Prometheus is not ready, or a gateway cannot reach it; try later"
     if status == 504:
-        return "answered 504: a gateway timed out; use a larger --step, or raise its timeout"
+        return "HTTP 504: a gateway timed out; use a larger --step, or raise its timeout"
     if status == 404:
-        return "answered 404: check the address in --prometheus, including any path prefix"
-    return f"answered {status}, which is no answer of a Prometheus"
+        return "HTTP 404: check the address in --prometheus, including any path prefix"
+    return f"HTTP {status}: not a Prometheus API response"
 
 
 def _document(body: bytes) -> Mapping[str, object]:
@@ -77,7 +72,7 @@ def _series(data: Any) -> Iterator[Sampled]:
         else:
             yield from (Sampled(_labels(one), tuple(_many(one))) for one in result)
     except (TypeError, KeyError, AttributeError, ValueError, OverflowError) as error:
-        raise ValueError("not a whole answer of a Prometheus") from error
+        raise ValueError("incomplete Prometheus response") from error
 
 
 def _labels(one: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
@@ -85,7 +80,7 @@ def _labels(one: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
 
 
 def _one(one: Mapping[str, object]) -> Iterator[tuple[float, float | None]]:
-    """A native histogram has no value of its own."""
+    """A native histogram has no `value`."""
     if "value" in one:
         yield _value(one["value"])
 
@@ -95,7 +90,7 @@ def _many(one: Mapping[str, Any]) -> Iterator[tuple[float, float | None]]:
 
 
 def _value(pair: Any) -> tuple[float, float | None]:
-    """NaN and infinity come as text, like every value; both are no figures."""
+    """All values arrive as text. NaN and infinity become None."""
     at, text = pair
     value = float(text)
     return float(at), value if math.isfinite(value) else None

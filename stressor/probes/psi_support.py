@@ -1,5 +1,3 @@
-"""What a host says of pressure (PSI): the answer of psi_support.sh."""
-
 import re
 
 from stressor.core.psi_status import RESOURCES, Support
@@ -9,16 +7,16 @@ from stressor.probes.host_scripts import shipped
 NAME = "psi-support"
 _SOME = re.compile(r"some avg10=\S+ avg60=\S+ avg300=\S+ total=\d+")
 _CGROUPS = {"cgroup2": 2, "tmpfs": 1, "cgroup": 1}
-"""File system at /sys/fs/cgroup, as kubelets tell the version (hybrid set-ups are v1)."""
+"""The cgroup version by the file system at /sys/fs/cgroup, as kubelets detect it. Hybrid setups are v1."""
 
 
 def argv() -> tuple[str, ...]:
-    """What to run on the host. Root is not needed."""
+    """Build the command that runs psi_support.sh. It does not need root."""
     return script_argv(NAME, shipped("psi_support"))
 
 
 def parse(text: str) -> Support | None:
-    """None when the answer did not arrive whole."""
+    """Returns None if the output is truncated."""
     facts = parse_facts(NAME, text)
     if facts is None:
         return None
@@ -27,7 +25,7 @@ def parse(text: str) -> Support | None:
         kernel=facts.one("kernel") or "",
         built_in=_option(facts, "CONFIG_PSI"),
         off_by_default=_option(facts, "CONFIG_PSI_DEFAULT_DISABLED"),
-        # Of several, the kernel heeds the last.
+        # The kernel uses the last value.
         boot=(boot or ("",))[-1] if facts.one("cmdline") else None,
         unread={name: _unread(lines) for name in RESOURCES if (lines := facts.all(name))},
         cgroup=_CGROUPS.get(facts.one("cgroup") or ""),
@@ -35,13 +33,13 @@ def parse(text: str) -> Support | None:
 
 
 def _option(facts: Facts, name: str) -> bool | None:
-    """None where no line of the configuration was found at all."""
+    """Returns None if no kernel configuration was found."""
     lines = facts.all("config")
     return f"{name}=y" in lines if lines else None
 
 
 def _unread(lines: tuple[str, ...]) -> str:
-    """Empty for a file that was read; else the system's words at the end of `cat: FILE: words`."""
+    """Return empty if the file was read, else the error at the end of `cat: FILE: error`."""
     if any(map(_SOME.fullmatch, lines)):
         return ""
-    return lines[0].rpartition(": ")[2][:60] or "no total in it"
+    return lines[0].rpartition(": ")[2][:60] or "no total in the file"

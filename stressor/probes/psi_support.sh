@@ -1,7 +1,6 @@
 # shellcheck shell=sh
-# What a kernel says of pressure (PSI): whether it was built with it, what it was booted with, and
-# what reading the files answers. Only a read tells: some kernels show the files and answer the read
-# with EOPNOTSUPP (prometheus/node_exporter#1961).
+# Report the kernel's PSI build options, its boot argument, and the result of reading the pressure files. Only a read is
+# conclusive: some kernels list the files but return EOPNOTSUPP (prometheus/node_exporter#1961).
 kernel=$(uname -r)
 echo "kernel=$kernel"
 for file in /proc/config.gz "/boot/config-$kernel" "/lib/modules/$kernel/config"; do

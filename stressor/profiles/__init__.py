@@ -1,1 +1,1 @@
-"""CPU profiles of Go programs: read, compared and drawn. Pure: bytes in, values and text out."""
+"""Collect, decode, compare and draw CPU profiles of Go programs."""

@@ -1,9 +1,8 @@
-"""Which function became slower, from two CPU profiles of a program.
+"""Compare two CPU profiles of a program, and find the functions that regressed.
 
-Shares are of a core's time while it was recorded, which is what `top` shows: CPU time by duration
-and, where that is told, by cores. Neither view of a change is enough alone. By CPU time everything
-grows with the load, or shrinks on a busy machine; by share of the program's own time everything
-grows when one function vanishes. So a function has changed by what both views agree on.
+A share is CPU time divided by the duration, as in `top`, and by the core count if given. Absolute CPU time grows with
+load and shrinks on a busy machine; the fraction of the program's time grows whenever another function disappears. A
+function's change is therefore the part on which both views agree.
 """
 
 import math
@@ -16,20 +15,19 @@ from stressor.profiles.stacks import Spent, by_function
 from stressor.profiles.truncation import compute_hidden_time
 
 CHANCE = 4.0
-"""Standard errors (two-proportion z-test) that a change must exceed. Samples are taken by chance,
-and profiles have hundreds of functions: beyond 4 lies one in 30,000 that did not grow."""
+"""Standard errors (two-proportion z-test) that a change must exceed. Profiles have hundreds of functions; one unchanged
+function in 30,000 exceeds 4 by chance."""
 LEAST = 0.005
-"""How much of the program's CPU time a change must be at least. In a recording of half an hour
-chance explains next to nothing, and two runs still differ by as much."""
+"""The smallest reported change, as a fraction of the program's CPU time. Two half-hour recordings, which have almost no
+sampling noise, still differ by this much."""
 BLIND = 0.15
-"""What got getAllocationPods of kubelet 1.33 found was 15 % of the kubelet's CPU time (Red Hat,
-performance of OpenShift 4.20). Profiles that would not show as much show nothing."""
+"""Profiles that cannot detect a change of this size are inconclusive. The getAllocationPods regression in kubelet 1.33
+was 15 % of its CPU time (Red Hat, performance of OpenShift 4.20)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """One of two recordings: the CPU time that was taken, what one core, or all, could have given,
-    and what one sample stands for."""
+    """Totals of one recording: CPU time used, CPU time available (one core or all), and time per sample."""
 
     busy_ns: int
     room_ns: int
@@ -37,7 +35,7 @@ class Side:
 
     @property
     def busy(self) -> float:
-        """The program's share."""
+        """The program's share of the available CPU time."""
         return self.busy_ns / self.room_ns
 
     @property
@@ -47,8 +45,11 @@ class Side:
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """Two recordings side by side. `timed`: shares are of a core's time, or with `cores` of a whole
-    machine's; else some duration is unknown, and they are of each program's own CPU time."""
+    """The common scale of two recordings.
+
+    If `timed`, shares are of one core, or of the whole machine with `cores`. Otherwise a duration is unknown, and
+    shares are of each program's CPU time.
+    """
 
     before: Side
     after: Side
@@ -57,7 +58,7 @@ class Pair:
 
     @property
     def unit(self) -> str:
-        """What a share is a share of, after `%`."""
+        """The text that follows `%`."""
         if not self.timed:
             return "of the program's CPU time"
         return "of a core" if self.cores is None else "of all cores"
@@ -66,18 +67,17 @@ class Pair:
         return before_ns / self.before.room_ns, after_ns / self.after.room_ns
 
     def change(self, before_ns: int, after_ns: int) -> float:
-        """How much of the share came, or went if negative; 0 for what load or chance explains."""
+        """Return the change in share, or 0 if load or sampling noise explains it."""
         if not self._beyond_chance(before_ns, after_ns):
             return 0.0
         before, after = self.shares(before_ns, after_ns)
-        # As if the program had taken as much CPU time as before.
+        # Normalize to the program's earlier total CPU time.
         alike = after * self.before.busy / self.after.busy
         return max(min(after, alike) - before, 0.0) + min(max(after, alike) - before, 0.0)
 
     @property
     def visible(self) -> float:
-        """The part of the program's CPU time from which on a new function is no chance: where
-        `_beyond_chance` begins for one that was not there before."""
+        """The smallest fraction of the program's CPU time at which a new function is significant."""
         own, other = self.before.samples, self.after.samples
         return max(CHANCE**2 / (own + CHANCE**2 * other / (own + other)), LEAST)
 
@@ -93,8 +93,7 @@ class Pair:
 @wire.names("name self_before self_after cumulative_before cumulative_after change")
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A function whose share has changed: by itself, and with all that it called. `change` is that
-    of the latter, as Pair.change has it."""
+    """A function's self and cumulative shares in both profiles. `change` is that of the cumulative share."""
 
     name: str
     self_before: float
@@ -105,18 +104,20 @@ class Change:
 
     @property
     def weight(self) -> float:
-        """The change, times the part of the function that it makes up. What is new or slower comes
-        before its callers, which have only grown with it, and before what else they call."""
+        """The change times the fraction of the function that it makes up.
+
+        This ranks a new or slower function above its callers, which only grew with it, and their other callees.
+        """
         return self.change * part(self.cumulative_before, self.change)
 
 
 def part(before: float, change: float) -> float:
-    """How much of a function is growth, 1 for a new one; or how much of it has gone."""
+    """Return the fraction of a function that was added (1 for a new one) or removed."""
     return abs(change) / max(before, before + change)
 
 
 def pair(before: Profile, after: Profile, cores: tuple[int, int] | None = None) -> Pair:
-    """`cores` are those of the two machines; without them a share is of one core."""
+    """`cores` are the core counts of the two machines. Without them, shares are of one core."""
     one, other = cores or (1, 1)
     if before.duration_ns is None or after.duration_ns is None:
         return Pair(_side(before, before.busy_ns), _side(after, after.busy_ns), timed=False)
@@ -125,7 +126,7 @@ def pair(before: Profile, after: Profile, cores: tuple[int, int] | None = None) 
 
 
 def changes(before: Profile, after: Profile, scale: Pair) -> tuple[Change, ...]:
-    """Functions that changed: which to look at first comes first, the ones that shrank last."""
+    """Return the changed functions: the most likely cause first, those that shrank last."""
     old, new = by_function(before.stacks), by_function(after.stacks)
     found = []
     for name in {**new, **old}:
@@ -161,9 +162,9 @@ def find_unverifiable(candidates: Sequence[Change], before: Profile, after: Prof
 
 
 def way_to(name: str, before: Profile, after: Profile, scale: Pair) -> Stack:
-    """The calls, outermost first, by which most of a function's growth came about; `name` last."""
+    """Return the call path, outermost first and ending in `name`, that explains most of its growth."""
     grown: dict[Stack, float] = {}
-    # As Pair.change has it: growth is what both views agree on.
+    # As in `ProfileScale.compute_change`, growth is the part on which both views agree.
     now = min(1 / scale.after.room_ns, scale.before.busy / scale.after.busy_ns)
     for profile, unit in ((after, now), (before, -1 / scale.before.room_ns)):
         for stack, spent_ns in profile.stacks.items():

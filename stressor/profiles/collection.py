@@ -1,7 +1,6 @@
-"""Profiles that were recorded at one time, with what is needed to compare them with another
-night's.
+"""Profiled components, and collections of profiles that were recorded at the same time.
 
-A collection is a folder: the profiles as they came, and LISTING, which says what each of them is.
+A collection is a directory with the raw profiles and INDEX_FILE, which describes each of them.
 """
 
 import json
@@ -15,19 +14,21 @@ from stressor.errors import ProfileError
 from stressor.profiles.components import Component
 from stressor.profiles.decode import MOST_STACKS, Profile, Stack
 
-T = TypeVar("T", "Collection", "Recording")
+T = TypeVar("T", "ProfileCollection", "ProfileRecording")
 
 LISTING = "collection.json"
 SCHEMA = 1
 NO_SAMPLES = "no samples"
-"""How `decode` refuses the profile of a program that took no CPU time."""
+"""The start of the decoder's error for a program that used no CPU time."""
 MOST_MERGED_STACKS = 4 * MOST_STACKS
-"""Of all hosts together. Those of one program repeat from host to host."""
+"""For all hosts together. The stacks of one program repeat from host to host."""
 
 
 class State(StrEnum):
-    """What came of one component on one host. IDLE: it took no CPU time, as a scheduler that does
-    not lead may. ABSENT: it does not run there."""
+    """The result for one component on one host.
+
+    IDLE: it used no CPU time, like a scheduler that is not the leader. ABSENT: it does not run there.
+    """
 
     RECORDED = "recorded"
     IDLE = "idle"
@@ -38,8 +39,11 @@ class State(StrEnum):
 @wire.names("component host state file why remedy version")
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """`file` is a name in the folder, where there is a profile; else `why` there is none, and
-    `remedy`. An empty version is not known."""
+    """The result of profiling one component on one host.
+
+    `file` is the profile's name in the directory. Without one, `reason` and `remedy` explain why. An empty `version` is
+    unknown.
+    """
 
     component: Component
     host: str
@@ -53,8 +57,10 @@ class Recording:
 @wire.names("cluster began_unix_s seconds run phase recordings")
 @dataclass(frozen=True, slots=True)
 class Collection:
-    """`seconds` is how long each was recorded. `run` is what this machine had running meanwhile,
-    and `phase` whose load was waited for; empty: none that is known."""
+    """Profiles recorded together, each for `seconds`.
+
+    `run` was active on this machine at the time, and `phase` is the one that was waited for. Both may be empty.
+    """
 
     cluster: str
     began_unix_s: float
@@ -64,13 +70,12 @@ class Collection:
     recordings: tuple[Recording, ...]
 
     def of(self, component: Component) -> dict[str, Recording]:
-        """Its recordings, by host."""
+        """Return the component's recordings by host."""
         return {one.host: one for one in self.recordings if one.component is component}
 
     @property
     def lacking(self) -> tuple[Component, ...]:
-        """Components of which some host has no profile that should have one, or none runs at
-        all."""
+        """The components that lack an expected profile on some host, or that run on no host."""
         components = dict.fromkeys(one.component for one in self.recordings)
         return tuple(one for one in components if _lacks(self.of(one).values()))
 
@@ -81,16 +86,16 @@ def _lacks(recordings: Iterable[Recording]) -> bool:
 
 
 def as_json(collection: Collection) -> str:
-    """The text of LISTING."""
+    """Serialize to the content of INDEX_FILE."""
     return json.dumps({"schema": SCHEMA, **wire.to_dict(collection)}, indent=2) + "\n"
 
 
 def parse(text: str) -> Collection:
-    """What `as_json` has written. Raises ProfileError for anything else."""
+    """Parse the content of INDEX_FILE. Raises ProfileError if it is invalid."""
     try:
         said = userfile.parse_json(text)
         if said.pop("schema") != SCHEMA:
-            raise ProfileError(f"{LISTING} is of another version of stressor")
+            raise ProfileError(f"{LISTING} was written by another version of stressor")
         recordings = tuple(map(_recording, said.pop("recordings")))
         return _typed(wire.from_dict(Collection, {**said, "recordings": recordings}))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -103,7 +108,7 @@ def _recording(said: dict[str, Any]) -> Recording:
 
 
 def _typed(made: T) -> T:
-    """What was `made`, if each field is what it says: JSON may hold anything. Raises TypeError."""
+    """Return `record` if every field has its declared type. Raises TypeError."""
     for field in wire.get_fields(type(made)):
         expected = get_origin(field.annotation) or field.annotation
         if not isinstance(getattr(made, field.attribute), expected):
@@ -112,15 +117,17 @@ def _typed(made: T) -> T:
 
 
 def merged(profiles: Iterable[Profile], idle_ns: int = 0) -> Profile:
-    """One profile of a component on several hosts: shares of a core are their mean then. `idle_ns`:
-    how long others were recorded that took no CPU time. Raises ProfileError for too many."""
+    """Merge a component's profiles from several hosts; shares of a core become their mean.
+
+    `idle_ns` is the recording time of hosts that used no CPU. Raises ProfileError for too many stacks.
+    """
     stacks: dict[Stack, int] = {}
     ends: list[Profile] = []
     for one in profiles:
         for stack, spent_ns in one.stacks.items():
             stacks[stack] = stacks.get(stack, 0) + spent_ns
         if len(stacks) > MOST_MERGED_STACKS:
-            raise ProfileError(f"more than {MOST_MERGED_STACKS} different stacks: compare fewer")
+            raise ProfileError(f"more than {MOST_MERGED_STACKS} distinct stacks: compare fewer hosts")
         ends.append(Profile({}, one.period_ns, one.duration_ns, one.began_ns))
     lasted = [one.duration_ns for one in ends if one.duration_ns is not None]
     began = [one.began_ns for one in ends if one.began_ns is not None]
@@ -133,13 +140,12 @@ def merged(profiles: Iterable[Profile], idle_ns: int = 0) -> Profile:
 
 
 def versions(recordings: Iterable[Recording]) -> tuple[str, ...]:
-    """Those that are known, each once."""
+    """Return the distinct known versions, sorted."""
     return tuple(sorted({one.version for one in recordings if one.version}))
 
 
 def common(before: Collection, after: Collection, component: Component) -> Iterator[str]:
-    """Hosts of which both collections know what the component did. Who leads may have changed: that
-    it was idle or not there is knowledge, too."""
+    """Yield the hosts with a result in both collections. Idle and absent count, because leaders change."""
     old, new = before.of(component), after.of(component)
     for host in old:
         if host in new and State.MISSING not in (old[host].state, new[host].state):

@@ -1,9 +1,5 @@
-"""From a pprof profile (profile.proto of github.com/google/pprof) to CPU time by stack.
-
-Two passes over the protocol buffer, as samples come before the tables that they point into. What is
-counted has a limit, so that no input makes this take more than 100 MiB: Python keeps a number of
-one byte in forty.
-"""
+"""Decoding takes two passes, because samples precede the tables that they refer to. The limits keep memory under 100
+MiB for any input: Python needs about 40 bytes for a one-byte number."""
 
 from array import array
 from collections.abc import Mapping
@@ -14,41 +10,40 @@ from stressor.profiles.names import printable
 from stressor.profiles.wire import fields, numbers, signed, unpacked
 
 Stack = tuple[str, ...]
-"""Names of functions, the outermost first. Inlined ones are functions like any other."""
+"""Function names, outermost first. Inlined functions are ordinary frames."""
 
 CPU = "cpu/nanoseconds"
 UNKNOWN = "[unknown]"
 """A function without a name, as perf writes it."""
 
 MOST_STACKS = 60_000
-"""Different ones. 30 s of 20 busy cores are as many samples, and most stacks repeat."""
+"""Distinct stacks. 30 s on 20 busy cores give this many samples, and most stacks repeat."""
 MOST_FRAMES = 2_000_000
-"""Calls in all samples together, 33 in each."""
+"""Frames in all samples together, at 33 per sample."""
 MOST_DEPTH = 1024
-"""Go records the innermost 64 calls of a stack (maxCPUProfStack); inlined functions come on top."""
+"""Go records the innermost 64 calls (maxCPUProfStack); inlined functions add to that."""
 MOST_ENTRIES = 80_000
-"""Functions, and places in code: a kubelet has about as many functions, and calls few of them."""
+"""Functions or locations. A kubelet has about this many functions and calls few of them."""
 MOST_LINES = 200_000
-"""Functions at all places: two or three each, by what is inlined."""
+"""Lines of all locations: two or three each, because of inlining."""
 MOST_STRINGS = 400_000
-"""Names of functions and files, and labels."""
+"""Function names, file names and labels."""
 MOST_NAME_BYTES = 4 * 2**20
-"""All names of functions: 50 bytes for each of MOST_ENTRIES."""
+"""All function names together: 50 bytes for each of MAX_TABLE_ENTRIES."""
 LONGEST_NAME_BYTES = 1000
-"""The rest of a name is left out. Those of Kubernetes have 60."""
+"""Longer names are truncated. Kubernetes' are about 60 bytes."""
 MOST_FIELDS = 1_000_000
-"""Entries of all tables together, and samples: the limits above allow no more. This one is for what
-the format does not know, which would take seconds to pass over."""
+"""All table entries and samples. This bounds unknown fields, which could take seconds to skip."""
 MOST_KINDS = 16
-"""What samples may count. Go's profiles count two or four things."""
+"""Go's profiles have two or four sample types."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """CPU time in ns by stack, never without any.
+    """CPU time in ns by stack. Never empty.
 
-    `period_ns` is the CPU time that one sample stands for; `duration_ns` how long was recorded, and
-    `began_ns` since when (Unix). None: the profile does not say.
+    `period_ns` is the CPU time per sample, `duration_ns` the recording time, and `started_ns` its Unix start. None
+    means that the profile does not have the value.
     """
 
     stacks: Mapping[Stack, int]
@@ -58,14 +53,15 @@ class Profile:
 
     @property
     def busy_ns(self) -> int:
-        """All CPU time."""
         return sum(self.stacks.values())
 
 
 @dataclass(slots=True)
 class _Tables:
-    """What samples point into, by id, and the numbers of the profile itself. Strings are kept as
-    the places where they begin and end; `kinds` are pairs of strings."""
+    """The tables that samples refer to, and the profile's scalar fields.
+
+    Strings are stored as offsets. Sample types are pairs of string indexes.
+    """
 
     kinds: list[tuple[int, int]] = field(default_factory=list)
     begins: "array[int]" = field(default_factory=lambda: array("I"))
@@ -79,17 +75,17 @@ class _Tables:
 
 
 def decode(packed: bytes) -> Profile:
-    """The CPU profile in a file's bytes. Raises ProfileError, without the file's name."""
+    """Decode a CPU profile. Raises ProfileError, which does not name the file."""
     data = unpacked(packed)
     tables = _tables(data)
     cpu = _cpu(data, tables)
     stacks = _stacks(data, _frames(data, tables), cpu, len(tables.kinds))
     if not any(stacks.values()):
-        raise ProfileError("no samples: the program took no CPU. Record it under load, or longer")
+        raise ProfileError("no samples: the program used no CPU. Record it under load, or longer")
     if all(name == UNKNOWN for stack in stacks for name in stack):
-        raise ProfileError("no names of functions in it: is it of a program that is not Go's?")
+        raise ProfileError("the profile has no function names. It may not be from a Go program.")
     if tables.period_ns <= 0:
-        raise ProfileError("it does not say how much CPU time a sample stands for")
+        raise ProfileError("the profile has no sampling period")
     return Profile(
         stacks,
         tables.period_ns,
@@ -106,7 +102,7 @@ def _tables(data: bytes) -> _Tables:
             _number(number, signed(value), tables)
         elif number == 1:
             tables.kinds.append(_pair(data, value, end))
-            _most(len(tables.kinds), MOST_KINDS, "kinds of values")
+            _most(len(tables.kinds), MOST_KINDS, "sample types")
         elif number == 4:
             _location(data, value, end, tables)
         elif number == 5:
@@ -130,8 +126,7 @@ def _number(number: int, value: int, tables: _Tables) -> None:
 
 
 def _pair(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """The first two numbers of a message: type and unit of a value, id and name of a function,
-    function and line of a call."""
+    """Read the first two numbers of a ValueType (type, unit), Function (id, name) or Line (function, line)."""
     first = second = 0
     for number, value, stop in fields(data, at, end):
         if number == 1 and stop is None:
@@ -142,7 +137,7 @@ def _pair(data: bytes, at: int, end: int) -> tuple[int, int]:
 
 
 def _location(data: bytes, at: int, end: int, tables: _Tables) -> None:
-    """Its lines are the functions that were inlined there, the innermost first."""
+    """Read a Location. Its lines are the inlined functions, innermost first."""
     own, lines = 0, []
     for number, value, stop in fields(data, at, end):
         if number == 1 and stop is None:
@@ -152,15 +147,15 @@ def _location(data: bytes, at: int, end: int, tables: _Tables) -> None:
             _most(tables.lines + len(lines), MOST_LINES, "inlined functions")
     tables.locations[own] = tuple(lines)
     tables.lines += len(lines)
-    _most(len(tables.locations), MOST_ENTRIES, "places in code")
+    _most(len(tables.locations), MOST_ENTRIES, "code locations")
 
 
 def _cpu(data: bytes, tables: _Tables) -> int:
-    """Which of a sample's values is CPU time."""
+    """Return the index of the CPU time among a sample's values."""
     kinds = ["/".join(_text(data, tables, index) for index in kind) for kind in tables.kinds]
     if CPU not in kinds:
         found = ", ".join(printable(kind[:40]) for kind in kinds)
-        raise ProfileError(f"no CPU profile: it counts {found or 'nothing'}")
+        raise ProfileError(f"not a CPU profile: it counts {found or 'nothing'}")
     return kinds.index(CPU)
 
 
@@ -171,7 +166,7 @@ def _text(data: bytes, tables: _Tables, index: int) -> str:
 
 
 def _frames(data: bytes, tables: _Tables) -> dict[int, Stack]:
-    """The functions at each place, the innermost first. Empties the table of places."""
+    """Return the functions at each location, innermost first. Empties the location table."""
     names = {0: UNKNOWN}
     spent = 0
 
@@ -199,20 +194,20 @@ def _stacks(data: bytes, frames: Mapping[int, Stack], cpu: int, values_each: int
             continue
         places, values = _sample(data, at, end)
         if len(values) != values_each:
-            raise ProfileError("damaged: a sample has more or fewer values than there are kinds")
+            raise ProfileError("damaged: a sample's value count differs from the number of sample types")
         spent_ns = signed(values[cpu])
         if spent_ns < 0:
-            raise ProfileError("CPU time below 0: is it a difference of two profiles?")
+            raise ProfileError("negative CPU time. It may be a diff of two profiles.")
         stack = _stack(places, frames)
         total += len(stack)
         _most(total, MOST_FRAMES, "calls in all samples")
         stacks[stack] = stacks.get(stack, 0) + spent_ns
-        _most(len(stacks), MOST_STACKS, "different stacks")
+        _most(len(stacks), MOST_STACKS, "distinct stacks")
     return stacks
 
 
 def _sample(data: bytes, at: int, end: int) -> tuple[list[int], list[int]]:
-    """Its places, the innermost first, and its values."""
+    """Return a sample's location ids, innermost first, and its values."""
     places: list[int] = []
     values: list[int] = []
     for number, value, stop in fields(data, at, end):
@@ -229,7 +224,7 @@ def _stack(places: list[int], frames: Mapping[int, Stack]) -> Stack:
     found: list[str] = []
     for place in places:
         if place not in frames:
-            raise ProfileError(f"damaged: a sample was taken at a place {place} that is not there")
+            raise ProfileError(f"damaged: a sample refers to the unknown location {place}")
         found += frames[place]
         _most(len(found), MOST_DEPTH, "calls in one stack")
     found.reverse()

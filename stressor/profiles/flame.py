@@ -1,8 +1,7 @@
-"""Flame graphs as one SVG file each: no script, no network, and colours for light and dark.
+"""Render flame graphs as self-contained SVG files: no scripts, no network, light and dark themes.
 
-Callers lie above what they call, as in `go tool pprof -http`. Colours of the differential one are
-those that people know from Brendan Gregg's: red grew, blue shrank; purple is new. Those who called
-what grew are red as well, by how much of them it is.
+Callers are above their callees, as in `go tool pprof -http`. Differential graphs use Brendan Gregg's colours: red grew,
+blue shrank; purple is new. Callers of a grown function are red in proportion.
 """
 
 import zlib
@@ -18,9 +17,9 @@ from stressor.profiles.names import percent, printable, short
 WIDTH, MARGIN, ROW = 1200, 10, 17
 INNER = WIDTH - 2 * MARGIN
 LETTER = 6.7
-"""How wide one is, in px, at this size of a monospaced font."""
+"""The width in px of one character of the monospaced font."""
 MOST_MIB = 16
-"""What frames may take in the file. Those of a profile with 60,000 stacks took a fifth of one."""
+"""Size limit for the frames. Those of a profile with 60,000 stacks took 0.2 MiB."""
 MOST_ELIDED = 40
 
 PACKAGES = 6
@@ -42,18 +41,17 @@ _COLOURS = {
     "p4": ("#f2cf8d", "#735119"),
     "p5": ("#e8cfc0", "#5e4a3f"),
 }
-"""Where a page is light, and where it is dark; `p` are those of packages."""
+"""Fills for the light and dark theme. The `p` classes are for packages."""
 _LEGEND = (
     ("up3", "grew"),
     ("down3", "shrank"),
     ("new", "new"),
-    ("same", "as before, or no more than chance or load explain"),
+    ("same", "unchanged, or explained by noise or load"),
 )
 
 
 def flame(profile: Profile, heading: Sequence[str]) -> str:
-    """One profile; each package has its colour. `heading` are the lines above it. Raises
-    ProfileError for what would be larger than MOST_MIB."""
+    """Render one profile, coloured by package, below the `heading` lines. Raises ProfileError above MAX_SVG_MIB."""
     scale = pair(profile, profile)
     drawn = list(frames({}, profile.stacks, 1 / INNER))
 
@@ -67,8 +65,10 @@ def flame(profile: Profile, heading: Sequence[str]) -> str:
 
 
 def differential(before: Profile, after: Profile, scale: Pair, heading: Sequence[str]) -> str:
-    """`after`, coloured by what has changed, with a list of what only `before` has: that has no
-    width here. `heading` are the lines above it. Raises ProfileError as `flame` does."""
+    """Render `after`, coloured by change, and list the frames that only `before` has.
+
+    Raises ProfileError above MAX_SVG_MIB.
+    """
     drawn = list(frames(before.stacks, after.stacks, 1 / INNER))
 
     def told(frame: Frame) -> str:
@@ -85,7 +85,7 @@ def differential(before: Profile, after: Profile, scale: Pair, heading: Sequence
 
 
 def _changed(frame: Frame, scale: Pair) -> str:
-    """By what part of the frame has come or gone."""
+    """Choose the colour by the fraction of the frame that was added or removed."""
     change = scale.change(frame.before_ns, frame.after_ns)
     if change == 0:
         return "same"
@@ -97,15 +97,15 @@ def _changed(frame: Frame, scale: Pair) -> str:
 
 
 def _package(frame: Frame) -> str:
-    """The same for a package in every graph."""
+    """A package gets the same colour in every graph."""
     path, slash, name = frame.name.partition("[")[0].rpartition("/")
     package = path + slash + name.partition(".")[0]
     return f"p{zlib.crc32(package.encode()) % PACKAGES}"
 
 
 def _gone(missing: Sequence[Frame], scale: Pair, row: int) -> Iterator[str]:
-    """The pane of frames that have no width, each with the colour of its change."""
-    title = f"Only in the profile before, and so not drawn (% {scale.unit}): "
+    """Render the list of removed frames, each with the colour of its change."""
+    title = f"Only in the earlier profile, so not drawn (% {scale.unit}): "
     more = f"the {MOST_ELIDED} largest of {len(missing)}" if len(missing) > MOST_ELIDED else ""
     yield from _texts([title + (more if missing else "nothing")], row)
     for at, frame in enumerate(missing[:MOST_ELIDED], row + 1):
@@ -136,12 +136,12 @@ def _graph(
         )
         letters += len(shown)
         if letters > MOST_MIB * 2**20:
-            raise ProfileError(f"a flame graph of more than {MOST_MIB} MiB: leave out --svg")
+            raise ProfileError(f"the flame graph exceeds {MOST_MIB} MiB: omit --svg")
         yield shown
 
 
 def _label(name: str, left: float, y: int, width: float) -> str:
-    """As much of the name as fits; none where that would be less than three letters."""
+    """Render as much of the name as fits, or nothing if that is under three characters."""
     room = int((width - 6) / LETTER)
     if room < 3:
         return ""

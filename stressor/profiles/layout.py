@@ -1,20 +1,20 @@
-"""Where the frames of a flame graph lie: as wide as their part of the CPU time, callers above."""
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor.profiles.decode import Stack
 
 MOST_LEVELS = 256
-"""Deeper calls are left out: only hostile or endlessly recursive stacks have them."""
+"""Deeper calls are omitted. Only malicious or endlessly recursive stacks have them."""
 _NONE = (0, 0)
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """A function below one way of callers, `depth` many, the innermost of which is `caller`.
-    `left_ns` and `after_ns` are its place and width, in CPU time of the profile that is drawn;
-    `before_ns` is what the other one has there."""
+    """A function at one call path, `depth` calls deep and called by `caller`.
+
+    `left_ns` and `after_ns` are its offset and width, in CPU time of the drawn profile. `before_ns` is its width in the
+    other profile.
+    """
 
     name: str
     caller: str
@@ -25,10 +25,12 @@ class Frame:
 
 
 def frames(before: Mapping[Stack, int], after: Mapping[Stack, int], least: float) -> Iterator[Frame]:
-    """Frames that make up at least the part `least` of one of the profiles; each comes after those
-    below it. A frame that only `before` has is 0 wide."""
+    """Yield the frames that make up at least `min_fraction` of either profile, callees first.
+
+    A frame that only `before` has is 0 wide.
+    """
     limits = sum(before.values()) * least, sum(after.values()) * least
-    # How far the drawing has come, and where the frames that are still open began.
+    # The current offset in both profiles, and the offsets at which the open frames began.
     at = _NONE
     begun: list[tuple[int, int]] = []
     open_: Stack = ()
@@ -47,8 +49,10 @@ def frames(before: Mapping[Stack, int], after: Mapping[Stack, int], least: float
 
 
 def elided(drawn: Sequence[Frame]) -> list[Frame]:
-    """Frames that only the profile before has, without what was below them; the largest first.
-    `drawn` is in the order of `frames`."""
+    """Return the outermost frames that only the earlier profile has, largest first.
+
+    `visible_frames` must be in the order of `lay_out_frames`.
+    """
     found: list[Frame] = []
     within: int | None = None
     for frame in reversed(drawn):
@@ -61,7 +65,6 @@ def elided(drawn: Sequence[Frame]) -> list[Frame]:
 
 
 def _shared(one: Stack, other: Stack) -> int:
-    """How many calls both begin with."""
     count = 0
     for mine, yours in zip(one, other, strict=False):
         if mine != yours:

@@ -1,8 +1,5 @@
-"""Functions that have another name in the second of two profiles.
-
-With each version of a program some are renamed, moved to another package or, if they have no name
-of their own, counted anew. They would look like the largest changes of all.
-"""
+"""Each version of a program renames functions, moves them to other packages or renumbers closures. Undetected, these
+would look like the largest changes."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -13,17 +10,19 @@ from stressor.profiles.decode import Profile, Stack
 from stressor.profiles.stacks import by_function
 
 MOST = 500
-"""How many are looked for: only hostile profiles have more that matter."""
+"""Only a malicious profile has more significant candidates."""
 
 
 def renamed(before: Profile, after: Profile, scale: Pair) -> dict[str, str]:
-    """New names by old ones: a function has gone, and a new one that the same function calls takes
-    as much, but for chance. It may as well be a rewritten one: neither made anything slower. Where
-    chance explains that only one of the profiles has it, nothing is told."""
+    """Map old function names to new ones.
+
+    A match is a removed function and a new one with the same caller and, within noise, the same CPU time. It may be a
+    rewrite instead; neither is a regression. Matches that sampling noise explains are left out.
+    """
     gone, new = _only(before, after), _only(after, before)
     callers_before, callers_after = _callers(before.stacks, gone), _callers(after.stacks, new)
     found: dict[str, str] = {}
-    # Callers come first, so that what they call is recognized when they have a new name, too.
+    # Callers come first, so that a renamed callee of a renamed caller is recognized.
     for name, now_ns in new.items():
         alike = [
             old
@@ -34,20 +33,19 @@ def renamed(before: Profile, after: Profile, scale: Pair) -> dict[str, str]:
         ]
         if alike:
             own = name.rpartition(".")[2]
-            # One that has only moved to another package keeps its own name.
+            # Prefer a function that only moved to another package.
             best = min(alike, key=lambda old: (not old.endswith(own), abs(gone[old] - now_ns)))
             found[best] = name
     return {old: name for old, name in found.items() if scale.change(gone[old], 0) or scale.change(0, new[name])}
 
 
 def with_names(profile: Profile, names: Mapping[str, str]) -> Profile:
-    """The profile with other names for some functions."""
     stacks = {tuple(names.get(one, one) for one in way): ns for way, ns in profile.stacks.items()}
     return replace(profile, stacks=stacks)
 
 
 def _only(one: Profile, other: Profile) -> dict[str, int]:
-    """CPU time of functions that only `one` has, callers first, but for those that hardly count."""
+    """Return the CPU time of the significant functions that only `profile` has, callers first."""
     known = {name for stack in other.stacks for name in stack}
     least_ns = LEAST * one.busy_ns
     found = (
@@ -59,7 +57,7 @@ def _only(one: Profile, other: Profile) -> dict[str, int]:
 
 
 def _callers(stacks: Iterable[Stack], names: Iterable[str]) -> dict[str, set[str]]:
-    """Who calls these functions directly; an empty name where nobody does."""
+    """Return the direct callers of each function. A root frame has the caller ""."""
     found: dict[str, set[str]] = {name: set() for name in names}
     for stack in stacks:
         for caller, name in zip(("", *stack), stack, strict=False):

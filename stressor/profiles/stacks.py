@@ -1,5 +1,3 @@
-"""CPU time by stack, put together: by function, and as other tools read it."""
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -10,16 +8,14 @@ from stressor.profiles.names import printable
 
 @dataclass(frozen=True, slots=True)
 class Spent:
-    """CPU time of a function in ns: in itself, and with all that it called (`flat` and `cum` of
-    `go tool pprof`)."""
+    """A function's self and cumulative CPU time in ns (`flat` and `cum` in `go tool pprof`)."""
 
     self_ns: int = 0
     cumulative_ns: int = 0
 
 
 def by_function(stacks: Mapping[Stack, int]) -> dict[str, Spent]:
-    """A function that calls itself counts once for a sample. Callers come before what only they
-    call."""
+    """A recursive function counts once per sample. Callers are ordered before their exclusive callees."""
     inner: dict[str, int] = {}
     whole: dict[str, int] = {}
     for stack, spent_ns in stacks.items():
@@ -30,16 +26,20 @@ def by_function(stacks: Mapping[Stack, int]) -> dict[str, Spent]:
 
 
 def folded(profile: Profile) -> Iterator[str]:
-    """A line a stack, `outer;inner 12`, with its number of samples: what stackcollapse-go.pl makes
-    and flamegraph.pl reads. A semicolon in a name becomes a comma."""
+    """Yield `outer;inner 12` lines with sample counts, as stackcollapse-go.pl writes them for flamegraph.pl.
+
+    A semicolon in a name becomes a comma.
+    """
     for stack, spent_ns in sorted(profile.stacks.items()):
         names = ";".join(printable(name).replace(";", ",") for name in stack)
         yield f"{names} {round(spent_ns / profile.period_ns)}"
 
 
 def speedscope(profiles: Mapping[str, Profile], exporter: str) -> str:
-    """A file for https://www.speedscope.app, which works offline, too: each profile under its name
-    (format: file-format-schema.json of npm's speedscope)."""
+    """Render named profiles for https://www.speedscope.app, which also works offline.
+
+    The format is file-format-schema.json in npm's speedscope.
+    """
     frames: dict[str, int] = {}
     views = [_view(name, profile, frames) for name, profile in profiles.items()]
     document = {
@@ -52,7 +52,7 @@ def speedscope(profiles: Mapping[str, Profile], exporter: str) -> str:
 
 
 def _view(name: str, profile: Profile, frames: dict[str, int]) -> dict[str, object]:
-    """One profile; functions that `frames` does not have yet are added to it."""
+    """Also adds new functions to `frames`."""
     ordered = sorted(profile.stacks.items())
     return {
         "type": "sampled",

@@ -1,8 +1,5 @@
-"""Bounds the CPU time that a function may have had in stacks whose outer calls were not recorded.
-
-Go records the innermost 64 calls of a stack. When a call chain gets shorter, outer callers come
-into view and seem to have grown, although the program does the same work.
-"""
+"""Go records only the innermost 64 calls of a stack. When a call chain gets shorter, outer callers become visible and
+seem to have grown, although the program does the same work."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,6 @@
-"""The envelope of a pprof profile: gzip around a protocol buffer (protobuf.dev, "Encoding").
+"""Decode pprof CPU profiles: gzip around a protocol buffer (profile.proto of github.com/google/pprof).
 
-Written for hostile input: whatever is damaged is a ProfileError, and nothing is copied or counted
-before its size is known.
+The input is untrusted. Any damage raises ProfileError, and sizes are checked before data is copied.
 """
 
 import re
@@ -11,12 +10,12 @@ from collections.abc import Iterator
 from stressor.errors import ProfileError
 
 MOST_BYTES = 16 * 2**20
-"""What a profile may unpack to. A sample of a stack of 33 calls takes about 100 bytes, and the
-tables are smaller: this is twice what the limits of decode.py let pass."""
+"""A sample of 33 calls takes about 100 bytes and the tables are smaller, so this is twice what the decoder's other
+limits allow."""
 MOST_GZIP_BYTES = MOST_BYTES // 2
-"""What it may take before. gzip makes real ones four times smaller."""
+"""gzip shrinks real profiles to a quarter."""
 MOST_RUN_BYTES = 2**14
-"""What several numbers in one field may take: those of the deepest stack fit."""
+"""Size limit of a packed repeated field. The deepest allowed stack fits."""
 
 _GZIP = b"\x1f\x8b"
 _FIRST_BYTES = frozenset(
@@ -25,21 +24,20 @@ _FIRST_BYTES = frozenset(
 )
 """The tags of the fields in profile.proto. Writers put the fields in any order."""
 _CONTROL_BYTE = re.compile(rb"[\x00-\x08\x0e-\x1a]")
-"""Every profile has some, and text has none. Tags alone do not tell: Go's first is the letter H."""
+"""Every profile has such bytes, and text has none. The tag is not enough: Go's first one is the letter H."""
 _MOST_SHIFT = 63
 _WORD = 2**64 - 1
 _VARINT, _FIXED64, _SPAN, _FIXED32 = 0, 1, 2, 5
 
 Field = tuple[int, int, int | None]
-"""A field's number, and its value with None, or where it begins and ends when it is a text, a
-message, or several numbers in one."""
+"""(number, value, None) for a varint; (number, start, end) for a string, message or packed field."""
 
 
 def unpacked(packed: bytes) -> bytes:
-    """The protocol buffer. Raises ProfileError for what is none, cut short or too large."""
+    """Return the protocol buffer. Raises ProfileError if the input is not a profile, truncated or too large."""
     if not packed.startswith(_GZIP):
         if not packed or packed[0] not in _FIRST_BYTES or not _CONTROL_BYTE.search(packed):
-            raise ProfileError("no pprof profile. Is it a text, or an error's answer?")
+            raise ProfileError("not a pprof profile. It may be text or an error response.")
         if len(packed) > MOST_BYTES:
             raise ProfileError(f"larger than {MOST_BYTES >> 20} MiB: record for less time")
         return packed
@@ -53,15 +51,17 @@ def unpacked(packed: bytes) -> bytes:
     if len(data) > MOST_BYTES:
         raise ProfileError(f"more than {MOST_BYTES >> 20} MiB unpacked: record for less time")
     if not stream.eof:
-        raise ProfileError("cut short: record it again")
+        raise ProfileError("truncated: record it again")
     if stream.unused_data.strip():
-        raise ProfileError("damaged: something follows the profile")
+        raise ProfileError("damaged: trailing data after the profile")
     return data
 
 
 def fields(data: bytes, at: int, end: int) -> Iterator[Field]:
-    """Each field of the message between `at` and `end`. Fixed-width ones, which no profile has, are
-    passed over. Raises ProfileError where the encoding is broken."""
+    """Yield the fields between `offset` and `end`. Raises ProfileError if the encoding is broken.
+
+    Fixed-width fields, which profiles do not use, are skipped.
+    """
     while at < end:
         tag, at = _varint(data, at, end)
         wire = tag & 7
@@ -81,11 +81,11 @@ def fields(data: bytes, at: int, end: int) -> Iterator[Field]:
 
 
 def numbers(data: bytes, value: int, end: int | None) -> list[int]:
-    """The numbers of a field that may be repeated: one alone, or several packed into one."""
+    """Return the values of a repeated field, packed or not."""
     if end is None:
         return [value]
     if end - value > MOST_RUN_BYTES:
-        raise ProfileError(f"a sample with {end - value} bytes of numbers: no CPU profile has such")
+        raise ProfileError(f"a sample has {end - value} bytes of numbers (limit {MOST_RUN_BYTES}): not a CPU profile")
     found, at = [], value
     while at < end:
         # Most fit into one byte.
@@ -99,7 +99,7 @@ def numbers(data: bytes, value: int, end: int | None) -> list[int]:
 
 
 def signed(word: int) -> int:
-    """An int64 as it was before it was written as 64 bits."""
+    """Interpret an unsigned 64-bit value as an int64."""
     return word - 2**64 if word >> _MOST_SHIFT else word
 
 
@@ -112,9 +112,9 @@ def _varint(data: bytes, at: int, end: int) -> tuple[int, int]:
         if byte < 0x80:
             return value & _WORD, at
         shift += 7
-    raise ProfileError(f"damaged: the number before byte {at} does not end")
+    raise ProfileError(f"damaged: unterminated number before byte {at}")
 
 
 def _inside(at: int, end: int) -> None:
     if at > end:
-        raise ProfileError(f"damaged: a field ends {at - end} bytes behind its message")
+        raise ProfileError(f"damaged: a field ends {at - end} bytes after its message")

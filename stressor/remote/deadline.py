@@ -1,4 +1,4 @@
-"""Wall-clock bounds for calls into libraries that may never return."""
+"""Threading helpers: deadlines, calls with a timeout, a concurrency limiter and selectable events."""
 
 import threading
 import time
@@ -9,51 +9,47 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 GRACE_S = 0.15
-"""How long a call may overrun its deadline before its work is abandoned: the usual end is that the
-work notices the deadline by itself, and abandoning costs the connection."""
+"""How long a call may overrun its deadline before it is abandoned. Most calls notice the deadline themselves, and
+abandoning one costs the connection."""
 
 
 def now_s() -> float:
-    """Seconds on CLOCK_BOOTTIME, which goes on while the machine sleeps."""
+    """Return seconds on CLOCK_BOOTTIME, which keeps counting during suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @dataclass(frozen=True, slots=True)
 class Deadline:
-    """A point on CLOCK_BOOTTIME, and when the wait for it began."""
+    """A point in time on CLOCK_BOOTTIME, and the start of the wait for it."""
 
     started_s: float
     at_s: float
 
     @classmethod
     def after(cls, seconds: float) -> "Deadline":
-        """The deadline `seconds` from now."""
         start = now_s()
         return cls(start, start + seconds)
 
     def remaining_s(self) -> float:
-        """Seconds left, never below 0."""
+        """Return the seconds remaining, never below 0."""
         return max(0.0, self.at_s - now_s())
 
     def passed(self) -> bool:
-        """Whether no time is left."""
         return self.remaining_s() <= 0.0
 
     def took_s(self) -> float:
-        """Seconds since the wait began."""
         return now_s() - self.started_s
 
 
 class Overrun(Exception):
-    """The work did not come back in time and was abandoned."""
+    """A call did not return by its deadline and was abandoned."""
 
 
 class Attempt(Generic[T]):
-    """Work on a daemon thread, waited for until a deadline and then left behind.
+    """A call on a daemon thread that is abandoned at a deadline.
 
-    paramiko waits without bound in places (the reply to an exec request, a write into a full
-    socket), so no caller's thread may stand there. `discard` receives a result that came too late,
-    so that a connection made for nobody is closed.
+    paramiko can block forever (on the reply to an exec request, or a write to a full socket), so it must not run on the
+    caller's thread. `discard` receives a late result, for example to close a connection.
     """
 
     def __init__(self, work: Callable[[], T], discard: Callable[[T], None] | None = None) -> None:
@@ -66,7 +62,7 @@ class Attempt(Generic[T]):
         self._error: BaseException | None = None
 
     def wait(self, deadline: Deadline) -> T:
-        """The work's value or exception. Raises Overrun `GRACE_S` after the deadline."""
+        """Return the call's value or raise its exception. Raises DeadlineExceeded `GRACE_S` after the deadline."""
         threading.Thread(target=self._run, name="stressor-remote", daemon=True).start()
         if not self._done.wait(deadline.remaining_s() + GRACE_S) and self._abandon():
             raise Overrun
@@ -84,7 +80,7 @@ class Attempt(Generic[T]):
         error: BaseException | None = None
         try:
             value = self._work()
-        except BaseException as caught:  # noqa: BLE001  handed to the waiting thread as it is
+        except BaseException as caught:  # noqa: BLE001  re-raised in the waiting thread
             error = caught
         self._finish(value, error)
 

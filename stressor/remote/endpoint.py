@@ -1,8 +1,7 @@
-"""Asking a server on a host, once: a page, or a request with a body; with or without TLS.
+"""HTTP requests to a server on a remote host, through an SSH tunnel, with or without TLS.
 
-A forwarded stream from the host to itself, on its loopback or where else the server listens, one
-for each request, so that one that hangs holds up no other. Where sshd forbids forwarding: curl on
-the host, which is given the paths of its own certificates and never a key.
+Each request gets a separate forwarded stream, so a hung request blocks no other. If sshd forbids forwarding, curl runs
+on the host. It is given the paths of the host's certificates, never a key.
 """
 
 import ssl
@@ -29,19 +28,19 @@ from stressor.remote.tls import Shown, TlsStream
 
 _LIMIT_BYTES = 8 * 1024 * 1024
 _ALL = frozenset({"localhost", "0.0.0.0", "::", ""})
-"""Whoever listens on all addresses is reached on loopback."""
+"""A server that listens on all addresses is reached on loopback."""
 _CURL = f"""\
-most=$1 url=$2 body=$3 told='\\n%{{http_code}} %{{time_pretransfer}} %{{time_total}}'
+max_time=$1 url=$2 body=$3 trailer='\\n%{{http_code}} %{{time_pretransfer}} %{{time_total}}'
 shift 3
 [ -z "$body" ] || set -- "$@" -d "$body"
 exec env -u http_proxy -u https_proxy -u HTTPS_PROXY -u ALL_PROXY \\
-    curl -q -g -sS --http1.1 -A {USER_AGENT} --max-time "$most" -w "$told" "$@" "$url"
+    curl -q -g -sS --http1.1 -A {USER_AGENT} --max-time "$max_time" -w "$trailer" "$@" "$url"
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Files:
-    """Paths on the host: who is believed there, and the certificate that is shown, with its key."""
+    """Paths of the CA certificate, client certificate and client key on the host."""
 
     ca: str
     cert: str
@@ -50,7 +49,7 @@ class Files:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A server by the address that it listens on. `tls` None: plain HTTP."""
+    """A server's listen address on a remote host. If `tls` is None it uses plain HTTP."""
 
     address: str
     port: int
@@ -59,17 +58,16 @@ class Endpoint:
 
     @property
     def here(self) -> str:
-        """The address by which its own host reaches it."""
+        """The address at which the server is reached from its host."""
         return LOOPBACK if self.address in _ALL else self.address
 
     def opened_by(self, remote: Remote, deadline_s: float) -> Stream | Unreachable | TimedOut:
-        """A stream to it, forwarded."""
+        """Open a forwarded stream to the server."""
         return remote.forward(self.port, deadline_s=deadline_s, address=self.here)
 
 
 def ask(remote: Remote, at: Endpoint, path: str, body: bytes | None = None, *, deadline_s: float) -> Fetched:
-    """The answer to a GET of `path`, or to a POST of `body`. TimedOut is silence. How long a page
-    took counts from the request on, without the way to the server."""
+    """GET `path`, or POST `body` to it. The reported latency excludes connection setup."""
     deadline = Deadline.after(deadline_s)
     if at.here == LOOPBACK and at.tls is None and body is None:
         return _scraped(remote, at, path, deadline)
@@ -80,14 +78,16 @@ def ask(remote: Remote, at: Endpoint, path: str, body: bytes | None = None, *, d
 def ask_for_lines(
     remote: Remote, at: Endpoint, path: str, body: bytes, *, deadline_s: float, silence_s: float
 ) -> Generator[bytes, None, None]:
-    """The lines of a long answer to a POST of `body`, as they come, over a forwarded stream alone.
-    Raises RemoteError, TimeoutError; `silence_s` is the longest pause between two pieces."""
+    """POST `body` and yield the response's lines. Needs forwarding: there is no curl fallback.
+
+    `silence_s` is the longest allowed pause between chunks. Raises RemoteError or TimeoutError.
+    """
     deadline = Deadline.after(deadline_s)
     stream = at.opened_by(remote, min(deadline_s, silence_s))
     if isinstance(stream, Unreachable):
         raise RemoteError(f"port {at.port} of {stream.host}: {stream.reason}: {stream.detail}")
     if isinstance(stream, TimedOut):
-        raise TimeoutError(f"port {at.port} of {stream.host} gave no answer")
+        raise TimeoutError(f"port {at.port} of {stream.host} did not respond")
     try:
         spoken = stream
         if at.tls is not None:
@@ -101,7 +101,7 @@ def ask_for_lines(
 
 
 def shown(remote: Remote, at: Endpoint, *, deadline_s: float) -> Shown | None:
-    """The certificate that the server shows; None where that could not be seen."""
+    """Return the server's certificate, or None if it could not be read."""
     if at.tls is None:
         return None
     deadline = Deadline.after(deadline_s)
@@ -126,7 +126,7 @@ def _scraped(remote: Remote, at: Endpoint, path: str, deadline: Deadline) -> Fet
 
 
 def _forwarded(remote: Remote, at: Endpoint, path: str, body: bytes | None, deadline: Deadline) -> Fetched | None:
-    """None where sshd forbids it."""
+    """Returns None if sshd forbids forwarding."""
     stream = at.opened_by(remote, deadline.remaining_s())
     if isinstance(stream, Unreachable):
         if stream.reason is UnreachableReason.FORBIDDEN:
@@ -172,7 +172,7 @@ def _by_curl(remote: Remote, at: Endpoint, path: str, body: bytes | None, deadli
             return Page(int(status), page, Way.CURL, float(total_s) - float(before_s))
         case Completed():
             said = outcome.stderr.decode("utf-8", "replace").strip()
-            return NoPage(f"curl ended with {outcome.returncode}: {said[:200]}")
+            return NoPage(f"curl exited with {outcome.returncode}: {said[:200]}")
         case Unreachable() | TimedOut():
             return outcome
         case _:
@@ -180,7 +180,7 @@ def _by_curl(remote: Remote, at: Endpoint, path: str, body: bytes | None, deadli
 
 
 def _curl_argv(at: Endpoint, path: str, body: bytes | None, deadline: Deadline) -> tuple[str, ...]:
-    """curl gives up a moment before we do: its 28 is silence, said by the host."""
+    """curl times out just before the SSH deadline, so exit code 28 shows that the server is the silent one."""
     most_s = f"{max(0.5, deadline.remaining_s() - 0.3):.1f}"
     scheme = "http" if at.tls is None else "https"
     url = f"{scheme}://{host_port(at.here, at.port)}{path}"

@@ -1,4 +1,4 @@
-"""HTTP/1.1 over a Stream, bounded in time and size, for servers on a host's loopback."""
+"""HTTP/1.1 and TLS over a Stream, bounded in time and size, for servers on a host's loopback."""
 
 import http.client
 import io
@@ -15,13 +15,12 @@ _CHUNK_BYTES = 65536
 _LINE_BYTES = 8 * 2**20
 
 Headers = Sequence[tuple[str, str]]
-"""Lines of a head. One name may come several times."""
+"""Header names and values. A name may repeat."""
 
 
 @dataclass(frozen=True, slots=True)
 class HttpAnswer:
-    """Status and body. `reusable`: the stream may carry another request. `retry_after`: that
-    header as it was sent, or empty."""
+    """An HTTP response. `reusable` means keep-alive; `retry_after` is the raw header, or empty."""
 
     status: int
     body: bytes
@@ -30,7 +29,7 @@ class HttpAnswer:
 
 
 class HttpError(RemoteError):
-    """No whole answer: what was sent is not HTTP, ended early, or is longer than allowed."""
+    """The response is not HTTP, is truncated, or exceeds the size limit."""
 
 
 def get(
@@ -42,8 +41,10 @@ def get(
     limit_bytes: int,
     headers: Headers = (),
 ) -> HttpAnswer:
-    """One GET. `host` is the Host header, `headers` are what else it says. Raises TimeoutError past
-    `deadline_s`, HttpError, and RemoteError when the stream breaks."""
+    """Send a GET with `host` as the Host header.
+
+    Raises TimeoutError after `deadline_s`, HttpError, or RemoteError if the stream breaks.
+    """
     return _ask(stream, f"GET {path}", b"", host, deadline_s, limit_bytes, headers)
 
 
@@ -57,7 +58,7 @@ def post(
     limit_bytes: int,
     headers: Headers = (),
 ) -> HttpAnswer:
-    """One POST of JSON; otherwise as `get`."""
+    """Like `http_get`, but POST a JSON body."""
     return _ask(stream, f"POST {path}", body, host, deadline_s, limit_bytes, headers)
 
 
@@ -70,16 +71,18 @@ def delete(
     limit_bytes: int,
     headers: Headers = (),
 ) -> HttpAnswer:
-    """One DELETE, as `get`."""
+    """Like `http_get`, but send DELETE."""
     return _ask(stream, f"DELETE {path}", b"", host, deadline_s, limit_bytes, headers)
 
 
 def post_for_lines(
     stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, silence_s: float
 ) -> Generator[bytes, None, None]:
-    """One POST whose answer is too long to keep: its lines, as they come. Raises TimeoutError past
-    `deadline_s`, or when nothing came for `silence_s`; HttpError when the server says no, and when
-    the answer ends early; RemoteError when the stream breaks."""
+    """Send a POST and yield the lines of a response that is too large to buffer.
+
+    Raises TimeoutError after `deadline_s`, or `silence_s` without data; HttpError for an error status or a truncated
+    response; RemoteError if the stream breaks.
+    """
     reader = _Reader(stream, Deadline.after(deadline_s), silence_s)
     _send(stream, f"POST {path}", body, host, min(deadline_s, silence_s))
     rest = b""
@@ -88,7 +91,7 @@ def post_for_lines(
         response.begin()
         if response.status != 200:
             said = response.read(_LINE_BYTES).decode("utf-8", "replace")
-            raise HttpError(f"the server answered {response.status}: {' '.join(said.split())[:200]}")
+            raise HttpError(f"the server returned HTTP {response.status}: {' '.join(said.split())[:200]}")
         while data := response.read1(_CHUNK_BYTES):
             *lines, rest = (rest + data).split(b"\n")
             yield from lines
@@ -96,7 +99,7 @@ def post_for_lines(
                 raise HttpError(f"a line is longer than {_LINE_BYTES} bytes")
         _require_whole(response)
     except (http.client.HTTPException, ValueError) as error:
-        raise HttpError(f"not a whole HTTP answer: {error!r}") from error
+        raise HttpError(f"incomplete HTTP response: {error!r}") from error
     finally:
         response.close()
     if rest:
@@ -118,25 +121,25 @@ def _ask(
 
 
 def bearer(token: str) -> Headers:
-    """The line that shows a token; none for an empty one."""
+    """Build the Authorization header, or no header if `token` is empty."""
     return (("Authorization", f"Bearer {token}"),) if token else ()
 
 
 def is_word(text: str) -> bool:
-    """Whether it can stand in the head of a request without ending its line."""
+    """Return whether `text` is printable ASCII without spaces, and so cannot break a request line or header."""
     return all(32 < ord(letter) < 127 for letter in text)
 
 
 def _send(stream: Stream, what: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()) -> None:
     method, _, path = what.partition(" ")
     if not is_word(path + host):
-        raise ValueError(f"not a path of an HTTP request: {path!r}")
+        raise ValueError(f"invalid HTTP request path: {path!r}")
     stream.settimeout(deadline_s)
     head = f"{what} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
     for name, value in headers:
         # The value may be a secret: no error quotes it.
         if not all(map(is_word, (name, *value.split(" ")))):
-            raise ValueError(f"not a line of an HTTP request's head: {name!r}")
+            raise ValueError(f"invalid HTTP header: {name!r}")
         head += f"{name}: {value}\r\n"
     if method == "POST":
         head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
@@ -144,7 +147,7 @@ def _send(stream: Stream, what: str, body: bytes, host: str, deadline_s: float, 
 
 
 def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
-    """Read one answer, head and body. Raises HttpError."""
+    """Read one response, headers and body. Raises HttpError."""
     response = _response(file)
     try:
         response.begin()
@@ -155,28 +158,27 @@ def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
         retry_after = response.headers.get("Retry-After", "")
         return HttpAnswer(response.status, body, not response.will_close, retry_after)
     except (http.client.HTTPException, ValueError) as error:
-        raise HttpError(f"not a whole HTTP answer: {error!r}") from error
+        raise HttpError(f"incomplete HTTP response: {error!r}") from error
     finally:
         response.close()
 
 
 def _response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
-    """To be closed: the collector may close its file first, of which Python 3.13 complains."""
-    # Its stub asks for a socket; it calls `makefile` alone, which `_File` has.
+    """The caller must close it: Python 3.13 warns if the garbage collector closes its file first."""
+    # The stub requires a socket, but only `makefile` is called.
     return http.client.HTTPResponse(_File(file), method="GET")  # type: ignore[arg-type]
 
 
 def _require_whole(response: http.client.HTTPResponse) -> None:
-    # `read` with a size gives what there is when the peer hangs up early: half a page of metrics
-    # would read like a whole one.
+    # A sized `read` returns partial data if the peer disconnects early, so half a metrics page would look complete.
     if not response.chunked and response.length:
-        raise HttpError(f"the answer ended {response.length} bytes early")
+        raise HttpError(f"the response ended {response.length} bytes early")
     if response.chunked and not response.isclosed() and response.read(1):
-        raise HttpError("the answer did not end")
+        raise HttpError("the chunked response was not terminated")
 
 
 class _File:
-    """What HTTPResponse wants of a socket."""
+    """The part of the socket interface that HTTPResponse uses."""
 
     def __init__(self, file: io.BufferedIOBase) -> None:
         self._file = file
@@ -186,8 +188,7 @@ class _File:
 
 
 class _Reader(io.RawIOBase):
-    """The reading side of a Stream as a raw file, under one deadline for all reads, and a shorter
-    one for each."""
+    """A Stream as a readable raw file, with an overall deadline and a timeout for each read."""
 
     def __init__(self, stream: Stream, deadline: Deadline, silence_s: float = math.inf) -> None:
         super().__init__()
@@ -198,7 +199,7 @@ class _Reader(io.RawIOBase):
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
         if self._deadline.passed():
-            raise TimeoutError("the answer did not end within the deadline")
+            raise TimeoutError("the response did not complete before the deadline")
         self._stream.settimeout(min(self._deadline.remaining_s(), self._silence_s))
         data = self._stream.recv(len(buffer))
         buffer[: len(data)] = data

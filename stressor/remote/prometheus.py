@@ -1,4 +1,4 @@
-"""Asking a Prometheus over its HTTP API, at its own address and with a token where it wants one."""
+"""Query Prometheus over its HTTP API, and run the queries of a metrics profile."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,32 +9,33 @@ from stressor.errors import ConfigError, RemoteError
 from stressor.remote.http import HttpAnswer
 from stressor.remote.web import NotTrusted, Web, address, read_word, trust
 
-_LOGIN = "a login is a token in --token-file"
+_LOGIN = "pass a token with --token-file"
 
 
 @dataclass(frozen=True, slots=True)
 class Prometheus:
-    """One, as the options of a verb name it."""
+    """A client for the Prometheus HTTP API."""
 
     web: Web
 
     def ask(self, path: str, asked: Mapping[str, str], deadline_s: float) -> HttpAnswer:
-        """Any answer to a GET of `path` with the parameters `asked`. Raises RemoteError when there
-        is no whole one within `deadline_s`, name look-up and handshake included."""
+        """GET `path` with `params`, and return the response whatever its status.
+
+        Raises RemoteError if no complete response arrives within `deadline_s`, including DNS and the handshake.
+        """
         try:
             return self.web.get(f"{path}?{urlencode(asked)}", deadline_s)
         except NotTrusted as error:
-            raise RemoteError(f"{error}; its CA: --ca-file") from error
+            raise RemoteError(f"{error}; pass its CA with --ca-file") from error
 
 
 def prometheus(url: str, token_file: Path | None = None, ca_file: Path | None = None) -> Prometheus:
-    """The server at `url`. Raises ConfigError for an address that is none, files that cannot be
-    read, and a token that would go over a network in plain text."""
+    """Raises ConfigError for an invalid URL, unreadable files, or a token that would be sent unencrypted."""
     about = "--prometheus"
     try:
         at = address(url.rstrip("/"), _LOGIN)
         if "?" in at.path:
-            raise ValueError(f"an address only; {_LOGIN}")
+            raise ValueError(f"the URL must not contain a query; {_LOGIN}")
         about = f"--ca-file {ca_file}"
         tls = trust(ca_file) if at.scheme == "https" else None
         about = f"--token-file {token_file}"
@@ -42,5 +43,5 @@ def prometheus(url: str, token_file: Path | None = None, ca_file: Path | None = 
     except ValueError as error:
         raise ConfigError((f"{about}: {error}",)) from error
     if token and not at.is_private:
-        raise ConfigError(("--token-file: everybody on the way could read it: use https://",))
+        raise ConfigError(("--token-file: the token would be sent unencrypted: use https://",))
     return Prometheus(Web(at.place, at, tls, token))

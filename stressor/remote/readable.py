@@ -1,12 +1,10 @@
-"""An event that is also a descriptor, for loops that wait on many channels at once."""
-
 import contextlib
 import os
 import threading
 
 
 class Readable(threading.Event):
-    """Set while one buffer has data or has ended, and readable as a descriptor for as long."""
+    """An event whose file descriptor is readable while it is set, for loops that wait on many channels."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -15,18 +13,15 @@ class Readable(threading.Event):
         self._closed = False
 
     def fileno(self) -> int:
-        """The descriptor."""
         return self._descriptor
 
     def set(self) -> None:
-        """There is something to read."""
         with self._lock:
             if not self._closed and not self.is_set():
                 os.eventfd_write(self._descriptor, 1)
             super().set()
 
     def clear(self) -> None:
-        """There is nothing to read."""
         with self._lock:
             if not self._closed:
                 with contextlib.suppress(BlockingIOError):
@@ -34,7 +29,7 @@ class Readable(threading.Event):
             super().clear()
 
     def close(self) -> None:
-        """Give the descriptor back; safe to repeat."""
+        """Close the descriptor. Idempotent."""
         with self._lock:
             if not self._closed:
                 self._closed = True

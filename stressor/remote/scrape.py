@@ -1,9 +1,5 @@
-"""Fetching a page from a host's own loopback, again and again.
-
-A forwarded stream first, kept open between fetches (a login a second would cost the host more than
-monitoring may, I10). Where sshd forbids forwarding: curl, wget or bash on the host. The way that
-worked is remembered in the object.
-"""
+"""Repeated scrapes of a host's loopback. The forwarded stream stays open between scrapes, because one login per second
+would exceed the monitoring budget (I10). If sshd forbids forwarding, curl, wget or bash runs on the host."""
 
 import io
 from dataclasses import dataclass
@@ -51,7 +47,7 @@ class Way(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A whole answer of the server; `status` is HTTP's (wget tells only 200 from the rest)."""
+    """A complete HTTP response. With wget, `status` only distinguishes 200 from the rest."""
 
     status: int
     body: bytes
@@ -61,7 +57,7 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class NoPage:
-    """The host was reached, and no whole answer came: refused, cut, not HTTP, or no tool."""
+    """The host was reached, but the request was refused, truncated or not HTTP, or no tool is installed."""
 
     detail: str
 
@@ -70,7 +66,7 @@ Fetched = Page | NoPage | Unreachable | TimedOut
 
 
 class Scraper:
-    """One URL on one host's loopback. For one thread at a time."""
+    """Scrapes one URL on a host's loopback and remembers the method that worked. Not thread-safe."""
 
     def __init__(self, remote: Remote, url: str) -> None:
         """Raises ValueError unless `url` is plain HTTP to loopback."""
@@ -83,7 +79,6 @@ class Scraper:
         self._stream: Stream | None = None
 
     def fetch(self, *, deadline_s: float, limit_bytes: int = 8 * 1024 * 1024) -> Fetched:
-        """The page, now."""
         deadline = Deadline.after(deadline_s)
         while self._ways:
             fetched = self._by(self._ways[0], deadline, limit_bytes)
@@ -100,7 +95,7 @@ class Scraper:
             stream.close()
 
     def _by(self, way: Way, deadline: Deadline, limit_bytes: int) -> Fetched | None:
-        """What this way brought; None when it does not exist on this host."""
+        """Returns None if the method is not available on this host."""
         if way is Way.FORWARD:
             return self._forwarded(deadline, limit_bytes)
         outcome = self._remote.run(self._argv(way, deadline), deadline_s=deadline.remaining_s())
@@ -127,14 +122,14 @@ class Scraper:
             answer = _answer(way, ended, limit_bytes)
         except (HttpError, ValueError) as error:
             said = ended.stderr.decode("utf-8", "replace").strip()
-            return NoPage(f"{way} ended with {ended.returncode}: {said or error}")
+            return NoPage(f"{way} exited with {ended.returncode}: {said or error}")
         return Page(answer.status, answer.body, way, deadline.took_s())
 
     def _forwarded(self, deadline: Deadline, limit_bytes: int) -> Fetched | None:
         kept = self._stream is not None
         fetched = self._once(deadline, limit_bytes)
         if kept and isinstance(fetched, NoPage) and not deadline.passed():
-            # A server may close an idle connection at any time: ask once more on a new one.
+            # The server may have closed the idle connection: retry once on a new one.
             fetched = self._once(deadline, limit_bytes)
         forbidden = UnreachableReason.FORBIDDEN
         return None if isinstance(fetched, Unreachable) and fetched.reason is forbidden else fetched
@@ -172,7 +167,7 @@ def _answer(way: Way, ended: Completed, limit_bytes: int) -> HttpAnswer:
     if way is Way.BASH:
         return parse(io.BytesIO(ended.stdout), limit_bytes=limit_bytes)
     if ended.returncode != 0:
-        raise HttpError("no answer")
+        raise HttpError("no response")
     body, status = ended.stdout, b"200"
     if way is Way.CURL:
         body, _, status = ended.stdout.rpartition(b"\n")

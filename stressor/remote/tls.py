@@ -1,9 +1,5 @@
-"""TLS over a Stream, for servers on a host's own loopback that want a certificate of their clients.
-
-The certificate and its key come from the host, as text, and stay in this process's memory: the
-standard library takes them from a file only, so the file is an anonymous one of the kernel
-(memfd_create(2)), which no folder shows and which is gone when it is closed.
-"""
+"""TLS for servers that require a client certificate. The certificate and key come from the host as text and stay in
+memory: `ssl` loads them only from a file, so an anonymous one is used (memfd_create(2))."""
 
 import ssl
 from collections.abc import Callable
@@ -18,18 +14,17 @@ from stressor.system import memory_file
 T = TypeVar("T")
 
 _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)
-"""X509_V_FLAG_NO_CHECK_TIME of OpenSSL: whether a certificate has ended is what is asked, and not a
-reason to hear nothing."""
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. An expired certificate must be diagnosed, not fail the connection."""
 _CHUNK_BYTES = 65536
 
 
 class TlsError(RemoteError):
-    """No handshake, or the server refused it later: the message is OpenSSL's."""
+    """The handshake failed, or the server rejected it afterwards. The message is OpenSSL's."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """The certificate that a server showed: its span in Unix seconds, and its subject."""
+    """A server certificate's validity period in Unix seconds, and its subject."""
 
     begins_unix_s: float
     ends_unix_s: float
@@ -37,10 +32,11 @@ class Shown:
 
 
 def context(authorities: str, certificate: str = "", key: str = "") -> ssl.SSLContext:
-    """What a client needs, of PEM texts: it believes in `authorities` alone, which may be the
-    server's own certificate as well, and shows `certificate` where there is one. Dates are not
-    checked, and neither are names: the stream ends on the host that it was opened on. Raises
-    TlsError for texts that are no certificates."""
+    """Create a client context from PEM texts. Raises TlsError if they are invalid.
+
+    It trusts only `authorities`, which may be the server's own certificate, and presents `certificate` if given. Dates
+    and host names are not checked: the stream ends on the host where it was opened.
+    """
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     made.check_hostname = False
     made.verify_flags |= _NO_CHECK_TIME | ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -49,7 +45,7 @@ def context(authorities: str, certificate: str = "", key: str = "") -> ssl.SSLCo
         if certificate:
             _load(made, f"{certificate}\n{key}\n".encode())
     except (ssl.SSLError, ValueError, OSError) as error:
-        raise TlsError(f"not a certificate and its key: {_reason(error)}") from error
+        raise TlsError(f"invalid certificate or key: {_reason(error)}") from error
     return made
 
 
@@ -61,7 +57,7 @@ def _load(made: ssl.SSLContext, pem: bytes) -> None:
 
 
 class TlsStream:
-    """A Stream inside of another one. Raises TimeoutError, RemoteError."""
+    """A TLS Stream on top of another Stream. Raises TimeoutError or RemoteError."""
 
     def __init__(self, stream: Stream, by: ssl.SSLContext) -> None:
         self._stream = stream
@@ -69,7 +65,7 @@ class TlsStream:
         self._tls = by.wrap_bio(self._in, self._out)
 
     def shake_hands(self) -> Shown:
-        """Do the handshake. The answer to a client's certificate may come later, with TLS 1.3."""
+        """Perform the handshake. With TLS 1.3, a client certificate may still be rejected later."""
         self._driven(self._tls.do_handshake)
         found = self._tls.getpeercert() or {}
         names = [f"{k}={v}" for part in found.get("subject", ()) for k, v in part]  # type: ignore[str-unpack]
@@ -78,24 +74,21 @@ class TlsStream:
         return Shown(float(seconds(begins)), float(seconds(ends)), ", ".join(names))
 
     def settimeout(self, timeout: float | None) -> None:
-        """See Stream."""
         self._stream.settimeout(timeout)
 
     def sendall(self, data: bytes) -> None:
-        """See Stream."""
         view = memoryview(data)
         while view:
             view = view[self._driven(partial(self._tls.write, view)) :]
 
     def recv(self, size: int) -> bytes:
-        """See Stream."""
         try:
             return self._driven(lambda: self._tls.read(size))
         except _Ended:
             return b""
 
     def close(self) -> None:
-        """Close the stream below, without a goodbye that somebody would have to wait for."""
+        """Close the underlying stream without waiting for a TLS shutdown."""
         self._stream.close()
 
     def _driven(self, step: Callable[[], T]) -> T:
@@ -124,10 +117,10 @@ class TlsStream:
 
 
 class _Ended(TlsError):
-    """Nothing more comes."""
+    """The peer closed the connection."""
 
 
 def _reason(error: Exception) -> str:
-    """OpenSSL's words without its file and line."""
+    """Return OpenSSL's message without its source file and line."""
     text = str(error)
     return text.partition("] ")[2].partition(" (_ssl")[0] or text

@@ -1,7 +1,7 @@
-"""Asking a server at its own address, with a token where it wants one.
+"""An HTTP client for servers that are reached directly, with an optional bearer token.
 
-Redirects are not followed: a login would go wherever they lead. Proxies of the environment are not
-used. Nothing here shows a token or a path: whoever has the address of a webhook may write there.
+Redirects are not followed, because credentials would go with them, and proxy environment variables are ignored. Errors
+never contain a token or a path: a webhook URL is a secret.
 """
 
 import ipaddress
@@ -20,20 +20,20 @@ from stressor.remote.http import HttpAnswer, HttpError, bearer, delete, get, is_
 from stressor.remote.streams import SocketStream
 
 LIMIT_BYTES = 16 * 2**20
-"""Of one answer: an hour of 4,000 series, every 30 s."""
+"""Size limit of one response: an hour of 4,000 series at a 30 s step."""
 PORTS = {"http": 80, "https": 443}
 Verb = Callable[..., HttpAnswer]
-"""`get`, `post` or `delete` of remote.http."""
-_NONE = "no address: write it like https://server.example:9090"
+"""`http_get`, `http_post` or `http_delete`."""
+_NONE = "not a valid URL: write it like https://server.example:9090"
 
 
 class NotTrusted(RemoteError):
-    """Nobody vouches for the server, or only under another name; nothing was sent."""
+    """The server's certificate is not trusted or is for another name. Nothing was sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where a server is. `place` is host and port as they were written, `path` may have a query."""
+    """A parsed server URL. `netloc` is the host and port as written; `path` may include a query."""
 
     scheme: str
     host: str
@@ -43,14 +43,13 @@ class Address:
 
     @property
     def is_private(self) -> bool:
-        """Whether nobody on the way can read what is sent: it is encrypted, or stays on this
-        machine, as with `kubectl port-forward`."""
+        """Whether traffic is encrypted or stays on this machine, as with `kubectl port-forward`."""
         return self.scheme == "https" or is_here(self.host)
 
 
 @dataclass(frozen=True, slots=True)
 class Web:
-    """A server, and how to be let in. Errors call it `name`. `tls` None: plain HTTP."""
+    """A client for one server. Errors refer to it as `name`. If `tls` is None it uses plain HTTP."""
 
     name: str
     address: Address
@@ -58,16 +57,18 @@ class Web:
     token: str = field(default="", repr=False)
 
     def get(self, path: str, deadline_s: float) -> HttpAnswer:
-        """Any answer to a GET of `path`, which is below the address. Raises RemoteError when there
-        is no whole one within `deadline_s`, name look-up and handshake included."""
+        """GET `path`, relative to the base URL, and return the response whatever its status.
+
+        Raises RemoteError if no complete response arrives within `deadline_s`, including DNS and the handshake.
+        """
         return self._asked(get, (self._below(path),), deadline_s)
 
     def post(self, path: str, body: bytes, deadline_s: float) -> HttpAnswer:
-        """The same for a POST of JSON."""
+        """Like `get`, but POST a JSON body."""
         return self._asked(post, (self._below(path), body), deadline_s)
 
     def delete(self, path: str, deadline_s: float) -> HttpAnswer:
-        """The same for a DELETE."""
+        """Like `get`, but send DELETE."""
         return self._asked(delete, (self._below(path),), deadline_s)
 
     def _below(self, path: str) -> str:
@@ -78,14 +79,13 @@ class Web:
         try:
             return Attempt(lambda: self._exchange(verb, what, deadline)).wait(deadline)
         except (Overrun, TimeoutError) as error:
-            raise RemoteError(f"{self.name} has not answered within {format_number(deadline_s, 3)} s") from error
+            raise RemoteError(f"{self.name} did not respond within {format_number(deadline_s, 3)} s") from error
         except ssl.SSLCertVerificationError as error:
             why = error.verify_message.replace(f"'{self.address.host}'", "its address")
             raise NotTrusted(f"{self.name} is not trusted: {why}") from error
         except HttpError as error:
-            # With a cause, it quotes the server, and some servers quote what they were asked: an
-            # address that is a secret, or a token.
-            why = "no whole answer" if error.__cause__ else str(error)
+            # A chained error quotes the server, and some servers echo the request: a secret URL or a token.
+            why = "incomplete HTTP response" if error.__cause__ else str(error)
             raise RemoteError(f"{self.name}: {why}") from None
         except OSError as error:
             raise RemoteError(f"{self.name}: {error.strerror or error}") from error
@@ -118,7 +118,7 @@ class Web:
 
 
 def is_here(host: str) -> bool:
-    """Whether a name or address is one of this machine for itself."""
+    """Return whether `host` is localhost or a loopback address."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -126,13 +126,15 @@ def is_here(host: str) -> bool:
 
 
 def _left_s(deadline: Deadline) -> float:
-    """A time-out of 0 would mean not to wait at all."""
+    """Never return 0, which would make the socket non-blocking."""
     return max(0.001, deadline.remaining_s())
 
 
 def address(url: str, login: str) -> Address:
-    """Where `url` leads. Raises ValueError, which does not show it, for what is none. A login in it
-    is not taken: `login` says what to do instead."""
+    """Parse a server URL. Raises ValueError, without quoting the URL, if it is invalid.
+
+    Credentials in the URL are rejected; `credentials_hint` tells the user what to do instead.
+    """
     try:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port
@@ -141,28 +143,30 @@ def address(url: str, login: str) -> Address:
     if parts.scheme not in PORTS or not host or not is_word(url):
         raise ValueError(_NONE)
     if "@" in parts.netloc or parts.fragment:
-        raise ValueError(f"an address only; {login}")
+        raise ValueError(f"the URL must not contain credentials or a fragment; {login}")
     path = f"{parts.path or '/'}?{parts.query}" if parts.query else parts.path
     return Address(parts.scheme, host, port or PORTS[parts.scheme], parts.netloc, path)
 
 
 def read_word(path: Path, what: str) -> str:
-    """The secret in a file: `what` it is. Raises ValueError, which does not show it."""
+    """Read a single-word secret of the given `kind`. Raises ValueError, which never quotes the content."""
     try:
         word = userfile.decode_text(userfile.read_bytes(path)).strip()
     except OSError as error:
         raise ValueError(str(error.strerror)) from None
     except ValueError:
-        # Its own words would quote the text.
-        raise ValueError(f"is no {what}: one word is") from None
+        # The original error would quote the secret.
+        raise ValueError(f"is not a valid {what}: expected one ASCII word") from None
     if not word or not is_word(word):
-        raise ValueError(f"is no {what}: one word is")
+        raise ValueError(f"is not a valid {what}: expected one ASCII word")
     return word
 
 
 def trust(ca_file: Path | None) -> ssl.SSLContext:
-    """Who may vouch for a server: those in a file of PEM, or whom this machine trusts. Raises
-    ValueError for a file that names nobody."""
+    """Create a TLS context that trusts the CAs in a PEM file, or else the system's.
+
+    Raises ValueError if the file has no certificates.
+    """
     try:
         if ca_file is None:
             return ssl.create_default_context()
@@ -170,4 +174,4 @@ def trust(ca_file: Path | None) -> ssl.SSLContext:
         pem = userfile.read_bytes(ca_file).decode("ascii", "ignore") + "\n"
         return ssl.create_default_context(cadata=pem)
     except OSError as error:
-        raise ValueError(f"no certificates in PEM: {error.strerror or error}") from error
+        raise ValueError(f"cannot load PEM certificates: {error.strerror or error}") from error

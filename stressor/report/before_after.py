@@ -1,4 +1,4 @@
-"""What PSI cost a cluster, as text and as facts for JSON."""
+"""Render a before-and-after comparison of PSI's cost as text and JSON fields."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -10,15 +10,15 @@ from stressor.report.maintenance import Ending
 from stressor.report.table import table
 
 _MARKS: Mapping[Mark, str] = {
-    Mark.RESTART: "the process began anew, or nobody knows: a young one is smaller",
-    Mark.HEAD: "Prometheus's head was not seen truncated in both spans; it grows for 2 h and falls",
-    Mark.DRIFT: "it was on its way there before",
+    Mark.RESTART: "the process restarted or may have; a new process uses less memory",
+    Mark.HEAD: "no head truncation was seen in one of the spans; the head grows for 2 h, then shrinks",
+    Mark.DRIFT: "the trend began before PSI was enabled",
 }
 _WORDS = {True: "yes", False: "no", None: "unknown"}
 
 
 def ending(found: Compared) -> Ending:
-    """Exit 0: it says what PSI costs, be that much or nothing; 6: it does not, or not of all."""
+    """The exit code is 0 if the cost was measured, even as zero, and 6 if any of it is unknown."""
     unknown = sum(isinstance(one, str) for one in found.rows.values())
     code = ExitCode.INCONCLUSIVE if found.flaws or unknown else ExitCode.PASS
     result = _result(found) + (f"; rows without a value: {unknown}" if unknown else "")
@@ -41,7 +41,7 @@ def _lines(found: Compared) -> Iterator[str]:
     yield from row("RESTARTS", "Prometheus: {}; kubelets: {}".format(*restarts))
     yield from row("CHURN", f"{number(found.churned)} new series since the first span")
     yield ""
-    head = ("", "before", "after", "change, 95 % interval", "mind")
+    head = ("", "before", "after", "change, 95 % interval", "caveat")
     yield from table(head, [_cells(name, one) for name, one in found.rows.items()])
     yield ""
     known = [one for one in found.rows.values() if isinstance(one, Difference)]
@@ -58,7 +58,7 @@ def _cells(name: str, one: Difference | str) -> Sequence[str]:
 
 
 def _interval(one: Difference) -> str:
-    """Without the digits that are rounding."""
+    """Show a single value if the interval is only rounding error."""
     if one.high - one.low <= 1e-8 * max(abs(one.before), abs(one.after)):
         return number(one.value if one.shown else 0.0)
     return f"{number(one.low)} to {number(one.high)}"
@@ -69,5 +69,5 @@ def _result(found: Compared) -> str:
     if found.flaws or not isinstance(memory, Difference):
         return "; ".join(found.flaws)
     more = "more" if memory.value >= 0 else "less"
-    told = f"a Prometheus took {number(abs(memory.value))} bytes {more} ({_interval(memory)})"
-    return told if memory.shown else f"{told}; it may wander as far by itself"
+    told = f"Prometheus used {number(abs(memory.value))} bytes {more} ({_interval(memory)})"
+    return told if memory.shown else f"{told}; this is within its normal variation"

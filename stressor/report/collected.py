@@ -1,6 +1,3 @@
-"""What `stressor profile collect` has recorded, and what two of its collections say of each
-component: which function became slower."""
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,28 +16,27 @@ _HEAD = ("COMPONENT", "HOST", "PROFILE")
 
 
 def exit_code(found: Collection) -> ExitCode:
-    """6 where a component lacks a profile."""
+    """Return 6 (inconclusive) if a component lacks a profile."""
     return ExitCode.INCONCLUSIVE if found.lacking else ExitCode.PASS
 
 
 def collected_text(found: Collection, folder: Path | None, following: str | None) -> str:
-    """Each component on each host, why some have no profile, and where the others are."""
+    """List each component on each host, the reasons for missing profiles, and the directory."""
     recorded = [one for one in found.recordings if one.state is State.RECORDED]
     lines = [*table(_HEAD, [(one.component, one.host, _said(one)) for one in found.recordings])]
     told = f"{len(recorded)} profiles of {found.seconds} s each"
     if found.lacking:
-        told += f"; not, or not everywhere: {', '.join(found.lacking)}"
+        told += f"; incomplete: {', '.join(found.lacking)}"
     lines += [RULE, *row("PROFILES", told)]
     if folder is not None:
-        # On a line of its own, as somebody will copy it.
-        lines.append(f"KEPT IN   {ascii_only(str(folder))}")
+        # Not wrapped, so that it can be copied.
+        lines.append(f"SAVED IN  {ascii_only(str(folder))}")
     if following is not None:
         lines += ["next:", *command(following)]
     return "\n".join(lines) + "\n"
 
 
 def collected_json(found: Collection, folder: Path | None, following: str | None) -> str:
-    """The same as one object."""
     said = "unknown" if found.lacking else "pass"
     facts = {"folder": None if folder is None else str(folder), **wire.to_dict(found)}
     return document(said, exit_code(found), following, facts)
@@ -51,18 +47,20 @@ def _said(one: Recording) -> str:
         case State.RECORDED:
             return one.version or "recorded"
         case State.IDLE:
-            return "idle: it took no CPU time"
+            return "idle: used no CPU time"
         case State.ABSENT:
-            return f"not there: {one.why}"
+            return f"not running: {one.why}"
         case State.MISSING:
             return f"MISSING: {one.why}" + (f" -> {one.remedy}" if one.remedy else "")
 
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """A component in two collections: the profiles of `hosts` put together; `missing` are those
-    that should have had one in both nights. `versions` before and after, empty where not known.
-    `difference` None: one night has no profile of it, and `why` says which."""
+    """One component compared across two collections, with the profiles of `hosts` merged.
+
+    `missing` are hosts without an expected profile in either collection. `versions` are empty if unknown. If one
+    collection has no profile, `difference` is None and `reason` says which.
+    """
 
     component: Component
     hosts: tuple[str, ...] = ()
@@ -73,29 +71,28 @@ class Compared:
 
     @property
     def slower(self) -> bool:
-        """Whether a function of it grew."""
         return self.verdict == "slower"
 
     @property
     def verdict(self) -> str:
-        """As that of the difference; but what is not known of some host is no all-clear."""
+        """The verdict of the diff, except that `same` becomes `unknown` if a host is missing."""
         said = "unknown" if self.difference is None else self.difference.verdict
         return "unknown" if said == "same" and self.missing else said
 
 
 def compared_code(found: Sequence[Compared]) -> ExitCode:
-    """6 where nothing is known of some component, and no other one has a slower function."""
+    """Return 6 (inconclusive) if a component is unknown and no other one regressed."""
     return ExitCode.INCONCLUSIVE if _verdict(found) == "unknown" else ExitCode.PASS
 
 
 def _verdict(found: Sequence[Compared]) -> str:
-    """The worst of them."""
+    """Return the worst verdict."""
     said = {one.verdict for one in found}
     return next(one for one in ("slower", "unknown", "same") if one in said)
 
 
 def compared_text(before: Collection, after: Collection, found: Sequence[Compared], following: str) -> str:
-    """Each component with the function to look at first; those that have one come first."""
+    """List each component with its top regression, regressed components first."""
     lines = [*_night("before  ", before), *_night("after   ", after)]
     for one in sorted(found, key=lambda one: not one.slower):
         lines += ["", *_component(one)]
@@ -130,7 +127,7 @@ def _count(hosts: Sequence[str]) -> str:
 
 
 def compared_json(before: Collection, after: Collection, found: Sequence[Compared], following: str) -> str:
-    """The same as one object, with every function that changed."""
+    """Like `render_comparison_text`, with every changed function."""
     facts = {
         "before_unix_s": before.began_unix_s,
         "after_unix_s": after.began_unix_s,

@@ -1,4 +1,4 @@
-"""What a crossover has shown, as text and as JSON."""
+"""Render the result of a crossover experiment as text and JSON."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -12,25 +12,24 @@ from stressor.report.lines import number, row
 from stressor.report.table import table
 
 _NAMED = 5
-"""Hosts that are named one by one."""
 _SMALLEST_P = 1e-6
-"""Below this, rounding is a part of it."""
+"""Smaller p-values are dominated by rounding."""
 
 
 def exit_code(found: Crossover | None) -> ExitCode:
-    """Whether the experiment could have shown an effect; not whether there is one."""
+    """The code says whether the experiment could detect an effect, not whether it found one."""
     return ExitCode.PASS if found is not None and found.able else ExitCode.INCONCLUSIVE
 
 
 def text(experiment: Experiment, found: Crossover | None) -> Iterator[str]:
-    """What was compared, the three effects, and at the end what they mean."""
-    yield from row("CROSSOVER", f"{experiment.treatment} less {experiment.baseline}")
+    """Yield what was compared, the three effects, and the conclusion."""
+    yield from row("CROSSOVER", f"{experiment.treatment} minus {experiment.baseline}")
     yield from row("", _measured(experiment, found))
     if found is not None:
         yield ""
         yield from table(("", "value", "95 % interval", "t", "p"), list(_rows(found)))
         yield ""
-        yield from row("PERIOD", "the first half less the second, whatever was on")
+        yield from row("PERIOD", "first period minus second period, regardless of the treatment")
         yield from row("CARRY", _carry_over(found))
     for label, told in _left_out(experiment, found):
         yield from row(label, told)
@@ -38,7 +37,7 @@ def text(experiment: Experiment, found: Crossover | None) -> Iterator[str]:
 
 
 def as_json(experiment: Experiment, found: Crossover | None) -> str:
-    """One JSON object, ending in a newline. null: not known, or not told by such an experiment."""
+    """A null value is unknown, or cannot be estimated from this design."""
     code = exit_code(found)
     facts = {
         "treatment": experiment.treatment,
@@ -96,7 +95,7 @@ def _rows(found: Crossover) -> Iterator[Sequence[str]]:
 
 
 def _p_text(p: float) -> str:
-    """Two digits, which is more than any p is worth."""
+    """Two significant digits are enough for a p-value."""
     if p < _SMALLEST_P:
         return f"<{_SMALLEST_P:g}"
     return "1.0" if p == 1 else f"{p:.2g}"
@@ -110,25 +109,25 @@ def _measured(experiment: Experiment, found: Crossover | None) -> str:
 
 def _carry_over(found: Crossover) -> str:
     if found.carry_over is None:
-        return "not told by blocks: leave out what was measured right after each swap"
+        return "cannot be estimated by block: discard measurements taken right after each swap"
     return (
-        "what one treatment leaves behind in the second half, less what the other does. This "
-        "compares hosts with each other, so only a large one shows, and none shown proves nothing"
+        "the residual effect of one treatment in the second period, minus that of the other. It is compared "
+        "between hosts, so only a large one is detected, and not detecting one proves nothing"
     )
 
 
 def _left_out(experiment: Experiment, found: Crossover | None) -> Iterator[tuple[str, str]]:
     if experiment.incomplete:
-        yield "LEFT OUT", f"without a value in one half: {_cells(experiment.incomplete)}"
+        yield "EXCLUDED", f"no value in one period: {_cells(experiment.incomplete)}"
     unused = _unused(experiment, found)
     if unused:
-        yield "LEFT OUT", f"without counterparts, or not in every block: {_cells(unused)}"
+        yield "EXCLUDED", f"no host with the opposite order, or not in every block: {_cells(unused)}"
     if experiment.ignored:
-        yield "NOT READ", f"columns {_some(experiment.ignored)}"
+        yield "IGNORED", f"columns {_some(experiment.ignored)}"
 
 
 def _unused(experiment: Experiment, found: Crossover | None) -> list[tuple[str, str]]:
-    """(host, block) that were measured whole and do not count."""
+    """Return each (host, block) that is complete but was not used."""
     used = set() if found is None else set(found.pairs)
     return [(pair.host, pair.block) for pair in experiment.pairs if pair not in used]
 
@@ -136,47 +135,46 @@ def _unused(experiment: Experiment, found: Crossover | None) -> list[tuple[str, 
 def _result(experiment: Experiment, found: Crossover | None) -> str:
     if found is None:
         return (
-            "unknown: in no block one group of hosts began with the treatment and one with the "
-            "baseline, and so nothing tells the treatment from time"
+            "unknown: no block has both a host that started with the treatment and one that started with the "
+            "baseline, so the treatment cannot be separated from time"
         )
     if found.in_one_order:
         return (
-            f"unknown: the same hosts had {experiment.treatment} first in every block, and what "
-            "time does to them alone looks the same. Toss a coin before each block for who begins; "
-            f"it takes at least {signflip.pairs_needed()} blocks"
+            f"unknown: the same hosts had {experiment.treatment} first in every block, so a time effect on them "
+            f"looks the same. Randomize the order in each block, and use at least {signflip.pairs_needed()} blocks"
         )
     if found.least_p > signflip.ALPHA:
         return f"unknown: {_too_few(found)}"
     if found.p is None:
-        return "unknown: all hosts differ by exactly as much; measure with more digits"
+        return "unknown: all hosts have exactly the same difference; measure with more digits"
     how = "exact" if found.exact_p is not None else "by the t-test"
     p = f"p = {_p_text(found.p)}, {how}"
     if found.p > signflip.ALPHA:
-        size = "; the interval says how large it may be" if found.treatment.test else ""
-        return f"chance may explain the difference ({p}){size}"
+        size = "; the interval shows how large it may be" if found.treatment.test else ""
+        return f"no significant difference ({p}){size}"
     scope = "for hosts like these" if found.unit is Unit.HOST else "for these hosts"
-    return f"{_change(experiment, found)} {scope}, beyond chance ({p})"
+    return f"{_change(experiment, found)} {scope}, statistically significant ({p})"
 
 
 def _change(experiment: Experiment, found: Crossover) -> str:
     value, baseline = found.treatment.value, found.baseline
-    verb = "adds" if value > 0 else "takes off"
+    verb = "adds" if value > 0 else "subtracts"
     share = f" ({abs(value) / baseline:.1%} of {number(baseline)})" if baseline > 0 else ""
     return f"{experiment.treatment} {verb} {number(abs(value))}{share}"
 
 
 def _too_few(found: Crossover) -> str:
-    """The plain warning: what such an experiment can never show, and what it takes."""
+    """Explain that the design is too small for significance, and what it needs."""
     least = f"no p below {_p_text(found.least_p)} is possible, whatever is measured"
     one, other = found.groups
     if found.unit is Unit.BLOCK:
         few = f"with {_count(pair.block for pair in found.pairs)} blocks"
     elif one == other:
-        few = f"with {'one host' if one == 1 else f'{one} hosts'} a side"
+        few = f"with {'one host' if one == 1 else f'{one} hosts'} per group"
     else:
         few = f"with {one} and {other} hosts"
-    needed = f"{hosts_needed()} hosts a side, or {signflip.pairs_needed()} blocks"
-    return f"{few} {least}. It takes at least {needed}"
+    needed = f"{hosts_needed()} hosts per group, or {signflip.pairs_needed()} blocks"
+    return f"{few} {least}. Use at least {needed}"
 
 
 def _cells(cells: Sequence[tuple[str, str]]) -> str:

@@ -1,5 +1,3 @@
-"""The JSON that a verb prints: one object that begins with the same four keys for all of them."""
-
 import json
 from collections.abc import Mapping
 
@@ -7,8 +5,10 @@ SCHEMA_VERSION = 1
 
 
 def document(verdict: str, exit_code: int, next_command: str | None, facts: Mapping[str, object]) -> str:
-    """`facts` come after the four keys. Ends in a newline. ValueError: NaN or infinity, which JSON
-    does not know."""
+    """Render a command's JSON output: four standard keys, then `fields`, then a newline.
+
+    Raises ValueError for NaN or infinity, which JSON cannot represent.
+    """
     head = {
         "schema_version": SCHEMA_VERSION,
         "verdict": verdict,

@@ -1,7 +1,7 @@
-"""Plain text for any terminal, pager or phone: printable ASCII, at most 80 columns.
+"""Plain-text output: wrapped lines, tables, numbers, and the JSON envelope of every command.
 
-What hosts and tools said is hostile until it went through here: control characters would move the
-cursor, and other letters may not exist where this is read.
+Text is printable ASCII of at most 80 columns. Host and tool output is untrusted and must pass through here: control
+characters could move the cursor, and other characters may not display.
 """
 
 import shlex
@@ -16,29 +16,29 @@ _LETTERS, _LETTERS_FROM = "kMGT", 99999.5
 
 
 def ascii_only(text: str) -> str:
-    """The text with everything but printable ASCII escaped, on one line."""
+    """Return `text` on one line, with everything but printable ASCII escaped."""
     flat = " ".join(text.splitlines())
     shown = flat.encode("ascii", "backslashreplace").decode("ascii")
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in shown)
 
 
 def row(label: str, text: str) -> list[str]:
-    """A label of up to nine columns and its text, wrapped below itself."""
+    """Format a label of up to nine columns, followed by `text` wrapped in a column."""
     return _wrapped(text, f"{label:<9} ", " " * 10) or [label]
 
 
 def folded(text: str, indent: int) -> list[str]:
-    """The text as it is, what does not fit below it with `indent` columns before it."""
+    """Wrap `text`, indenting continuation lines by `indent`."""
     return _wrapped(text, "", " " * indent)
 
 
 def item(text: str, indent: int = 2) -> list[str]:
-    """An indented line, wrapped with a deeper indent."""
+    """Format an indented line whose continuation lines are indented further."""
     return _wrapped(text, " " * indent, " " * (indent + 4))
 
 
 def _wrapped(text: str, first: str, rest: str) -> list[str]:
-    """Lines of at most WIDTH; none for a text without a word."""
+    """Wrap to WIDTH. Blank text gives no lines."""
     return textwrap.wrap(
         ascii_only(text),
         WIDTH,
@@ -49,8 +49,10 @@ def _wrapped(text: str, first: str, rest: str) -> list[str]:
 
 
 def number(value: float | None) -> str:
-    """Four digits at most, or a whole number; `?` for unknown, which is never a zero (I4). From a
-    hundred thousand on it ends in k, M, G or T: thousands, millions and so on."""
+    """Format with four significant digits or as an integer; from 100,000 up, with k, M, G or T.
+
+    An unknown value is `?`, never zero (I4).
+    """
     if value is None:
         return "?"
     told = f"{value:.4g}"
@@ -64,20 +66,19 @@ def number(value: float | None) -> str:
 
 
 def observed(n: int | None, expected: int | None) -> str:
-    """How many observations a figure has: `5 of 7`. Where more came than a signal promises, nothing
-    is missing, and the promise is left out."""
+    """Format a sample count as `5 of 7`, or as the count alone if it exceeds the expected one."""
     if n is None:
         return ""
     return str(n) if expected is None or n > expected else f"{n} of {expected}"
 
 
 def seconds(value: float | None) -> str:
-    """A time since the anchor or a span: `12.34 s`; `?` for unknown."""
+    """Format as `12.34 s`, or `?` if unknown."""
     return "?" if value is None else f"{value:.2f} s"
 
 
 def moment(unix_s: float | None) -> str:
-    """A wall-clock time in UTC, to the second; `?` for unknown."""
+    """Format a Unix time in UTC to the second, or `?` if unknown."""
     if unix_s is None:
         return "?"
     try:
@@ -87,8 +88,7 @@ def moment(unix_s: float | None) -> str:
 
 
 def command(line: str) -> list[str]:
-    """A command line, folded with backslashes so that it can be copied as it stands. What no shell
-    could read is shown as text."""
+    """Wrap a command line with backslashes so that it can be pasted. Invalid shell syntax is wrapped as text."""
     try:
         words = shlex.split(ascii_only(line))
     except ValueError:

@@ -1,5 +1,4 @@
-"""How a verb that reboots hosts has ended, or what it would do: one value for text, JSON and exit
-code."""
+"""The plan or result of a command that reboots hosts, as text, JSON and exit code."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,8 +18,11 @@ _WORDS = {ExitCode.PASS: "PASS", ExitCode.INCONCLUSIVE: "UNKNOWN", ExitCode.REFU
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """`lines` are for people and `facts` for programs. `left`: by host, what is not as it was or
-    should be. `rebooted`: the hosts that came back, in that order."""
+    """The result of a maintenance. `lines` go into the text output and `facts` into the JSON.
+
+    `leftovers` lists, by host, what is not in its original or intended state. `rebooted` are the hosts that came back,
+    in order.
+    """
 
     exit_code: ExitCode
     result: str
@@ -35,40 +37,38 @@ class Ending:
         lines = [*self.lines, RULE]
         lines += row("REBOOTED", ", ".join(dict.fromkeys(self.rebooted))) if self.rebooted else ()
         for host, own in self.left.items():
-            lines += (line for told in own for line in row("LEFT", f"{host}: {told}"))
+            lines += (line for told in own for line in row("TO DO", f"{host}: {told}"))
         for told in self.result.splitlines():
             lines += row(_WORDS.get(self.exit_code, "STOPPED"), told)
         lines += ("NEXT", *command(self.next_command)) if self.next_command else ()
         return "\n".join(lines) + "\n"
 
     def as_json(self) -> str:
-        """One object, ending in a newline."""
         facts = {"result": self.result, "left": self.left, "rebooted": self.rebooted, **self.facts}
         return document(of_exit_code(self.exit_code), self.exit_code, self.next_command, facts)
 
 
 def turns(has: Mapping[str, bool | None], *, on: bool) -> Iterator[str]:
-    """What is to be done to each host, by whether it `has` PSI now."""
+    """Yield the planned action for each host, given its current PSI state."""
     for host, psi in has.items():
-        told = "is so now, and needs no reboot" if psi is on else "drain, reboot, verify, uncordon"
+        told = "already in effect, no reboot needed" if psi is on else "drain, reboot, verify, uncordon"
         yield from row("HOST", f"{host}: set psi={on:d}; {told}")
 
 
 def lot(has: Mapping[str, bool | None], periods: Sequence[Period], seed: int) -> Iterator[str]:
-    """Who begins with PSI in each block, what that takes, and whether it can show anything."""
+    """Yield each block's assignment, the number of reboots, and a warning if the design is too small."""
     for one in periods[::2]:
         first, later = (", ".join(sorted(some)) for some in (one.treated, has.keys() - one.treated))
         yield from row(f"BLOCK {one.block}", f"psi=1 on {first}; then on {later}")
     count = reboots(periods, frozenset(host for host, psi in has.items() if psi))
-    yield from row("REBOOTS", f"{count}, one host at a time, the way back included (--seed {seed})")
+    yield from row("REBOOTS", f"{count}, one host at a time, including the restore (--seed {seed})")
     if (least := best_p(len(has), len(periods) // 2)) > signflip.ALPHA:
         needed = f"{len(has)} hosts need --blocks {blocks_needed(len(has))}"
         yield from row("WARNING", f"no p below {round(least, 3)} is possible: {needed}")
 
 
 def crossed(experiments: Mapping[str, Experiment | str]) -> Ending:
-    """The judgement of each outcome; a text says why one has none. Exit 6: some could show no
-    effect."""
+    """Analyse each outcome; a string is the reason why it has no data. Exit code 6 if any is inconclusive."""
     lines, facts, unable = list[str](), dict[str, object](), list[str]()
     for name, one in experiments.items():
         lines += row("OUTCOME", name)
@@ -81,5 +81,5 @@ def crossed(experiments: Mapping[str, Experiment | str]) -> Ending:
             facts[name] = json.loads(crossover.as_json(one, found))
         unable += [name] * (crossover.exit_code(found) is not ExitCode.PASS)
     code = ExitCode.INCONCLUSIVE if unable else ExitCode.PASS
-    result = f"no effect could be shown on {', '.join(unable)}" if unable else "all were measured"
+    result = f"inconclusive for {', '.join(unable)}" if unable else "all outcomes were measured"
     return Ending(code, result, lines=(*lines,), facts={"outcomes": facts})

@@ -1,4 +1,4 @@
-"""What `stressor metrics` shows: pure, as text and as JSON."""
+"""Render the output of `stressor metrics` as text and JSON."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ from stressor.report.document import document
 from stressor.report.lines import RULE, ascii_only, item, moment, number, observed, row
 
 SHOWN = 10
-"""Series of one query in a text: a cluster may have thousands. JSON has all."""
+"""Series shown per query in text; a cluster may have thousands. JSON has all of them."""
 _SMALL_UNITS = ((1e6, "u"), (1e9, "n"))
 _NAME, _CELL = 28, 8
 _HEAD = f"{'':<{_NAME}}" + "".join(f" {name:>{_CELL}}" for name in ("mean", "p50", "p99", "max"))
@@ -19,7 +19,7 @@ _HEAD = f"{'':<{_NAME}}" + "".join(f" {name:>{_CELL}}" for name in ("mean", "p50
 
 @dataclass(frozen=True, slots=True)
 class Collected:
-    """What a profile came to. `run` is empty where somebody named the time."""
+    """The results of a metrics profile. `run` is empty if the user gave the time range."""
 
     profile: str
     prometheus: str
@@ -29,28 +29,27 @@ class Collected:
 
     @property
     def valid(self) -> int:
-        """How many queries have a valid answer, each counted for each span."""
+        """The number of valid results, one per query and span."""
         return sum(not one.problems for one in self.queries)
 
     @property
     def exit_code(self) -> ExitCode:
-        """6 where anything is missing: a profile with gaps is no basis for a judgement."""
+        """6 (inconclusive) if any result is invalid: a profile with gaps cannot be evaluated."""
         whole = bool(self.queries) and self.valid == len(self.queries)
         return ExitCode.PASS if whole else ExitCode.INCONCLUSIVE
 
     @property
     def verdict(self) -> str:
-        """`pass` or `unknown`: nothing is held against a limit."""
+        """`pass` or `unknown`. No value is checked against a limit."""
         return "pass" if self.exit_code is ExitCode.PASS else "unknown"
 
     @property
     def next_command(self) -> str:
-        """What the run found itself; empty without a run."""
+        """The command for the run's report, or empty without a run."""
         return f"stressor report {self.run}" if self.run else ""
 
 
 def metrics_json(found: Collected) -> str:
-    """One JSON object, ending in a newline."""
     facts = {
         "profile": found.profile,
         "prometheus": found.prometheus,
@@ -62,20 +61,20 @@ def metrics_json(found: Collected) -> str:
 
 
 def _span_json(span: Span) -> dict[str, object]:
-    """A time that was none is null."""
+    """An unknown span has null times."""
     times = (None, None) if span.problem else (span.from_unix_s, span.to_unix_s)
     names = ("from_unix_s", "to_unix_s")
     return {"name": span.name, **dict(zip(names, times, strict=True)), "problem": span.problem}
 
 
 def metrics_text(found: Collected) -> str:
-    """Each span with its figures and with what is not valid, then how much is."""
-    lines = [*row("PROFILE", f"{found.profile}, asked of {found.prometheus}")]
+    """List each span's statistics and invalid queries, then the number of valid results."""
+    lines = [*row("PROFILE", f"{found.profile}, queried from {found.prometheus}")]
     for span in found.spans:
         lines += _span(span, [one for one in found.queries if one.span == span.name])
-    told = f"{found.valid} of {len(found.queries)} queries have a valid answer"
+    told = f"{found.valid} of {len(found.queries)} queries have a valid result"
     if found.valid < len(found.queries):
-        told += "; -o json shows each as it was asked"
+        told += "; -o json shows the queries as sent"
     lines += [RULE, *row(found.verdict.upper(), told)]
     if found.next_command:
         lines += row("NEXT", found.next_command)
@@ -98,7 +97,7 @@ def _span(span: Span, queries: Sequence[Measured]) -> Iterator[str]:
 
 
 def _figures(one: Measured) -> Iterator[str]:
-    """The largest first; the labels that they have in common say nothing."""
+    """List the largest series first, without the labels that all have in common."""
     if not one.figures:
         return
     if len(one.figures) == 1:
@@ -115,7 +114,7 @@ def _figures(one: Measured) -> Iterator[str]:
 
 
 def _row(name: str, series: Figures, expected: int) -> Iterator[str]:
-    """A name that is too long has lines of its own. One value is shown once."""
+    """A long name gets separate lines. An instant query shows one value."""
     shown = ascii_only(name)
     if len(shown) > _NAME:
         indent = len(name) - len(name.lstrip())
@@ -136,7 +135,7 @@ def _cell(value: float) -> str:
 
 
 def _told(label: str, texts: Mapping[str, Sequence[str]]) -> Iterator[str]:
-    """Each thing that was said, once, with the queries that it was said of."""
+    """List each distinct message once, with the queries that it applies to."""
     by_text: dict[str, list[str]] = {}
     for name, said in texts.items():
         for text in said:

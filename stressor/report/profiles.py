@@ -1,4 +1,4 @@
-"""What `stressor profile` says of one CPU profile, or of two, in text and in JSON."""
+"""Render CPU profiles, their diffs and their collections as text and JSON."""
 
 import shlex
 import textwrap
@@ -18,17 +18,16 @@ from stressor.report.document import document
 from stressor.report.lines import WIDTH, ascii_only, command, folded, item, moment, seconds
 
 ROWS = 15
-"""Functions in a table: what is not among these is not what to look at first."""
 SHRUNK = 5
-"""How many of them may be functions that take less than before, where others take more."""
+"""Rows reserved for functions that shrank, when others grew."""
 _CALLERS = 4
 _RENAMED = 4
-_HEAD = ("          with calls     by itself", "CHANGE before  after before  after  FUNCTION")
+_HEAD = ("          cumulative        self", "CHANGE before  after before  after  FUNCTION")
 
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """A profile under the name of its file. `program` is what it is of; empty: not known."""
+    """A profile with its file name and the profiled program (empty if unknown)."""
 
     name: str
     profile: Profile
@@ -37,10 +36,11 @@ class Named:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """Two profiles, what changed between them, and by which calls the first of that grew (empty:
-    nothing grew). Functions of `before` have the names that they have in `after`, as far as
-    `renamed` has them, by their old ones. `unverifiable` has the functions that only seem to have
-    grown, if truncated stacks hid them before."""
+    """The differences between two profiles.
+
+    `growth_path` is the call path of the top regression, or empty if nothing grew. `before` already uses the new names
+    in `renamed`. `unverifiable` lists functions whose growth truncated stacks can explain.
+    """
 
     before: Named
     after: Named
@@ -56,20 +56,19 @@ class Difference:
 
     @property
     def verdict(self) -> str:
-        """`slower` where some function grew, `unknown` where too few samples could show it or
-        truncated stacks can explain all growth, else `same`."""
+        """`slower` if a function grew; `unknown` if samples are too few or truncation explains all growth; else
+        `same`."""
         if self.way:
             return "slower"
         return "unknown" if self.scale.visible > BLIND or self.unverifiable else "same"
 
     @property
     def exit_code(self) -> ExitCode:
-        """6 for unknown."""
         return ExitCode.INCONCLUSIVE if self.verdict == "unknown" else ExitCode.PASS
 
 
 def difference(before: Named, after: Named, scale: Pair) -> Difference:
-    """Compare two profiles. Two programs have no function with another name."""
+    """Compare two profiles. Renames are detected only within one program."""
     alike = before.program == after.program or not (before.program and after.program)
     names = renamed(before.profile, after.profile, scale) if alike else {}
     old = with_names(before.profile, names)
@@ -83,7 +82,7 @@ def difference(before: Named, after: Named, scale: Pair) -> Difference:
 
 
 def heading(label: str, one: Named, side: Side, unit: str) -> str:
-    """A line that says what a profile is: `before  a.gz  24.9 % of a core, 750 samples in 30 s`."""
+    """Describe a profile in one line: `before  a.gz: 24.9 % of a core, 750 samples in 30 s`."""
     taken = f"{percent(side.busy)} % {unit}, {side.samples:.0f} samples"
     lasted = "" if one.profile.duration_ns is None else _lasted(one.profile.duration_ns)
     began_ns = one.profile.began_ns
@@ -96,7 +95,7 @@ def _lasted(duration_ns: int) -> str:
 
 
 def show_text(one: Named, scale: Pair) -> str:
-    """Where the CPU time went, the functions that took most by themselves first."""
+    """List the functions with the most self time."""
     room = scale.after.room_ns
     lines = [*folded(heading("", one, scale.after, scale.unit), 4), "", " SELF%   CUM%  FUNCTION"]
     for name, spent in _largest(one.profile)[:ROWS]:
@@ -106,7 +105,7 @@ def show_text(one: Named, scale: Pair) -> str:
 
 
 def show_json(one: Named, scale: Pair) -> str:
-    """The same as one object, with every function."""
+    """Like `render_profile_text`, with every function."""
     room = scale.after.room_ns
     functions = [
         {"name": name, "self": spent.self_ns / room, "cumulative": spent.cumulative_ns / room}
@@ -126,7 +125,6 @@ def _largest(profile: Profile) -> list[tuple[str, Spent]]:
 
 
 def headings(found: Difference) -> list[str]:
-    """What the two profiles are, a line each."""
     scale = found.scale
     return [
         heading("before  ", found.before, scale.before, scale.unit),
@@ -135,7 +133,7 @@ def headings(found: Difference) -> list[str]:
 
 
 def diff_text(found: Difference, next_command: str | None) -> str:
-    """What changed, and at last which function to look at first."""
+    """List the changes, then the function to investigate first."""
     lines = [part for line in headings(found) for part in folded(line, 8)]
     lines.append("")
     if found.changes:
@@ -164,17 +162,17 @@ def _row(one: Change) -> list[str]:
 
 
 def _beside(figures: str, function: str) -> list[str]:
-    """Figures, and the function with the rest of the line; it goes on below itself."""
+    """Format the numeric columns and the function name, which wraps in its column."""
     indent = " " * len(figures)
     parts = textwrap.wrap(ascii_only(short(function)), WIDTH - len(figures) - 2) or ["?"]
     return [f"{indent if at else figures}  {part}" for at, part in enumerate(parts)]
 
 
 def _renamed(names: Mapping[str, str]) -> Iterator[str]:
-    """What was taken for one function under two names, as that is a guess."""
+    """List the detected renames, because they are a guess."""
     if not names:
         return
-    yield "Renamed, it seems, and no slower:"
+    yield "Probably renamed, and not slower:"
     for old, new in list(names.items())[:_RENAMED]:
         yield from item(f"{old} -> {new}")
     if len(names) > _RENAMED:
@@ -183,10 +181,10 @@ def _renamed(names: Mapping[str, str]) -> Iterator[str]:
 
 
 def _programs(found: Difference) -> Iterator[str]:
-    """Somebody may have taken the wrong file; or a program has got another name."""
+    """Warn if the programs differ: the user may have given the wrong file, or the binary was renamed."""
     one, other = found.before.program, found.after.program
     if one and other and one != other:
-        told = f"NOTE  two programs, {one} and {other}: what one of them lacks is no change."
+        told = f"NOTE  the programs differ ({one}, {other}): a function that one lacks is not a regression."
         yield from folded(told, 6)
         yield ""
 
@@ -201,7 +199,7 @@ def _describe_truncation(found: Difference) -> str:
 
 
 def verdict(found: Difference) -> Iterator[str]:
-    """Which function to look at first, or that none grew; the lines, folded."""
+    """Yield wrapped lines that name the function to investigate first, or say that none grew."""
     if not found.way:
         sides = found.scale.before, found.scale.after
         was, now = (percent(side.busy) for side in sides)
@@ -210,30 +208,29 @@ def verdict(found: Difference) -> Iterator[str]:
         elif found.verdict == "unknown":
             counts = " and ".join(f"{side.samples:.0f}" for side in sides)
             least = found.scale.visible
-            shows = f"Only a new function with {100 * least:.0f} % of its CPU time would show."
-            yield from folded(f"UNKNOWN: {counts} samples are too few. Record it for longer.", 4)
-            yield from folded(shows if least < 1 else "No change at all would show.", 4)
+            shows = f"A new function would need {100 * least:.0f} % of the CPU time to be detected."
+            yield from folded(f"UNKNOWN: {counts} samples are too few. Record for longer.", 4)
+            yield from folded(shows if least < 1 else "No change could be detected.", 4)
         else:
-            yield from folded("No function grew by more than chance or load explain.", 4)
-        yield from folded(f"The program took {was} % {found.scale.unit}, then {now} %.", 4)
+            yield from folded("No function grew by more than sampling noise or load explains.", 4)
+        yield from folded(f"The program used {was} % {found.scale.unit}, then {now} %.", 4)
         return
     first = found.changes[0]
     was = percent(first.cumulative_before / found.scale.before.busy)
     now = percent(first.cumulative_after / found.scale.after.busy)
     yield from folded(f"LOOK FIRST at {first.name}", 4)
-    yield from folded(f"it takes {now} % of the program's CPU time, and took {was} %", 4)
+    yield from folded(f"it uses {now} % of the program's CPU time, up from {was} %", 4)
     callers = found.way[-2 : -2 - _CALLERS : -1]
     if callers:
         yield from folded(f"called by {', by '.join(map(short, callers))}", 4)
 
 
 def diff_json(found: Difference, next_command: str | None) -> str:
-    """The same as one object, with every function that changed."""
+    """Like `render_diff_text`, with every changed function."""
     return document(found.verdict, found.exit_code, next_command, difference_facts(found))
 
 
 def difference_facts(found: Difference) -> dict[str, Any]:
-    """What JSON has of a difference."""
     return {
         "shares": found.scale.unit,
         "before": _facts(found.before, found.scale.before),
@@ -260,8 +257,7 @@ def _facts(one: Named, side: Side) -> dict[str, Any]:
 
 
 def drawing_command(found: Difference, *chosen: str) -> str:
-    """What draws the difference. `chosen`: options that say of what, where the names are
-    folders."""
+    """Build the command that draws the diff. `selection_args` select a component from two directories."""
     files = found.before.name, found.after.name
     cores = () if found.scale.cores is None else ("--cores", *map(str, found.scale.cores))
     return shlex.join(("stressor", "profile", "diff", *files, *chosen, *cores, "--svg", "diff.svg"))

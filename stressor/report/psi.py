@@ -1,4 +1,4 @@
-"""What `stressor psi` shows: pure, as text and as JSON."""
+"""Render the output of `stressor psi`: status, cost estimates, and the snippets that switch or relabel PSI."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -14,14 +14,13 @@ from stressor.report.lines import RULE, ascii_only, folded, item, row
 _WORDS = {Says.YES: "ok", Says.NO: "NO", Says.UNKNOWN: "unknown"}
 RELABEL = "stressor psi relabel --for prometheus"
 SHOWN = 3
-"""Nodes named with one trouble, and troubles: a cluster may have thousands."""
+"""Limit on the errors listed, and on the nodes named per error. A cluster may have thousands."""
 
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """Where a number of series comes from: `nodes` that were asked, or `pods` and `containers` (of
-    each pod, as kubelets report them) that somebody named, or the cgroups that a Prometheus has
-    `stored`."""
+    """The source of a series count: queried `nodes`, user-given `pods` and `containers` (cgroups per pod), or the
+    cgroups `stored` in Prometheus."""
 
     metrics: int = METRICS
     nodes: tuple[Reported, ...] = ()
@@ -31,17 +30,16 @@ class Counts:
 
     @property
     def cgroups(self) -> int:
-        """All that are reported."""
         return sum(node.cgroups for node in self.nodes) + self.pods * self.containers + self.stored
 
     @property
     def series(self) -> int:
-        """Six for each, unless somebody drops some."""
+        """Six per cgroup, unless some are dropped."""
         return self.cgroups * self.metrics
 
 
 def estimate_text(counts: Counts, cost: Cost) -> str:
-    """Series, the three estimates, and what they leave unexplained."""
+    """Render the series count, the three estimates and what they do not explain."""
     lines = [*_series(counts)]
     for one in cost.estimates():
         lines += row(one.name, f"{span(one)} = {one.formula}")
@@ -51,7 +49,7 @@ def estimate_text(counts: Counts, cost: Cost) -> str:
 
 
 def estimate_json(counts: Counts, cost: Cost) -> str:
-    """One JSON object, ending in a newline. Sizes are in bytes; null: no such bound is known."""
+    """Sizes are in bytes. An unknown bound is null."""
     facts = {
         "series": cost.series,
         "cgroups": counts.cgroups,
@@ -72,33 +70,31 @@ _VERDICTS = {
 
 
 def overall(nodes: Sequence[Status]) -> Says:
-    """A no beats what is unknown, and that a yes; no node at all is unknown."""
+    """NO beats UNKNOWN, which beats YES. No nodes give UNKNOWN."""
     found = {node.says for node in nodes} or {Says.UNKNOWN}
     return next(says for says in (Says.NO, Says.UNKNOWN, Says.YES) if says in found)
 
 
 def status_code(nodes: Sequence[Status]) -> ExitCode:
-    """0, 7 or 6."""
     return _VERDICTS[overall(nodes)][1]
 
 
 def status_text(nodes: Sequence[Status]) -> str:
-    """Each node with every fact; at the end how many publish pressure, and the next command."""
+    """List each node's checks, then how many nodes expose PSI and the next command."""
     lines = [line for node in nodes for line in _node(node)]
     good = sum(node.says is Says.YES for node in nodes)
     verdict, _ = _VERDICTS[overall(nodes)]
-    told = f"{good} of {len(nodes)} nodes measure and publish pressure of containers"
+    told = f"{good} of {len(nodes)} nodes collect and expose container PSI"
     return "\n".join((*lines, RULE, *row(verdict.upper(), told), *row("NEXT", _next(nodes)))) + "\n"
 
 
 def status_json(nodes: Sequence[Status]) -> str:
-    """One JSON object, ending in a newline."""
     verdict, code = _VERDICTS[overall(nodes)]
     return document(verdict, code, _next(nodes), {"nodes": [wire.to_dict(node) for node in nodes]})
 
 
 def _next(nodes: Sequence[Status]) -> str:
-    """What leads on: with nothing to enable, and not all well, another look after the repair."""
+    """If something is wrong that `enable` cannot fix, suggest `status` again, for after the repair."""
     if overall(nodes) is Says.YES:
         return "stressor psi estimate"
     enables = any(ENABLE in fact.fix for node in nodes for fact in node.facts)
@@ -114,15 +110,15 @@ def _node(node: Status) -> Iterator[str]:
 
 
 def span(one: Estimate) -> str:
-    """Both bounds, or the one that there is. An upper one alone is what was observed: "1.3+ GB"."""
+    """Format both bounds, or the known one. An upper bound alone is an observed value, and so approximate."""
     least, most = one.least_bytes, one.most_bytes
     if least is None or most is None:
-        return f"about {size(most)}" if least is None else f"{size(least)} at least"
+        return f"about {size(most)}" if least is None else f"at least {size(least)}"
     return size(most) if least == most else f"{size(least)} to {size(most)}"
 
 
 def size(size_bytes: int | None) -> str:
-    """Three digits in kB, MB or GB of 1000s; `?` for unknown."""
+    """Format with three digits in decimal kB, MB or GB; `?` if unknown."""
     if size_bytes is None:
         return "?"
     for unit, name in ((1e9, "GB"), (1e6, "MB")):
@@ -145,11 +141,11 @@ def _series(counts: Counts) -> Iterator[str]:
     yield from row("", f"counted by the kubelets of {len(asked)} of {len(counts.nodes)} nodes")
     yield from _reckoned([node for node in counts.nodes if not node.counted])
     dropped = sum(node.around for node in counts.nodes) * counts.metrics
-    yield from row("", f"{dropped:,} of them are not of containers: relabelling drops these")
+    yield from row("", f"{dropped:,} of them are not for containers and can be dropped by relabeling")
 
 
 def _reckoned(nodes: Sequence[Reported]) -> Iterator[str]:
-    """Those whose kubelets did not count, together where they have the same trouble."""
+    """List the nodes whose kubelets could not be queried, grouped by error."""
     by_problem: dict[str, list[Reported]] = {}
     for node in nodes:
         by_problem.setdefault(node.problem, []).append(node)
@@ -157,28 +153,28 @@ def _reckoned(nodes: Sequence[Reported]) -> Iterator[str]:
         names = ", ".join(node.node for node in some[:SHOWN])
         more = f" and {len(some) - SHOWN:,} more" if len(some) > SHOWN else ""
         cgroups = sum(node.cgroups for node in some)
-        yield from row("", f"{names}{more}: {cgroups:,} cgroups, reckoned from pods: {problem}")
+        yield from row("", f"{names}{more}: {cgroups:,} cgroups, estimated from pods: {problem}")
     rest = sum(map(len, list(by_problem.values())[SHOWN:]))
     if rest:
-        yield from row("", f"{rest:,} more nodes were reckoned; -o json names them")
+        yield from row("", f"{rest:,} more nodes were estimated; -o json lists them")
 
 
 def _why(cost: Cost) -> Iterator[str]:
-    """Why the bound that was observed is no estimate."""
+    """Explain why the observed value is a bound and not an estimate."""
     if not cost.series:
         return
     seen, own = size(cost.observed_bytes), size(cost.own_bytes)
     times = cost.observed_bytes / cost.own_bytes
-    told = f"{cost.series:,} series cannot explain {seen}: they take {own} at most"
+    told = f"{cost.series:,} series cannot explain {seen}: they use at most {own}"
     yield from row("WHY", f"{told}, {times:.0f} times less.")
     yield from row(
         "",
-        "Where a boot argument enables PSI, every node reboots. Its pods come again with all their "
-        "other series, and the old ones stay in memory until the head is truncated, every 2 h.",
+        "If a boot argument enables PSI, every node reboots. Its pods are recreated with all their other series, "
+        "and the old series stay in memory until the head block is truncated, every 2 h.",
     )
     more = cost.unexplained_series
     if more and cost.churned is None:
-        told = f"It takes {more:,} such series to fill {seen}. How many you have: --churned N."
+        told = f"{more:,} such series would explain {seen}. Give your count with --churned N."
     elif more:
         told = f"With {cost.churned:,} of them, {size(more * FULL_BYTES)} are still unexplained."
     else:

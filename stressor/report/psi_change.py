@@ -1,9 +1,5 @@
-"""How pressure (PSI) is switched on or off, for whoever starts the kernel or the kubelet: commands
-and YAML to paste, with comments. Nobody here runs them.
-
-The value is always written out: what a kernel does without the argument is its maker's choice.
-Sources: OpenShift 4.21, "Enabling Pressure Stall Information (PSI) monitoring"; KEP-4205.
-"""
+"""Snippets that switch PSI, for the user to paste. The value is always explicit, because the default depends on the
+kernel build. Sources: OpenShift 4.21, "Enabling Pressure Stall Information (PSI) monitoring"; KEP-4205."""
 
 from enum import StrEnum
 
@@ -11,17 +7,17 @@ from stressor.core.reboots import Loader
 from stressor.probes.boot import SETTINGS
 
 _ONE_BY_ONE = """\
-# Then one node after the other: kubectl drain NODE --ignore-daemonsets, reboot,
-# kubectl uncordon NODE. To look: stressor psi status
-# Or have all of it done: add --dry-run, and then --confirm CLUSTER
+# Then, one node at a time: kubectl drain NODE --ignore-daemonsets, reboot,
+# kubectl uncordon NODE. To verify: stressor psi status
+# To let stressor do all this, add --dry-run, then --confirm CLUSTER
 """
 _GRUB = "# On each node, as root (Debian, Ubuntu)\n"
-_GRUBBY = "# On each node, as root (RHEL, Fedora and their kin)\n"
+_GRUBBY = "# On each node, as root (RHEL, Fedora and derivatives)\n"
 _RPM_OSTREE = "# On each node, as root. Not on OpenShift, whose operator manages the arguments\n"
-# By the name: OpenShift's own 98-… says psi=0 in some versions, and the last one counts.
+# The name must sort after OpenShift's 98-…, which sets psi=0 in some versions. The last value wins.
 _OPENSHIFT = """\
-# For oc apply -f. The operator then drains and reboots the nodes of the role,
-# one by one. For the control plane write master for worker, in both places
+# Apply with oc apply -f. The operator drains and reboots the role's nodes one
+# at a time. For the control plane, replace worker with master in both places
 apiVersion: machineconfiguration.openshift.io/v1
 kind: MachineConfig
 metadata:
@@ -33,13 +29,13 @@ spec:
     - psi={bit}
 """
 _KUBELET_ON = """\
-# For Kubernetes 1.33. In 1.34 and 1.35 it is on unless somebody switched it
-# off, from 1.36 on it is always on. Before 1.33 a kubelet does not know this
-# gate, and with it does not start
+# For Kubernetes 1.33. The gate is on by default in 1.34 and 1.35, and always
+# on from 1.36. A kubelet older than 1.33 does not know this gate and fails to
+# start with it
 """
 _KUBELET_OFF = """\
 # Only for Kubernetes 1.33 to 1.35. From 1.36 on the gate is locked: a kubelet
-# that reads `false` does not start. Boot with psi=0 there
+# with `false` does not start. Boot with psi=0 instead
 """
 _KUBELET = """\
 # kubeadm: in the ConfigMap kubelet-config of kube-system; then on each node
@@ -51,7 +47,7 @@ featureGates:
 
 
 class Platform(StrEnum):
-    """Who is told: what starts the kernel, or the kubelet."""
+    """Where PSI is configured: a boot loader, OpenShift or the kubelet."""
 
     GRUB = "grub"
     GRUBBY = "grubby"
@@ -70,7 +66,6 @@ _TEXTS = {
 
 
 def change(platform: Platform, *, on: bool) -> str:
-    """What to do there, ending in a newline."""
     text = _TEXTS[platform]
     if platform is Platform.KUBELET:
         text = (_KUBELET_ON if on else _KUBELET_OFF) + text

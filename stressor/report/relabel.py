@@ -1,32 +1,29 @@
-"""The relabelling rule as each sort of Prometheus set-up wants it: YAML, with comments on where it
-belongs."""
-
 from enum import StrEnum
 from typing import assert_never
 
 from stressor.core.relabel import DROP_AROUND, Rule
 
 _PROMETHEUS = """\
-# In prometheus.yml, the scrape config whose path is /metrics/cadvisor, after
-# the rules that it has. To check: promtool check config prometheus.yml
+# Add to prometheus.yml, after the existing rules of the scrape config for
+# /metrics/cadvisor. To check: promtool check config prometheus.yml
 metric_relabel_configs:
 """
 _SERVICE_MONITOR = """\
-# In the ServiceMonitor of the kubelets, the endpoint whose path is
-# /metrics/cadvisor; after the rules that it has. In values of the chart
-# kube-prometheus-stack: kubelet.serviceMonitor.cAdvisorMetricRelabelings,
-# where a list of yours replaces the chart's. The chart's own rules drop what
-# has no pod, and so the pressure of nodes and slices: see "[id, pod]" there.
+# Add to the kubelet ServiceMonitor, after the existing rules of the endpoint
+# /metrics/cadvisor. In the values of the kube-prometheus-stack chart this is
+# kubelet.serviceMonitor.cAdvisorMetricRelabelings, and your list replaces the
+# chart's. The chart's rules drop series without a pod, including the pressure
+# of nodes and slices: see "[id, pod]" there.
 metricRelabelings:
 """
 _OPENSHIFT = """\
-# OpenShift's own monitoring takes no such rule for its kubelets. Its webhook:
+# OpenShift's built-in monitoring rejects relabeling rules for kubelets:
 #   failed to parse data at key "config.yaml": ... unknown field "kubelet"
 # So its Prometheus stores every series: plan for them (stressor psi estimate).
 #
-# Only what it sends elsewhere can be thinned out. In config.yaml of the
-# ConfigMap cluster-monitoring-config, namespace openshift-monitoring, add the
-# rule to the remoteWrite that you have:
+# Only remote write can be filtered. Add the rule to your remoteWrite in
+# config.yaml of the ConfigMap cluster-monitoring-config, in the namespace
+# openshift-monitoring:
 prometheusK8s:
   remoteWrite:
     - url: https://example.com/api/v1/write
@@ -35,7 +32,7 @@ prometheusK8s:
 
 
 class Setup(StrEnum):
-    """Who configures the scrape."""
+    """How the kubelet scrape is configured."""
 
     PROMETHEUS = "prometheus"
     SERVICE_MONITOR = "servicemonitor"
@@ -43,7 +40,7 @@ class Setup(StrEnum):
 
 
 def relabelling(setup: Setup) -> str:
-    """A piece of YAML to paste, ending in a newline."""
+    """Render the rule as YAML to paste, with comments on where it belongs."""
     match setup:
         case Setup.PROMETHEUS:
             return _PROMETHEUS + _rule(DROP_AROUND, "source_labels", 2)

@@ -1,4 +1,4 @@
-"""What CPU profiles say of the last good night and the first bad one, in a few lines."""
+"""A short summary for nightly results: the last good run's profiles compared with the first bad run's."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -8,13 +8,13 @@ from stressor.profiles.names import percent, short
 from stressor.report.collected import Compared
 
 NAMED = 3
-"""Functions of a component: those after the first are mostly what it calls, or its callers."""
+"""Functions listed per component. Those after the first are mostly its callers or callees."""
 
 
 @wire.names("function before after")
 @dataclass(frozen=True, slots=True)
 class Grown:
-    """A function, and its share of the program's CPU time with all that it calls."""
+    """A function and its cumulative share of the program's CPU time, before and after."""
 
     function: str
     before: float
@@ -24,9 +24,10 @@ class Grown:
 @wire.names("phase component functions flame_graph why")
 @dataclass(frozen=True, slots=True)
 class Slower:
-    """A `component` under the load of `phase`; empty: all of them. `functions` grew, the one to
-    look at first comes first. `why` nobody knows whether any did; empty: it is known. `flame_graph`
-    is a whole path; empty: none was drawn."""
+    """The functions of `component` (empty: all) that grew under the load of `phase`, most likely cause first.
+
+    `reason` is set if the result is unknown. `flame_graph` is an absolute path, or empty.
+    """
 
     phase: str
     component: str = ""
@@ -36,11 +37,10 @@ class Slower:
 
 
 def slower(phase: str, one: Compared, flame_graph: str) -> Slower:
-    """What a comparison comes to."""
     found = one.difference
     if found is None or one.verdict == "unknown":
         cause = "stacks are truncated" if found and found.unverifiable else "too few samples"
-        few = f"none of {', '.join(one.missing)}" if one.missing else cause
+        few = f"no profile from {', '.join(one.missing)}" if one.missing else cause
         return Slower(phase, one.component, why=one.why or few)
     was, now = found.scale.before.busy, found.scale.after.busy
     grown = (
@@ -50,13 +50,13 @@ def slower(phase: str, one: Compared, flame_graph: str) -> Slower:
 
 
 def lines(found: Sequence[Slower]) -> Iterator[str]:
-    """A path has a line of its own."""
+    """A flame graph's path gets a separate line."""
     for one in found:
         about = f"profiles of {one.component or 'the cluster'} in phase {one.phase}"
         if one.why:
             yield f"{about}: unknown: {one.why}"
         elif one.functions:
-            yield f"{about}: grown, of its CPU time: {'; '.join(map(_grown, one.functions))}"
+            yield f"{about}: share of CPU time grew: {'; '.join(map(_grown, one.functions))}"
         else:
             yield f"{about}: no function grew"
         if one.flame_graph:

@@ -1,5 +1,3 @@
-"""A table for a terminal: as narrow as its cells, and no wider than it is told."""
-
 import math
 import textwrap
 from collections.abc import Iterator, Sequence
@@ -8,19 +6,18 @@ from dataclasses import dataclass, field
 from stressor.report.lines import WIDTH, ascii_only
 
 GAP = 2
-"""Blanks between two columns."""
+"""Spaces between columns."""
 BROKEN = 100
-"""Lines that a table may grow by before a word is broken."""
+"""How many lines a table may grow by to avoid breaking a word."""
 
 
 def width_of(output: str) -> float:
-    """The columns that a table may take with this value of `-o`."""
+    """Return the maximum table width for this value of `-o`."""
     return math.inf if output == "wide" else WIDTH
 
 
 def table(head: Sequence[str], rows: Sequence[Sequence[str]], width: float = WIDTH) -> Iterator[str]:
-    """The head, then each row, its cells wrapped below themselves where they do not fit. A column
-    in which no row says anything is left out."""
+    """Render a table within `width`, wrapping cells that do not fit. Empty columns are omitted."""
     kept = [at for at in range(len(head)) if any(row[at].strip() for row in rows)]
     cells = [[ascii_only(row[at]) for at in kept] for row in (head, *rows)]
     widths = _widths(cells, width - GAP * (len(kept) - 1))
@@ -29,8 +26,8 @@ def table(head: Sequence[str], rows: Sequence[Sequence[str]], width: float = WID
 
 
 def _widths(cells: Sequence[Sequence[str]], room: float) -> list[int]:
-    """Each column as wide as its longest cell. While that is too much, that one gives way which
-    makes the table the least longer; of several the widest."""
+    """Start with each column's longest cell, then narrow the column that adds the fewest lines (on ties, the
+    widest)."""
     columns = [_Column(column) for column in zip(*cells, strict=True)]
     widths = [max(map(len, column.cells)) for column in columns]
 
@@ -46,13 +43,13 @@ def _widths(cells: Sequence[Sequence[str]], room: float) -> list[int]:
 
 @dataclass(slots=True)
 class _Column:
-    """Cells below each other, and how many lines each takes, by the widths that were tried."""
+    """The cells of a column, with their heights cached per width."""
 
     cells: Sequence[str]
     _known: dict[int, tuple[int, ...]] = field(default_factory=dict)
 
     def heights(self, width: int) -> tuple[int, ...]:
-        """A word that has to be broken counts for more than any line."""
+        """Return the number of lines of each cell, plus a penalty if a word must be broken."""
         if width not in self._known:
             self._known[width] = tuple(
                 len(_wrapped(cell, width)) + BROKEN * any(len(word) > width for word in cell.split())

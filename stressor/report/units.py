@@ -1,5 +1,3 @@
-"""Values as people read them, by the unit that ends their signal's name."""
-
 import math
 
 from stressor.formatting import format_duration, format_number
@@ -7,7 +5,7 @@ from stressor.report.lines import number
 
 
 def shown(name: str, value: float | None) -> str:
-    """`38 ms`, `1.26 s`, `4.1 %`, or the number alone; `?` for unknown."""
+    """Format a value in the unit that its signal's name ends in: `38 ms`, `1.26 s`, `4.1 %`; `?` if unknown."""
     if value is None:
         return "?"
     if name.endswith("_ratio"):
@@ -18,7 +16,7 @@ def shown(name: str, value: float | None) -> str:
 
 
 def clock(span_s: float) -> str:
-    """`3:07`, or `1:03:07` from an hour on."""
+    """Format as `3:07`, or `1:03:07` from one hour up."""
     if not math.isfinite(span_s):
         return "?"
     minutes, seconds = divmod(round(span_s), 60)

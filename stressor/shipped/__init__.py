@@ -1,5 +1,4 @@
-"""The folders that come with the program. In a clone they are links to those at its top; a wheel
-has copies."""
+"""Data directories shipped with stressor: symlinks to the top-level ones in a clone, copies in a wheel."""
 
 from pathlib import Path
 
@@ -7,5 +6,5 @@ FOLDERS = ("containers", "image", "inventories", "phases", "playbooks")
 
 
 def folder(name: str) -> Path:
-    """Where one of FOLDERS is."""
+    """Return the path of one of DATA_DIRS."""
     return Path(__file__).with_name(name).resolve()

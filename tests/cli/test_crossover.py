@@ -1,4 +1,4 @@
-"""`stressor crossover` as an experimenter calls it."""
+"""The `stressor crossover` command."""
 
 import json
 from pathlib import Path
@@ -16,7 +16,7 @@ test,1,psi,78.98
 control,2,psi,78.25
 test,2,nopsi,77.52
 """
-"""Field report 002: means of two groups of four hosts."""
+"""Published means of two groups of four hosts."""
 
 
 def called(text: str, *options: str) -> Result:
@@ -24,8 +24,7 @@ def called(text: str, *options: str) -> Result:
 
 
 def hosts(a_side: int, blocks: int, effect: float = 1.0) -> str:
-    """Host n of a group reads n/9 more with the treatment than the others do. The groups change
-    places from block to block."""
+    """Host n of a group gains n/9 more from the treatment. The groups swap order from block to block."""
     lines = [
         f"{'ab'[late ^ block % 2]}{n},{period},{('on', 'off')[late ^ (period - 1)]},"
         f"{80 + (effect + n / 9 + block / 7) * (late == period - 1)},{block}"
@@ -41,7 +40,7 @@ def test_the_reported_overhead_and_that_one_host_a_side_proves_nothing() -> None
     done = called(REPORTED)
     assert done.exit_code == 6
     assert done.stdout.splitlines() == [
-        "CROSSOVER psi less nopsi",
+        "CROSSOVER psi minus nopsi",
         "          2 hosts, 1 block, 4 values",
         "",
         "            value  95 % interval",
@@ -49,21 +48,21 @@ def test_the_reported_overhead_and_that_one_host_a_side_proves_nothing() -> None
         "period      0.63   unknown",
         "carry-over  0.2    unknown",
         "",
-        "PERIOD    the first half less the second, whatever was on",
-        "CARRY     what one treatment leaves behind in the second half, less what the",
-        "          other does. This compares hosts with each other, so only a large one",
-        "          shows, and none shown proves nothing",
-        "RESULT    unknown: with one host a side no p below 1.0 is possible, whatever is",
-        "          measured. It takes at least 4 hosts a side, or 6 blocks",
+        "PERIOD    first period minus second period, regardless of the treatment",
+        "CARRY     the residual effect of one treatment in the second period, minus that",
+        "          of the other. It is compared between hosts, so only a large one is",
+        "          detected, and not detecting one proves nothing",
+        "RESULT    unknown: with one host per group no p below 1.0 is possible, whatever",
+        "          is measured. Use at least 4 hosts per group, or 6 blocks",
     ]
 
 
 @pytest.mark.parametrize(
-    ("a_side", "blocks", "code", "result"),
+    ("group_size", "blocks", "code", "result"),
     [
-        (4, 1, 0, "on adds 1.167 (1.5% of 80) for hosts like these, beyond chance (p = 0.029"),
-        (1, 6, 0, "on adds 1.357 (1.7% of 80) for these hosts, beyond chance (p = 0.031, exact)"),
-        (2, 1, 6, "unknown: with 2 hosts a side no p below 0.33 is possible, whatever is measured"),
+        (4, 1, 0, "on adds 1.167 (1.5% of 80) for hosts like these, statistically significant (p = 0.029"),
+        (1, 6, 0, "on adds 1.357 (1.7% of 80) for these hosts, statistically significant (p = 0.031, exact)"),
+        (2, 1, 6, "unknown: with 2 hosts per group no p below 0.33 is possible, whatever is measured"),
         (1, 5, 6, "unknown: with 5 blocks no p below 0.062 is possible, whatever is measured"),
     ],
 )  # fmt: skip
@@ -79,12 +78,12 @@ def test_what_it_comes_to(a_side: int, blocks: int, code: int, result: str) -> N
 def test_chance_is_said_to_be_chance() -> None:
     done = called(hosts(5, 1, effect=-0.2), "--baseline", "off")
     assert done.exit_code == 0
-    assert "RESULT    chance may explain the difference" in done.stdout
+    assert "RESULT    no significant difference" in done.stdout
 
 
 def test_without_an_interval_none_is_spoken_of() -> None:
     done = called(f"{HEAD}\n" + "".join(f"{n},1,{'ab'[n % 2]},5\n{n},2,{'ba'[n % 2]},5\n" for n in range(8)))
-    assert done.stdout.endswith("RESULT    chance may explain the difference (p = 1.0, exact)\n")
+    assert done.stdout.endswith("RESULT    no significant difference (p = 1.0, exact)\n")
 
 
 def test_hosts_that_begin_in_every_block_are_told_to_toss_a_coin() -> None:
@@ -98,15 +97,15 @@ def test_hosts_that_begin_in_every_block_are_told_to_toss_a_coin() -> None:
 def test_what_does_not_count_is_named() -> None:
     text = f"{REPORTED}spare,1,psi,\nspare,2,nopsi,5\n".replace("value", "value,note", 1)
     done = called(text.replace("\n", ",x\n").replace("note,x", "note"))
-    assert "LEFT OUT  without a value in one half: spare in block 1" in done.stdout
-    assert "NOT READ  columns note" in done.stdout
+    assert "EXCLUDED  no value in one period: spare in block 1" in done.stdout
+    assert "IGNORED   columns note" in done.stdout
 
 
 def test_hosts_that_all_began_with_the_same_show_nothing() -> None:
     done = called(f"{HEAD}\na,1,on,5\na,2,off,4\nb,1,on,5\nb,2,off,4\n", "-o", "json")
     said = json.loads(done.stdout)
     assert (done.exit_code, said["verdict"]) == (6, "unknown")
-    assert "nothing tells the treatment from time" in said["result"]
+    assert "the treatment cannot be separated from time" in said["result"]
     assert [one["host"] for one in said["not_counted"]] == ["a", "b"]
 
 
@@ -121,7 +120,7 @@ def test_files_as_spreadsheets_write_them_and_files_that_are_not_there(tmp_path:
 
 
 def test_the_page_shows_what_is_printed() -> None:
-    """Its example: Senn, Cross-over Trials in Clinical Research, 2nd ed., chapter 3."""
+    """The example is from Senn, Cross-over Trials in Clinical Research, 2nd ed., chapter 3."""
     formoterol_first = "310 270 310 260 370 300 410 390 250 210 380 350 330 365"
     salbutamol_first = "370 385 310 400 380 410 290 320 260 340 90 220"
     drugs = ("formoterol", "salbutamol")

@@ -1,4 +1,4 @@
-"""What all verbs have in common: forms of output, completion, man pages, errors."""
+"""What all commands share: output formats, completion, man pages and error handling."""
 
 import io
 import json
@@ -48,7 +48,7 @@ def test_a_converted_verb_keeps_its_exit_code() -> None:
 
 
 def test_whatever_prints_json_has_every_form() -> None:
-    """But `abort`, which holds nothing back and imports nothing for it (I6), and the lab."""
+    """Except `abort`, which must not buffer output or import more (I6), and the lab."""
     lacking = {
         ctx.command_path
         for ctx in commands(stressor)
@@ -80,9 +80,9 @@ def test_settings_are_named_before_the_verb(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("verb", ["run", "diagnose", "recover", "etcd"])
+@pytest.mark.parametrize("command", ["run", "diagnose", "recover", "etcd"])
 def test_the_first_word_comes_before_any_verb_is_loaded(tmp_path: Path, verb: str) -> None:
-    """Then it costs what Python and click do: 60 to 80 ms. `abort` has a test of its own."""
+    """It then costs only the startup of Python and click, 60 to 80 ms. `abort` has a separate test."""
     probe = str(Path(__file__).with_name("first_output.py"))
     done = run(sys.executable, "-P", probe, verb, state=tmp_path, TERM="xterm", CI="")
     ours = {name for name in done.stdout.split() if name.startswith("stressor")}
@@ -134,7 +134,7 @@ def test_a_bug_is_three_lines_and_a_traceback_only_when_asked_for() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("term", "told"), [("xterm", True), ("dumb", False)])
+@pytest.mark.parametrize(("term", "expect_notice"), [("xterm", True), ("dumb", False)])
 def test_a_terminal_hears_of_a_verb_before_it_is_loaded(tmp_path: Path, term: str, told: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     shown = run("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout

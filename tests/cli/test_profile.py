@@ -1,4 +1,4 @@
-"""`stressor profile` as its user calls it."""
+"""`stressor profile show` and `stressor profile diff` on files."""
 
 import gzip
 import json
@@ -45,7 +45,7 @@ def test_a_file_is_replaced_only_by_force(tmp_path: Path) -> None:
     svg.write_text("mine")
     done = stressor_profile("show", BEFORE, "--svg", str(svg))
     assert isinstance(done.exception, ConfigError)
-    assert str(done.exception) == f"{svg} exists: name another file, or add --force"
+    assert str(done.exception) == f"{svg} exists: choose another file, or add --force"
     assert svg.read_text() == "mine"
     assert stressor_profile("show", BEFORE, "--svg", str(svg), "--force").exit_code == 0
     assert svg.read_text().startswith("<svg")

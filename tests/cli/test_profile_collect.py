@@ -1,4 +1,4 @@
-"""`stressor profile collect` and the comparison of two nights, as an operator calls them."""
+"""`stressor profile collect`, and the comparison of two collections."""
 
 import json
 import shlex
@@ -54,7 +54,7 @@ def recording(name: str) -> tuple[int, bytes]:
 
 @dataclass
 class Site:
-    """A cluster of one node behind TLS on loopback, and its inventory. `pages` are its profiles."""
+    """A one-node cluster behind TLS on loopback, with its inventory. `pages` are its profiles."""
 
     folder: Path
     api: MemoryApi = field(default_factory=MemoryApi)
@@ -82,14 +82,14 @@ class Site:
         return str(self.folder / "inventory.yaml")
 
     def night(self, **pages: str) -> Path:
-        """Collect; the folder that was made."""
+        """Collect profiles and return the new directory."""
         self.pages = {KUBELET: recording(pages["kubelet"]), API: recording(pages["api"])}
         done = self.call("collect", *BOTH, "-o", "json")
         assert done.exit_code == 0, done.output
         return Path(json.loads(done.stdout)["folder"])
 
     def old_night(self, **pages: str) -> Path:
-        """The same, made older: folders have their times as names."""
+        """Collect, then backdate the directory, whose name is its time."""
         return self.night(**pages).rename(self.nights / "20260101T000000Z")
 
     @property
@@ -142,12 +142,12 @@ def test_the_nights_around_a_bad_run_are_found_by_its_time(site: Site) -> None:
     several = site.call("since", "2026-01-02T02:15:00Z")
     assert "--cluster c\n  --cluster other/one" in str(several.exception)
     assert site.call("since", "2026-01-02T02:15:00Z", "--cluster", "c").exit_code == 0
-    unknown = site.call("since", "2026-01-02T02:15:00Z", "--cluster", "nobody")
+    unknown = site.call("since", "2026-01-02T02:15:00Z", "--cluster", "unknown")
     assert isinstance(unknown.exception, ConfigError)
 
 
 def test_a_component_is_told_with_the_hosts_that_it_runs_on(tmp_path: Path) -> None:
-    """Another scheduler leads by now; on the third host there never was one."""
+    """The leader has moved to another host. The third host never ran a scheduler."""
     states = ({"n1": "recorded", "n2": "idle"}, {"n1": "idle", "n2": "recorded"})
     nights = []
     for at, known in enumerate(states):
@@ -163,7 +163,7 @@ def test_a_component_is_told_with_the_hosts_that_it_runs_on(tmp_path: Path) -> N
 
 
 def test_i4_a_host_without_a_profile_is_no_all_clear(tmp_path: Path) -> None:
-    """Perhaps it was too slow to answer. A node that was added since is no such riddle."""
+    """The host may have been too slow to respond. A node that was added later is not suspicious."""
     both = [Recording(Component.KUBELET, host, State.RECORDED, "a.pb.gz") for host in ("n1", "n2")]
     lost = [both[0], Recording(Component.KUBELET, "n2", State.MISSING, why="no answer")]
     data = {"a.pb.gz": recording("before")[1]}
@@ -182,7 +182,7 @@ def test_a_night_is_kept_in_the_state_folder(site: Site) -> None:
     done = site.call("collect", *BOTH)
     assert done.exit_code == 0, done.output
     (folder,) = site.nights.iterdir()
-    assert f"KEPT IN   {folder}\n" in done.stdout
+    assert f"SAVED IN  {folder}\n" in done.stdout
     names = sorted(path.name for path in folder.iterdir())
     assert names == [
         "collection.json",
@@ -196,7 +196,7 @@ def test_the_printed_role_grants_what_is_asked(site: Site) -> None:
     guarded.add_node("w-1")
     site.api = guarded
     site.night(kubelet="before", api="before")
-    # Every login may ask for the version.
+    # Any user may read /version.
     for path in {*site.asked} - {"/version"}:
         asked = question_of(Request("GET", path)) or AccessQuestion("get", path)
         assert guarded._may(asked), path
@@ -206,7 +206,7 @@ def test_what_cannot_be_profiled_is_told_and_the_rest_is_kept(site: Site) -> Non
     site.pages = {KUBELET: (403, b"{}"), API: recording("before")}
     done = site.call("collect", *BOTH)
     assert done.exit_code == 6
-    assert "MISSING: this login may not get nodes/proxy" in " ".join(done.stdout.split())
+    assert "MISSING: forbidden: these credentials may not get nodes/proxy" in " ".join(done.stdout.split())
     (folder,) = site.nights.iterdir()
     assert len(list(folder.glob("*.pb.gz"))) == 1
 
@@ -216,7 +216,7 @@ def test_a_night_without_profiles_takes_no_good_ones_place(site: Site) -> None:
     done = site.call("collect", *BOTH, "-o", "json")
     said = json.loads(done.stdout)
     assert (done.exit_code, said["folder"], said["next_command"]) == (6, None, None)
-    assert "no pprof profile" in said["recordings"][1]["why"]
+    assert "not a pprof profile" in said["recordings"][1]["why"]
     assert list(site.nights.iterdir()) == []
 
 
@@ -230,7 +230,7 @@ def test_nights_without_a_common_component_are_not_compared(site: Site) -> None:
     assert "kubelet: no profile in" in done.stdout
     alone = site.call("diff", str(good), bad, "--component", "kubelet")
     assert isinstance(alone.exception, ProfileError)
-    assert "this login may not get nodes/proxy" in str(alone.exception)
+    assert "these credentials may not get nodes/proxy" in str(alone.exception)
 
 
 def test_nobody_is_asked_while_load_is_killed(site: Site) -> None:
@@ -273,11 +273,11 @@ def test_a_host_that_nobody_has_is_a_mistake(site: Site) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("args", "message"),
     [
-        (("{folder}", "{file}"), "name two files, or two folders"),
-        (("{file}", "{file}", "--component", "kubelet"), "chooses from two folders"),
-        (("{folder}", "{folder}", "--svg", "a.svg"), "need a --component"),
+        (("{folder}", "{file}"), "give two files, or two directories"),
+        (("{file}", "{file}", "--component", "kubelet"), "needs two directories"),
+        (("{folder}", "{folder}", "--svg", "a.svg"), "need --component"),
     ],
 )
 def test_what_does_not_compare_is_a_mistake(tmp_path: Path, words: tuple[str, ...], why: str) -> None:

@@ -1,4 +1,4 @@
-"""Profiles wait for the load of a phase, and for nobody who is being stopped."""
+"""Profiling waits for the load of a phase, and is refused while a run is being stopped."""
 
 import os
 import threading
@@ -36,7 +36,7 @@ def entry(folder: Path, name: str = "r1") -> RunEntry:
 
 
 def written(folder: Path, *items: Item, name: str = "r1") -> RunEntry:
-    """A run that the lifeline file knows, and its journal so far."""
+    """Record a run in the lifeline file and write its journal."""
     run = entry(folder, name)
     Path(run.journal_path).write_bytes(raw(items))
     lifeline.record_run(folder, "c", run)
@@ -92,7 +92,7 @@ def test_nobody_is_profiled_while_load_is_killed(state: Path) -> None:
 
 
 def test_profiles_wait_until_the_load_is_there_and_warm(state: Path) -> None:
-    """A run of yesterday, whose load nobody has proven dead, keeps nobody from tonight's."""
+    """An old run whose load is not proven dead does not block the new one."""
     written(state, name="r0")
     threading.Timer(0.1, written, (state, START, SEEN)).start()
     began_s = time.monotonic()
@@ -103,16 +103,15 @@ def test_profiles_wait_until_the_load_is_there_and_warm(state: Path) -> None:
 
 @pytest.mark.parametrize("items", [(), (START, SEEN, END)])
 def test_a_run_past_its_deadline_is_not_waited_for(state: Path, items: tuple[Item, ...]) -> None:
-    """Nobody has proven yesterday's load dead, so the run is still known."""
+    """The old run is still listed, because its load is not proven dead."""
     old = written(state, *items, name="r0")
     past = replace(old, started_unix_s=1.0e9, deadline_unix_s=1.1e9)
     lifeline.record_run(state, "c", past)
-    with pytest.raises(Refused, match="no run began"), awaited(state, begin_s=0.05):
+    with pytest.raises(Refused, match="no run started"), awaited(state, begin_s=0.05):
         pass
 
 
 def test_a_run_that_was_killed_has_no_load_whatever_it_wrote_last(state: Path) -> None:
-    """Tonight's is waited for."""
     killed = written(state, START, SEEN, name="r0")
     os.utime(killed.journal_path, (1.0e9, 1.0e9))
     threading.Timer(0.1, written, (state, START, SEEN)).start()
@@ -134,13 +133,13 @@ def test_a_run_that_is_stopped_while_it_warms_up_is_not_profiled(state: Path) ->
 
 @pytest.mark.parametrize("then", [(PROVE,), (STOP,), (PROVE, START, SEEN)])
 def test_a_load_that_ends_meanwhile_is_none_to_compare(state: Path, then: tuple[Item, ...]) -> None:
-    """Half of the time was idle. The next step of the same phase is no excuse."""
+    """Part of the recording was idle, even if the next step of the same phase has started."""
     written(state, START, SEEN)
     with pytest.raises(Refused, match="ended while profiles were recorded"), awaited(state):
         written(state, START, SEEN, *then)
 
 
-@pytest.mark.parametrize(("items", "why"), [((STOP,), "was stopped"), ((END,), "or no more")])
+@pytest.mark.parametrize(("items", "message"), [((STOP,), "was stopped"), ((END,), "no remaining load")])
 def test_a_run_without_that_load_ends_the_wait(state: Path, items: tuple[Item, ...], why: str) -> None:
     written(state, OTHER, SEEN, *items)
     with pytest.raises(Refused, match=why), awaited(state):
@@ -148,5 +147,5 @@ def test_a_run_without_that_load_ends_the_wait(state: Path, items: tuple[Item, .
 
 
 def test_where_no_run_begins_the_wait_ends(state: Path) -> None:
-    with pytest.raises(Refused, match="no run began"), awaited(state, begin_s=0.05):
+    with pytest.raises(Refused, match="no run started"), awaited(state, begin_s=0.05):
         pass

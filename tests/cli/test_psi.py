@@ -1,4 +1,4 @@
-"""`stressor psi` as an operator calls it."""
+"""`stressor psi estimate` and `stressor psi status`."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -26,7 +26,7 @@ def test_the_report_of_nine_thousand_series() -> None:
 def test_half_of_the_counts_is_a_mistake(half: list[str]) -> None:
     done = CliRunner().invoke(psi, ["estimate", *half])
     assert done.exit_code == 2
-    assert "belong together" in done.stderr
+    assert "must be given together" in done.stderr
 
 
 SITE = """\
@@ -45,7 +45,7 @@ all:
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Callable[[str], str]]:
-    """An inventory of this machine, as node w-1 of an API on loopback; with a line of its own."""
+    """Write an inventory with this machine as node w-1 of an API on loopback, plus one extra line."""
     api = MemoryApi()
     api.add_node("w-1")
     api.cadvisor["w-1"] = page("crio", pressure=0.0)
@@ -74,7 +74,7 @@ def test_another_cluster_than_the_inventorys_is_not_counted(site: Callable[[str]
     path = site("stressor_cluster_uid: 3fa85f64-5717-4562-b3fc-2c963f66afa6")
     done = CliRunner().invoke(psi, ["estimate", "--inventory", path])
     assert isinstance(done.exception, ConfigError)
-    assert "the API's cluster is" in str(done.exception)
+    assert "the API reports cluster" in str(done.exception)
 
 
 def test_a_node_whose_kubelet_writes_zeros_ends_with_7(site: Callable[[str], str]) -> None:
@@ -83,4 +83,4 @@ def test_a_node_whose_kubelet_writes_zeros_ends_with_7(site: Callable[[str], str
     (node,) = json.loads(done.stdout)["nodes"]
     facts = {fact["name"]: fact for fact in node["facts"]}
     assert "all zero" in facts["series"]["text"]
-    assert "cgroup" in facts, "the host was asked, too"
+    assert "cgroup" in facts, "the host was also queried"

@@ -1,4 +1,4 @@
-"""etcd on hosts of its own: the inventory group, the draft, and the stored files."""
+"""Dedicated etcd hosts: the inventory group, the draft, and the stored files."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Files of measurements: what a line means, and every mistake of every line at once."""
+"""Parsing and validation of crossover measurement tables."""
 
 import contextlib
 import csv
@@ -34,7 +34,7 @@ def test_the_baseline_may_be_chosen() -> None:
     found = parse_experiment("m.csv", GOOD, "psi=1")
     assert (found.treatment, found.baseline) == ("psi=0", "psi=1")
     assert [pair.treated_first for pair in found.pairs] == [True, False]
-    assert wrong(GOOD, "off") == ["m.csv: has no treatment `off` as the baseline, but `psi=0` and `psi=1`"]
+    assert wrong(GOOD, "off") == ["m.csv: has no treatment `off` to use as the baseline; it has `psi=0` and `psi=1`"]
 
 
 def test_json_lines_say_the_same_as_csv() -> None:
@@ -89,7 +89,7 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
         "m.csv:6: value `fast` is not a number. Write a number without a unit, or leave it empty "
         "if nothing was measured",
         "m.csv:7: the row has 3 cells, but the header has 4. Write one cell per column, separated by commas",
-        "m.csv:8: treatment `psy=1` is a third one: two are compared, `psi=1` and `psi=0`",
+        "m.csv:8: treatment `psy=1` is a third treatment: only `psi=1` and `psi=0` are compared",
         "m.csv:10: host `e` has `psi=1` in both periods of block `1`: it must be swapped",
         "m.csv:12: value `nan` is not finite. Leave it empty if not measured",
         "m.csv:13: host `f` in period 1: `psi=1` on line 11 and `psi=0` here",
@@ -97,7 +97,7 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "errors"),
     [
         ("", ["m.csv: the file is empty. Export the table again"]),
         (
@@ -134,7 +134,7 @@ def test_a_slip_of_the_finger_is_no_larger_number() -> None:
 
 def test_a_thousand_mistakes_are_not_told_one_by_one() -> None:
     told = wrong(HEAD + "\na,1,on,x" * 1000)
-    assert (len(told), told[-1]) == (21, "m.csv:22: and 980 more mistakes from here on")
+    assert (len(told), told[-1]) == (21, "m.csv:22: and 980 more errors from here on")
 
 
 def test_what_a_file_says_moves_no_cursor() -> None:

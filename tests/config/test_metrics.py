@@ -1,4 +1,4 @@
-"""Metrics profiles: what they mean, and every mistake at once."""
+"""Loading and validation of metrics profiles."""
 
 import textwrap
 from pathlib import Path
@@ -68,10 +68,10 @@ def test_values_that_are_given_count_and_stay_what_they_are(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "why"),
+    ("name", "value", "message"),
     [
         ("jobb", "x", "no such variable .did you mean `job`"),
-        ("node", "a) or (b", "no name of a label"),
+        ("node", "a) or (b", "not a valid label name"),
         ("rate", "5", "not a duration"),
         ("rate", "0s", "at least 1ms"),
     ],
@@ -97,14 +97,14 @@ def test_every_mistake_is_told_at_once_with_its_line(tmp_path: Path) -> None:
         "4: no query uses `job`",
         "5: `jobs`: must be text",
         "5: no query uses `jobs`",
-        "6: `node`: `a b` is no name of a label",
+        "6: `node`: `a b` is not a valid label name",
         "6: no query uses `node`",
-        "7: `elapsed` is there by itself",
+        "7: `elapsed` is built in",
         "9: `name`: must be lower-case letters, digits and underscores",
         "10: `query` uses $jop, which is not among the variables (did you mean `job`?)",
-        '12: `query`: a string that begins with " has no end',
+        '12: `query`: a string that begins with " is not terminated',
         "13: `instant` must be true or false",
-        "14: `cpu` is there already, on line 11",
+        "14: `cpu` is already defined, on line 11",
         "16: unknown key `instantt` (did you mean `instant`?)",
     ]
     assert len(told) == len(expected), told
@@ -114,13 +114,13 @@ def test_every_mistake_is_told_at_once_with_its_line(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["job", "elapsed"])
 def test_a_variable_in_quotes_would_stand_for_nothing(tmp_path: Path, name: str) -> None:
-    """As Grafana has it."""
-    with pytest.raises(ConfigError, match=rf"p.yaml:13: `query`: \${name} in quotes is no varia"):
+    """Grafana users are used to writing variables in quotes."""
+    with pytest.raises(ConfigError, match=rf"p.yaml:13: `query`: \${name} is not substituted inside quotes"):
         load(tmp_path, f"""{FILE}  - {{name: x, query: 'a{{b!="${name}"}}'}}\n""")
 
 
 def test_a_range_that_nobody_can_measure_is_a_mistake(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"p.yaml:8: `query`: `\[5 \* 60\]` is no range"):
+    with pytest.raises(ConfigError, match=r"p.yaml:8: `query`: `\[5 \* 60\]` is not a valid range"):
         load(tmp_path, FILE.replace("[$rate]", "[5 * 60]").replace("  rate: {duration: 2m}\n", ""))
 
 
@@ -148,7 +148,7 @@ def test_the_profiles_that_come_with_stressor_load(name: str, queries: int) -> N
 
 
 def test_roles_are_found_whatever_kubelets_call_their_node() -> None:
-    """Kube-state-metrics tells them of `node`: by any other label no control plane is left out."""
+    """kube-state-metrics labels roles by `node`. Joining on any other label would exclude no control-plane node."""
     path = ROOT / "phases" / "metrics" / "psi-cost.yaml"
     queries = load_profile(path, {"node": "host_name"}).queries
     texts = [query.text for query in queries if "kube_node_role" in query.text]

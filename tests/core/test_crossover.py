@@ -1,4 +1,4 @@
-"""Two groups that swap, against published examples, t's tables and every way to deal the hosts."""
+"""Crossover analysis, checked against published examples, t tables and brute-force permutations."""
 
 from dataclasses import replace
 from itertools import combinations, product
@@ -21,8 +21,10 @@ Halves = list[tuple[float, float]]
 
 
 def block(treated_first: Halves, baseline_first: Halves, name: str = "1", *, turned: bool = False) -> list[Pair]:
-    """A host for each (first half, second half); the same names in every block. `turned`: the
-    first names have the baseline first."""
+    """Build one host per (first, second) value, with the same names in every block.
+
+    With `swapped_order`, the first hosts start with the baseline.
+    """
     groups = [(True, treated_first), (False, baseline_first)]
     halves = [(order, one) for order, group in groups[:: -1 if turned else 1] for one in group]
     return [Pair(f"h{n}", name, order, *one) for n, (order, one) in enumerate(halves)]
@@ -47,7 +49,7 @@ def test_a_published_crossover() -> None:
 
 
 def test_the_overhead_of_psi_that_was_reported_to_the_kernels_list() -> None:
-    """Field report 002: CPU load of two groups of four, of which only the means were told."""
+    """CPU usage of two groups of four hosts, of which only the means were published."""
     found = judged(block([(78.98, 77.52)], [(78.05, 78.25)]))
     assert (found.treatment.value, found.period.value) == pytest.approx((0.83, 0.63))
     assert (found.treatment.test, found.exact_p, found.least_p) == (None, 1.0, 1.0)
@@ -55,7 +57,7 @@ def test_the_overhead_of_psi_that_was_reported_to_the_kernels_list() -> None:
 
 
 def test_time_is_not_taken_for_the_treatment() -> None:
-    """Everything gets 5 better by itself; of unequal groups a paired comparison would be biased."""
+    """Every value rises by 5 over time. With unequal groups, a paired test would be biased."""
     a_first = [(10.0 + own, 15.0 + own - 2) for own in (0, 3, 9, 4)]
     b_first = [(10.0 + own - 2, 15.0 + own) for own in (1, 7)]
     found = judged(block(a_first, b_first))
@@ -63,7 +65,7 @@ def test_time_is_not_taken_for_the_treatment() -> None:
 
 
 def test_what_is_left_behind_shows_and_biases_the_effect_by_half() -> None:
-    """The treatment adds 10, and leaves 6 for the second half."""
+    """The treatment adds 10, and carries 6 over into the second period."""
     own = (100.0, 101.0, 99.0, 100.5)
     found = judged(block([(o + 10, o + 6) for o in own], [(o, o + 10) for o in own]))
     assert found.carry_over is not None
@@ -78,7 +80,7 @@ def test_hosts_that_do_not_differ_at_all_give_no_interval() -> None:
 
 
 def test_blocks_in_which_the_groups_change_places_are_taken_together_by_host() -> None:
-    """Then the swap between two blocks is spared. Time takes 3 and then 8."""
+    """This saves the swap between two blocks. The period effects are 3 and 8."""
     own = (10.0, 20.0, 30.0, 45.0)
     first = block([(o + 2, o - 3) for o in own], [(o, o + 2 - 3) for o in own], "a")
     later = block([(o + 2, o - 8) for o in own], [(o, o + 2 - 8) for o in own], "b")
@@ -94,7 +96,7 @@ def test_blocks_in_which_the_groups_change_places_are_taken_together_by_host() -
 
 
 def six_blocks(*, turned: bool) -> list[list[Pair]]:
-    """Of two hosts. `turned`: they change places from block to block."""
+    """Two hosts, which swap order from block to block if `swapped_order` is set."""
     return [block([(11 + n / 9, 10)], [(20, 21 + n / 7)], str(n), turned=turned and n % 2 == 1) for n in range(6)]
 
 
@@ -108,7 +110,7 @@ def test_two_hosts_and_six_blocks_are_enough() -> None:
 
 
 def test_what_time_does_to_one_host_is_not_taken_for_the_treatment() -> None:
-    """One that is slower in each second half, always with the same order, gains in each block."""
+    """A host that is slower in every second period, always in the same order, seems to gain in every block."""
     found = judged(*six_blocks(turned=False))
     assert (found.p, found.in_one_order, found.able) == (2 / 64, True, False)
     others = [replace(pair, host=pair.host + pair.block) for pair in found.pairs]
@@ -116,7 +118,7 @@ def test_what_time_does_to_one_host_is_not_taken_for_the_treatment() -> None:
 
 
 def test_ties_among_blocks_are_ties_however_large_the_values_are() -> None:
-    """Seven blocks with 0.1 more and one with 0.1 less: 18 of 256 choices of signs are as far."""
+    """With seven blocks at +0.1 and one at -0.1, 18 of 256 sign choices are as extreme."""
     blocks = []
     for n, gain in enumerate([0.1] * 7 + [-0.1]):
         own = round(500000.7 + 1.7 * n, 1)
@@ -187,7 +189,7 @@ def test_of_many_hosts_p_is_that_of_the_t_test() -> None:
     assert found.p == found.treatment.test.p
 
 
-@pytest.mark.parametrize(("each", "p"), [(1, 1.0), (2, 0.33), (3, 0.10), (4, 0.029)])
+@pytest.mark.parametrize(("group_size", "p"), [(1, 1.0), (2, 0.33), (3, 0.10), (4, 0.029)])
 def test_few_hosts_and_one_swap_cannot_show_a_small_p(each: int, p: float) -> None:
     assert least_p(each, each) == pytest.approx(p, abs=5e-3)
     assert hosts_needed() == 4
@@ -195,7 +197,7 @@ def test_few_hosts_and_one_swap_cannot_show_a_small_p(each: int, p: float) -> No
 
 # Two-sided 5 % and 1 % points, from the tables of any textbook.
 @pytest.mark.parametrize(
-    ("df", "five", "one"),
+    ("df", "t_95", "t_99"),
     [(1, 12.706, 63.657), (2, 4.303, 9.925), (11, 2.201, 3.106), (120, 1.980, 2.617)],
 )
 def test_student_is_as_in_the_tables(df: int, five: float, one: float) -> None:

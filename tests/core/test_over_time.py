@@ -1,4 +1,4 @@
-"""From values over time to figures, and what makes a query invalid."""
+"""Statistics of a query over a span, and what makes its result invalid."""
 
 import pytest
 
@@ -26,12 +26,12 @@ def test_a_span_of_whole_steps_has_its_last_one_wherever_it_begins() -> None:
 
 @pytest.mark.parametrize("step_s", [0.0, 30.0])
 def test_a_span_that_is_too_short_for_its_range_is_refused(step_s: float) -> None:
-    with pytest.raises(ValueError, match="looks back 301 s, and there are 300 s"):
+    with pytest.raises(ValueError, match="looks back 301 s, but the span is only 300 s"):
         grid(SPAN, step_s, 301.0)
 
 
 def test_figures_of_known_values() -> None:
-    """1 to 200: nearest rank, as the load tests of Kubernetes take it."""
+    """1 to 200, with nearest-rank percentiles as in Kubernetes' load tests."""
     (figures,) = answered(*map(float, range(200, 0, -1))).figures
     assert (figures.n, figures.min, figures.p50, figures.p99, figures.max) == (
         200,
@@ -55,12 +55,12 @@ def test_i4_a_gap_is_counted_and_is_no_zero() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "why"),
+    ("response", "problem"),
     [
         (Answer(()), NO_SERIES),
-        (Answer((Sampled({}, ((0.0, None),)),)), "no value is a number"),
-        (Answer((Sampled({}, ()),)), "no value is a number"),
-        (Answer((Sampled({}, ((0.0, 1.0),)),)), "values for 1 of 3 times"),
+        (Answer((Sampled({}, ((0.0, None),)),)), "all values are NaN or infinite"),
+        (Answer((Sampled({}, ()),)), "all values are NaN or infinite"),
+        (Answer((Sampled({}, ((0.0, 1.0),)),)), "values at only 1 of 3 evaluation times"),
         (
             Answer((Sampled({}, ((0.0, 1.0), (1.0, 1.0))),), ("one store is down",)),
             "Prometheus warns: one store is down",
@@ -72,7 +72,7 @@ def test_i4_what_is_empty_or_partial_is_not_valid(answer: Answer, why: str) -> N
 
 
 def test_series_that_follow_each_other_are_no_gap() -> None:
-    """A pod that came again has another series: together they cover the time."""
+    """A recreated pod has a new series. Together they cover the span."""
     one, other = (Sampled({"pod": str(at)}, ((at, 1.0), (at + 1, 1.0))) for at in (0.0, 2.0))
     found = measured("x", "cpu", "x", Answer((one, other)), 4)
     assert (found.n, found.problems) == (4, ())

@@ -1,4 +1,4 @@
-"""Variables in PromQL: one token each, whatever somebody typed."""
+"""A PromQL variable is replaced by exactly one token, whatever its value."""
 
 import json
 import re
@@ -41,8 +41,8 @@ def test_a_dollar_in_a_string_or_a_comment_is_no_variable() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "why"),
-    [('a{b="$x}', "has no end"), ("a{b='\\'", "has no end"), ("a + $", "name of a variable")],
+    ("query", "message"),
+    [('a{b="$x}', "not terminated"), ("a{b='\\'", "not terminated"), ("a + $", "a variable name")],
 )
 def test_a_query_that_could_be_read_in_two_ways_is_refused(query: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
@@ -52,11 +52,11 @@ def test_a_query_that_could_be_read_in_two_ways_is_refused(query: str, why: str)
 @pytest.mark.parametrize("text", ["", "1a", "a b", "a)", "node-name", "ä"])
 def test_a_label_is_a_name_and_nothing_else(text: str) -> None:
     assert label("node_name") == "node_name"
-    with pytest.raises(ValueError, match="no name of a label"):
+    with pytest.raises(ValueError, match="not a valid label name"):
         label(text)
 
 
-@pytest.mark.parametrize(("seconds", "told"), [(120.0, "120s"), (0.25, "250ms"), (1.5, "1500ms")])
+@pytest.mark.parametrize(("seconds", "expected"), [(120.0, "120s"), (0.25, "250ms"), (1.5, "1500ms")])
 def test_durations_have_no_fractions(seconds: float, told: str) -> None:
     assert duration(seconds) == told
 
@@ -81,5 +81,5 @@ def test_how_far_a_query_looks_back(query: str, seconds: float) -> None:
 
 
 def test_a_range_that_is_unknown_is_no_zero() -> None:
-    with pytest.raises(ValueError, match="no range"):
+    with pytest.raises(ValueError, match="not a valid range"):
         looks_back_s("rate(a[5 * 60])")

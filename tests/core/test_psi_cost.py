@@ -1,4 +1,4 @@
-"""What series of pressure cost, against the one report that has figures."""
+"""PSI memory estimates, checked against the numbers in kubernetes#136642."""
 
 import pytest
 
@@ -35,6 +35,6 @@ def test_the_peak_is_known_with_the_churn() -> None:
 
 @pytest.mark.parametrize(("pods", "containers", "cgroups"), [(0, 0, 4), (1, 1, 7), (10, 12, 36)])
 def test_a_pod_has_two_cgroups_beside_those_of_its_containers(pods: int, containers: int, cgroups: int) -> None:
-    """And a node without a pod still has cgroups."""
+    """A node without pods also has cgroups."""
     found = reckoned("w-1", pods, containers, "it hangs")
     assert (found.cgroups, found.around, found.counted) == (cgroups, 2 * pods, False)

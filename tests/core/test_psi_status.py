@@ -1,4 +1,4 @@
-"""Which of the things that have to come together is missing on a node."""
+"""Which requirement for container PSI is missing on a node."""
 
 from dataclasses import replace
 
@@ -35,7 +35,7 @@ def test_a_kernel_that_refuses_the_read_has_to_be_booted_with_psi() -> None:
 
 
 @pytest.mark.parametrize(
-    ("boot", "off_by_default", "says"),
+    ("boot", "off_by_default", "state"),
     [
         ("1", True, YES),
         ("on", True, YES),
@@ -59,7 +59,7 @@ def test_files_that_can_be_read_prove_kernel_and_boot() -> None:
 
 
 @pytest.mark.parametrize(
-    ("support", "name", "says"),
+    ("support", "name", "state"),
     [
         (replace(OFF, built_in=False), "kernel", NO),
         (replace(GOOD, unread={}), "files", UNKNOWN),
@@ -78,13 +78,13 @@ def test_nobody_is_told_to_boot_with_what_the_node_was_booted_with() -> None:
     """A kernel that has no PSI, and whose configuration cannot be read."""
     absent = dict.fromkeys(RESOURCES, "No such file or directory")
     support = Support("6.1.0", None, None, "1", absent, 2)
-    assert fact("files", support).fix == "a kernel with CONFIG_PSI=y"
+    assert fact("files", support).fix == "install a kernel with CONFIG_PSI=y"
     assert "psi=1" in fact("files", replace(support, boot="")).fix
     assert "psi=1" not in fact("files", replace(support, boot="", built_in=False)).fix
 
 
 @pytest.mark.parametrize(
-    ("version", "gates", "says"),
+    ("version", "gates", "state"),
     [
         ("v1.32.9", {"AllAlpha": True}, NO),
         ("v1.33.1", {}, NO),

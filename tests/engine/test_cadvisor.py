@@ -1,4 +1,4 @@
-"""Which kubelets are asked for their cgroups, and what stands in for those that are not."""
+"""Counting cgroups through kubelets, and estimating them for kubelets that cannot be queried."""
 
 import pytest
 
@@ -32,12 +32,12 @@ def test_without_the_right_pods_are_counted_and_nobody_is_asked(api: MemoryApi) 
     api.denied.add(("get", "nodes/proxy"))
     first, second = reported(FakeKube(api), 5.0)
     assert (first.cgroups, second.cgroups, second.around) == (4, 8, 2)
-    assert second.problem == "this login may not get nodes/proxy"
+    assert second.problem == "these credentials may not get nodes/proxy"
     assert not [one for one in api.requests if one.path.endswith("/cadvisor")]
 
 
 def test_pods_are_listed_only_where_a_kubelet_is_silent(api: MemoryApi) -> None:
-    """Those of a large cluster take minutes, and not everybody may list them."""
+    """Listing the pods of a large cluster takes minutes and may be forbidden."""
     api.denied.add(("list", "pods"))
     assert [one.counted for one in reported(FakeKube(api), 5.0)] == [True, True]
     del api.cadvisor["w-1"]
@@ -46,9 +46,9 @@ def test_pods_are_listed_only_where_a_kubelet_is_silent(api: MemoryApi) -> None:
 
 
 def test_a_node_that_is_down_keeps_nobody_waiting(api: MemoryApi) -> None:
-    """The API server dials it for long."""
+    """The API server takes long to give up on such a node."""
     api.add_node("w-0", ready="False")
-    # In the order of their turns; which of several threads begins first is chance.
+    # This is the submission order; the threads may start in any order.
     asked = each(FakeKube(api), FakeKube(api).nodes(deadline_s=1.0), lambda n, _: n, 5.0)
     assert list(asked) == ["w-1", "w-2", "w-0"]
 
@@ -68,7 +68,7 @@ def test_a_kubelet_that_is_silent_is_reckoned_and_named(api: MemoryApi, status: 
 
 def test_a_page_of_another_kind_counts_nothing(api: MemoryApi) -> None:
     api.cadvisor["w-2"] = b"<html>"
-    assert reported(FakeKube(api), 5.0)[1].problem == "the page names no cgroup"
+    assert reported(FakeKube(api), 5.0)[1].problem == "the response lists no cgroups"
 
 
 def test_an_api_that_names_no_nodes_is_an_error(api: MemoryApi) -> None:

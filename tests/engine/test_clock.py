@@ -1,4 +1,4 @@
-"""A wall clock that jumps in the middle of a run: the load's own start-by and end-by stay."""
+"""A wall clock jump during a run does not move the load's start-by and end-by times."""
 
 import queue
 import time
@@ -15,7 +15,7 @@ from tests.engine.test_start import STEP, Bench
 
 
 def bounds_unix_s(clock: BootClock) -> dict[str, float]:
-    """The absolute times that a Job gets which is created now."""
+    """Return the absolute times of a Job that is created now."""
     bench, kube, events = Bench(), FakeKube(), queue.SimpleQueue[ev.Event]()
     for node in NODES:
         kube.api.add_node(node)

@@ -1,4 +1,4 @@
-"""A profile asked of a Prometheus that is played: what is sent, and what becomes of trouble."""
+"""Running a metrics profile against a fake Prometheus: the requests sent, and error handling."""
 
 import math
 import time
@@ -22,7 +22,7 @@ SPAN = Span("soak", 1000.0, 1300.5)
 
 @dataclass
 class Server:
-    """Says `body` to every query; one of None is silence. Its clock is `ahead_s` of this one."""
+    """Returns `body` for every query, or fails if it is None. Its clock is `ahead_s` ahead."""
 
     body: bytes | None = None
     ahead_s: float = 0.0
@@ -65,8 +65,8 @@ def test_what_is_sent() -> None:
 
 def test_a_phase_that_was_stopped_at_once_has_no_range() -> None:
     cpu, restarts = asked(Server(recorded("vector")), Span("cpu", 1000.0, 1000.5))
-    assert cpu.problems[0].startswith("it looks back 120 s")
-    assert restarts.problems[0].startswith("it looks back 1 s, and there are 0 s")
+    assert cpu.problems[0].startswith("the query looks back 120 s")
+    assert restarts.problems[0].startswith("the query looks back 1 s, but the span is only 0 s")
 
 
 def test_no_query_is_ever_left_out() -> None:
@@ -78,7 +78,7 @@ def test_no_query_is_ever_left_out() -> None:
     assert [one.problems for one in found] == [
         ("not run",),
         ("not run",),
-        ("it looks back 120 s, and there are 60 s: what was before would count, too",),
+        ("the query looks back 120 s, but the span is only 60 s: earlier data would be included",),
         ("no answer",),
         ("no answer",),
         ("no answer",),
@@ -87,15 +87,17 @@ def test_no_query_is_ever_left_out() -> None:
 
 def test_when_the_time_is_over_the_rest_is_said_not_to_be_asked() -> None:
     server = Server(recorded("vector"))
-    assert {one.problems for one in asked(server, timeout_s=0.0)} == {("not asked: the time was over (--timeout)",)}
+    assert {one.problems for one in asked(server, timeout_s=0.0)} == {
+        ("not sent: the time limit was reached (--timeout)",)
+    }
     assert server.asked == []
 
 
 def test_a_clock_that_is_off_by_more_than_a_step_makes_all_invalid() -> None:
-    """The spans are told by another clock than the values."""
+    """The spans and the samples would use different clocks."""
     for ahead_s in (-40.0, 40.0, math.nan):
         server = Server(recorded("vector"), ahead_s)
-        assert all("its clock says" in one.problems[0] for one in asked(server))
+        assert all("clock skew" in one.problems[0] for one in asked(server))
         assert server.asked == []
     assert asked(Server(recorded("vector"), 20.0))[1].problems == ()
 

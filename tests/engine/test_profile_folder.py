@@ -1,4 +1,4 @@
-"""Collections on a disk: for their owner alone, whole, and no more of them than was asked for."""
+"""Stored profile collections are private, written atomically, and pruned."""
 
 import stat
 from dataclasses import replace
@@ -28,7 +28,7 @@ DAY_S = 86400
 
 
 def kept(root: Path, nights: int, size: int = 10) -> list[Path]:
-    """So many nights, each with a profile of that size."""
+    """Store `count` daily collections, each with a profile of `size` bytes."""
     found = (replace(NIGHT, began_unix_s=NIGHT.began_unix_s + at * DAY_S) for at in range(nights))
     return [store(root, one, {NAME: b"x" * size}) for one in found]
 
@@ -62,7 +62,7 @@ def test_the_oldest_go_by_number_and_by_size(tmp_path: Path) -> None:
 
 
 def test_who_looks_for_a_cause_pushes_no_good_night_out(tmp_path: Path) -> None:
-    """Profiles that were recorded by hand, one after the other, after the nightly one."""
+    """Several manual recordings follow the nightly one."""
     good = store(tmp_path, replace(NIGHT, phase="density"), {NAME: PROFILE})
     for at in range(1, 5):
         store(tmp_path, replace(NIGHT, began_unix_s=NIGHT.began_unix_s + at), {NAME: PROFILE})
@@ -104,7 +104,7 @@ def test_the_nights_around_a_change_are_found_by_their_load(tmp_path: Path) -> N
     other = replace(NIGHT, began_unix_s=NIGHT.began_unix_s + 1.5 * DAY_S, phase="api")
     under_api = store(tmp_path, other, {NAME: PROFILE})
     noon = stamp(NIGHT.began_unix_s + 1.2 * DAY_S)
-    # Nothing compares with the only one under that other load.
+    # The only collection of the other phase has no counterpart.
     assert around(tmp_path, noon, None) == around(tmp_path, noon, "") == (second, third)
     assert around(tmp_path, noon, "api") is None
     assert around(tmp_path, first.name, "") is None
@@ -114,7 +114,7 @@ def test_the_nights_around_a_change_are_found_by_their_load(tmp_path: Path) -> N
 
 
 def test_a_folder_that_is_no_collection_is_named(tmp_path: Path) -> None:
-    with pytest.raises(ProfileError, match=f"{tmp_path}: no collection of profiles"):
+    with pytest.raises(ProfileError, match=f"{tmp_path}: not a profile collection"):
         load(tmp_path)
     (tmp_path / LISTING).write_text("{")
     with pytest.raises(ProfileError, match=f"{tmp_path}: collection.json is damaged"):

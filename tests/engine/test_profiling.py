@@ -1,5 +1,4 @@
-"""Profiles over real TLS on loopback: of kubelets and API servers, and of what listens on a
-host."""
+"""Profiling over real TLS on loopback: kubelets, API servers, and components on a host's secure port."""
 
 import re
 import socket
@@ -33,7 +32,7 @@ HOST = Host(
     transport=Transport.LOCAL,
 )
 OWN = pair(LOOPBACK)
-"""A certificate that nobody vouches for."""
+"""A self-signed certificate."""
 
 
 def said(status: int, body: bytes) -> bytes:
@@ -42,7 +41,7 @@ def said(status: int, body: bytes) -> bytes:
 
 @dataclass
 class Pages:
-    """Answers by path, and what was heard."""
+    """Serves responses by path and records the requests."""
 
     pages: Mapping[str, bytes]
     heard: list[bytes] = field(default_factory=list)
@@ -58,10 +57,10 @@ class Pages:
 
 
 class Here(LocalRemote):
-    """This machine, whose listeners are all said to be of `uid`."""
+    """This machine, with the owner of every listening socket replaced by a given uid."""
 
     def __init__(self, host: Host, *uids: int) -> None:
-        """`uids`: one for each time that it is asked, and the last one from then on."""
+        """`uids` are used one per call; the last one repeats."""
         super().__init__(host)
         self._uids = list(uids)
 
@@ -108,7 +107,7 @@ def test_who_may_not_is_told_the_role_and_the_others_go_on(tmp_path: Path) -> No
         host = replace(HOST, apiserver_url=url)
         wanted = targets((host,), (Component.KUBELET, Component.API_SERVER), ())
         found = dict(recorder(api(url)).all(wanted))
-    assert found[wanted[0]] == Problem("this login may not get nodes/proxy", ROLE)
+    assert found[wanted[0]] == Problem("forbidden: these credentials may not get nodes/proxy", ROLE)
     assert found[wanted[1]] == Profiled(PROFILE)
 
 
@@ -126,7 +125,7 @@ def test_a_page_without_an_end_is_given_up(tmp_path: Path) -> None:
 
 @pytest.fixture
 def controllers(tmp_path: Path) -> Iterator[tuple[Pages, int]]:
-    """One with a certificate of its own, and its port."""
+    """A server with a self-signed certificate, and its port."""
     pages = Pages({ASKED: said(200, PROFILE)})
     with server(OWN, tmp_path, pages) as url:
         yield pages, int(url.rpartition(":")[2])
@@ -140,7 +139,7 @@ def test_controllers_are_found_on_their_hosts_loopback(controllers: tuple[Pages,
 
 
 def test_a_token_is_shown_to_no_program_but_roots(controllers: tuple[Pages, int]) -> None:
-    """Nobody vouches for the certificate: while the scheduler is away, its port is anybody's."""
+    """The certificate cannot be verified, and any user can take the port while the scheduler is down."""
     pages, port = controllers
     with_token = recorder(api("https://127.0.0.1:1", token="open"), uid=1000, port=port)
     assert "belongs to uid 1000" in why(with_token.one(Target(Component.SCHEDULER, HOST)))
@@ -150,11 +149,11 @@ def test_a_token_is_shown_to_no_program_but_roots(controllers: tuple[Pages, int]
 
 
 def test_a_port_that_changes_hands_meanwhile_hears_no_token(controllers: tuple[Pages, int]) -> None:
-    """The controllers end, and somebody has waited for their port."""
+    """The controller manager exits, and another user takes its port."""
     pages, port = controllers
     ports = {Component.CONTROLLERS: port}
     record = Recorder(api("https://127.0.0.1:1", token="open"), swapped, 1, ports=ports)
-    assert "changed hands" in why(record.one(Target(Component.CONTROLLERS, HOST)))
+    assert "changed its owner" in why(record.one(Target(Component.CONTROLLERS, HOST)))
     assert pages.heard == []
 
 
@@ -166,15 +165,15 @@ def test_nobody_is_waited_for_without_an_end() -> None:
     class Hung(LocalRemote):
         def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
             threading.Event().wait(5.0)
-            raise AssertionError("nobody waits for it")
+            raise AssertionError("must not be waited for")
 
     record = Recorder(api("https://127.0.0.1:1"), lambda host, _: Hung(host), 0, most_s=0.1)
     ((_, found),) = record.all((Target(Component.SCHEDULER, HOST),))
-    assert why(found) == "no end within 0 s"
+    assert why(found) == "timed out after 0 s"
 
 
 def test_a_client_certificate_is_shown(tmp_path: Path) -> None:
-    """As the administrator's kubeconfig of kubeadm has one."""
+    """kubeadm's admin kubeconfig has one."""
     names = {"own": OWN.certificate + OWN.key, "cert": GOOD.certificate, "key": GOOD.key}
     files = {name: tmp_path / name for name in names}
     for name, text in names.items():

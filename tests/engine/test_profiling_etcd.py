@@ -1,4 +1,4 @@
-"""The profile of a real etcd with TLS, found as it runs on its host."""
+"""Profiling a real etcd with TLS, discovered from its running process."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]
 
 
 def recorded(folder: Path, *options: str) -> Profiled | Problem:
-    """While somebody writes into it."""
+    """Profile etcd while it receives writes."""
     with running_etcds(binary(places().cache), folder, *options, names=("n1",)) as etcds:
         (member,) = etcds.members
         host = Host(
@@ -42,4 +42,4 @@ def test_it_comes_with_the_certificate_of_its_own_host(tmp_path: Path) -> None:
 def test_without_its_switch_there_is_none(tmp_path: Path) -> None:
     found = recorded(tmp_path)
     assert isinstance(found, Problem)
-    assert found.why == "switched off: it runs without --enable-pprof"
+    assert found.why == "profiling is disabled: it runs without --enable-pprof"

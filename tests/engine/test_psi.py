@@ -1,4 +1,4 @@
-"""Nodes and kubelets asked for pressure: recorded hosts, an API in memory."""
+"""Collecting PSI status from recorded hosts and an in-memory API."""
 
 from pathlib import Path
 
@@ -32,7 +32,7 @@ def api() -> MemoryApi:
 
 
 def asked(api: MemoryApi | str, *texts: str, routes: int = 1, fault: FakeFault = FakeFault.NONE) -> tuple[Status, ...]:
-    """Hosts w-1, w-2… that answer with these texts; all routes but the last have the fault."""
+    """Query hosts w-1, w-2, ... that return these texts. All routes but the last have the fault."""
     ways = tuple(Route(f"192.0.2.{number}") for number in range(routes))
     hosts = [Host(f"w-{at + 1}", ways) for at in range(len(texts))]
     answers = dict(zip((host.name for host in hosts), texts, strict=True))
@@ -79,7 +79,7 @@ def test_a_kubelet_without_a_page_still_tells_its_configuration(api: MemoryApi) 
 
 
 def test_i4_who_had_no_turn_in_time_is_unknown() -> None:
-    """A thousand hosts that are down would take a quarter of an hour."""
+    """Otherwise 1,000 unreachable hosts would take 15 minutes."""
     hosts, made = [Host("w-1", (Route("192.0.2.1"),))], list[Host]()
 
     def connect(host: Host, _: int) -> FakeRemote:
@@ -91,13 +91,13 @@ def test_i4_who_had_no_turn_in_time_is_unknown() -> None:
 
 
 class Taking(FakeRemote, Gated):
-    """Takes turns at handshakes, as the backends do."""
+    """Accepts a handshake limiter, as the real backends do."""
 
     turn = staticmethod(at_once)
 
 
 def test_many_hosts_behind_one_jump_host_take_turns() -> None:
-    """sshd drops some of more than ten that log in at once (MaxStartups)."""
+    """sshd drops some logins above ten at once (MaxStartups)."""
     hosts = [Host(f"w-{at}", (Route("192.0.2.1"),)) for at in range(3)]
     made = [Taking(FakeHost(host, {("sh", "-c"): Completed(0, b"", b"", 0.1)})) for host in hosts]
     statuses(hosts, lambda host, _: made[hosts.index(host)], "no API", 5.0)
@@ -121,4 +121,4 @@ def test_hosts_are_asked_without_an_api_and_strangers_have_no_kubelet(api: Memor
     (alone,) = asked("the API is silent", HYBRID)
     assert (alone.says, by_name(alone)["kubelet"]) == (Says.NO, Says.UNKNOWN)
     third = asked(api, V2, V2, V2)[2]
-    assert "no node of the cluster" in third.facts[-2].text
+    assert "not a node of the cluster" in third.facts[-2].text

@@ -1,4 +1,4 @@
-"""Turns: few at once, and nobody who hangs keeps the others out."""
+"""ConcurrencyLimiter admits a few holders at once, and a hung one does not block the others."""
 
 import threading
 from contextlib import ExitStack
@@ -11,7 +11,7 @@ FOREVER_S = 3600.0
 
 
 def enter(turns: Turns, entered: threading.Event) -> threading.Thread:
-    """Somebody who takes a turn, says so and goes."""
+    """Start a thread that acquires a slot, sets `entered` and exits."""
 
     def one() -> None:
         with turns.turn():
@@ -31,7 +31,7 @@ def test_no_more_than_the_limit_at_once() -> None:
             with lock:
                 inside[0] += 1
                 most[0] = max(most[0], inside[0])
-            # Passes only in threes: with fewer let in at once, this breaks after a while.
+            # The barrier needs three threads, so it times out if fewer are admitted.
             together.wait(30)
             with lock:
                 inside[0] -= 1
@@ -75,7 +75,7 @@ def test_a_turn_that_has_shown_life_counts_again() -> None:
 
 
 def test_where_all_are_slow_patience_grows() -> None:
-    """Eleven seconds for one that was well: another one may take 33, and does not hang at 32."""
+    """After a healthy holder took 11 s, the next may take 33 s and is not hung at 32 s."""
     at_s = [0.0]
     turns, entered = Turns(1, 10.0, lambda: at_s[0]), threading.Event()
     with turns.turn() as alive:
@@ -96,7 +96,7 @@ def test_whoever_waits_too_long_goes_without_a_turn_and_leaves_it_to_others() ->
     turns, entered = Turns(1, FOREVER_S), threading.Event()
     with turns.turn():
         with pytest.raises(TimeoutError), turns.turn(wait_s=0.01):
-            pytest.fail("there is one turn, and somebody has it")
+            pytest.fail("the only slot is in use")
         waiting = enter(turns, entered)
         assert not entered.wait(0.05)
     waiting.join(30)

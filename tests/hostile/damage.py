@@ -1,5 +1,5 @@
-"""Recorded answers, damaged by a seed. Random bytes are refused in a parser's first line; what is
-nearly right gets to its last."""
+"""Seeded corruption of recorded output. Random bytes fail in a parser's first line; nearly valid input reaches its
+last."""
 
 import json
 import random
@@ -32,7 +32,7 @@ VALUES: tuple[object, ...] = (
 
 
 def damaged(text: str, rng: random.Random) -> str:
-    """One or two things in it are others; JSON mostly stays JSON."""
+    """Change one or two things in `text`. JSON mostly stays valid JSON."""
     for _ in range(rng.randint(1, 2)):
         try:
             document = json.loads(text) if rng.random() < 0.8 else None
@@ -43,7 +43,7 @@ def damaged(text: str, rng: random.Random) -> str:
 
 
 def with_other_value(document: Any, rng: random.Random) -> Any:
-    """`document` itself, after one value in it was taken out or replaced."""
+    """Remove or replace one value of `document` in place, and return it."""
     if places := list(_places(document)):
         holder, key = rng.choice(places)
         if rng.random() < 0.15:

@@ -1,4 +1,4 @@
-"""An API that answers nonsense: each verb gives facts, or raises an error that has a name."""
+"""With corrupted API responses, each client method returns a value or raises a known error."""
 
 import json
 import random
@@ -33,10 +33,11 @@ RECORDED = {
     "clusterresourcequota": "/apis/quota.openshift.io/v1/clusterresourcequotas",
 }
 WORDS: Mapping[str, tuple[object, ...]] = {
-    **dict.fromkeys(("cluster_uid", "nodes", "node_images", "node_requests", "api_groups"), ()),
-    **dict.fromkeys(("quotas", "limit_ranges", "storage_classes", "run_namespaces"), ()),
-    **dict.fromkeys(("jobs", "pods", "leftovers"), ("r1",)),
-    "cluster_quotas": ({},),
+    **dict.fromkeys(("get_cluster_uid", "list_nodes", "list_node_images", "list_node_requests"), ()),
+    **dict.fromkeys(("list_api_groups", "list_quotas", "list_limit_ranges", "list_storage_classes"), ()),
+    **dict.fromkeys(("list_jobs", "list_pods", "list_leftovers"), ("r1",)),
+    "list_run_namespaces": (),
+    "list_cluster_quotas": ({},),
 }
 
 
@@ -67,7 +68,7 @@ def ask(question: Callable[[ApiKube], object]) -> None:
     each_seed(trial)
 
 
-@pytest.mark.parametrize("verb", WORDS)
+@pytest.mark.parametrize("method", WORDS)
 def test_what_is_read_can_be_written_down(verb: str) -> None:
     ask(lambda kube: encode(getattr(kube, verb)(*WORDS[verb], deadline_s=9.0)))
 

@@ -1,4 +1,4 @@
-"""Whoever can lay a link in the state folder does not choose what stressor writes to."""
+"""A symlink in the state directory cannot redirect stressor's writes."""
 
 import os
 import stat

@@ -1,5 +1,7 @@
-"""No shell string is built from data: what a shell is given to run is a constant, and data are its
-arguments. ruff keeps `shell=True` and `os.system` out."""
+"""No shell script is built from data: scripts are constants, and data is passed as arguments.
+
+ruff bans `shell=True` and `os.system`.
+"""
 
 import ast
 import re
@@ -12,20 +14,20 @@ from tests.paths import ROOT
 SHELLS = ("sh", "/bin/sh", "bash", "dash")
 _RUNS = re.compile(r'"-[a-z]*c"|script_argv\(')
 OF_CONSTANTS = {
-    ("framing.py", "framed"): "the name and the script of a check",
-    ("guard/script.py", "_launcher()"): "a file of the package",
+    ("common/framing.py", "framed"): "the name and the script of a check",
+    ("guard/script.py", "_read_launcher()"): "a file of the package",
     ("lab/requirements.py", "script"): "one of the constants above it",
-    ("probes/boot.py", "script"): "a literal, one line above",
-    ("probes/host_scripts.py", "name"): "one of two literals",
-    ("remote/scrape.py", "script"): "one of two constants",
-    ("probes/boot.py", "_SAME_BOOT + setting"): "a constant in which 0 and 1 are put",
-    ("probes/node_config.py", "first + shipped('node_config')"): "a constant, and a file",
+    ("psi/reboot/policy.py", "script"): "a literal, one line above",
+    ("etcd/probes/scripts.py", "name"): "one of two literals",
+    ("net/tunnel.py", "script"): "one of two constants",
+    ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
+    ("kubelet/parse.py", "prelude + load_scripts('node_config')"): "a constant, and a file",
 }
-"""What is not plain to see for a program, and what it is made of."""
+"""Scripts that the lint cannot prove constant, and what each consists of."""
 
 
 def scripts(source: str) -> Iterator[ast.expr]:
-    """What follows on `sh -c` or `sh -ec`, and what is given to `script_argv` as the script."""
+    """Yield the script after `sh -c` or `sh -ec`, and the script argument of `build_script_argv`."""
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("script_argv"):
             yield from (*node.args[:2], *(word.value for word in node.keywords))
@@ -38,11 +40,11 @@ def scripts(source: str) -> Iterator[ast.expr]:
 
 
 def is_constant(script: ast.expr) -> bool:
-    """A literal, a module's constant, a file of the package, or a sum of such."""
+    """Accept a literal, a module constant, a packaged file, or a concatenation of those."""
     match script:
         case ast.BinOp(left, ast.Add(), right):
             return is_constant(left) and is_constant(right)
-        case ast.Call(ast.Name("shipped")):
+        case ast.Call(ast.Name("load_scripts")):
             return True
         case _:
             return isinstance(script, ast.Constant) or getattr(script, "id", "").isupper()

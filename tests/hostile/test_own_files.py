@@ -1,4 +1,4 @@
-"""Files that stressor wrote or that people write for it, damaged: read, or refused by name."""
+"""Corrupted state and configuration files are either read or rejected with a ConfigError."""
 
 import random
 from collections.abc import Callable, Mapping
@@ -55,7 +55,7 @@ def a_note(folder: Path) -> str:
 
 
 def for_an_abort(path: Path) -> object:
-    """What can be read can be acted on."""
+    """A lifeline file that can be read must also be usable for an abort."""
     found = lifeline.read(path)
     return [[*abort_script.by_hand(host)] for host in found.hosts], abort_script.script_text(found)
 

@@ -1,5 +1,7 @@
-"""Whatever hosts, tools, files and the API say: a parser answers, or raises an error that has a
-name. `STRESSOR_FUZZ_SEEDS=0:5000` tries other or more seeds."""
+"""With corrupted output from hosts, tools, files or the API, a parser returns or raises a known error.
+
+`STRESSOR_FUZZ_SEEDS=0:5000` runs other or more seeds.
+"""
 
 import json
 import os
@@ -53,7 +55,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 
 
 def tool(kind: str) -> Callable[[str], object]:
-    """What it makes of the output goes into the journal, which takes no NaN."""
+    """The parsed result goes into the journal, which does not accept NaN."""
     return lambda said: encode(workload(kind).parse(said, 0, 2.0, "n1"))
 
 
@@ -94,7 +96,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.members(s.encode())),
     "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.hash_of(s.encode())),
     "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.of_file),
-    # Where the kernel gives a number it wants one; `diagnose` tells the error as a problem.
+    # It requires numbers where the kernel prints them; `diagnose` reports the error as a problem.
     "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse)),
     "site": (f"{PROBES}/member/site*.txt", site.parse),
     "place": (f"{PROBES}/member/place.txt", papers.parse_place),
@@ -129,7 +131,7 @@ def each_seed(trial: Callable[[random.Random], object]) -> None:
         try:
             trial(random.Random(seed))
         except Exception as error:
-            error.add_note(f"again: STRESSOR_FUZZ_SEEDS={seed}:{seed + 1}")
+            error.add_note(f"to reproduce: STRESSOR_FUZZ_SEEDS={seed}:{seed + 1}")
             raise
 
 
@@ -164,7 +166,7 @@ def test_a_damaged_file_is_read_or_refused(tmp_path: Path, pattern: str, load: C
 
 
 @pytest.mark.parametrize(
-    "said",
+    "content",
     [
         "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n}, ' * 9}]\n" for n in range(30)),
         "[" * 100_000,

@@ -1,4 +1,4 @@
-"""What Ansible, a run's own socket and certificates say, damaged: read, or refused."""
+"""Corrupted Ansible output, control socket messages and certificates are read or rejected."""
 
 import base64
 import random
@@ -34,7 +34,7 @@ def test_a_damaged_answer_of_ansible_is_read_or_refused(tmp_path: Path, which: s
         first = damaged(hosts, rng) if which == "site.json" else hosts
         second = damaged(values, rng) if which == "site_values.txt" else values
         with suppress(ConfigError):
-            # Where a variable fails, each is asked for by itself.
+            # If one variable fails, each is queried separately.
             read(tmp_path, listing(first), *[listing(second)] * 50)
 
     each_seed(trial)
@@ -42,7 +42,7 @@ def test_a_damaged_answer_of_ansible_is_read_or_refused(tmp_path: Path, which: s
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
-    """Bytes of its DER are others: damage to the text around them is refused at once."""
+    """Corrupt the DER bytes, because damage to the PEM text is rejected immediately."""
     text = certificate(tmp_path / "own", "CN=ann,O=system:masters", 60).read_text()
     sound = base64.b64decode(text.split("-----")[2])
     assert certificates("own", ssl.DER_cert_to_PEM_cert(sound))
@@ -50,7 +50,7 @@ def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
     def trial(rng: random.Random) -> None:
         for _ in range(20):
             der = bytearray(sound)
-            # Version, names and dates stand before the key.
+            # The version, names and dates precede the key.
             der[rng.randrange(200)] = rng.randrange(256)
             pem = ssl.DER_cert_to_PEM_cert(bytes(der))
             certificates("own", pem)
@@ -84,7 +84,7 @@ def test_i6_a_damaged_word_of_the_run_costs_an_abort_nothing(tmp_path: Path) -> 
 
 
 def _heard(server: socket.socket, path: Path, line: str) -> list[control.Word]:
-    """What an abort makes of a run that takes its order, says `line` and ends."""
+    """Return the messages that an abort parses from a run that accepts it, sends `line` and exits."""
     words = list[control.Word]()
     request = control.Request("ann", "here", "why")
     asking = threading.Thread(target=control.ask, args=(path, "r1", request, 30.0, words.append))

@@ -1,4 +1,4 @@
-"""What is offered to be typed meets a shell, too: no host and no object of the API chooses it."""
+"""Suggested commands are pasted into a shell, so no host or API object may control their content."""
 
 import shlex
 

@@ -1,5 +1,7 @@
-"""The parsers whose answers are short, or made of several, and what is done with what they read:
-an absurd number that a parser lets through would fail in the difference, or in the journal."""
+"""Parsers of short or combined output, and the code that uses their results.
+
+An absurd number that a parser accepts would fail later, in a difference or in the journal.
+"""
 
 import io
 import json
@@ -106,7 +108,7 @@ def facts(name: str, said: str) -> Facts:
 
 
 def of_object(parser: Callable[[dict[str, object]], object]) -> Callable[[str], object]:
-    """The API's client gives a mapping, or refuses."""
+    """The API client returns a mapping or raises."""
 
     def parse(said: str) -> object:
         try:

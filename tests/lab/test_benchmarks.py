@@ -1,4 +1,4 @@
-"""The benchmarks of a crossover are load: real guards, scopes and kills on the lab's hosts."""
+"""Crossover benchmarks are load: real guards, scopes and kills on the lab's hosts."""
 
 import queue
 from collections.abc import Iterator
@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
 
 @pytest.fixture
 def guarded(bed: Bed, tmp_path: Path) -> Iterator[Guarded]:
-    """Of node1 and node2."""
+    """On node1 and node2."""
     hosts, killer, run = bed.inventory.hosts[:2], cold_killer(), fresh_run()
     kube = open_cluster(bed.inventory)
     site = RealSite(hosts, reach, kube, diagnoser(False).diagnose, "")
@@ -46,7 +46,7 @@ def guarded(bed: Bed, tmp_path: Path) -> Iterator[Guarded]:
 
 
 def sleeps(bed: Bed, host: Host) -> str:
-    """The pids of these tests' load, found without its marks."""
+    """Return the pids of these tests' load, found without its markers."""
     return bed.ssh(host.name, "pgrep", "-fx", "sleep 53")
 
 
@@ -94,10 +94,10 @@ def test_an_abort_from_another_machine_is_noticed_without_a_guard(guarded: Guard
         mandate.take([host])
         assert mandate.doubts([host]) == []
         mandate.release()
-        with pytest.raises(Halted, match="lock was taken away"):
+        with pytest.raises(Halted, match="lock was removed or taken"):
             mandate.doubts([host])
         cold_killer().kill(plane, aborted, "abort", 0.0)
-        with pytest.raises(Halted, match=f"aborted on {plane.name}"):
+        with pytest.raises(Halted, match=f"abort was run on {plane.name}"):
             mandate.doubts([host])
     finally:
         mandate.release()

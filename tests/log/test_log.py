@@ -1,4 +1,4 @@
-"""The log: key=value lines for screen and file, and nothing that it meets stops a run."""
+"""The log writes key=value lines to stderr and a file, and its failures never stop a run."""
 
 import io
 import os
@@ -20,14 +20,14 @@ STAMP = re.compile(r"timestamp=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z ")
 
 
 class GoneTerminal(io.StringIO):
-    """A screen whose other end was closed."""
+    """A terminal whose other end was closed."""
 
     def write(self, text: str) -> int:
         raise BrokenPipeError
 
 
 def _lines(text: str) -> list[str]:
-    """The lines without their time, each of which must begin with one."""
+    """Check that each line starts with a timestamp, and strip it."""
     lines = text.splitlines()
     assert all(STAMP.match(line) for line in lines), lines
     return [STAMP.sub("", line) for line in lines]
@@ -117,12 +117,12 @@ def test_a_line_cut_by_a_full_disk_is_ended_before_the_next(tmp_path: Path) -> N
                 base.info("next")
     os.close(reader)
     first, *rest = got.decode().splitlines()
-    assert re.search("event=x+$", first), "cut, and ended"
+    assert re.search("event=x+$", first), "the truncated line is terminated"
     assert _lines(rest[0]) == ["level=info event=next"]
 
 
 def _available(reader: int) -> bytes:
-    """What comes within a second."""
+    """Read what arrives within one second."""
     ready, _, _ = select.select([reader], [], [], 1.0)
     return os.read(reader, 1 << 20) if ready else b""
 
@@ -132,7 +132,7 @@ def test_a_file_that_cannot_be_opened_is_said_before_anything_starts(tmp_path: P
     os.mkfifo(pipe)
     for file in (tmp_path / "none" / "x.log", tmp_path, pipe):
         with (
-            pytest.raises(ConfigError, match=f"{file}: the log cannot be written: "),
+            pytest.raises(ConfigError, match=f"{file}: cannot open the log file: "),
             log.start(Level.INFO, file),
         ):
             pytest.fail("started")
@@ -185,6 +185,6 @@ def test_i6_an_emergency_verb_imports_no_log_and_no_settings(tmp_path: Path) -> 
 
 
 def test_structlog_comes_with_the_first_log_only(tmp_path: Path) -> None:
-    """Settings know the levels: reading them must not cost its import."""
+    """The settings import the log levels, which must not import structlog."""
     code = "import sys, stressor.log; print('structlog' in sys.modules)"
     assert run(sys.executable, "-c", code, state=tmp_path).stdout == "False\n"

@@ -1,4 +1,4 @@
-"""A real Prometheus whose two hours are half a minute, and pages for it to scrape."""
+"""A real Prometheus with 30 s blocks instead of 2 h, and pages for it to scrape."""
 
 import json
 import threading
@@ -13,7 +13,7 @@ from tests.sshd import free_port
 
 @contextmanager
 def serving(text: Callable[[], str]) -> Iterator[str]:
-    """The address of a page that is made anew for each who asks."""
+    """Serve a page that is generated for each request, and yield its address."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -23,7 +23,7 @@ def serving(text: Callable[[], str]) -> Iterator[str]:
             self.wfile.write(body)
 
         def log_message(self, *_: object) -> None:
-            """Nothing."""
+            """Do not log requests."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -35,10 +35,10 @@ def serving(text: Callable[[], str]) -> Iterator[str]:
 
 @contextmanager
 def scraping(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[str]:
-    """Its URL. It scrapes itself, and each job's pages (ADDRESS/PATH), every 5 s."""
+    """Yield the URL of a Prometheus that scrapes itself and each job's pages (ADDRESS/PATH) every 5 s."""
     own = f"127.0.0.1:{free_port()}"
     scrapes = [
-        # By cAdvisor's own stamps a series would count for 5 minutes after its pod.
+        # With cAdvisor's timestamps, a series would count for 5 minutes after its pod is gone.
         {"job_name": job, "honor_timestamps": False, "static_configs": [*map(_target, pages)]}
         for job, pages in {"prometheus": [f"{own}/metrics"], **jobs}.items()
     ]

@@ -1,4 +1,4 @@
-"""What looks like a cost of PSI, and is none."""
+"""The before-and-after comparison, and confounders that look like a cost of PSI."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -34,7 +34,7 @@ PLAIN: Mapping[str, Means] = {
 
 
 def measured(otherwise: Mapping[str, Means]) -> list[Measured]:
-    """Of the twelve means of each query; None: Prometheus has nothing of that batch."""
+    """Build results from twelve batch means per query. None means no data for that batch."""
     spans = [batch for span in SPANS for batch in b.batches(span)]
     return [
         Measured(name, span.name, "", problems=("no series \x1b[2J",))
@@ -51,7 +51,7 @@ def compared(otherwise: Mapping[str, Means]) -> b.Compared:
 
 def test_a_first_span_without_a_truncation_is_worth_no_reboot() -> None:
     assert b.useless(SPANS[0], measured({})) == []
-    assert "not truncated" in "".join(b.useless(SPANS[0], measured({b.TRUNCATIONS: step(3, 4)})))
+    assert "did not truncate" in "".join(b.useless(SPANS[0], measured({b.TRUNCATIONS: step(3, 4)})))
 
 
 def test_a_cost_with_its_interval() -> None:
@@ -59,7 +59,7 @@ def test_a_cost_with_its_interval() -> None:
     told = ending(compared({}))
     assert (told.exit_code, told.result) == (
         0,
-        "a Prometheus took 1.3G bytes more (1.201G to 1.399G)",
+        "Prometheus used 1.3G bytes more (1.201G to 1.399G)",
     )
     found = json.loads(told.as_json())
     assert (found["churned"], found["truncations"]) == (150_000, [1, 1])
@@ -68,7 +68,7 @@ def test_a_cost_with_its_interval() -> None:
 
 
 @pytest.mark.parametrize(
-    ("otherwise", "why"),
+    ("overrides", "message"),
     [
         ({b.PROMETHEUS_START: step(1000, 9000)}, "another reason: restart"),
         ({b.PROMETHEUS_START: [None] * 12}, "another reason: restart"),
@@ -77,9 +77,9 @@ def test_a_cost_with_its_interval() -> None:
             {b.MEMORY: [3e9 + 1e8 * (at + 1.5 * (at > 5)) for at in range(12)]},
             "another reason: drift",
         ),
-        ({b.CONTAINERS: step(500, 540)}, "number of containers changed"),
+        ({b.CONTAINERS: step(500, 540)}, "number of containers also changed"),
         ({"kubelet_cpu_cores": [None] * 12}, "1.399G); rows without a value: 1"),
-        ({b.MEASURING: step(0, 0)}, "no more pressure is measured"),
+        ({b.MEASURING: step(0, 0)}, "active PSI series did not increase"),
         ({b.MEMORY: [*PLAIN[b.MEMORY][:-1], None]}, "not measured: prometheus_rss_bytes"),
     ],
 )
@@ -95,7 +95,7 @@ def test_a_slow_rise_does_not_hide_a_step() -> None:
 
 @pytest.mark.slow
 def test_memory_that_wanders_is_called_changed_one_time_in_twenty_at_most() -> None:
-    """Rather less often: large steps make a difference, and widen its interval."""
+    """It is usually less often, because large steps also widen the interval."""
     chance = Random(1)
 
     def walk() -> Means:

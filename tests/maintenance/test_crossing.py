@@ -1,4 +1,4 @@
-"""A crossover from its lot to its judgement, on hosts with a known answer."""
+"""A crossover from random assignment to analysis, on simulated hosts with a known effect."""
 
 import json
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ ASKED = Crossed(None, None, washout_s=60.0, hold_s=60.0, loops=10**6, probes=(),
 
 
 def crossing(world: World, folder: Path, blocks: int | None = None) -> Crossing:
-    """PSI costs 0.35 µs; w2 is a slower machine, and both become slower all the time."""
+    """PSI costs 0.35 µs, w2 is a slower machine, and both slow down over time."""
 
     def perf(host: Host) -> Outcome:
         if "perf" in world.failing:
@@ -81,7 +81,7 @@ def test_what_was_measured_across_a_reboot_is_not_kept(tmp_path: Path) -> None:
     world = World()
     world.after["perf"] = lambda: world.boots.update(w1=replace(world.boots["w1"], boot_id=str(world.at_s)))
     one = crossing(world, tmp_path)
-    with pytest.raises(Halted, match="w1 is no longer seen in the boot"):
+    with pytest.raises(Halted, match="w1 rebooted or became unreachable"):
         one.run()
     assert [*tmp_path.iterdir()] == []
     assert "psi disable --for grub --host w2" in one.rolling.left["w2"][-1]

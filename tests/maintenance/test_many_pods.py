@@ -1,7 +1,7 @@
-"""What the pressure of 500 pods costs a real Prometheus (`make experiment NAME=psi`).
+"""Measure what the PSI series of 500 pods cost a real Prometheus (`make experiment NAME=psi`).
 
-No kubelet takes part: a page in cAdvisor's shape is made of the pressure files of 1,500 real
-cgroups, and to enable PSI is to put those on the page.
+There is no kubelet. A page in cAdvisor's format is built from the pressure files of 1,500 real cgroups, and enabling
+PSI adds them to the page.
 """
 
 import json
@@ -28,14 +28,14 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
 
 PODS = 500
 SETTLE_S, OBSERVE_S = 240.0, 120.0
-"""A new Prometheus grows for some minutes."""
-# For longer than a tick: the kernel weighs stalls by the ticks in which a cgroup was not idle.
+"""A new Prometheus grows for several minutes."""
+# Run for longer than a tick: the kernel weights stalls by the ticks in which a cgroup was not idle.
 _RIVALS = 'echo $$ >"$1/cgroup.procs"; for _ in 1 2; do timeout 0.02 yes >/dev/null & done; wait'
 
 
 @dataclass(slots=True)
 class Cadvisor:
-    """`cgroups` with their labels."""
+    """A fake cAdvisor page for `cgroups`, which maps each to its labels."""
 
     cgroups: dict[Path, str]
     on: bool = False
@@ -56,7 +56,7 @@ class Cadvisor:
 
 
 def cgroups_of(root: Path, pod: str) -> Iterator[tuple[Path, str]]:
-    """As CRI-O has them, with labels as long as those in field report 000."""
+    """Yield cgroups in CRI-O's layout, with labels as long as those of a production cluster."""
     uid = uuid.uuid4()
     own = root / f"kubepods-burstable-pod{uid}.slice"
     for container in ("", "POD", "app"):
@@ -69,7 +69,7 @@ def cgroups_of(root: Path, pod: str) -> Iterator[tuple[Path, str]]:
 
 @pytest.fixture
 def cadvisor() -> Iterator[Cadvisor]:
-    """In each container's cgroup something has waited for a CPU."""
+    """Every container's cgroup has some CPU stall time."""
     with ExitStack() as stack:
         root = stack.enter_context(cgroup(UNIFIED))
         found = dict(one for pod in range(PODS) for one in cgroups_of(root, f"app-{pod}"))

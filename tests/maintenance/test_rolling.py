@@ -1,4 +1,4 @@
-"""One host at a time, and none that the cluster cannot spare."""
+"""A rolling reboot takes one host at a time, and only if the cluster can spare it."""
 
 from dataclasses import replace
 from typing import Any
@@ -24,7 +24,7 @@ def enable(rolling: Rolling) -> None:
 
 
 def halted(world: World, why: str) -> str:
-    """What is said to be left."""
+    """Expect the reboot to halt with `message`, and return the reported leftovers."""
     rolling = world.rolling()
     with pytest.raises(Halted, match=why):
         enable(rolling)
@@ -58,14 +58,14 @@ def test_somebody_elses_cordon_stays_and_is_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("failing", "why", "steps", "left"),
+    ("failing", "message", "steps", "leftover"),
     [
         ("drain", "disruption budget", "drain uncordon", ""),
         ("set", "no space", "drain set uncordon", "next boot may have psi=1"),
-        ("reboot", "has not rebooted", "drain set reboot", "told to reboot"),
-        ("boot", "is not back", "drain set reboot", "told to reboot"),
-        ("obey", "not with psi=1", "drain set reboot uncordon", "does not go by it"),
-        ("uncordon", "takes no pods", "drain set reboot uncordon", "cordoned"),
+        ("reboot", "has not rebooted", "drain set reboot", "a reboot was requested"),
+        ("boot", "is not back", "drain set reboot", "a reboot was requested"),
+        ("obey", "without psi=1", "drain set reboot uncordon", "the kernel ignores it"),
+        ("uncordon", "could not be uncordoned", "drain set reboot uncordon", "cordoned"),
     ],
 )
 def test_the_first_failure_ends_it(failing: str, why: str, steps: str, left: str) -> None:
@@ -90,7 +90,7 @@ def test_a_node_that_somebody_uncordons_is_not_rebooted() -> None:
 def test_no_reboot_by_a_look_from_before_a_sleep() -> None:
     world = World()
     world.after["begin reboot w1"] = lambda: world.wait(3600.0)
-    halted(world, "too old")
+    halted(world, "is older than 120 s")
     assert "reboot w1" not in world.done
 
 
@@ -114,18 +114,18 @@ def test_i3_after_a_stop_nothing_is_begun_and_another_call_goes_on(last: str) ->
 
 
 @pytest.mark.parametrize(
-    ("otherwise", "why"),
+    ("overrides", "message"),
     [
         ({"openshift": True}, "--for openshift"),
-        ({"container": True}, "no kernel of its own"),
-        ({"loaders": frozenset({Loader.GRUBBY})}, "no grub: --for grubby"),
+        ({"container": True}, "it is a container"),
+        ({"loaders": frozenset({Loader.GRUBBY})}, "no grub: use --for grubby"),
         ({"root": False}, "not root"),
         ({"systemd": False}, "no systemd"),
         ({"has_psi": False}, "built without"),
-        ({"psi": None}, "not known whether"),
-        ({"etcds": 1}, "whose quorum nobody here can see"),
+        ({"psi": None}, "cannot tell whether"),
+        ({"etcds": 1}, "whose quorum stressor cannot check"),
         ({"boot_id": "here"}, "stressor itself"),
-        ({"boot_id": "w1"}, "no single one has its boot id"),
+        ({"boot_id": "w1"}, "boot ID does not match exactly one"),
     ],
 )
 def test_one_unfit_host_refuses_all(otherwise: dict[str, Any], why: str) -> None:
@@ -157,14 +157,14 @@ def test_whose_illness_counts() -> None:
     nodes = (Node("w1", "", False), Node("x", "", False), Node("y", "", False, control_plane=True))
     found = ills(replace(World().cluster(), nodes=nodes))
     assert [*found] == ["node w1 is not Ready", "node y is not Ready"]
-    assert [*ills(replace(World().cluster(), nodes="403"))] == ["the API names no nodes: 403"]
+    assert [*ills(replace(World().cluster(), nodes="403"))] == ["cannot list nodes: 403"]
 
 
 def test_a_node_is_known_by_its_boot_and_not_by_its_name() -> None:
     other = replace(World().cluster(), nodes=(Node("w1", "of another machine", True),))
     assert "cannot be drained" in "".join(obstacles(W1, replace(a_boot(W1), kubelet=False), other))
     plane = replace(other, nodes=(Node("n", "w1", True, control_plane=True),))
-    assert "the inventory does not say so" in "".join(obstacles(W1, a_boot(W1), plane))
+    assert "not in the inventory's control-plane group" in "".join(obstacles(W1, a_boot(W1), plane))
 
 
 def test_a_healthy_learner_is_no_stand_in_for_a_dead_voter() -> None:

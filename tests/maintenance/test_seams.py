@@ -1,4 +1,4 @@
-"""Where a maintenance meets a shell, kubectl, its journal, a Prometheus and its operator."""
+"""A maintenance's interfaces: the shell, kubectl, its journal, Prometheus and the command line."""
 
 import queue
 import subprocess
@@ -64,7 +64,7 @@ def test_this_machine_names_its_boot_and_half_an_answer_is_none() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "measures"),
+    ("read_result", "is_enabled"),
     [
         ("some avg10=0.00 avg60=0.00 avg300=0.00 total=1", True),
         ("cat: x: No such file or directory", False),
@@ -82,7 +82,7 @@ def test_i4_psi_is_off_only_where_the_kernel_says_so(answer: str, measures: bool
 
 @pytest.mark.parametrize(("boot_id", "code"), [(HERE, 9), ("another", 78)], ids=["this", "other"])
 def test_a_change_is_for_one_boot_and_fails_with_its_program(boot_id: str, code: int) -> None:
-    """Functions come before programs: nothing here reaches the real ones."""
+    """Shell functions shadow the programs, so the real ones never run."""
     one, harmless = Boot(boot_id, False), "grubby() { return 9; }\nsystemctl() { return 9; }\n"
     for sh, flag, script, *words in (
         boot.set_argv(one, Loader.GRUBBY, on=True),
@@ -129,7 +129,7 @@ def test_i5_no_exit_code_is_better_than_that_of_the_run() -> None:
 
 
 class Blind(Played):
-    """A Prometheus that scrapes nothing."""
+    """A Prometheus without any series."""
 
     def answer(self, query: str) -> tuple[int, bytes]:
         return super().answer(query) if query == "time()" else NOTHING
@@ -170,10 +170,10 @@ all:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("args", "message"),
     [
-        ("enable --for openshift --confirm prod", "only printed"),
-        ("enable --for grub --confirm prod --dry-run", "contradict"),
+        ("enable --for openshift --confirm prod", "can only be printed"),
+        ("enable --for grub --confirm prod --dry-run", "cannot be combined"),
         ("enable --for grub --confirm prod --timeout 5", "not a duration"),
         ("enable --for grub --confirm staging", "the cluster is prod"),
         ("disable --for grub --confirm prod --host b1", "--host b1"),

@@ -1,5 +1,7 @@
-"""A cluster made of values that can be drained and rebooted, in time that passes when it is waited
-for. It fails the test by itself when a host is rebooted that it cannot spare."""
+"""A simulated cluster that can be drained and rebooted. Time advances only when it is waited for.
+
+It fails the test if a host is rebooted unsafely.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -19,7 +21,7 @@ HOSTS = tuple(
 )
 C1, C2, C3, W1, W2 = HOSTS
 GOING_S, SSH_S, KUBELET_S, ETCD_S = 5.0, 20.0, 30.0, 45.0
-"""After the order to reboot: the old boot answers no more; each part is back."""
+"""Seconds after a reboot request until the old boot stops responding, and until each part is back."""
 
 
 def a_boot(host: Host) -> Boot:
@@ -33,8 +35,10 @@ def printed(text: str = "") -> Completed:
 
 @dataclass(slots=True)
 class World:
-    """Site, Drains and Course in one. `done` is all that changed something; what is among `failing`
-    fails, and `after` says what else happens then."""
+    """Implements HostOperations, NodeDrainer and MaintenanceSession.
+
+    `done` lists the changes made. Steps in `failing` fail, and `after` has callbacks to run after a step.
+    """
 
     boots: dict[str, Boot] = field(default_factory=lambda: {h.name: a_boot(h) for h in HOSTS})
     cordoned: set[str] = field(default_factory=set)
@@ -65,7 +69,7 @@ class World:
         self.wait()
 
     def note(self, host: str, what: str) -> None:
-        """Nobody reads it."""
+        """Notes are discarded."""
 
     def drain(self, node: str, deadline_s: float, check: Callable[[], None]) -> None:
         self.cordoned.add(node)
@@ -108,7 +112,7 @@ class World:
         return Unreachable(name, UnreachableReason.LOST, "closed")
 
     def _node(self, host: Host) -> Node:
-        """Ready all through a short reboot, as in a real API."""
+        """The node stays Ready through a short reboot, as in a real API."""
         name = host.name
         boot = self.ordered[name][1] if self._within(name, KUBELET_S) else self.boots[name]
         return Node(name, boot.boot_id, True, name in self.cordoned, host in HOSTS[:3])

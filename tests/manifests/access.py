@@ -1,4 +1,4 @@
-"""Who may do what by a set of manifests, and what nobody who uses stressor needs."""
+"""An RBAC authorizer for generated manifests, and the permissions that no profile may have."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import astuple
@@ -10,7 +10,7 @@ from stressor.testing.kube import MemoryApi
 
 EVERYTHING = Extras(api_load=True, ceph=True, openshift=True)
 PROXY = AccessQuestion("get", "nodes", subresource="proxy")
-"""Who may do that may run commands in pods: for the role that is apart, and no other."""
+"""This allows running commands in pods, so only the pprof profile has it."""
 NEVER = (
     AccessQuestion("get", "secrets"),
     AccessQuestion("list", "secrets", namespace="kube-system"),
@@ -30,7 +30,7 @@ NEVER = (
 
 
 def questions(profile: Profile, extras: Extras) -> dict[AccessQuestion, bool]:
-    """What to ask for a login of this profile, and the answers that it must get."""
+    """Return the access reviews for this profile, with their expected results."""
     own = {AccessQuestion(*astuple(need)[:-1]) for need in needs(profile, extras)}
     of_all = {AccessQuestion(*astuple(need)[:-1]) for need in needs(Profile.RUN, EVERYTHING)}
     more = {one for one in of_all if not any(_covers(wide, one) for wide in own)}
@@ -39,7 +39,7 @@ def questions(profile: Profile, extras: Extras) -> dict[AccessQuestion, bool]:
 
 
 def wrong_answers(kube: Kube, asked: Mapping[AccessQuestion, bool]) -> list[str]:
-    """The questions that the API answers otherwise."""
+    """List the access reviews whose result differs from the expected one."""
     found = kube.may(tuple(asked), deadline_s=30.0)
     return [
         f"{'not ' if asked[one.question] else ''}allowed: {one.question} {one.reason}"
@@ -49,7 +49,7 @@ def wrong_answers(kube: Kube, asked: Mapping[AccessQuestion, bool]) -> list[str]
 
 
 class Guarded(MemoryApi):
-    """An API that lets a service account do what manifests grant it."""
+    """An API that authorizes a service account by the given manifests."""
 
     def __init__(self, manifests: Sequence[Mapping[str, Any]], account: str) -> None:
         super().__init__()
@@ -59,7 +59,7 @@ class Guarded(MemoryApi):
         return any(_allows(rule, question) for rule in self._rules(question.namespace))
 
     def _rules(self, namespace: str) -> Iterator[Mapping[str, Any]]:
-        """Those of all bindings that hold there (kubernetes, plugin/pkg/auth/authorizer/rbac)."""
+        """Yield the rules of all bindings that apply in `namespace` (kubernetes, plugin/pkg/auth/authorizer/rbac)."""
         roles = {_key(one): one["rules"] for one in self.manifests if "rules" in one}
         for one in self.manifests:
             subjects = [subject["name"] for subject in one.get("subjects", ())]

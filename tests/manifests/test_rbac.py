@@ -1,4 +1,4 @@
-"""The roles against what is really asked of the API: neither may have more than the other."""
+"""The generated roles grant exactly the requests that stressor sends."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -30,7 +30,7 @@ SITE = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})
 
 
 def printed(profile: Profile, extras: Extras = EVERYTHING) -> list[dict[str, Any]]:
-    """What the verb prints, read again."""
+    """Run `stressor manifests rbac` and parse its output."""
     done = CliRunner().invoke(manifests, ["rbac", "--profile", str(profile), *OPTIONS[extras]])
     assert done.exit_code == 0
     assert max(map(len, done.stdout.splitlines())) <= 100
@@ -40,7 +40,7 @@ def printed(profile: Profile, extras: Extras = EVERYTHING) -> list[dict[str, Any
 @pytest.mark.parametrize("profile", Profile)
 @pytest.mark.parametrize("extras", OPTIONS)
 def test_a_login_may_do_what_it_needs_and_nothing_else(profile: Profile, extras: Extras) -> None:
-    """On a real API: tests/lab/test_manifests.py."""
+    """tests/lab/test_manifests.py checks the same on a real API."""
     kube = FakeKube(Guarded(printed(profile, extras), f"stressor-{profile}"))
     asked = questions(profile, extras)
     assert set(asked.values()) == {True, False}
@@ -48,7 +48,7 @@ def test_a_login_may_do_what_it_needs_and_nothing_else(profile: Profile, extras:
 
 
 def asked_in(requests: list[Request]) -> Iterator[AccessQuestion]:
-    """What the requests ask the authorizer, without dry runs: they need the rights of a run."""
+    """Yield the access reviews for `requests`, except dry runs, which need a run's permissions."""
     for request in requests:
         question = question_of(request)
         if question is not None and "dryRun" not in request.query:
@@ -62,7 +62,7 @@ def test_every_request_of_a_run_is_granted() -> None:
 
 
 def preflight_requests() -> list[Request]:
-    """Those of every check, on a cluster that has all that can be asked about."""
+    """Return the requests of all checks on a cluster with every optional feature."""
     api = MemoryApi()
     api.add_node("w1")
     FakeKube(api).apply_namespace(namespace(), deadline_s=1.0)

@@ -1,4 +1,4 @@
-"""Hosts for playbooks: recovery sites behind sshds of their own, and an inventory of them."""
+"""Hosts for playbook tests: recovery fixtures, each behind a separate sshd, and their inventory."""
 
 import json
 import os
@@ -19,12 +19,12 @@ own=$(printf %s "$SSH_ORIGINAL_COMMAND" | sed "s#/run/stressor/#$SITE/run/stress
 case $own in *" ${CUT:-nothing} "*) : >"$SITE/cut" ;; esac
 exec sh -c "$own"
 """
-"""Several hosts on one machine, each with a /run/stressor of its own. After the step $CUT a host is
-not reached any more: 255 is what ssh says then."""
+"""Gives each host on this machine a separate /run/stressor. After the step $CUT, the host is unreachable (ssh exits
+with 255)."""
 
 
 def as_host(site: Site) -> str:
-    """What sshd runs in place of a command: the command, on that site. An option for its config."""
+    """Return an sshd ForceCommand option that runs each command in the fixture's environment."""
     site.program("curl", CURL)
     lines = [f"export {name}={shlex.quote(value)}" for name, value in site.env.items()]
     door = site.folder / "bin/door"
@@ -34,7 +34,7 @@ def as_host(site: Site) -> str:
 
 
 def reached(folder: Path, sshd: Sshd) -> dict[str, object]:
-    """The host's variables. No master connection stays behind."""
+    """Return the host's Ansible variables. No master connection is left behind."""
     known = folder / f"known-{sshd.port}"
     known.write_text(f"[127.0.0.1]:{sshd.port} {sshd.host_key}\n")
     return {
@@ -47,7 +47,7 @@ def reached(folder: Path, sshd: Sshd) -> dict[str, object]:
 
 
 def inventory(folder: Path, hosts: Mapping[str, Mapping[str, object]]) -> Path:
-    """An inventory of a control plane, in JSON, which is YAML."""
+    """Write a control-plane inventory as JSON, which is valid YAML."""
     path = folder / "inventory.yaml"
     groups = {"all": {"vars": {"stressor_cluster": "prod"}}, "control_plane": {"hosts": hosts}}
     path.write_text(json.dumps(groups))
@@ -55,7 +55,7 @@ def inventory(folder: Path, hosts: Mapping[str, Mapping[str, object]]) -> Path:
 
 
 def play(book: str, path: Path, *words: str, **env: str) -> subprocess.CompletedProcess[str]:
-    """Run ansible-playbook to its end."""
+    """Run ansible-playbook and wait for it."""
     own = {"PATH": f"{BIN}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "ANSIBLE_NOCOLOR": "1"}
     argv: Sequence[str] = (str(BIN / "ansible-playbook"), "-i", str(path), *words)
     return subprocess.run(

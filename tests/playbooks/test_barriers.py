@@ -1,5 +1,7 @@
-"""The playbook and stressor's own executor leave a stage, and go on after a failure, by the same
-rule: playbooks/tasks/recover-stage.yml is read here, and played on hosts made of values."""
+"""The playbook and the SSH executor use the same rules to finish a stage and to continue after a failure.
+
+playbooks/tasks/recover-stage.yml is interpreted here on simulated hosts.
+"""
 
 import json
 import random
@@ -27,11 +29,11 @@ from tests.recovery import clusters as c
 TASKS = yaml.safe_load((ROOT / "playbooks/tasks/recover-stage.yml").read_text())
 SEEDS = 25
 Done = list[set[tuple[str, str]]]
-"""Of each stage what was done on which host."""
+"""For each stage, the (action, host) pairs that ran."""
 
 
 def _ansibles() -> NativeEnvironment:
-    """Jinja with those of Ansible's own filters and tests that the tasks use."""
+    """Create a Jinja environment with the Ansible filters and tests that the tasks use."""
     env = NativeEnvironment()
     env.filters["extract"] = lambda key, of, name: of[key][name]
     env.filters["combine"] = lambda one, other: one | other
@@ -56,7 +58,7 @@ def _template(text: str) -> Template:
 
 
 def played(plan: Plan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
-    """The stages by the playbook. `fails`: steps that are not done, by action and host."""
+    """Simulate the playbook. `fails` has the (action, host) pairs that fail."""
     start = {"stressor_carried": {"rc": 0}, "stressor_touched": False, "stressor_told": {}}
     hosts: dict[str, dict[str, Any]] = {
         host: {**start, "stressor_sound": True, "inventory_hostname": host} for host in c.HOSTS
@@ -79,7 +81,7 @@ def played(plan: Plan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
 def _told(
     task: Mapping[str, Any], own: Mapping[str, Any], hosts: Mapping[str, Any], stage: object
 ) -> Iterator[tuple[str, Any]]:
-    """What one task sets on one host."""
+    """Yield the facts that one task sets on one host."""
     known = {**own, "hostvars": hosts, "stressor_stage": stage}
     known |= _value(task.get("vars", {}), known)
     if "when" in task and not _value(f"{{{{ {task['when']} }}}}", known):
@@ -90,7 +92,7 @@ def _told(
 
 
 class Hosts:
-    """Does steps for the executor, but for those that fail."""
+    """A step runner for the executor in which the steps in `fails` fail."""
 
     def __init__(self, fails: set[tuple[str, str]]) -> None:
         self.fails, self.done = fails, dict[str, set[tuple[str, str]]]()
@@ -105,11 +107,11 @@ class Hosts:
         )
 
     def close(self) -> None:
-        """Nothing is open."""
+        """There is nothing to close."""
 
 
 def performed(plan: Plan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
-    """The same by stressor's own executor."""
+    """Run the same plan with the SSH executor."""
     hosts, at = Hosts(fails), [0.0]
 
     def pause(span_s: float) -> None:
@@ -134,4 +136,4 @@ def test_both_executors_hold_the_same_barriers() -> None:
         found = played(plan, fails)
         assert found == performed(plan, fails), f"seed {seed}"
         ends.add(sum(map(len, found[0])))
-    assert len(ends) > 2, "a simulation in which all goes the same way says nothing"
+    assert len(ends) > 2, "the seeds must produce different outcomes"

@@ -1,4 +1,4 @@
-"""Every playbook with --check, and host-prepare.yml in folders of the test."""
+"""Every playbook with --check, and host-prepare.yml in temporary directories."""
 
 import re
 import shutil
@@ -17,16 +17,16 @@ HERE = {"ansible_connection": "local", "etcd_data_dir": "/var/lib/none"}
 
 @pytest.fixture
 def here(tmp_path: Path) -> Path:
-    """This machine as each host of a control plane."""
+    """An inventory in which this machine is every control-plane host."""
     return inventory(tmp_path, dict.fromkeys(("n1", "n2", "n3"), HERE))
 
 
 def changed(said: str) -> set[str]:
-    """How many tasks changed something, over all hosts, by Ansible's own count."""
+    """Return the distinct `changed` counts in Ansible's recap."""
     return set(re.findall(r"changed=(\d+)", said))
 
 
-@pytest.mark.parametrize("book", ["etcd-diagnose", "host-audit", "host-prepare"])
+@pytest.mark.parametrize("playbook", ["etcd-diagnose", "host-audit", "host-prepare"])
 def test_a_check_changes_nothing(here: Path, book: str) -> None:
     done = play(book, here, "--check")
     assert done.returncode == 0, done.stdout

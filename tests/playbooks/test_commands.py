@@ -1,5 +1,4 @@
-"""Both routes to a host run the same commands and have the same barriers: stressor's own SSH, and
-Ansible with the playbooks."""
+"""stressor's SSH executor and the Ansible playbooks run the same commands with the same barriers."""
 
 import json
 import re
@@ -42,7 +41,7 @@ def plans(facts: list[MemberFacts]) -> Iterator[Plan]:
 
 
 def over_ssh(plan: Plan) -> dict[str, list[list[str]]]:
-    """What a Crew runs on each host for `plan`, but for putting the script there."""
+    """Return what the step runner executes on each host for `plan`, except the script upload."""
 
     def said(argv: tuple[str, ...], _: bytes) -> Outcome:
         del argv
@@ -62,7 +61,7 @@ def over_ssh(plan: Plan) -> dict[str, list[list[str]]]:
     }
 
 
-@pytest.mark.parametrize("sick", SICK)
+@pytest.mark.parametrize("scenario", SICK)
 @pytest.mark.parametrize("distro", [Distro.KUBEADM, Distro.RKE2, Distro.K3S, Distro.SYSTEMD])
 def test_a_plan_file_has_the_commands_that_are_run_over_ssh(distro: Distro, sick: str) -> None:
     found = list(plans(SICK[sick](distro)))
@@ -100,13 +99,13 @@ def test_what_is_no_hosts_business_makes_no_plan_file() -> None:
 
 
 def test_nothing_in_a_plan_file_is_a_template() -> None:
-    """A data folder may be called anything; Ansible before 2.19 looks for templates in data."""
+    """A data directory may have any name, and Ansible before 2.19 evaluates templates in data."""
     for plan in plans(SICK["two stopped"](Distro.RKE2)):
         assert not re.search(r"\{[{%#]", plan_file(plan, 0.0))
 
 
 def test_a_look_has_the_scripts_of_a_diagnosis_over_ssh() -> None:
-    """All of them, with the same words; what SSH forwards is asked by curl instead."""
+    """All scripts and arguments are the same. Requests that SSH forwards use curl instead."""
     host = machine(1)
     Diagnoser(lambda *_: FakeRemote(host), pause=lambda _: None, budget_s=2.0).ask([host.host])
     direct = scripts([argv for argv in host.calls if argv[:2] == ("sh", "-c")])
@@ -118,7 +117,7 @@ def test_a_look_has_the_scripts_of_a_diagnosis_over_ssh() -> None:
 
 
 def scripts(argvs: Iterable[Sequence[str]]) -> dict[str, tuple[str, ...]]:
-    """Each script with its words by the name of its frame, those of joined ones included."""
+    """Map each frame name to its script and arguments, including joined scripts."""
     found: dict[str, tuple[str, ...]] = {}
     for argv in argvs:
         words = list(argv[4:])
@@ -145,7 +144,7 @@ def test_an_audit_has_the_scripts_of_preflights_checks() -> None:
 
 
 def tasks(node: Any) -> Iterator[dict[str, Any]]:
-    """All tasks in a playbook or a file of tasks."""
+    """Yield all tasks of a playbook or task file."""
     for one in node if isinstance(node, list) else []:
         if "hosts" in one:
             yield from (*tasks(one.get("tasks")), *tasks(one.get("handlers")))
@@ -168,8 +167,8 @@ def test_a_playbook_runs_on_hosts_what_it_was_given_and_nothing_of_its_own(path:
 
 @pytest.mark.parametrize("path", BOOKS, ids=lambda path: path.stem)
 def test_a_playbook_keeps_to_the_rules_of_ansible_lint(path: Path) -> None:
-    """Those of its production profile that a look can hold: names, full module names, whether raw
-    changes something, modes, and lines of 120 columns."""
+    """The production-profile rules that can be checked statically: names, FQCNs, changed_when, modes and line
+    length."""
     text = path.read_text()
     assert text.startswith("---\n")
     assert max(map(len, text.splitlines())) <= 120

@@ -1,4 +1,4 @@
-"""Programs of ansible-core run under a deadline, with nothing to prompt on, and end whole."""
+"""ansible-core programs run with a deadline, cannot prompt, and are killed with their children."""
 
 import os
 import sys
@@ -53,7 +53,7 @@ def test_at_the_deadline_the_program_and_its_children_are_killed(tmp_path: Path)
     began = time.monotonic()
     answer = program(tmp_path, text).ask("ansible-inventory", (), 1.0)
     assert answer == Answer(None, b"", b"early\n")
-    assert time.monotonic() - began < 20, "who waits for its children waits for 30 s"
+    assert time.monotonic() - began < 20, "waiting for the children would take 30 s"
     assert _is_gone(int(pid_file.read_text()))
 
 
@@ -63,16 +63,16 @@ def test_a_playbook_is_played_by_ansible_runner(tmp_path: Path) -> None:
     books = Playbooks(ansible, Path("/inv"), tmp_path)
     said = books.play("x", {"a": "b c"}, 7, 3.0)
     words = f"--project-dir {Path.cwd()} --inventory /inv -p {tmp_path}/x.yml --forks 7"
-    assert said == f"ansible-runner ended with 0: {words}"
+    assert said == f"ansible-runner exited with 0: {words}"
 
 
 @pytest.mark.slow
 def test_a_runner_that_hangs_is_told_to_end_ansible(tmp_path: Path) -> None:
-    """Ansible has a session of its own: only ansible-runner can end it."""
-    told = tmp_path / "told"
+    """Ansible runs in a separate session, so only ansible-runner can stop it."""
+    told = tmp_path / "terminated"
     text = f"trap 'echo yes >{told}; kill $!; exit 1' TERM; sleep 30 & wait"
     books = Playbooks(program(tmp_path, text, "ansible-runner"), Path("/inv"), tmp_path, 1.0)
-    assert books.play("x", {}, 1, 0.0) == "ansible-runner ended with 1: timed out after 1 s"
+    assert books.play("x", {}, 1, 0.0) == "ansible-runner exited with 1: timed out after 1 s"
     assert told.read_text() == "yes\n"
 
 
@@ -106,7 +106,7 @@ def test_the_reason_of_a_failure_is_found_before_the_recap(output, reason):
 def test_a_timeout_of_the_runner_names_the_limit_and_the_task(tmp_path):
     ansible = program(tmp_path, "echo 'TASK [wait] ***'; exit 254", "ansible-runner")
     ending = Playbooks(ansible, Path("/inv"), tmp_path).play("x", {}, 1, 30.0)
-    assert ending == 'ansible-runner ended with 254: timed out after 30 s in task "wait"'
+    assert ending == 'ansible-runner exited with 254: timed out after 30 s in task "wait"'
 
 
 @pytest.mark.slow
@@ -118,11 +118,11 @@ def test_real_ansible_reports_the_failed_task_and_does_not_template_variables(tm
     )
     playbooks = Playbooks(find_ansible(sys.executable, None), tmp_path / "hosts", tmp_path)
     ending = playbooks.play("x", {"text": "{{ 6*7 }}"}, 1, 120.0)
-    assert ending == 'ansible-runner ended with 2: h failed in task "refuse": got {{ 6*7 }}'
+    assert ending == 'ansible-runner exited with 2: h failed in task "refuse": got {{ 6*7 }}'
 
 
 def _is_gone(pid: int) -> bool:
-    """Whether the process ended within a second; one that only waits to be reaped has ended."""
+    """Return whether the process ended within a second. A zombie counts as ended."""
     until = time.monotonic() + 1
     while time.monotonic() < until:
         try:

@@ -1,4 +1,4 @@
-"""Counting what kubelets report, by the labels of real ones."""
+"""Counting cgroups and pressure series, with labels from real kubelets."""
 
 import tracemalloc
 
@@ -11,7 +11,7 @@ from tests.cadvisors import cgroups, page
 
 
 def test_a_node_reports_pods_and_what_is_around_them() -> None:
-    """containerd's sandbox has no container's name, CRI-O's is called POD."""
+    """containerd's sandbox has no container name; CRI-O's is named POD."""
     assert parse(page("containerd")) == CadvisorPage(9, around=3, pressure=54, moved=54)
     assert parse(page("crio")) == CadvisorPage(5, around=2, pressure=30, moved=30)
 
@@ -27,10 +27,10 @@ def test_zeros_are_told_from_measurements() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
-        (b"", "the page names no cgroup"),
-        (b"<html>login</html>", "the page names no cgroup"),
+        (b"", "the response lists no cgroups"),
+        (b"<html>login</html>", "the response lists no cgroups"),
         (b'container_pressure_x{id="/"} soon', "not a metric: container_pressure_x"),
         (b"container_pressure_x", "not a metric: container_pressure_x"),
     ],
@@ -42,7 +42,7 @@ def test_i4_what_is_no_page_counts_nothing(text: bytes, why: str) -> None:
 
 
 def test_a_page_is_not_copied() -> None:
-    """It may have 100 MB, and four are read at once."""
+    """A page may be 100 MB, and four are read at once."""
     text = page("crio") * 60
     tracemalloc.start()
     try:

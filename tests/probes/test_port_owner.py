@@ -1,4 +1,4 @@
-"""/proc/net/tcp as hosts have it, and this machine's own."""
+"""Parsing /proc/net/tcp: recorded rows, and this machine's."""
 
 import socket
 import subprocess
@@ -17,7 +17,7 @@ cut: 010
 
 
 @pytest.mark.parametrize(
-    ("port", "found"),
+    ("port", "expected"),
     [
         (10257, PortOwner("127.0.0.1", 0)),
         (2379, PortOwner("10.203.77.11", 1000)),

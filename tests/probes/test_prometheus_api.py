@@ -1,4 +1,4 @@
-"""Recorded answers of a real Prometheus, and hostile ones."""
+"""Parsing recorded and malformed Prometheus responses."""
 
 import json
 
@@ -53,26 +53,26 @@ def test_what_is_odd_about_a_query_is_no_missing_part() -> None:
 
 def test_what_a_server_says_instead_of_a_number_is_not_repeated() -> None:
     body = recorded("scalar").replace(b'"7"', b'"' + b"x" * 10_000 + b'"')
-    with pytest.raises(ValueError, match=r"^not a whole answer of a Prometheus$"):
+    with pytest.raises(ValueError, match=r"^incomplete Prometheus response$"):
         parse(200, body)
 
 
 @pytest.mark.parametrize(
-    ("status", "body", "why"),
+    ("status", "body", "message"),
     [
         (400, recorded("syntax"), "unclosed left parenthesis"),
         (400, recorded("points"), "11,000 points"),
         (200, recorded("string"), "yields a string"),
-        (401, b"", "login that may query"),
-        (302, b"<a>", "no login is taken there"),
-        (200, b"<html>", "no answer of a Prometheus"),
-        (502, recorded("scalar"), "answered 502: .* a gateway cannot reach it"),
-        (503, b"Service Unavailable", "answered 503: Prometheus is not ready"),
-        (504, b"<html>", "answered 504: a gateway timed out"),
-        (429, b"", "answered 429: a gateway limits the request rate"),
+        (401, b"", "token that may run queries"),
+        (302, b"<a>", "redirects are not followed"),
+        (200, b"<html>", "not a Prometheus API response"),
+        (502, recorded("scalar"), "HTTP 502: .* a gateway cannot reach it"),
+        (503, b"Service Unavailable", "HTTP 503: Prometheus is not ready"),
+        (504, b"<html>", "HTTP 504: a gateway timed out"),
+        (429, b"", "HTTP 429: a gateway limits the request rate"),
         (404, b"404 page not found", "path prefix"),
-        (200, b"[" * 100_000, "no answer of a Prometheus"),
-        (200, b'{"status":"success"}', "not a whole answer"),
+        (200, b"[" * 100_000, "not a Prometheus API response"),
+        (200, b'{"status":"success"}', "incomplete Prometheus response"),
     ],
 )
 def test_what_is_no_answer_says_why(status: int, body: bytes, why: str) -> None:
@@ -85,9 +85,9 @@ _JSON = _PLAIN | st.lists(_PLAIN | st.lists(_PLAIN, max_size=3), max_size=3)
 
 
 @settings(max_examples=60)
-@given(kind=st.sampled_from(["matrix", "vector", "scalar"]), result=_JSON, one=_JSON)
-def test_any_json_is_an_answer_or_a_value_error(kind: str, result: object, one: object) -> None:
-    for found in (result, [{"metric": {}, "value": one, "values": one}]):
+@given(kind=st.sampled_from(["matrix", "vector", "scalar"]), result=_JSON, sample=_JSON)
+def test_any_json_parses_or_raises_value_error(kind: str, result: object, sample: object) -> None:
+    for found in (result, [{"metric": {}, "value": sample, "values": sample}]):
         data = {"status": "success", "data": {"resultType": kind, "result": found}}
         try:
             parse(200, json.dumps(data).encode())

@@ -1,4 +1,4 @@
-"""What a host says of pressure, from recorded answers and from the shells that are here."""
+"""The PSI support probe: recorded output, and the script under the installed shells."""
 
 import shutil
 import subprocess
@@ -33,7 +33,7 @@ def test_files_that_are_there_and_refuse_the_read_with_errno_95() -> None:
 
 
 def test_the_last_boot_argument_counts() -> None:
-    """OpenShift before 4.21 boots with psi=0, and a MachineConfig adds its own behind that."""
+    """OpenShift before 4.21 boots with psi=0, and a MachineConfig appends psi=1."""
     found = parse(frame("cmdline=read", "boot=0", "boot=1"))
     assert found is not None
     assert found.boot == "1"

@@ -1,4 +1,4 @@
-"""Profiles as bytes, written by hand after profile.proto, so that tests know what is in them."""
+"""Build pprof profiles with known content, following profile.proto."""
 
 import gzip
 from collections.abc import Iterable, Mapping, Sequence
@@ -43,7 +43,7 @@ HEAD = span(1, number(1, 1) + number(2, 2)) + span(1, number(1, 3) + number(2, 4
 
 
 def raw(stacks: Stacks, duration_s: float = 10.0) -> bytes:
-    """The protocol buffer of a profile in which each function has a place of its own."""
+    """Build an uncompressed profile in which each function has one location."""
     names = sorted({name for stack in stacks for name in stack})
     ids = {name: at for at, name in enumerate(names, 1)}
     samples = (
@@ -61,5 +61,5 @@ def values(count: int) -> Sequence[int]:
 
 
 def profile(stacks: Stacks, duration_s: float = 10.0) -> bytes:
-    """The same as a file has it."""
+    """Build a gzip-compressed profile."""
     return gzip.compress(raw(stacks, duration_s), 1, mtime=0)

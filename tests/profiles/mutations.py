@@ -1,7 +1,7 @@
-"""Profiles with mistakes in them, by the thousand, and what reading them costs.
+"""Generate thousands of corrupted profiles and measure the cost of decoding them.
 
-As a program: `python -m tests.profiles.mutations COUNT FILE` reads COUNT damaged profiles, then
-FILE, and prints what happened as JSON. A process of its own, so that its memory is its own.
+`python -m tests.support.pprof_mutations COUNT FILE` decodes COUNT corrupted profiles, then FILE, and prints the results
+as JSON. It is a separate process so that its memory can be measured.
 """
 
 import gzip
@@ -25,7 +25,7 @@ REAL_EVERY = 50
 SMALL = made.raw({("main", "a"): 5, ("main", "a", "b"): 3, ("gc",): 300}) + made.number(200, 1)
 
 Edit = tuple[float, int, bytes]
-"""Where (0 is the beginning, 1 the end), how many bytes go, and what comes there."""
+"""The position (0 to 1), the number of bytes to remove, and the bytes to insert."""
 
 
 def edited(data: bytes, edits: Iterable[Edit]) -> bytes:
@@ -36,7 +36,7 @@ def edited(data: bytes, edits: Iterable[Edit]) -> bytes:
 
 
 def _edits(chance: Random) -> list[Edit]:
-    """Mostly bytes in the place of others: lengths stay right, and mistakes are found late."""
+    """Mostly replace bytes, so that lengths stay valid and errors are found late."""
     found = []
     for _ in range(chance.randint(1, 4)):
         put = chance.randbytes(chance.randint(0, 4))
@@ -46,8 +46,7 @@ def _edits(chance: Random) -> list[Edit]:
 
 
 def largest() -> bytes:
-    """About as much as decode's limits let pass: every table full, names in four bytes a letter,
-    and something that does not shrink."""
+    """Build a profile near all decoder limits: full tables, four-byte characters, and incompressible padding."""
     places, calls, stacks = 80_000, 12, 60_000
     samples = (
         made.packed(1, (at + 1, *((at * 7 + step * 13) % places + 1 for step in range(calls)))) for at in range(stacks)
@@ -76,14 +75,14 @@ def largest() -> bytes:
 
 
 def _peak_mib() -> float:
-    """The most memory that this process has had; getrusage would count its parent's, too."""
+    """Return this process's peak memory. getrusage would include its parent's."""
     found = re.search(r"VmHWM:\s+(\d+) kB", Path("/proc/self/status").read_text())
     assert found is not None
     return int(found[1]) / 1024
 
 
 def _read(packed: bytes) -> str:
-    """Any other exception ends the program."""
+    """Any exception but ProfileError ends the program."""
     try:
         decode(packed)
     except ProfileError:

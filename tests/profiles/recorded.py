@@ -1,4 +1,4 @@
-"""The profiles in fixtures/, whose README.md says how they came about."""
+"""Recorded profiles. The README.md next to them describes how they were made."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 from stressor.profiles.decode import Profile, decode
 from stressor.profiles.stacks import Spent
 
-FIXTURES = Path(__file__).parent / "fixtures"
+FIXTURES = Path(__file__).parents[1] / "profiles" / "fixtures"
 _ROW = re.compile(r" *([\d.]+m?s|0) +[\d.]+% +[\d.]+% +([\d.]+m?s|0) +[\d.]+% +(.*?)( \((?:partial-)?inline\))?")
 
 
@@ -15,7 +15,7 @@ def recorded(name: str) -> Profile:
 
 
 def top(name: str) -> dict[str, Spent]:
-    """What `go tool pprof -top` said of it."""
+    """Parse the recorded output of `go tool pprof -top`."""
     lines = (FIXTURES / f"{name}.top.txt").read_text().splitlines()
     rows = [row for row in map(_ROW.fullmatch, lines) if row is not None]
     return {row[3]: Spent(_ns(row[1]), _ns(row[2])) for row in rows}

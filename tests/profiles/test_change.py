@@ -1,4 +1,4 @@
-"""Which function became slower: found in real profiles, and not found where none did."""
+"""Regressions are found in real profiles, and none are reported where there are none."""
 
 from collections.abc import Mapping
 
@@ -25,7 +25,7 @@ def named(found: tuple[Change, ...]) -> list[str]:
 @pytest.mark.parametrize(("name", "self_part", "part"), [("allocated", 0.1572, 0.1664), ("mix", 0.1094, 0.1390)])
 @pytest.mark.parametrize("before", ["before", "busy"])
 def test_the_function_that_was_added_comes_first(before: str, name: str, self_part: float, part: float) -> None:
-    """Two real profiles of one program; what `go tool pprof -top` says of the second is known."""
+    """Two real profiles of one program, checked against `go tool pprof -top`."""
     old, new = recorded(before), recorded(name)
     scale = pair(old, new)
     first = changes(old, new, scale)[0]
@@ -51,13 +51,13 @@ def test_more_load_makes_no_function_slower() -> None:
 
 
 def test_what_stays_is_not_blamed_for_what_has_gone() -> None:
-    """`sort` has 50 % of the CPU time before, and 80 % after, and takes as long as it did."""
+    """`sort` goes from 50 % to 80 % of the CPU time, but its absolute time is unchanged."""
     left: made.Stacks = {("main", "read"): 100, ("main", "sort"): 400}
     assert named(compared(profile(BASE), profile(left))) == ["-write"]
 
 
 def test_a_shorter_recording_makes_no_function_faster() -> None:
-    """Shares are of the time that was recorded."""
+    """Shares are relative to the recording time."""
     half = {stack: count // 2 for stack, count in BASE.items()}
     scale = pair(profile(BASE), profile(half, 5.0))
     assert scale.before.busy == scale.after.busy == pytest.approx(0.8)
@@ -65,7 +65,7 @@ def test_a_shorter_recording_makes_no_function_faster() -> None:
 
 
 def test_a_new_function_comes_before_its_callers_and_what_it_calls() -> None:
-    """`pods` does little by itself, as a function of the kubelet did that made it 15 % slower."""
+    """`pods` has little self time, like the kubelet function that caused a 15 % regression."""
     after = {**BASE, ("main", "loop", "pods", "sort"): 100, ("main", "loop", "pods", "copy"): 80}
     old = profile({**BASE, ("main", "loop"): 300, ("main", "copy"): 100})
     new = profile({**after, ("main", "loop"): 400, ("main", "copy"): 100})
@@ -80,20 +80,20 @@ def test_a_function_that_became_slower_comes_before_its_callers() -> None:
     assert named(found) == ["+read"]
     assert found[0].cumulative_before == pytest.approx(0.1)
     assert found[0].cumulative_after == pytest.approx(0.25)
-    # As if the program had taken 0.8 of a core in all, and not 0.95.
+    # Normalized to a program total of 0.8 cores instead of 0.95.
     assert found[0].change == pytest.approx(0.25 * 0.8 / 0.95 - 0.1)
 
 
 @pytest.mark.parametrize(("count", "names"), [(16, []), (18, ["+new"])])
 def test_a_change_counts_beyond_four_standard_errors(count: int, names: list[str]) -> None:
-    """From nothing to n of many samples is sqrt(n) of them."""
+    """Growth from 0 to n of many samples is sqrt(n) standard errors."""
     base: made.Stacks = {("main",): 2000}
     new = profile({**base, ("main", "new"): count})
     assert named(compared(profile(base), new)) == names
 
 
 def test_a_change_too_small_to_matter_is_none() -> None:
-    """Half an hour of a busy program: from nothing to 0.45 % is 29 standard errors."""
+    """In half an hour of a busy program, growth from 0 to 0.45 % is 29 standard errors."""
     base: made.Stacks = {("main",): 200_000}
     assert compared(profile(base), profile({**base, ("main", "new"): 900})) == ()
     assert named(compared(profile(base), profile({**base, ("main", "new"): 1100}))) == ["+new"]
@@ -114,7 +114,7 @@ def test_shares_of_all_cores_where_machines_differ() -> None:
 
 
 def test_cores_are_for_a_larger_machine_with_as_much_more_to_do() -> None:
-    """`write` has gone, and `sort` takes as much of each core as it did."""
+    """`write` was removed, and `sort` uses the same share of each core."""
     old, new = profile(BASE), profile({("main", "read"): 200, ("main", "sort"): 800})
     assert named(changes(old, new, pair(old, new, (4, 8)))) == ["-write"]
     assert "+sort" in named(changes(old, new, pair(old, new)))
@@ -128,7 +128,7 @@ def test_without_a_duration_shares_are_of_the_programs_own_time() -> None:
 
 
 def test_the_way_to_a_function_is_the_one_by_which_it_grew() -> None:
-    """It is mostly called by `sort`, but not more often than before."""
+    """`copy` is mostly called by `sort`, but no more often than before."""
     old = {**BASE, ("main", "sort", "copy"): 500, ("main", "pods", "copy"): 10}
     new = {**old, ("main", "pods", "copy"): 300}
     before, after = profile(old), profile(new)
@@ -146,7 +146,7 @@ def test_more_load_does_not_change_the_way_to_a_function() -> None:
 
 @pytest.mark.parametrize(("was", "now"), [(20, 20), (600, 600), (600, 60), (60, 600), (10**6, 10**6)])
 def test_from_which_share_on_a_new_function_shows(was: int, now: int) -> None:
-    """By trying: one below that changes nothing, one above does."""
+    """One sample below the limit is not a change; one above is."""
     before = decode(made.profile({("main",): was}))
 
     def change(share: float) -> float:

@@ -1,4 +1,4 @@
-"""Profiles of one night: written down, read back, and put together for a comparison."""
+"""Profile collections: serialization, completeness and merging."""
 
 import json
 from dataclasses import replace
@@ -32,7 +32,7 @@ NIGHT = Collection(
         Recording(KUBELET, "n1", State.RECORDED, "a.pb.gz", version="v1.36.0"),
         Recording(KUBELET, "n2", State.MISSING, why="no answer", remedy="ask again"),
         Recording(SCHEDULER, "n1", State.IDLE),
-        Recording(SCHEDULER, "n2", State.ABSENT, why="nobody listens"),
+        Recording(SCHEDULER, "n2", State.ABSENT, why="nothing listens"),
     ),
 )
 
@@ -57,7 +57,7 @@ def test_a_collection_is_read_back_as_it_was() -> None:
     ],
 )
 def test_what_is_none_is_refused(text: str) -> None:
-    with pytest.raises(ProfileError, match=r"collection\.json is"):
+    with pytest.raises(ProfileError, match=r"collection\.json (is damaged|was written by another)"):
         parse(text)
 
 
@@ -68,7 +68,7 @@ def test_a_component_lacks_a_profile_where_one_is_missing_or_none_runs() -> None
 
 
 def test_hosts_count_where_both_nights_know_them() -> None:
-    """Another scheduler may lead by now: idle and absent are known. What is missing is not."""
+    """The leader may have changed, so idle and absent count as known. Missing does not."""
     moved = replace(NIGHT, recordings=(replace(NIGHT.recordings[3], host="n1"), *NIGHT.recordings))
     assert list(common(NIGHT, moved, SCHEDULER)) == ["n1", "n2"]
     assert list(common(NIGHT, NIGHT, KUBELET)) == ["n1"]

@@ -1,4 +1,4 @@
-"""Why a component gives no profile, by the words of the real ones."""
+"""Explanations for the HTTP errors that real components return."""
 
 import pytest
 
@@ -24,7 +24,7 @@ def test_who_is_switched_off_names_the_switch(component: Component, status: int,
 
 
 @pytest.mark.parametrize(
-    ("component", "right"),
+    ("component", "resource"),
     [
         (Component.KUBELET, "nodes/proxy"),
         (Component.API_SERVER, "/debug/pprof/profile"),
@@ -33,7 +33,7 @@ def test_who_is_switched_off_names_the_switch(component: Component, status: int,
 )
 def test_a_right_that_is_missing_is_named_with_the_role_that_has_it(component: Component, right: str) -> None:
     found = refusal(component, 403, b'{"kind":"Status","message":"forbidden"}')
-    assert (found.why, found.remedy) == (f"this login may not get {right}", ROLE)
+    assert (found.why, found.remedy) == (f"forbidden: these credentials may not get {right}", ROLE)
 
 
 def test_a_node_that_is_gone_is_not_one_whose_kubelet_is_switched_off() -> None:
@@ -43,7 +43,7 @@ def test_a_node_that_is_gone_is_not_one_whose_kubelet_is_switched_off() -> None:
 def test_other_answers_are_quoted_and_cannot_write_into_the_terminal() -> None:
     busy = b"Could not enable CPU profiling: cpu profiling already in use\n"
     assert "already in use" in refusal(Component.ETCD, 500, busy).why
-    assert refusal(Component.ETCD, 502, b"").why == "it answered 502: without a word"
+    assert refusal(Component.ETCD, 502, b"").why == "HTTP 502: empty response"
     hostile = refusal(Component.ETCD, 500, b"\x1b[2J" + b"x" * 10_000).why
     assert hostile.isprintable()
     assert len(hostile) < 300

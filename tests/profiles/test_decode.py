@@ -1,4 +1,4 @@
-"""From bytes to CPU time by stack: what Go writes, what the format allows, and what is damaged."""
+"""Decoding pprof: what Go writes, what the format allows, and damaged input."""
 
 import gzip
 from collections.abc import Callable
@@ -31,7 +31,7 @@ def read(data: bytes) -> Profile:
 
 @pytest.mark.parametrize("name", ["allocated", "mix"])
 def test_every_function_has_the_figures_of_go_tool_pprof(name: str) -> None:
-    """`mix` has hot functions that were inlined. Times are rounded to 10 ms there, as sampled."""
+    """`mix` has hot inlined functions. pprof rounds times to the 10 ms sampling period."""
     found = by_function(recorded(name).stacks)
     assert len(found) > 200
     assert found == top(name)
@@ -49,7 +49,7 @@ def test_a_stack_begins_with_its_outermost_function() -> None:
 
 
 def test_inlined_functions_stand_between_their_callers_and_what_they_call() -> None:
-    """The first line of a place is the innermost (profile.proto, Location.line)."""
+    """The first line of a location is the innermost (profile.proto, Location.line)."""
     place = span(4, number(1, 3) + span(4, number(1, 2)) + span(4, number(1, 1)))
     sample = span(2, packed(1, (2, 3, 1)) + packed(2, (1, 7)))
     found = read(HEAD + sample + place + TABLES)
@@ -86,7 +86,7 @@ def test_what_has_no_name_is_unknown() -> None:
 
 
 def each(count: int, field: int, content: bytes = b"") -> bytes:
-    """`count` messages with an id of their own."""
+    """Encode `count` messages with distinct ids."""
     return b"".join(span(field, number(1, at) + content) for at in range(1, count + 1))
 
 
@@ -94,28 +94,28 @@ DEEP = span(4, number(1, 3) + span(4, number(1, 1)) * 600)
 
 
 @pytest.mark.parametrize(
-    ("data", "why"),
+    ("data", "message"),
     [
-        (HEAD + TABLES, "no samples: the program took no CPU"),
-        (HEAD + SAMPLE + each(2, 4) + TABLES[len(FUNCTIONS + PLACES) :], "no names of functions"),
-        (HEAD + SAMPLE + FUNCTIONS + PLACES + NAMED, "how much CPU time a sample stands for"),
-        (HEAD[:6] + strings(KINDS), "no CPU profile: it counts samples/count"),
+        (HEAD + TABLES, "no samples: the program used no CPU"),
+        (HEAD + SAMPLE + each(2, 4) + TABLES[len(FUNCTIONS + PLACES) :], "no function names"),
+        (HEAD + SAMPLE + FUNCTIONS + PLACES + NAMED, "no sampling period"),
+        (HEAD[:6] + strings(KINDS), "not a CPU profile: it counts samples/count"),
         (strings(KINDS), "it counts nothing"),
         (HEAD, "there is no string 1"),
-        (HEAD + span(2, packed(1, (9,)) + packed(2, (1, 1))) + TABLES, "at a place 9 that is not"),
-        (HEAD + span(2, packed(1, (1,)) + packed(2, (1,))) + TABLES, "more or fewer values"),
-        (HEAD + span(2, packed(1, (1,)) + packed(2, (1, -1))) + TABLES, "difference of two"),
+        (HEAD + span(2, packed(1, (9,)) + packed(2, (1, 1))) + TABLES, "unknown location 9"),
+        (HEAD + span(2, packed(1, (1,)) + packed(2, (1,))) + TABLES, "value count differs"),
+        (HEAD + span(2, packed(1, (1,)) + packed(2, (1, -1))) + TABLES, "diff of two"),
         (b"\x0f", "no field begins at byte 1"),
-        (b"\x08" + b"\xff" * 11, "does not end"),
-        (b"\x0a\x05abc", "ends 2 bytes behind its message"),
-        (b"\x09\x00", "ends 7 bytes behind its message"),
+        (b"\x08" + b"\xff" * 11, "unterminated number"),
+        (b"\x0a\x05abc", "ends 2 bytes after its message"),
+        (b"\x09\x00", "ends 7 bytes after its message"),
         (
             HEAD + span(2, packed(1, (3, 3)) + packed(2, (1, 1))) + DEEP + TABLES,
             "more than 1,024 calls in one stack",
         ),
         (HEAD + span(2, one_by_one(1, (1,) * 1025)) + TABLES, "more than 1,024 calls in one stack"),
         (HEAD + span(2, packed(1, (1,) * 2**15)) + TABLES, "32768 bytes of numbers"),
-        (HEAD + span(1, b"") * 17, "more than 16 kinds of values"),
+        (HEAD + span(1, b"") * 17, "more than 16 sample types"),
     ],
 )
 def test_what_cannot_be_read_is_named(data: bytes, why: str) -> None:
@@ -126,7 +126,7 @@ def test_what_cannot_be_read_is_named(data: bytes, why: str) -> None:
 
 
 def different(count: int) -> bytes:
-    """Samples of that many stacks."""
+    """Encode samples with `count` distinct stacks."""
     ways = (map(int, f"{at:017b}") for at in range(count))
     samples = (span(2, packed(1, way) + packed(2, (1, 1))) for way in ways)
     return b"".join(samples) + span(4, number(1, 0)) + TABLES
@@ -134,14 +134,14 @@ def different(count: int) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("make", "why"),
+    ("make", "message"),
     [
         (lambda: span(6, b"") * (limits.MOST_STRINGS + 1), "strings"),
         (lambda: each(limits.MOST_ENTRIES + 1, 5), "functions"),
-        (lambda: each(limits.MOST_ENTRIES + 1, 4), "places in code"),
+        (lambda: each(limits.MOST_ENTRIES + 1, 4), "code locations"),
         (lambda: each(1001, 4, span(4, number(1, 1)) * 200), "inlined functions"),
         (lambda: b"\x78\x01" * (limits.MOST_FIELDS + 1), "entries"),
-        (lambda: different(limits.MOST_STACKS + 1), "different stacks"),
+        (lambda: different(limits.MOST_STACKS + 1), "distinct stacks"),
     ],
 )
 def test_what_would_take_too_much_memory_is_refused(make: Callable[[], bytes], why: str) -> None:
@@ -152,11 +152,11 @@ def test_what_would_take_too_much_memory_is_refused(make: Callable[[], bytes], w
 def test_what_is_no_whole_gzip_is_named() -> None:
     whole = gzip.compress(HEAD + SAMPLE + TABLES)
     for packed_, why in (
-        (b'{"kind":"Status","code":403}', "no pprof profile"),
-        (b"", "no pprof profile"),
-        (whole[:-9], "cut short"),
+        (b'{"kind":"Status","code":403}', "not a pprof profile"),
+        (b"", "not a pprof profile"),
+        (whole[:-9], "truncated"),
         (whole[:-8] + b"\0" * 8, "damaged"),
-        (whole + whole, "something follows the profile"),
+        (whole + whole, "trailing data"),
         (b"\x1f\x8b" + bytes(MOST_GZIP_BYTES), "larger than 8 MiB"),
     ):
         with pytest.raises(ProfileError, match=why):
@@ -177,7 +177,7 @@ def test_uncompressed_profile_may_begin_with_any_field(first: bytes) -> None:
 
 @pytest.mark.parametrize("text", [b"HTTP/1.1 403 Forbidden\r\n", b"\n<html>", b'"denied"'])
 def test_text_that_begins_like_a_field_is_not_a_profile(text: bytes) -> None:
-    with pytest.raises(ProfileError, match="no pprof profile"):
+    with pytest.raises(ProfileError, match="not a pprof profile"):
         decode(text)
 
 

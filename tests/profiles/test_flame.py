@@ -1,4 +1,4 @@
-"""Flame graphs: what is where, which colour it has, and that no name breaks out of its place."""
+"""Flame graphs: layout, colours, and escaping of function names."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -32,7 +32,7 @@ def profile(stacks: Mapping[Stack, int]) -> Profile:
 
 @dataclass(frozen=True, slots=True)
 class Drawn:
-    """A frame as a browser gets it."""
+    """A frame parsed from the SVG."""
 
     name: str
     told: str
@@ -83,23 +83,23 @@ def test_colours_tell_what_grew_shrank_and_is_new() -> None:
     [(1900, "same"), (2300, "up1"), (3500, "up2"), (4500, "up3"), (900, "down3")],
 )
 def test_the_more_of_a_frame_is_growth_the_stronger_its_colour(samples: int, colour: str) -> None:
-    """`rest` makes room, so that the program takes as much CPU time as before."""
+    """`rest` compensates, so that the program's total CPU time is unchanged."""
     before = profile({("f",): 2000, ("rest",): 8000})
     after = profile({("f",): samples, ("rest",): 10000 - samples})
     assert next(one.colour for one in drawn(diff(before, after)) if one.name == "f") == colour
 
 
 def test_more_load_makes_no_growth_look_smaller() -> None:
-    """`f` takes three times its part, while the program does all its work four times as often."""
+    """`f` triples its share, while the program does four times the work."""
     before = profile({("f",): 500, ("rest",): 9500})
     after = profile({("f",): 6000, ("rest",): 34000})
     assert {one.name: one.colour for one in drawn(diff(before, after))}["f"] == "up3"
 
 
 def test_what_only_the_profile_before_has_is_listed() -> None:
-    """Without what was below it: that went with it."""
+    """Its callees are not listed separately."""
     svg = diff(profile(BEFORE), profile(AFTER))
-    below = svg.partition("Only in the profile before")[2]
+    below = svg.partition("Only in the earlier profile")[2]
     assert re.findall(r">( +[\d.]+  .*)</text>", below) == ["       40  old, called by b"]
     assert "so not drawn (% of a core): nothing" in diff(profile(BEFORE), profile(BEFORE))
 
@@ -143,11 +143,10 @@ def test_endless_recursion_is_cut_off() -> None:
 
 
 def test_a_picture_that_no_browser_could_show_is_refused() -> None:
-    """30 kB of a profile may hold a thousand stacks of long names, each letter of which takes six
-    in XML: gigabytes."""
+    """A 30 kB profile can hold 1,000 stacks of long names whose characters take six bytes in XML: gigabytes."""
     calls = tuple(f"{at}" + '"' * 990 for at in range(40))
     hostile = profile({(f"{at:03}", *calls): 1 for at in range(100)})
-    with pytest.raises(ProfileError, match="flame graph of more than 16 MiB: leave out --svg"):
+    with pytest.raises(ProfileError, match="flame graph exceeds 16 MiB: omit --svg"):
         flame(hostile, ["title"])
 
 

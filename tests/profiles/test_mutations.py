@@ -1,4 +1,4 @@
-"""No profile, however damaged, makes reading it crash, hang or take more than 100 MiB."""
+"""No corrupted profile makes the decoder crash, hang or use more than 100 MiB."""
 
 import json
 import subprocess
@@ -20,7 +20,7 @@ MOST_MIB = 100
 def test_evidence_profiles(record: Callable[[object], None], tmp_path: Path) -> None:
     file = tmp_path / "largest.pb.gz"
     file.write_bytes(largest())
-    words = (sys.executable, "-m", "tests.profiles.mutations", str(MUTATIONS), str(file))
+    words = (sys.executable, "-m", "tests.support.pprof_mutations", str(MUTATIONS), str(file))
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     figures = json.loads(done.stdout)

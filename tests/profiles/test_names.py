@@ -1,4 +1,4 @@
-"""Names of functions and shares, as they are shown."""
+"""Display of function names and shares."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from stressor.profiles.names import percent, printable, short
 
 
 @pytest.mark.parametrize(
-    ("name", "shown"),
+    ("name", "expected"),
     [
         ("k8s.io/kubernetes/pkg/kubelet/pleg.(*GenericPLEG).Relist", "pleg.(*GenericPLEG).Relist"),
         ("slices.SortFunc[go.shape.struct { a encoding/json.v; b int }]", "slices.SortFunc[...]"),
@@ -30,7 +30,7 @@ def test_letters_stay_and_what_nobody_can_see_is_escaped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("share", "shown"),
+    ("share", "expected"),
     [
         (0, "0"),
         (0.15186, "15.2"),

@@ -1,4 +1,4 @@
-"""A profile says whose it is."""
+"""Reading the profiled program's name from a profile."""
 
 import pytest
 
@@ -9,12 +9,12 @@ from tests.profiles.recorded import FIXTURES
 
 
 def test_the_program_is_named_by_its_file() -> None:
-    """The machine that recorded it had it in /tmp/goprof."""
+    """It was recorded in /tmp/goprof."""
     assert program((FIXTURES / "before.pb.gz").read_bytes()) == "work"
 
 
 def mapped(*files: int) -> bytes:
-    """A profile whose mappings name their files by these strings."""
+    """Build a profile whose mappings have these file name string indexes."""
     mappings = (made.span(3, made.number(1, at) + made.number(5, f)) for at, f in enumerate(files))
     return b"".join((made.HEAD, *mappings, made.strings((*made.KINDS, "/usr/bin/kubelet", "vdso"))))
 

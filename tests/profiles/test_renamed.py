@@ -1,4 +1,4 @@
-"""A function with a new name is no change; one that does more under a new name is."""
+"""A renamed function is not a change, unless it also uses more CPU time."""
 
 from collections.abc import Callable
 
@@ -54,7 +54,7 @@ def test_of_several_the_one_with_its_own_name_or_the_nearest_is_taken() -> None:
 
 
 def test_of_a_dozen_samples_nothing_is_guessed() -> None:
-    """Chance alone explains that a function was seen once and not again."""
+    """Sampling noise can explain a function that is seen in only one profile."""
     few: made.Stacks = {("main", "read"): 6, ("main", "sort"): 4}
     other: made.Stacks = {("main", "read"): 6, ("main", "order"): 4}
     assert names(few, other) == {}

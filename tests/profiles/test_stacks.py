@@ -1,4 +1,4 @@
-"""Stacks as other tools read them."""
+"""Export as folded stacks and for speedscope."""
 
 import json
 
@@ -11,15 +11,17 @@ PROFILE = decode(made.profile({("main", "a"): 5, ("main", "a", "b"): 3, ("gc",):
 
 
 def test_a_folded_stack_has_a_line_with_its_samples() -> None:
-    """Go's names have semicolons and blanks, where a type argument is a struct."""
+    """Go names contain semicolons and spaces if a type argument is a struct."""
     assert list(folded(PROFILE)) == ["gc 2", "main;a 5", "main;a;b 3"]
     hostile = decode(made.profile({("main", "f[struct { x int; y int }]", "a\nb"): 1}))
     assert list(folded(hostile)) == ["main;f[struct { x int, y int }];a\\x0ab 1"]
 
 
 def test_speedscope_gets_a_view_for_each_profile_and_shared_frames() -> None:
-    """As in two-sampled.speedscope.json of its own samples: the outermost frame first. A file made
-    of two recorded profiles was valid by the schema of speedscope 1.25.0, which showed both."""
+    """The outermost frame is first, as in speedscope's sample two-sampled.speedscope.json.
+
+    A file from two recorded profiles passed the schema of speedscope 1.25.0, which displayed both.
+    """
     document = json.loads(speedscope({"one": PROFILE, "two": PROFILE}, "stressor 1"))
     assert document["$schema"] == "https://www.speedscope.app/file-format-schema.json"
     assert document["shared"]["frames"] == [{"name": name} for name in ("gc", "main", "a", "b")]

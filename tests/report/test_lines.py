@@ -1,4 +1,4 @@
-"""Numbers as people read them."""
+"""Compact numbers and sample counts."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from stressor.report.lines import number, observed
 
 
 @pytest.mark.parametrize(
-    ("value", "told"),
+    ("value", "text"),
     [
         (None, "?"),
         (0.0, "0"),
@@ -27,11 +27,11 @@ def test_a_large_number_has_a_letter_and_no_exponent(value: float | None, told: 
 
 
 @pytest.mark.parametrize(
-    ("n", "expected", "told"),
+    ("n", "expected", "text"),
     [(None, 7, ""), (5, None, "5"), (5, 7, "5 of 7"), (7, 7, "7 of 7"), (13, 7, "13"), (1, 0, "1")],
 )
 def test_more_readings_than_were_promised_are_told_without_the_promise(
     n: int | None, expected: int | None, told: str
 ) -> None:
-    """`n 13 of 7` made everybody wonder."""
+    """`13 of 7` confused readers."""
     assert observed(n, expected) == told

@@ -36,7 +36,7 @@ def test_figures_and_what_stands_behind_them() -> None:
     assert found[2] == "SPAN      cpu: 2026-09-21T14:13:20Z, 300 s"
     assert found[4].split() == ["cpu_cores", "1.25", "1", "3", "4", "9", "of", "11"]
     assert found[-2:] == [
-        "PASS      1 of 1 queries have a valid answer",
+        "PASS      1 of 1 queries have a valid result",
         "NEXT      stressor report 7f3a",
     ]
 
@@ -72,8 +72,8 @@ def test_i4_what_is_not_valid_is_named_and_is_no_pass() -> None:
     found = collected(good, bad, measured("d", [], "no series"))
     assert (found.exit_code, found.verdict) == (ExitCode.INCONCLUSIVE, "unknown")
     assert "INVALID   b, d: no series\n" in metrics_text(found)
-    assert "UNKNOWN   1 of 3 queries have a valid answer" in metrics_text(found)
-    assert collected().exit_code is ExitCode.INCONCLUSIVE, "nothing asked is nothing known"
+    assert "UNKNOWN   1 of 3 queries have a valid result" in metrics_text(found)
+    assert collected().exit_code is ExitCode.INCONCLUSIVE, "no queries means unknown"
     assert collected(good, worse).exit_code is ExitCode.PASS
 
 

@@ -1,4 +1,4 @@
-"""What is said of one profile, and of two."""
+"""Rendering of a profile and of a diff."""
 
 import json
 from dataclasses import replace
@@ -36,21 +36,21 @@ def compared(before: made.Stacks, after: made.Stacks) -> Difference:
 
 
 def test_the_function_to_look_at_first_is_named_with_its_callers() -> None:
-    """Shares are of a core's 30 s; a function new to the kubelet takes 13 % of its CPU time."""
+    """Shares are of one core for 30 s. A new kubelet function uses 13 % of its CPU time."""
     new = f"{KUBELET}/allocation.(*manager).getAllocationPods"
     shown = diff_text(compared(BASE, {**BASE, (*LOOP, new, "runtime.duffcopy"): 112}), NEXT)
     assert shown.splitlines() == [
         "before  good.pb.gz: 25 % of a core, 750 samples in 30.00 s",
         "after   bad.pb.gz: 28.7 % of a core, 862 samples in 30.00 s",
         "",
-        "          with calls     by itself",
+        "          cumulative        self",
         "CHANGE before  after before  after  FUNCTION",
         " +3.73      0   3.73      0      0  allocation.(*manager).getAllocationPods",
         " +3.73      0   3.73      0   3.73  runtime.duffcopy",
         "",
         "LOOK FIRST at",
         f"    {new}",
-        "it takes 13 % of the program's CPU time, and took 0 %",
+        "it uses 13 % of the program's CPU time, up from 0 %",
         "called by kubelet.(*Kubelet).syncLoopIteration, by main.main",
         "next:",
         "  stressor profile diff a b",
@@ -60,13 +60,13 @@ def test_the_function_to_look_at_first_is_named_with_its_callers() -> None:
 def test_more_load_is_said_as_such() -> None:
     shown = diff_text(compared(BASE, {stack: 2 * n for stack, n in BASE.items()}), None)
     assert shown.endswith("""
-No function grew by more than chance or load explain.
-The program took 25 % of a core, then 50 %.
+No function grew by more than sampling noise or load explains.
+The program used 25 % of a core, then 50 %.
 """)
 
 
 def test_what_seems_renamed_is_said_and_not_blamed() -> None:
-    """It is a guess, so that the reader must see it."""
+    """A rename is a guess, so the reader must see it."""
     old = {f"json.f{at}": 100 + 50 * at for at in range(6)}
     before: made.Stacks = {(*LOOP, name): count for name, count in old.items()}
     after: made.Stacks = {(*LOOP, f"v2/{name}"): count for name, count in old.items()}
@@ -76,7 +76,7 @@ def test_what_seems_renamed_is_said_and_not_blamed() -> None:
         == """\
  +3.33      0   3.33      0   3.33  slow
 
-Renamed, it seems, and no slower:
+Probably renamed, and not slower:
   json.f0 -> v2/json.f0
   json.f1 -> v2/json.f1
   json.f2 -> v2/json.f2
@@ -84,7 +84,7 @@ Renamed, it seems, and no slower:
   and 2 more: see -o json
 
 LOOK FIRST at slow
-it takes 6.9 % of the program's CPU time, and took 0 %
+it uses 6.9 % of the program's CPU time, up from 0 %
 called by kubelet.(*Kubelet).syncLoopIteration, by main.main
 """
     )
@@ -107,7 +107,7 @@ def test_names_from_a_file_stay_within_their_lines() -> None:
 
 
 def test_absurd_figures_break_no_table() -> None:
-    """A profile may say that it was recorded for 1 ns."""
+    """A profile may claim a duration of 1 ns."""
     one = Named("a", decode(made.profile(BASE, 1e-9)))
     other = Named("b", decode(made.profile({**BASE, ("new",): 2**38}, 1e-9)))
     found = difference(one, other, pair(one.profile, other.profile))
@@ -152,25 +152,25 @@ good.pb.gz: 25 % of a core, 750 samples in 30.00 s
 def test_i4_too_few_samples_are_no_all_clear() -> None:
     few = compared({LOOP: 12}, {LOOP: 14})
     assert diff_text(few, None).endswith("""
-UNKNOWN: 12 and 14 samples are too few. Record it for longer.
-Only a new function with 78 % of its CPU time would show.
-The program took 0.4 % of a core, then 0.467 %.
+UNKNOWN: 12 and 14 samples are too few. Record for longer.
+A new function would need 78 % of the CPU time to be detected.
+The program used 0.4 % of a core, then 0.467 %.
 """)
     said = json.loads(diff_json(few, None))
     assert (said["verdict"], said["exit_code"]) == ("unknown", 6)
-    assert "No change at all would show." in diff_text(compared({LOOP: 3}, {LOOP: 4}), None)
+    assert "No change could be detected." in diff_text(compared({LOOP: 3}, {LOOP: 4}), None)
     grown = compared({LOOP: 12}, {LOOP: 14, (*LOOP, "slow"): 500})
     assert grown.verdict == "slower"
 
 
 def test_two_programs_are_told_and_no_names_are_guessed() -> None:
-    """Each of them has a function that the other lacks, below the same caller."""
+    """Each has a function that the other lacks, under the same caller."""
     one = replace(named("a", {LOOP: 500, (*LOOP, "sync"): 400}), program="kubelet")
     other = replace(named("b", {LOOP: 500, (*LOOP, "serve"): 400}), program="kube-apiserver")
     scale = pair(one.profile, other.profile)
     shown = diff_text(difference(one, other, scale), None)
-    assert "NOTE  two programs, kubelet and kube-apiserver" in shown
-    assert "Renamed" not in shown
+    assert "NOTE  the programs differ (kubelet, kube-apiserver)" in shown
+    assert "renamed" not in shown
     for same in (replace(other, program="kubelet"), replace(other, program="")):
         shown = diff_text(difference(one, same, scale), None)
         assert "sync -> serve" in shown

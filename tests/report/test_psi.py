@@ -21,16 +21,16 @@ REPORT = Counts(pods=500, containers=3)
 
 
 def words(counts: Counts, churned: int | None = None) -> str:
-    """The text on one line, so that no fold hides a sentence."""
+    """Render the estimate on one line, so that wrapping cannot split a sentence."""
     return " ".join(estimate_text(counts, Cost(counts.series, churned)).split())
 
 
 def test_nine_thousand_series_cannot_explain_what_was_observed_and_why() -> None:
     said = words(REPORT)
     assert "series 9,000 = 500 pods x 3 cgroups x 6 metrics" in said
-    assert "9,000 series cannot explain 1.3 GB: they take 72 MB at most, 18 times less." in said
-    assert "every node reboots. Its pods come again with all their other series" in said
-    assert "It takes 153,500 such series to fill 1.3 GB." in said
+    assert "9,000 series cannot explain 1.3 GB: they use at most 72 MB, 18 times less." in said
+    assert "every node reboots. Its pods are recreated with all their other series" in said
+    assert "153,500 such series would explain 1.3 GB." in said
 
 
 def test_all_three_estimates_are_there_with_formula_and_source() -> None:
@@ -44,7 +44,7 @@ def test_all_three_estimates_are_there_with_formula_and_source() -> None:
 
 def test_i4_a_churn_that_nobody_knows_is_no_zero() -> None:
     said = words(REPORT)
-    assert "peak 72 MB at least = (9,000 + churned series) x 8 kB" in said
+    assert "peak at least 72 MB = (9,000 + churned series) x 8 kB" in said
     document = json.loads(estimate_json(REPORT, Cost(9_000)))
     assert document["churned_series"] is None
     assert [one["most_bytes"] for one in document["estimates"]] == [72_000_000, None, 1_300_000_000]
@@ -56,8 +56,8 @@ def test_what_was_counted_is_told_from_what_was_reckoned() -> None:
     text = estimate_text(Counts(nodes=nodes), Cost(Counts(nodes=nodes).series))
     said = " ".join(text.split())
     assert "series 306 = 51 cgroups x 6 metrics counted by the kubelets of 1 of 2 nodes" in said
-    assert "w\\x1b[2J: 11 cgroups, reckoned from pods: it hangs" in said
-    assert "144 of them are not of containers: relabelling drops these" in said
+    assert "w\\x1b[2J: 11 cgroups, estimated from pods: it hangs" in said
+    assert "144 of them are not for containers and can be dropped by relabeling" in said
     assert "\x1b" not in text
     assert max(map(len, text.splitlines())) <= WIDTH
 
@@ -66,8 +66,8 @@ def test_thousands_of_silent_kubelets_take_a_few_lines() -> None:
     alike = [reckoned(f"w-{at}", 1, 1, "not allowed") for at in range(5_000)]
     own = [reckoned(f"x-{at}", 1, 1, f"x-{at} hangs") for at in range(10)]
     said = words(Counts(nodes=(*alike, *own)))
-    assert "w-0, w-1, w-2 and 4,997 more: 35,000 cgroups, reckoned from pods: not allowed" in said
-    assert "x-1: 7 cgroups, reckoned from pods: x-1 hangs 8 more nodes were reckoned" in said
+    assert "w-0, w-1, w-2 and 4,997 more: 35,000 cgroups, estimated from pods: not allowed" in said
+    assert "x-1: 7 cgroups, estimated from pods: x-1 hangs 8 more nodes were estimated" in said
     assert "x-2" not in said
 
 
@@ -97,7 +97,7 @@ def nodes(*says: Says) -> tuple[Status, ...]:
 
 
 @pytest.mark.parametrize(
-    ("says", "code", "verdict"),
+    ("states", "code", "verdict"),
     [
         ((Says.YES, Says.YES), 0, "pass"),
         ((Says.YES, Says.UNKNOWN), 6, "unknown"),

@@ -1,4 +1,4 @@
-"""What is printed to switch pressure on and off can be pasted as it is."""
+"""The snippets that switch PSI work when pasted."""
 
 import subprocess
 from pathlib import Path
@@ -18,7 +18,7 @@ def commands(platform: Platform, *, on: bool) -> list[str]:
 
 @both
 def test_grub_keeps_the_arguments_that_are_there(on: bool, tmp_path: Path) -> None:
-    """And comes after them: of several psi= the kernel heeds the last."""
+    """It is appended, because the kernel uses the last psi= argument."""
     write = change(Platform.GRUB, on=on).replace("/etc/default/grub.d", str(tmp_path / "d"))
     before = 'update-grub() { :; }; GRUB_CMDLINE_LINUX_DEFAULT="quiet psi=2"'
     script = f'{before}\n{write}\n. "$1"; echo "$GRUB_CMDLINE_LINUX_DEFAULT"'
@@ -54,15 +54,15 @@ def test_a_kubelet_gets_its_feature_gate(on: bool) -> None:
 
 
 def test_a_gate_that_stops_a_kubelet_from_starting_is_named() -> None:
-    """component-base refuses to change a locked gate, and to set one that it does not know."""
+    """component-base refuses to change a locked gate or to set an unknown one."""
     off = " ".join(change(Platform.KUBELET, on=False).replace("#", "").split())
-    assert "From 1.36 on the gate is locked: a kubelet that reads `false` does not start" in off
+    assert "From 1.36 on the gate is locked: a kubelet with `false` does not start" in off
     on = " ".join(change(Platform.KUBELET, on=True).replace("#", "").split())
-    assert "Before 1.33 a kubelet does not know this gate, and with it does not start" in on
+    assert "A kubelet older than 1.33 does not know this gate and fails to start with it" in on
 
 
 def test_the_machine_config_comes_after_openshifts_own() -> None:
-    """Of several the last by name counts, and a 98-… of OpenShift says psi=0."""
+    """The last MachineConfig by name wins, and OpenShift's 98-… sets psi=0."""
     name = yaml.safe_load(change(Platform.OPENSHIFT, on=True))["metadata"]["name"]
     assert all(one > "98-" for one in (name, name.replace("worker", "master")))
 

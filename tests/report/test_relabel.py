@@ -1,4 +1,4 @@
-"""The relabelling rule against what real kubelets report, by Prometheus' own semantics."""
+"""The relabeling rule, applied with Prometheus's semantics to the labels of real kubelets."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -17,15 +17,17 @@ OF_THE_REPORT = {
     "regex": "container_pressure_.*;(POD|)",
     "action": "drop",
 }
-"""Field report 000, word for word."""
+"""A rule in circulation that matches on `container` alone."""
 CONTAINERS = {"containerd": 1, "crio": 1}
 NODE = {"containerd": 5, "crio": 2}
 """Cgroups of the node, its slices and its services."""
 
 
 def stays(rules: Sequence[Mapping[str, Any]], series: Mapping[str, str]) -> bool:
-    """As Prometheus decides (model/relabel): label values joined by `;`, a label that is missing is
-    empty, and the regular expression has to match the whole."""
+    """Apply the rules as Prometheus does (model/relabel).
+
+    Values are joined by `;`, a missing label is empty, and the regex must match all of it.
+    """
     for rule in rules:
         names = rule.get("source_labels") or rule["sourceLabels"]
         value = ";".join(series.get(name, "") for name in names)
@@ -40,7 +42,7 @@ def left(rules: Sequence[Mapping[str, Any]], runtime: str, name: str) -> list[di
 
 
 def rules(setup: Setup) -> list[dict[str, Any]]:
-    """Those in the YAML that is printed."""
+    """Parse the rules from the printed YAML."""
     document = yaml.safe_load(relabelling(setup))
     if setup is Setup.OPENSHIFT:
         (target,) = document["prometheusK8s"]["remoteWrite"]
@@ -60,7 +62,7 @@ def test_containers_and_the_node_stay_and_what_is_around_pods_goes(setup: Setup,
         assert len([one for one in found if one["container"]]) == CONTAINERS[runtime]
         assert len([one for one in found if not one["pod"]]) == NODE[runtime]
         assert len(found) == CONTAINERS[runtime] + NODE[runtime]
-        # What `psi estimate` says that relabelling drops.
+        # `psi estimate` reports this number as dropped by relabeling.
         assert counted.cgroups - len(found) == counted.around
 
 

@@ -1,4 +1,4 @@
-"""Tables that fit."""
+"""Text tables fit their width."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""One virtual machine for all trials, and the figures that they leave."""
+"""One virtual machine for all tests, and the measurements that they collect."""
 
 import sys
 from collections.abc import Iterator
@@ -20,5 +20,5 @@ def guest() -> Iterator[Guest]:
 
 @pytest.fixture(scope="session")
 def figures() -> dict[str, object]:
-    """What each trial measured, by its name."""
+    """Each test's measurements, by name."""
     return {}

@@ -1,4 +1,4 @@
-"""The virtual machine as a host under load: real SSH, real marks, cgroups with limits."""
+"""The virtual machine as a host under load: real SSH, real markers, and cgroups with limits."""
 
 import select
 import time
@@ -15,10 +15,10 @@ from tests.guard.trees import fresh_run
 
 LOADS = "/sys/fs/cgroup/kubepods"
 ANSWER_S = 40.0
-"""Emulated, a fork of a shell takes tens of milliseconds."""
+"""Under emulation, forking a shell takes tens of milliseconds."""
 
-# run, cgroup, what to run: in a cgroup and a mount namespace of its own, as a container is. Nobody
-# else may be in there, or the cgroup is not killed as a whole.
+# Arguments: run, cgroup, script. Like a container, it gets a separate cgroup and mount namespace. Any other process in
+# the cgroup would prevent killing it as a whole.
 _START = """
 mkdir -p "$2"
 echo '+io +cpu +pids' >/sys/fs/cgroup/cgroup.subtree_control
@@ -29,14 +29,14 @@ setsid sh -c 'echo $$ >"$1/cgroup.procs" && exec unshare --mount --propagation p
 until grep -q "populated 1" "$2/cgroup.events"; do sleep 0.1; done
 """
 
-# cgroup, run: also what a kill has left to look for late-comers.
+# Arguments: cgroup, run. Also stops the process that a kill leaves to watch for late starters.
 _CLEAR = """
 rmdir "$1"
 read -r late start <"/run/stressor/$2/late.pid" && kill -9 "$late"
 rm -rf "/run/stressor/$2"
 """
 
-# cgroup, and perhaps "kill": says when nothing lives in it, and after how many seconds.
+# Arguments: cgroup, and optionally "kill". Prints when the cgroup is empty, and after how many seconds.
 _EMPTY = """
 import select, sys, time
 began = time.monotonic()
@@ -62,7 +62,7 @@ class Load:
 
 
 class Line:
-    """A process in the machine that is spoken to in lines; everything that it said is in `said`."""
+    """A line-oriented process in the machine. `received` has all lines read so far."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
@@ -70,7 +70,7 @@ class Line:
         self.said: list[str] = []
 
     def wait_for(self, start: str, *, within_s: float = ANSWER_S) -> str:
-        """The next line that begins with `start`."""
+        """Return the next line that begins with `start`."""
         until_s = time.monotonic() + within_s
         while time.monotonic() < until_s:
             while self._waiting:
@@ -85,13 +85,15 @@ class Line:
         self._channel.send(line)
 
     def ask(self, line: str) -> str:
-        """Send an order, and return the answer to it."""
+        """Send a command and return its response."""
         self.send(line)
         return self.wait_for(f"{line.split()[0]} ")
 
     def remember(self) -> None:
-        """Let a guard look until it knows the load's cgroup. A look may take more than the 2 s that
-        the guard waits for it, where two emulated cores do something else."""
+        """Make the guard scan until it knows the load's cgroup.
+
+        On two busy emulated cores, a scan may exceed the 2 s that the guard waits for it.
+        """
         for sequence in range(100, 110):
             self.ask(f"{sequence} watch")
             if " cgroups=1 " in self.wait_for(f"! watch {sequence} "):
@@ -99,8 +101,7 @@ class Line:
         raise AssertionError(f"it found no load: {self.said}")
 
     def verdict(self, sequence: int) -> ProofLine:
-        """The proof that the load is dead. What is said before it may be that it is dying still, or
-        that the scan took longer than the guard waits for one."""
+        """Wait for the proof that the load is dead. Earlier lines may report dying processes or a slow scan."""
         for again in range(200, 210):
             line = parse(self.wait_for(f"! proof {sequence} "))
             assert isinstance(line, ProofLine)
@@ -113,13 +114,13 @@ class Line:
 
 
 class Guest:
-    """Everything that trials do in the machine."""
+    """Runs commands, guards and load in the machine."""
 
     def __init__(self, host: Host) -> None:
         self._remote: Remote = connect(host)
 
     def run(self, script: str, *words: str, within_s: float = ANSWER_S) -> str:
-        """What `script` says under sh, with `words` as its arguments."""
+        """Run `script` under sh with `args`, and return its output."""
         return self.call(("sh", "-c", script, "sh", *words), within_s=within_s)
 
     def call(self, argv: Sequence[str], *, within_s: float = ANSWER_S) -> str:
@@ -129,7 +130,7 @@ class Guest:
         return done.stdout.decode()
 
     def outcome(self, argv: Sequence[str], *, within_s: float = ANSWER_S) -> Completed:
-        """Also of a command that fails."""
+        """Like `run_checked`, but the command may fail."""
         done = self._remote.run(argv, deadline_s=within_s)
         assert isinstance(done, Completed), done
         return done
@@ -145,15 +146,14 @@ class Guest:
 
     @contextmanager
     def guard(self, shell: Shell = Shell.AUTO) -> Iterator[Line]:
-        """A guard; at the end it is told to quit, or it would look for late-comers until its
-        deadline."""
+        """Start a guard, and tell it to quit afterwards; otherwise it watches for late starters until its deadline."""
         with self.line(guard_argv(shell)) as line:
             yield line
             assert line.ask("99 quit").startswith("99 ok quit")
 
     @contextmanager
     def load(self, script: str, *, run: str = "") -> Iterator[Load]:
-        """`script` as marked load in a cgroup of its own; nothing of it is left afterwards."""
+        """Run `script` as marked load in a separate cgroup, and remove all of it afterwards."""
         load = Load(run or fresh_run(), f"{LOADS}/{fresh_run()}")
         self.run(_START, load.run, load.cgroup, script)
         try:
@@ -163,13 +163,13 @@ class Guest:
             self.run(_CLEAR, load.cgroup, load.run)
 
     def kill_plainly(self, load: Load) -> float:
-        """One write to cgroup.kill and nothing else; the seconds until the cgroup was empty."""
+        """Write to cgroup.kill and return the seconds until the cgroup is empty."""
         said = self.call(("python3", "-c", _EMPTY, load.cgroup, "kill"), within_s=60)
         return float(said.split()[-1])
 
     @contextmanager
     def until_empty(self, load: Load) -> Iterator[Line]:
-        """Says `empty` as soon as nothing lives in the load's cgroup."""
+        """Yield a process that prints `empty` as soon as the load's cgroup is."""
         with self.line(("python3", "-c", _EMPTY, load.cgroup)) as line:
             line.wait_for("watching")
             yield line

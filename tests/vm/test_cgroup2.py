@@ -33,7 +33,7 @@ disk = os.open("/dev/slow", os.O_WRONLY)
 while True: os.fdatasync(disk)'
 """
 
-# A disk in memory with a volatile write cache, each of whose answers takes so many milliseconds.
+# An in-memory disk with a volatile write cache. Each request takes $1 milliseconds.
 _SLOW_DISK = """
 mountpoint -q /sys/kernel/config || mount -t configfs none /sys/kernel/config
 disk=/sys/kernel/config/nullb/slow
@@ -43,8 +43,8 @@ for set in size=16 memory_backed=1 cache_size=8 irqmode=2 "completion_nsec=${1}0
 done
 """
 
-# What the kernel says to a stall trigger on I/O with this threshold and window, in microseconds;
-# the milliseconds until it fires, where it is taken.
+# Register an I/O stall trigger with this threshold and window in microseconds. Prints the errno if the kernel rejects
+# it, else the milliseconds until it fires.
 _TRIGGER = """
 import errno, os, select, sys, time
 try:
@@ -65,14 +65,14 @@ def slow_disk(guest: Guest) -> None:
 
 
 def arm(guard: Line, run: str, *limits: str, left_s: float = 150) -> dict[str, str]:
-    """The facts of the answer."""
+    """Arm the guard and return the facts in its response."""
     answer = guard.ask(" ".join([f"1 arm {run} {left_s} 100 trial", *limits]))
     assert answer.startswith("1 ok arm "), answer
     return dict(word.split("=", 1) for word in answer.split()[3:])
 
 
 def killed(guest: Guest, guard: Line, load: Load) -> tuple[float, ProofLine]:
-    """Seconds here from the order to the word that the cgroup is empty, and the proof."""
+    """Return the seconds from the kill command until the cgroup is reported empty, and the proof."""
     guard.remember()
     with guest.until_empty(load) as end:
         began_s = time.monotonic()
@@ -99,7 +99,7 @@ def test_a_container_dies_by_one_write(guest: Guest, figures: dict[str, object],
 
 
 def throttle(guest: Guest, load: Load) -> None:
-    """The disk's own number, as io.max wants it; then a moment until the writes have queued up."""
+    """Limit writes by the disk's device number, as io.max requires, and wait for them to queue up."""
     words = 'echo "$(cat /sys/block/vda/dev) wbps=$2" >"$1/io.max" && sleep 2'
     guest.run(words, load.cgroup, str(LIMIT_BPS))
 
@@ -112,7 +112,7 @@ def test_a_throttled_writer_dies_because_its_limit_is_lifted_first(guest: Guest,
         arm(guard, load.run)
         throttle(guest, load)
         took_s, _ = killed(guest, guard, load)
-    assert plain_s > 4, "the limit held nothing"
+    assert plain_s > 4, "the limit had no effect"
     assert took_s < 2
     figures["throttled writer"] = {
         "with_limit_lifted_ms": round(took_s * 1000),
@@ -122,14 +122,14 @@ def test_a_throttled_writer_dies_because_its_limit_is_lifted_first(guest: Guest,
 
 _CHILDREN = 'read -r main rest <"/run/stressor/$1/guard.pid"; '
 _CHILDREN += 'echo "$main $(cat /proc/$main/task/$main/children)"'
-# A child of a moment may be gone by now; the first of them must be.
+# A short-lived child may already be gone. Wait until the first process is.
 _END = 'kill -9 "$@" 2>/dev/null; while [ -e "/proc/$1/ns/mnt" ]; do sleep 0.1; done'
 _POLICIES = 'for pid; do chrt -p "$pid"; done'
 _TICKS = 'for pid; do sed "s/.*) //" "/proc/$pid/stat"; done'
 
 
 def processes(guest: Guest, run: str) -> tuple[str, ...]:
-    """The guard's main process and its children."""
+    """Return the pids of the guard's main process and its children."""
     return tuple(guest.run(_CHILDREN, run).split())
 
 
@@ -192,7 +192,7 @@ def test_the_kernel_takes_stall_triggers_of_half_a_second(guest: Guest, figures:
             "500 ms without CAP_SYS_RESOURCE": guest.call((*without, *ask, "some 250000 500000")).strip(),
         }
     assert answers["500 ms"].isdigit(), answers
-    # The last byte is overwritten: without an end of its own, 2 s become 0.2 s.
+    # The kernel overwrites the last byte: without a terminator, 2 s become 0.2 s.
     write = 'printf "some 100000 2000000$1" >/proc/pressure/io 2>/dev/null; echo $?'
     assert [guest.run(write, end).strip() == "0" for end in ("\n", "")] == [True, False]
     assert answers["400 ms"] == "EINVAL"
@@ -230,7 +230,7 @@ def test_i2_the_host_timer_alone_ends_the_load_at_the_deadline(guest: Guest, fig
 
 
 def test_evidence_cgroup2(guest: Guest, figures: dict[str, object], record: Callable[[object], None]) -> None:
-    """Last: it writes what the trials before it have measured."""
+    """Runs last, and records the measurements of the tests before it."""
     assert len(figures) == 11, f"run all of this file: only {sorted(figures)}"
     system = guest.run("uname -r; systemctl --version | head -n 1").split("\n")
     record({"kernel": system[0], "systemd": system[1], **figures})

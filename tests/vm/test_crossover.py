@@ -1,7 +1,7 @@
-"""Two virtual machines swap PSI by GRUB and real reboots (`make experiment NAME=crossover`).
+"""Two virtual machines swap PSI with GRUB and real reboots (`make experiment NAME=crossover`).
 
-Emulation's noise is larger than what PSI costs. So one outcome has a known effect: a probe that
-prints 10 more where it can read the pressure.
+Emulation noise exceeds the cost of PSI, so one outcome has a known effect: a probe that prints 10 more if it can read
+the pressure files.
 """
 
 import json
@@ -25,7 +25,7 @@ def test_evidence_crossover(lab: Bed, tmp_path: Path, record: Callable[[object],
     with beside(lab, tmp_path, *machines) as bed:
         words = ("crossover", "--for", "grub", *SHORT, "--probe", KNOWN, "--seed", "1")
         code, said = ended(psi(bed, *words, "--confirm", "lab"))
-        assert (code, "vm0: no abort was ever tried here" in said) == (3, True)
+        assert (code, "vm0: abort has never been drilled" in said) == (3, True)
         drill(bed)
         assert "no p below 1.0 is possible" in ended(psi(bed, *words, "--blocks", "1"))[1]
         code, said = ended(psi(bed, *words, *BLOCKS, "--confirm", "lab", "-o", "json"))

@@ -1,5 +1,7 @@
-"""A node of the lab that is a virtual machine with cgroup v2: drained, rebooted with PSI, and
-watched by a real Prometheus (`make experiment NAME=psi`)."""
+"""A virtual lab node with cgroup v2 is drained, rebooted with PSI, and observed by a real Prometheus.
+
+Run it with `make experiment NAME=psi`.
+"""
 
 import json
 from collections.abc import Callable, Iterator
@@ -39,7 +41,7 @@ spec:
       nodeSelector: {{kubernetes.io/hostname: vm}}
       containers: [{{name: idle, image: "{p.IMAGE_REPOSITORY}/pause:{p.PAUSE_TAG}"}}]
 """
-# Not on the machine: to start pods under a guard there takes both cores from the API servers.
+# Not on the VM: starting pods under a guard there would take both cores from the API servers.
 LOAD = """\
 suite: containers
 baseline: 3s
@@ -57,7 +59,7 @@ phases:
 
 @pytest.fixture(scope="module")
 def bed(lab: Bed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
-    """With somebody else's pod on the machine."""
+    """The lab plus a VM node that runs another tenant's pod."""
     with beside(lab, tmp_path_factory.mktemp("vm"), node(lab, "vm")) as both:
         lab.kubectl("apply", "-f", "-", stdin=TENANT)
         try:
@@ -69,7 +71,7 @@ def bed(lab: Bed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
 
 
 def tenant(bed: Bed) -> str:
-    """The name of its pod, once that runs."""
+    """Return the tenant pod's name once it is running."""
     words = ("get", "pods", "-l", "app=tenant", "--field-selector=status.phase=Running", "-oname")
     log = partial(bed.ssh, "vm", "journalctl", "-n", "40")
     return wait_for(lambda: bed.kubectl(*words) or None, 300, log)
@@ -85,7 +87,7 @@ def cordoned(bed: Bed) -> bool:
 
 @contextmanager
 def untouched(bed: Bed) -> Iterator[None]:
-    """A disruption budget keeps the tenant, and afterwards all is as it was."""
+    """Protect the tenant with a disruption budget, and check afterwards that nothing changed."""
     before = tenant(bed), boot_id(bed)
     bed.kubectl("create", "pdb", "tenant", "--selector=app=tenant", "--min-available=1")
     try:
@@ -116,7 +118,7 @@ def test_an_abort_ends_it_in_a_drain(bed: Bed) -> None:
 
 
 def state_metrics(bed: Bed) -> str:
-    """The two series of kube-state-metrics that field report 000 counts by."""
+    """Render the two kube-state-metrics series that count pods and containers."""
     lines = []
     for pod in json.loads(bed.kubectl("get", "pods", "-A", "-ojson"))["items"]:
         named = 'namespace="{namespace}",pod="{name}"'.format(**pod["metadata"])
@@ -155,6 +157,6 @@ def test_evidence_psi(bed: Bed, tmp_path: Path, record: Callable[[object], None]
     assert rows["measuring_series_count"]["before"] == 0 < rows["measuring_series_count"]["after"]
     assert (found["prometheus_restarted"], found["kubelets_restarted"]) == (False, True)
     assert all(found["truncations"])
-    # A Prometheus that is minutes old may still grow, and then that has to be said.
+    # A Prometheus that is minutes old may still be growing, which must be flagged.
     assert code == again == (6 if rows["prometheus_rss_bytes"]["marks"] else 0)
     record({"exit_code": code, "table": table.splitlines()})

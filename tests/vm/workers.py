@@ -1,4 +1,4 @@
-"""Virtual machines as workers of the lab: hosts that can really be rebooted."""
+"""Virtual machines as lab workers, which can really be rebooted."""
 
 import base64
 import json
@@ -30,8 +30,8 @@ MARKS = [
     pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning"),
 ]
 _UNIT = "[Service]\n{}\nRestart=always\nRestartSec=2\n"
-# The API servers dial a kubelet at its node's address: that is one of this machine, in the lab.
-# The kubelet wants it on a device; answers to it have to go out all the same, by qemu's gateway.
+# The API servers reach a kubelet at its node's address, which in the lab belongs to this machine. The kubelet needs
+# that address on a device, but replies to it must still go out through qemu's gateway.
 _PREPARE = f"""\
 #!/bin/sh -e
 ip address replace {p.CONTROL_ADDRESS}/32 dev eth0
@@ -62,12 +62,12 @@ _KUBELET = {
 
 
 def program(name: str) -> Path:
-    """One of those that the lab was built with."""
+    """Return the path of a program that the lab was built with."""
     return Path(json.loads((p.places().state / "lab.json").read_text())["facts"]["programs"][name])
 
 
 def node(lab: Bed, name: str) -> vm.Machine:
-    """A machine without PSI whose kubelet joins the lab, with a node_exporter beside it."""
+    """Define a machine without PSI whose kubelet joins the lab, and that runs node_exporter."""
     return vm.Machine(
         name,
         psi=False,
@@ -108,7 +108,7 @@ def _settings(name: str) -> Iterator[cpio.Entry]:
 
 @contextmanager
 def beside(lab: Bed, folder: Path, *machines: vm.Machine) -> Iterator[Bed]:
-    """The lab with these as workers in its inventory, and a state of its own."""
+    """Yield the lab with these machines as workers in its inventory, and a separate state directory."""
     inventory = yaml.safe_load(lab.inventory_path.read_text())
     with ExitStack() as stack:
         for machine in machines:
@@ -128,7 +128,7 @@ def beside(lab: Bed, folder: Path, *machines: vm.Machine) -> Iterator[Bed]:
 
 
 def environment(bed: Bed) -> dict[str, str]:
-    """With kubectl on PATH, and the machines' keys known to Ansible."""
+    """Put kubectl on PATH, and make the machines' host keys known to Ansible."""
     known = bed.inventory_path.with_name("known_hosts")
     return bed.env(
         PATH=f"{program('kubectl').parent}:{os.environ['PATH']}",
@@ -137,13 +137,13 @@ def environment(bed: Bed) -> dict[str, str]:
 
 
 def psi(bed: Bed, *words: str) -> subprocess.Popen[str]:
-    """`stressor psi`, begun. What it narrates is shown as it comes."""
+    """Start `stressor psi`. Its progress goes to stderr."""
     argv = (sys.executable, "-m", "stressor", "psi", *words)
     return subprocess.Popen(argv, env=environment(bed), stdout=subprocess.PIPE, text=True)
 
 
 def ended(child: subprocess.Popen[str]) -> tuple[int, str]:
-    """Its exit code, and what it printed."""
+    """Wait for the process and return its exit code and output."""
     with child:
         try:
             said = child.communicate(timeout=LIFE_S)[0]
@@ -154,7 +154,7 @@ def ended(child: subprocess.Popen[str]) -> tuple[int, str]:
 
 
 def drill(bed: Bed) -> None:
-    """Set-up, and so tried again: a first scan of an emulated host may take too long."""
+    """Retry this setup step: the first scan of an emulated host may time out."""
     for _ in range(3):
         done = bed.stressor("drill", timeout_s=600)
         if done.returncode == 0:

@@ -1,4 +1,4 @@
-"""Work that reboots hosts, and so can be no run: its guards would take that for a breach.
+"""Maintenance that reboots hosts. It cannot be a run, because guards would treat a reboot as a breach.
 
-docs/decisions/0009 says what it has in common with a run, and what not.
+docs/decisions/0009 compares it with a run.
 """

@@ -1,4 +1,4 @@
-"""The course of a maintenance: its time, its journal, and the order to stop."""
+"""What a maintenance needs while it runs: its clock, journal and stop requests, its lock, and host access."""
 
 import queue
 from collections.abc import Callable, Sequence
@@ -13,13 +13,12 @@ from stressor.journal import JournalWriter
 from stressor.model import StopReason
 
 SYNC_S = 10.0
-"""For this machine's disk. No load lives meanwhile, so there is no haste."""
+"""For the local disk. No load runs meanwhile, so it can be generous."""
 AGAIN_S = 3.0
-"""Between two looks at what is waited for."""
 
 
 class Halted(StressorError):
-    """It did not come to its end; the message says why."""
+    """The maintenance stopped before it finished."""
 
     def __init__(self, why: str, exit_code: ExitCode = ExitCode.FAILED) -> None:
         super().__init__(why)
@@ -27,37 +26,37 @@ class Halted(StressorError):
 
 
 class Course(Protocol):
-    """What every part of a maintenance goes by."""
+    """The clock, journal and stop requests of a maintenance."""
 
     def now_s(self) -> float:
-        """Seconds since it began."""
+        """Return the seconds since the start."""
         ...
 
     def wait(self, seconds: float = 0.0) -> None:
-        """Let so long pass. Raises Halted as soon as somebody wants it to stop, and ever after."""
+        """Sleep. Raises MaintenanceHalted as soon as a stop is requested, and on every later call."""
         ...
 
     def begin(self, host: str, what: str) -> None:
-        """Something is about to be done, and that is on disk (I8). Raises Halted."""
+        """Write the next action to disk before it is taken (I8). Raises MaintenanceHalted."""
         ...
 
     def note(self, host: str, what: str) -> None:
-        """Something was seen, or is taken back. Neither waits nor raises."""
+        """Record an observation or a rollback. Never blocks or raises."""
         ...
 
 
 def until(course: Course, missing: Callable[[], Sequence[str]], limit_s: float) -> None:
-    """Wait until nothing is `missing`. Raises Halted with what still is after `limit_s`."""
+    """Poll until `list_pending` returns nothing. Raises MaintenanceHalted with its items after `timeout_s`."""
     end_s = course.now_s() + limit_s
     while whys := missing():
         if course.now_s() >= end_s:
-            raise Halted(f"after {limit_s:.0f} s: {'; '.join(whys)}")
+            raise Halted(f"timed out after {limit_s:.0f} s: {'; '.join(whys)}")
         course.wait(AGAIN_S)
 
 
 @dataclass(slots=True)
 class RealCourse:
-    """See Course. Signals and `stressor abort` put their StopRequested into `stops`."""
+    """A MaintenanceSession with a journal. Signals and `stressor abort` put StopRequested into `stops`."""
 
     clock: Clock
     stops: EventQueue
@@ -78,14 +77,14 @@ class RealCourse:
         raise Halted(self._stop.detail, ExitCode.TERMINATED if terminated else ExitCode.INTERRUPTED)
 
     def stopped(self) -> bool:
-        """Whether `wait` would raise."""
+        """Return whether `wait` would raise."""
         return self._stop is not None or not self.stops.empty()
 
     def begin(self, host: str, what: str) -> None:
         self.wait()
         self.note(host, what)
         if not self.journal.sync(SYNC_S):
-            raise Halted(f"the journal is not on disk: {self.journal.failure or 'no answer'}")
+            raise Halted(f"cannot sync the journal to disk: {self.journal.failure or 'timed out'}")
         self.wait()
 
     def note(self, host: str, what: str) -> None:

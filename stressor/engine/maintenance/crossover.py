@@ -1,4 +1,4 @@
-"""A crossover on hosts: in each period switch, wash out, measure all at the same time."""
+"""Run a crossover on hosts. In each period: switch, wait for the washout, then measure all hosts at once."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,13 +13,13 @@ from stressor.probes.outcomes import CPU, CPU_ARGV, Benchmark, cpu_busy_ratio
 from stressor.remote.base import Outcome
 
 RunAll = Callable[[Sequence[Host], Sequence[Sequence[str]]], Sequence[Mapping[Host, Outcome]]]
-"""See Guarded.run."""
+"""See `GuardedBenchmarks.run`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Design:
-    """In each period, after `washout_s` from the last reboot: the CPU load for `hold_s`, then each
-    of `benchmarks` `repeats` times."""
+    """The plan of each period: wait `washout_s` after the last reboot, measure CPU usage for `hold_s`, then run each
+    benchmark `repeats` times."""
 
     periods: tuple[Period, ...]
     benchmarks: tuple[Benchmark, ...]
@@ -29,13 +29,13 @@ class Design:
 
     @property
     def outcomes(self) -> tuple[str, ...]:
-        """The names of all that is measured."""
+        """The names of all measured outcomes."""
         return (CPU, *(one.name for one in self.benchmarks))
 
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """One measurement. None: there is none, and `problem` says why."""
+    """One measurement. If `value` is None, `problem` is the reason."""
 
     outcome: str
     host: str
@@ -45,7 +45,7 @@ class Value:
 
 @dataclass(frozen=True, slots=True)
 class Crossing:
-    """`found` is what each host was in before; `keep` takes the values of a period."""
+    """Runs a design. `initial_boots` is each host's original state; `save_period` stores a period's values."""
 
     design: Design
     found: Mapping[Host, Boot]
@@ -54,9 +54,8 @@ class Crossing:
     keep: Callable[[Period, Sequence[Value]], None]
 
     def run(self) -> None:
-        """All periods, then each host as it was found. Raises Halted; nobody is rebooted after
-        that, not even back."""
-        # That perf is missing is not to be found out by the reboots of half a cluster.
+        """Run all periods, then restore each host. Raises MaintenanceHalted, after which no host is rebooted."""
+        # Try the benchmarks first, so that a missing perf is found before any reboot.
         wrong = [f"{v.host}: {v.outcome}: {v.problem}" for v in self._benchmarks(1) if v.problem]
         if wrong:
             raise Halted("; ".join(wrong))
@@ -74,20 +73,20 @@ class Crossing:
             if host.name in self.rolling.left:
                 verb = "enable" if boot.psi else "disable"
                 way = f"stressor psi {verb} --for {self.rolling.loader} --host {host.name}"
-                self.rolling.left[host.name].append(f"back to how it was: {way} --dry-run")
+                self.rolling.left[host.name].append(f"to restore it: {way} --dry-run")
 
     def _period(self, period: Period) -> list[Value]:
         course, design = self.rolling.course, self.design
-        course.note("", f"block {period.block} of {len(design.periods) // 2}, half {period.number}")
-        # Also who keeps its setting, and always in one order: a host is young and has few pods
-        # after its turn, and that must not go with the treatment.
+        course.note("", f"block {period.block} of {len(design.periods) // 2}, period {period.number}")
+        # Reboot every host, always in the same order, even if its setting stays. A freshly rebooted host has few pods,
+        # which must not correlate with the treatment.
         boots = {h: self.rolling.reboot(h, on=h.name in period.treated) for h in self.found}
-        course.note("", f"wash out for {design.washout_s:g} s, watch CPUs for {design.hold_s:g} s")
+        course.note("", f"washout {design.washout_s:g} s, then measure CPU usage for {design.hold_s:g} s")
         course.wait(design.washout_s)
         values = [*self._cpu(), *self._benchmarks(design.repeats)]
         for host, now in each(self.rolling.site.boot, [*boots]).items():
             if isinstance(now, str) or now.boot_id != boots[host].boot_id:
-                raise Halted(f"{host.name} is no longer seen in the boot that was measured")
+                raise Halted(f"{host.name} rebooted or became unreachable during the measurement")
         for one in (one for one in values if one.problem):
             course.note(one.host, f"no {one.outcome}: {one.problem}")
         return values
@@ -111,5 +110,5 @@ class Crossing:
 
 
 def _value(outcome: str, host: Host, value: float | None, why: str) -> Value:
-    problem = (why or "it printed no number") if value is None else ""
+    problem = (why or "the command printed no number") if value is None else ""
     return Value(outcome, host.name, value, problem)

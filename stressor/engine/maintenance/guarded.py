@@ -1,5 +1,5 @@
-"""Benchmarks on hosts between two reboots. They are load, and have the bounds of all load: guards
-first (I1), a scope with the marks and a deadline (I2), a proof afterwards (I5)."""
+"""Benchmarks are load and have the same safeguards: guards first (I1), a marked scope with a deadline (I2), and a
+verified kill afterwards (I5)."""
 
 import queue
 import secrets
@@ -24,21 +24,21 @@ from stressor.model import PROVEN, Host, TripLimit
 from stressor.remote.base import Outcome
 
 COMMAND_S = 60
-"""A benchmark is killed after so long."""
+"""A benchmark is killed after this time."""
 BEAT_S = 5.0
-"""As in a run: guards kill when they have heard nothing for so long."""
+"""As in a run, guards kill the load after this long without a heartbeat."""
 _TICK_S = 0.5
 _ROUND_S = COMMAND_S + LOOK_S + START_MARGIN_S
 
 
 def most_s(commands: int) -> float:
-    """For how long guards are armed for so many."""
+    """Return how long the guards must stay armed for this many commands."""
     return ARM_WAIT_S + commands * _ROUND_S
 
 
 @dataclass(slots=True)
 class Guarded:
-    """One arming of `hosts` by a new `fleet`, with the guards' own `limits`."""
+    """Runs benchmarks during one arming of the guards on `hosts`. `guard_pool` must be unused."""
 
     fleet: Fleet
     killer: ColdKiller
@@ -49,9 +49,11 @@ class Guarded:
     _loaded: bool = field(default=False, init=False)
 
     def run(self, hosts: Sequence[Host], commands: Sequence[Sequence[str]]) -> list[dict[Host, Outcome]]:
-        """One command after the other, each on all of `hosts` at once; how they ended. Whatever
-        happens, all is killed afterwards and proven dead. Raises Halted: with 98 where it is not,
-        with 99 when a guard tripped or was lost."""
+        """Run the commands in order, each on all `hosts` at once, and return their outcomes.
+
+        All load is always killed and verified afterwards. Raises MaintenanceHalted with exit code 98 if it is not
+        proven dead, or 99 if a guard tripped or was lost.
+        """
         self.course.begin("", f"arm {len(self.hosts)} guards, run {len(commands)} benchmarks")
         self.fleet.start()
         try:
@@ -59,7 +61,7 @@ class Guarded:
             ended = [self._round(hosts, argv) for argv in commands]
         finally:
             self._stop(hosts)
-        # Only now: after a stop the tombstones stay, against a command that is still on its way.
+        # Clean up only on success: after a stop, the tombstones must block a command that is still in flight.
         each(self._tidy, self.hosts)
         return ended
 
@@ -69,7 +71,7 @@ class Guarded:
         self.fleet.arm(self.hosts, left_s=left_s, beat_s=BEAT_S, limits=self.limits)
         while waiting:
             if self.course.now_s() > until_s:
-                raise Halted(f"no guard in time on {', '.join(sorted(waiting))}")
+                raise Halted(f"guards did not arm within {ARM_WAIT_S:g} s on {', '.join(sorted(waiting))}")
             self.fleet.order("beat", {host.name for host in self.hosts} - waiting)
             self.course.wait(_TICK_S)
             waiting -= {one.host for one in self._heard() if isinstance(one, ev.GuardArmed)}
@@ -87,28 +89,30 @@ class Guarded:
             raise Halted(NO_THREAD)
         while len(ended) < len(hosts):
             if self.course.now_s() > until_s:
-                raise Halted(f"no end of {argv[0]} was heard of")
+                raise Halted(f"{argv[0]} did not finish within {_ROUND_S:g} s")
             self.course.wait(_TICK_S)
             self._beat()
         return ended
 
     def _beat(self) -> None:
-        """From the thread that decides, so that guards kill when it hangs. The others must not
-        starve while one is waited for."""
+        """Send heartbeats from the controlling thread, so that guards kill the load if it hangs.
+
+        Waiting for one guard must not starve the others.
+        """
         silent = self.fleet.round_trip(tuple(host.name for host in self.hosts), BEAT_S - 1.0)
         self.course.wait()
         self._heard()
         if silent:
-            raise Halted(f"the guard of {', '.join(silent)} is silent", ExitCode.BREACH)
+            raise Halted(f"the guard on {', '.join(silent)} does not respond", ExitCode.BREACH)
 
     def _heard(self) -> list[ev.Event]:
-        """What guards have said since. Raises Halted where one guards no more."""
+        """Return new guard events. Raises MaintenanceHalted if a guard refused, tripped or was lost."""
         events = [*self._events(lambda: 0.0)]
         for one in events:
             if isinstance(one, ev.GuardRefused):
                 raise Halted(f"no guard on {one.host}: {one.reason}")
             if isinstance(one, ev.GuardLost | ev.GuardTripped):
-                raise Halted(f"the guard of {one.host} has stopped: {one.reason}", ExitCode.BREACH)
+                raise Halted(f"the guard on {one.host} has stopped: {one.reason}", ExitCode.BREACH)
         return events
 
     def _events(self, left_s: Callable[[], float]) -> Iterator[ev.Event]:
@@ -130,8 +134,10 @@ class Guarded:
         )
 
     def _stop(self, hosts: Sequence[Host]) -> None:
-        """By the guards, and cold where one gives no proof. Also after a good end: a command may
-        have left children."""
+        """Kill through the guards, and over a new SSH connection where one gives no proof.
+
+        This also runs after success, because a command may have left children.
+        """
         loaded = {host.name: host for host in hosts if self._loaded}
         try:
             self.fleet.order("kill over", loaded)
@@ -144,7 +150,7 @@ class Guarded:
             self.fleet.close()
         alive = [f"{one.host} {one.state}" for one in proofs.values() if one.state not in PROVEN]
         if alive:
-            why = f"load may live ({', '.join(alive)}): stressor abort --run {self.fleet.run}"
+            why = f"load may be alive ({', '.join(alive)}): run stressor abort --run {self.fleet.run}"
             raise Halted(why, ExitCode.NOT_PROVEN_DEAD)
 
     def _unproven(self, loaded: dict[str, Host]) -> list[Host]:
@@ -157,4 +163,4 @@ class Guarded:
     def _tidy(self, host: Host) -> None:
         with closing(self.site.remote(host)) as remote:
             if why := tidy(remote, host, self.fleet.run):
-                raise Halted(f"{why}: no guard would arm there again")
+                raise Halted(f"{why}: a guard cannot be armed there until this is fixed")

@@ -1,8 +1,5 @@
-"""Whether a maintenance may still act: the cluster's lock is its own, and nobody has aborted.
-
-An abort on this machine is heard at once, by the control socket. One from anywhere else finds no
-guard to trip between two benchmarks, so its trace on the hosts is looked for before each step.
-"""
+"""An abort on this machine arrives at once through the control socket. An abort from elsewhere finds no guard to trip
+between benchmarks, so its proof files on the hosts are checked before each step."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -19,8 +16,10 @@ from stressor.probes.boot import aborts_argv
 
 @dataclass(slots=True)
 class Mandate:
-    """Of the maintenance `name`. `plane` are the hosts that are always asked: every abort of a
-    cluster goes to its control plane."""
+    """Checks that the maintenance `name` still holds the cluster lock and has not been aborted.
+
+    The `control_plane` hosts are always checked, because every abort of the cluster reaches them.
+    """
 
     name: str
     holder: str
@@ -32,8 +31,7 @@ class Mandate:
     _earlier: dict[Host, set[str]] = field(default_factory=dict, init=False)
 
     def take(self, hosts: Sequence[Host]) -> None:
-        """Lock the cluster, and learn which aborts on `hosts` were before. Raises LockHeld and
-        Halted."""
+        """Lock the cluster and record earlier aborts on `hosts`. Raises LockHeld or MaintenanceHalted."""
         try:
             self._lock = ClusterLock.take(self.kube, self.holder, self.name, self.note)
         except KubeError as error:
@@ -42,14 +40,16 @@ class Mandate:
             raise Halted("; ".join(whys))
 
     def release(self) -> None:
-        """Safe to repeat."""
+        """Idempotent."""
         lock, self._lock = self._lock, None
         if lock is not None:
             lock.release()
 
     def doubts(self, hosts: Sequence[Host]) -> list[str]:
-        """Who cannot tell, of the API and of those that an abort of `hosts` would reach. Raises
-        Halted where it may not."""
+        """Return the errors of hosts or the API that could not be checked.
+
+        Raises MaintenanceHalted after an abort, or if the lock is lost.
+        """
         return [*self._unasked(hosts), *self._unlocked()]
 
     def _unasked(self, hosts: Sequence[Host]) -> list[str]:
@@ -60,15 +60,15 @@ class Mandate:
             if why := failure(outcome):
                 whys.append(f"{host.name}: {why}")
             elif kills - self._earlier.setdefault(host, kills):
-                raise Halted(f"somebody has aborted on {host.name}", ExitCode.INTERRUPTED)
+                raise Halted(f"an abort was run on {host.name}", ExitCode.INTERRUPTED)
         return whys
 
     def _unlocked(self) -> list[str]:
-        """The lock expires while the API is away, and may be another's afterwards."""
+        """The lock expires while the API is down, and another run may then take it."""
         try:
             lease = self.kube.read_lease(deadline_s=API_DEADLINE_S)
         except KubeError as error:
             return [str(error)]
         if lease is None or lease.run != self.name:
-            raise Halted("the cluster's lock was taken away", ExitCode.LOCK_HELD)
+            raise Halted("the cluster lock was removed or taken by another run", ExitCode.LOCK_HELD)
         return []

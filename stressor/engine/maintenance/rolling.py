@@ -1,7 +1,6 @@
-"""A rolling reboot that switches PSI: one host at a time, drained before, verified after.
+"""A rolling reboot that switches PSI: each host in turn is drained, rebooted and verified.
 
-The first thing that fails ends it. Nothing is remembered from one call to the next: each goes by
-what hosts and API say now, so that calling it again goes on.
+The first failure stops it. It keeps no state between invocations, so running it again resumes the work.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,12 +15,12 @@ from stressor.model import Host
 from stressor.probes.boot import reboot_argv, set_argv
 
 FRESH_S = 120.0
-"""No host is rebooted by a look at the cluster that began longer ago: a look takes a minute at
-most, and beyond that this process was stopped, or its machine asleep."""
+"""The maximum age of the cluster snapshot before a reboot. A snapshot takes at most a minute; an older one means that
+this process was stopped or its machine was suspended."""
 
 
 class Drains(Protocol):
-    """See kube.kubectl."""
+    """Drains and uncordons nodes. Implemented by `kube.drain`."""
 
     def drain(self, node: str, deadline_s: float, check: Callable[[], None]) -> None: ...
 
@@ -29,17 +28,19 @@ class Drains(Protocol):
 
 
 def survey(site: Site, hosts: Sequence[Host], loader: Loader, *, on: bool | None) -> dict[Host, Boot]:
-    """What each host is in, in the order of their turns, where all can be switched to `on` (None:
-    to and fro). Raises Refused with every reason why not; it changes nothing."""
+    """Return each host's boot state in reboot order, if all can be switched to `on` (None: both ways).
+
+    Changes nothing. Raises Refused with all the reasons.
+    """
     said, cluster = each(site.boot, in_turn(hosts)), site.cluster()
     boots = {host: boot for host, boot in said.items() if isinstance(boot, Boot)}
     whys = [*unfit(said, loader), *ills(cluster)]
     for host, boot in boots.items():
         whys += obstacles(host, boot, cluster) if boot.psi is not on else ()
-        # It may be left of a call that was stopped: the next drain would then have less room.
+        # An interrupted maintenance may have left it cordoned, which leaves less capacity for the next drain.
         node = cluster.node_of(boot)
         if node is not None and node.cordoned and len(hosts) > 1:
-            whys.append(f"{host.name}: {_cordoned(node)}; or take it alone, or leave it out: --host")
+            whys.append(f"{host.name}: {_cordoned(node)}; or use --host to select only it, or to exclude it")
     if whys:
         raise Refused("\n".join(whys))
     return boots
@@ -47,9 +48,11 @@ def survey(site: Site, hosts: Sequence[Host], loader: Loader, *, on: bool | None
 
 @dataclass(slots=True)
 class Rolling:
-    """`limit_s` is for each wait: a drain, a boot, a cluster that has to become well. `left`: by
-    host, what a person has to know if it ends now. `rebooted`: who came back, in that order.
-    `doubts`: see Mandate."""
+    """Reboots hosts one at a time.
+
+    `timeout_s` applies to each drain, boot and wait for a healthy cluster. `leftovers` lists, by host, what the
+    operator must know if it stops now. `check_permit` is `MaintenancePermit.check_permit`.
+    """
 
     site: Site
     drains: Drains
@@ -61,11 +64,11 @@ class Rolling:
     rebooted: list[str] = field(default_factory=list, init=False)
 
     def reboot(self, host: Host, *, on: bool) -> Boot:
-        """A new boot of the host with PSI on or off, whatever it has now. Raises Halted."""
+        """Reboot the host with PSI on or off, whatever its current state. Raises MaintenanceHalted."""
         return self._turn(host, self._fit(host), on=on)
 
     def switch(self, host: Host, *, on: bool) -> None:
-        """As `reboot`; a host that is so already is only told to stay so."""
+        """Like `reboot`, but if the host is already in that state, only persist the setting."""
         boot = self._fit(host)
         if boot.psi is not on:
             self._turn(host, boot, on=on)
@@ -89,21 +92,21 @@ class Rolling:
         except Halted:
             self._uncordon(host, node)
             raise
-        left.append("it was told to reboot, and has not been seen well since")
+        left.append("a reboot was requested, and the host has not been healthy since")
         new = self._reboot(host, boot)
         until(self.course, lambda: [*not_back(node, new, self.site.cluster())], self.limit_s)
         left[:] = [] if node is None else [_cordoned(node)]
         self.rebooted.append(host.name)
         if not self._uncordon(host, node):
-            raise Halted(f"{host.name} is back, and takes no pods")
+            raise Halted(f"{host.name} rebooted, but could not be uncordoned")
         if new.psi is not on:
-            left.append(f"{self.loader} was told psi={on:d}, and the kernel does not go by it")
-            raise Halted(f"{host.name} is back, but not with psi={on:d}: stressor psi status")
-        self.course.note(host.name, f"verified: psi={on:d}, the cluster is well")
+            left.append(f"psi={on:d} was set with {self.loader}, but the kernel ignores it")
+            raise Halted(f"{host.name} rebooted, but without psi={on:d}: run stressor psi status")
+        self.course.note(host.name, f"verified: psi={on:d}, the cluster is healthy")
         return new
 
     def _spared(self, host: Host, boot: Boot) -> tuple[Node | None, float]:
-        """Wait until the cluster can spare the host: its node, and when that look began."""
+        """Wait until the host can be rebooted safely. Returns its node and the start time of that snapshot."""
         node, began_s = None, 0.0
 
         def missing() -> list[str]:
@@ -116,16 +119,16 @@ class Rolling:
         return node, began_s
 
     def _prepare(self, host: Host, boot: Boot, node: Node | None, *, on: bool) -> None:
-        """All up to the reboot. A drain may take long and harm others, so it looks again."""
+        """Drain the node and set the argument, then check again: a drain can be slow and affect other nodes."""
         if node is not None:
             self._drain(host, node)
         self._set(host, boot, on=on)
         now, looked_s = self._spared(host, boot)
         if now is not None and not now.cordoned:
-            raise Halted(f"somebody has uncordoned {now.name}: it may have pods again")
+            raise Halted(f"node {now.name} was uncordoned by another user: it may have pods again")
         self.course.begin(host.name, "reboot")
         if self.course.now_s() - looked_s > FRESH_S:
-            raise Halted("the last look at the cluster is too old for a reboot")
+            raise Halted(f"the last cluster check is older than {FRESH_S:g} s, so the host was not rebooted")
 
     def _drain(self, host: Host, node: Node) -> None:
         self.course.begin(host.name, f"drain node {node.name}")
@@ -136,15 +139,15 @@ class Rolling:
             raise Halted(str(error)) from error
 
     def _set(self, host: Host, boot: Boot, *, on: bool) -> None:
-        self.course.begin(host.name, f"tell {self.loader}: psi={on:d}")
+        self.course.begin(host.name, f"set psi={on:d} with {self.loader}")
         self.left.setdefault(host.name, []).append(f"its next boot may have psi={on:d}")
         if why := failure(self.site.change(host, set_argv(boot, self.loader, on=on), self.limit_s)):
             raise Halted(f"{host.name}: {self.loader}: {why}")
 
     def _reboot(self, host: Host, boot: Boot) -> Boot:
-        """It is ordered once. Whether it happened only a new boot id tells, not the answer."""
+        """Request the reboot once. Only a new boot ID shows that it happened, not the command's result."""
         outcome, new = self.site.change(host, reboot_argv(boot), LOOK_S), boot
-        answer = failure(outcome) or "it took the order"
+        answer = failure(outcome) or "reboot requested"
         self.course.note(host.name, f"wait for its next boot ({answer})")
 
         def missing() -> list[str]:
@@ -160,7 +163,7 @@ class Rolling:
         return new
 
     def _uncordon(self, host: Host, node: Node | None) -> bool:
-        """Take back our own cordon, and nobody else's. False: that failed."""
+        """Remove the cordon only if this maintenance set it. Returns False if that failed."""
         if node is None or node.cordoned or _cordoned(node) not in self.left[host.name]:
             return True
         self.course.note(host.name, f"uncordon node {node.name}")

@@ -1,5 +1,4 @@
-"""Hosts, API and etcd as a maintenance asks them. Each question has a connection of its own: no
-connection outlives a reboot."""
+"""Each host command uses a new connection, because none survives a reboot."""
 
 import json
 import shlex
@@ -28,52 +27,52 @@ from stressor.remote.base import (
 from stressor.remote.command import last_line
 
 LOOK_S = 20.0
-"""For a login and a few reads, as a diagnosis has it."""
+"""For a login and a few reads, as in `diagnose`."""
 AT_ONCE = 8
-"""Below the 10 logins at a time from which on a jump host's sshd drops some (MaxStartups)."""
+"""Below the 10 concurrent logins at which a jump host's sshd starts to drop some (MaxStartups)."""
 _T = TypeVar("_T")
 
 
 class Site(Protocol):
-    """Nothing here raises: who does not answer is said as such."""
+    """Access to hosts, the API and etcd. No method raises: failures are returned."""
 
     def boot(self, host: Host) -> Boot | str:
-        """What the host says of itself, or why it said nothing."""
+        """Return the host's boot state, or the reason why it is unknown."""
         ...
 
     def cluster(self) -> Cluster:
-        """A new look at nodes and etcd."""
+        """Take a new snapshot of the nodes and etcd."""
         ...
 
     def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
-        """Run it there over SSH, at most once."""
+        """Run `argv` over SSH, at most once."""
         ...
 
     def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
-        """As `run`, for what changes the host: that may have to go another way."""
+        """Like `run`, for a command that changes the host. It may go through Ansible."""
         ...
 
 
 def each(ask: Callable[[Host], _T], hosts: Sequence[Host]) -> dict[Host, _T]:
-    """What `ask` says of each, side by side."""
+    """Call `function` for each host in parallel."""
     with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="maintenance") as pool:
         return dict(zip(hosts, pool.map(ask, hosts), strict=True))
 
 
 def failure(outcome: Outcome) -> str:
-    """Why a command is not known to have done its work; empty: it has."""
+    """Return why a command is not known to have succeeded, or empty if it has."""
     match outcome:
         case Unreachable():
-            return f"not reached: {outcome.reason}: {outcome.detail}"
+            return f"unreachable: {outcome.reason}: {outcome.detail}"
         case TimedOut():
-            return f"no answer within {outcome.after_s:.0f} s"
+            return f"no response within {outcome.after_s:.0f} s"
         case Completed():
             said = last_line(outcome.stderr) or last_line(outcome.stdout)
             return f"exit {outcome.returncode}: {said[:200]}" if outcome.returncode else ""
 
 
 def output(outcome: Outcome) -> str:
-    """What a command that ended well has printed; empty of any other."""
+    """Return the stdout of a successful command, else empty."""
     if isinstance(outcome, Completed) and outcome.returncode == 0:
         return outcome.stdout.decode("utf-8", "replace")
     return ""
@@ -81,8 +80,7 @@ def output(outcome: Outcome) -> str:
 
 @dataclass(frozen=True, slots=True)
 class RealSite:
-    """See Site. `hosts` are all of the inventory, `here` is this machine's boot id. With `hand`,
-    changes go by playbooks/host-change.yml."""
+    """HostOperations over SSH. With `playbook_runner`, changes go through playbooks/host-change.yml."""
 
     hosts: tuple[Host, ...]
     connect: Callable[[Host, int], Remote]
@@ -93,7 +91,7 @@ class RealSite:
 
     def boot(self, host: Host) -> Boot | str:
         outcome = self.run(host, boot.argv(), LOOK_S)
-        return boot.parse(output(outcome)) or failure(outcome) or "its answer was cut off"
+        return boot.parse(output(outcome)) or failure(outcome) or "its output was truncated"
 
     def cluster(self) -> Cluster:
         nodes: tuple[Node, ...] | str
@@ -109,8 +107,10 @@ class RealSite:
             return remote.run(argv, deadline_s=deadline_s)
 
     def remote(self, host: Host) -> Remote:
-        """By the first route that leads there, else by the last. A route that falls silent may have
-        carried a command, so they are tried with a harmless one."""
+        """Connect on the first route that works, or else the last one.
+
+        Routes are tried with a harmless command, because one that times out may still have run it.
+        """
         *others, last = range(max(len(host.routes), 1))
         for route in others:
             remote = self.connect(host, route)
