@@ -1,1 +1,1 @@
-"""Measurements against peers, taken in the same run. Not part of the product."""
+"""Benchmarks against other tools, measured in the same run. Not part of the product."""

@@ -1,4 +1,4 @@
-"""Sections of pages that a bench writes, between two markers that name it. Pure."""
+"""Generated sections of a page, between two named markers. No I/O."""
 
 
 def placed(text: str, name: str, section: str) -> str | None:
@@ -10,7 +10,6 @@ def placed(text: str, name: str, section: str) -> str | None:
 
 
 def section_of(text: str, name: str) -> str | None:
-    """What stands between the markers now."""
     opening, closing = _markers(name)
     _, begin, rest = text.partition(opening)
     section, end, _ = rest.partition(closing)

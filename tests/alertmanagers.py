@@ -1,4 +1,4 @@
-"""What an Alertmanager answers, with its silences in a list."""
+"""A fake Alertmanager that keeps its silences in a list."""
 
 import json
 from dataclasses import dataclass, field
@@ -9,7 +9,7 @@ from tests.inboxes import Inbox, Received, answer
 
 @dataclass
 class Alertmanager:
-    """`silences` are those that were made, `ended` the ids of those that were ended."""
+    """Records the silences that were created and the IDs of those that were expired."""
 
     version: str = "0.25.0"
     silences: list[dict[str, Any]] = field(default_factory=list)

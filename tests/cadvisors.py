@@ -1,4 +1,4 @@
-"""Pages of kubelets' /metrics/cadvisor, made from the labels that real ones have."""
+"""Kubelet /metrics/cadvisor responses, built from labels recorded on real nodes."""
 
 from pathlib import Path
 
@@ -15,7 +15,6 @@ _OF_A_CGROUP = ("container", "id", "image", "name", "namespace", "pod")
 
 
 def cgroups(runtime: str) -> list[dict[str, str]]:
-    """The labels of each cgroup that a node with this runtime reports."""
     text = (FIXTURES / f"{runtime}.txt").read_text()
     return [
         {name: sample.labels[name] for name in _OF_A_CGROUP}
@@ -25,7 +24,7 @@ def cgroups(runtime: str) -> list[dict[str, str]]:
 
 
 def page(runtime: str, *, pressure: float | None = 1.5) -> bytes:
-    """The page of a node, with every series of pressure at this value; None: it has none."""
+    """Render a node's metrics with every pressure series at `pressure`, or without them for None."""
     seen = [_line("container_last_seen", labels, 1.7e9) for labels in cgroups(runtime)]
     if pressure is not None:
         seen += [_line(name, one, pressure) for name in PRESSURE for one in cgroups(runtime)]

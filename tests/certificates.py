@@ -1,4 +1,4 @@
-"""Certificates and tokens that end when a test wants it."""
+"""Certificates and tokens with a chosen expiry time."""
 
 import base64
 import json
@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 
 def certificate(path: Path, subject: str, life_s: float, address: str = "127.0.0.1", pki: Path | None = None) -> Path:
-    """One file with it and its key. Signed by the authority in the folder `pki`, or by itself."""
+    """Write a certificate and its key to one file. It is signed by the CA in `pki`, or self-signed."""
     key, name = rsa.generate_private_key(65537, 2048), x509.Name.from_rfc4514_string(subject)
     by = x509.load_pem_x509_certificate((pki / "ca.crt").read_bytes()).subject if pki else name
     life = (datetime.now(UTC) + timedelta(seconds=span_s) for span_s in (-300, life_s))
@@ -28,7 +28,7 @@ def certificate(path: Path, subject: str, life_s: float, address: str = "127.0.0
 
 
 def expiring(token: str, end_unix_s: float, pki: Path) -> str:
-    """A service account's token with another end: the API gives none for less than ten minutes."""
+    """Re-sign a service account token with a new expiry, because the API's minimum lifetime is 10 minutes."""
     head, body, _ = token.encode().split(b".")
     claims = json.loads(base64.urlsafe_b64decode(body + b"==")) | {"exp": int(end_unix_s)}
     said = b".".join((head, _packed(json.dumps(claims).encode())))

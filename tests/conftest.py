@@ -1,4 +1,4 @@
-"""What tests of several folders stand on."""
+"""Fixtures and hooks shared by all tests."""
 
 import json
 import subprocess
@@ -16,9 +16,8 @@ from tests.tiers import DEFAULT_PROFILE, mark_compat_tests, rank_by_lab_profile
 pytest_plugins = ["pytester"]
 
 DEFAULT_SPINDLE_MS = "1"
-# An example's time says how busy the machine is, and nothing of the code. The same examples come
-# each time: a new one that fails is no fault of the change that meets it. To look for such there is
-# `--hypothesis-profile=new`.
+# No deadline: an example's duration depends on machine load. Examples are deterministic, so that an unrelated change
+# does not fail on a new one. Use `--hypothesis-profile=new` to search for new ones.
 settings.register_profile("new", deadline=None, derandomize=False)
 settings.register_profile("same", deadline=None, derandomize=True)
 settings.load_profile("same")
@@ -33,7 +32,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
 
 @pytest.fixture(scope="session")
 def lab() -> Bed:
-    """The lab, brought up if it is not, with nothing broken. It stays up for the next test."""
+    """Start and heal the lab. It stays up for later tests."""
     for words in (
         ("up", "--profile", DEFAULT_PROFILE),
         ("heal",),
@@ -41,7 +40,7 @@ def lab() -> Bed:
     ):
         subprocess.run((sys.executable, "-m", "stressor", "lab", *words), check=True, timeout=1500)
     bed = Bed.of_lab()
-    # A run is refused where no abort was tried; one drill is good for a month.
+    # Runs require a drill, which is valid for a month.
     if bed.stressor("preflight", "--only", "drill").returncode != 0:
         drilled = bed.stressor("drill")
         assert drilled.returncode == 0, drilled.stdout

@@ -1,4 +1,4 @@
-"""Disks that hang."""
+"""Disks that hang, stall or flush slowly."""
 
 import fcntl
 import os
@@ -14,13 +14,12 @@ from pathlib import Path
 from stressor.lab.spindle import set_delay_ms
 
 _BREATH_S = 0.03
-"""Between two stalls of a disk: enough for what has waited."""
+"""The gap between two stalls, in which waiting writes complete."""
 
 
 @contextmanager
 def hanging_program(path: Path) -> Iterator[str]:
-    """A program that does not start, as on a disk that hangs: whoever opens it waits until we give
-    back a lease on it (fcntl(2), F_SETLEASE)."""
+    """Yield a program whose open() blocks on a file lease (fcntl(2), F_SETLEASE), as on a hung disk."""
     path.write_text("#!/bin/sh\n")
     path.chmod(0o755)
     before = signal.signal(signal.SIGIO, signal.SIG_IGN)
@@ -35,8 +34,10 @@ def hanging_program(path: Path) -> Iterator[str]:
 
 @contextmanager
 def frozen_disk(folder: Path, limit_s: float = 90.0, *, size_mib: int = 32) -> Iterator[Callable[[], None]]:
-    """A disk of its own at `folder`, and what freezes it for `limit_s`: until then every write
-    there waits, and no signal ends whoever makes it (fsfreeze(8)). Needs root."""
+    """Mount a disk at `folder`, and yield a function that freezes it for `limit_s`. Needs root.
+
+    Writers to a frozen filesystem cannot be killed (fsfreeze(8)).
+    """
     with _own_disk(folder, size_mib):
         limit = threading.Timer(limit_s, lambda: _frozen(folder, False))
 
@@ -52,9 +53,10 @@ def frozen_disk(folder: Path, limit_s: float = 90.0, *, size_mib: int = 32) -> I
 
 @contextmanager
 def stalling_disk(folder: Path, *, size_mib: int = 32) -> Iterator[Callable[[float], None]]:
-    """A disk of its own at `folder` that stands still again and again, each time for as long as the
-    function that is given says, in milliseconds; 0: no more. Whoever writes meanwhile waits in D,
-    as for a real device, and goes on afterwards. Needs root."""
+    """Mount a disk that stalls repeatedly, and yield a setter for the stall length in ms (0: none).
+
+    Writers wait in state D, as on a real device. Needs root.
+    """
     turned, over, stall_s = threading.Event(), threading.Event(), [0.0]
 
     def turn(stall_ms: float) -> None:
@@ -84,8 +86,7 @@ def stalling_disk(folder: Path, *, size_mib: int = 32) -> Iterator[Callable[[flo
 
 @contextmanager
 def in_memory(folder: Path) -> Iterator[None]:
-    """A file system in memory at `folder`: flushes there do not wait for this machine's own disk.
-    What is in it is gone afterwards. Needs root."""
+    """Mount a tmpfs at `folder`, so that flushes do not depend on this machine's disk. Needs root."""
     folder.mkdir(parents=True, exist_ok=True)
     _run("mount", "-t", "tmpfs", "-o", "size=4g", "stressor-test", str(folder))
     try:
@@ -96,7 +97,7 @@ def in_memory(folder: Path) -> Iterator[None]:
 
 @contextmanager
 def _own_disk(folder: Path, size_mib: int) -> Iterator[None]:
-    """An ext4 of its own at `folder`, which does not stay frozen."""
+    """Mount a new ext4 at `folder`, and thaw it before unmounting."""
     folder.mkdir()
     image = folder.with_suffix(".img")
     with image.open("wb") as file:
@@ -107,12 +108,12 @@ def _own_disk(folder: Path, size_mib: int) -> Iterator[None]:
         yield
     finally:
         _frozen(folder, False)
-        # Whoever waited for it ends now, and lets go of it.
+        # Blocked writers now finish and release it.
         _run("umount", "--lazy", str(folder))
 
 
 def _frozen(folder: Path, frozen: bool) -> None:
-    """Freeze or thaw (fsfreeze(8)); that it is so already is no failure when it thaws."""
+    """Freeze or thaw. Thawing a filesystem that is not frozen is not an error."""
     _run("fsfreeze", "--freeze" if frozen else "--unfreeze", str(folder), check=frozen)
 
 
@@ -122,8 +123,7 @@ def _run(*argv: str, check: bool = True) -> None:
 
 @contextmanager
 def slow_disk(folder: Path) -> Iterator[Callable[[float], None]]:
-    """A folder whose fsyncs take as long as the function that is given says, in milliseconds: the
-    lab's spindle, by itself (stressor.lab.spindle). Needs root and FUSE."""
+    """Mount the lab's slow disk at `folder`, and yield a setter for its fsync delay in ms. Needs root and FUSE."""
     backing, knob = folder.with_suffix(".backing"), folder.with_suffix(".delay")
     folder.mkdir()
     backing.mkdir()

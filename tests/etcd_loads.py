@@ -1,5 +1,7 @@
-"""Load under which a healthy etcd looks ill, drawn from a seed. Nothing of it wedges anybody: each
-load is bounded in size and time, and who was slow because of it is well again when it is gone."""
+"""Seeded random load under which a healthy etcd looks unhealthy.
+
+Each load is bounded in size and time, and every member recovers when it ends.
+"""
 
 import base64
 import signal
@@ -21,7 +23,7 @@ from tests.etcds import Etcds, Member, running_etcds
 from tests.sshd import Started
 
 LIMIT_S = 90
-"""No load lasts longer, whoever forgets to end it."""
+"""The longest that any load can run."""
 _WELL_S = 60.0
 _JOIN_S = 2.0
 _NO_ANSWER = (OSError, HTTPException, ValueError)
@@ -30,8 +32,6 @@ _BIG_KEYS, _BIG_BYTES = 60, 64 * 1024
 
 
 class Kind(StrEnum):
-    """What is done to the members."""
-
     FSYNCS = "slow fsyncs"
     PROCESSORS = "processors taken"
     MEMORY = "memory taken"
@@ -56,13 +56,13 @@ BOUNDS: Mapping[Kind, tuple[float, float, str]] = MappingProxyType(
         Kind.DEFRAG: (0.3, 4, "s between"),
     }
 )
-"""The smallest and the largest amount of each, and what is counted."""
+"""The minimum and maximum amount of each kind, and its unit."""
 _OF_THE_MACHINE = frozenset({Kind.PROCESSORS, Kind.MEMORY, Kind.LEADER})
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """One kind, so much of it, on these members by their number; on none: on the machine."""
+    """An amount of one kind of load on `members` (by index), or on the machine if that is empty."""
 
     kind: Kind
     amount: float
@@ -74,14 +74,14 @@ class Load:
 
 
 def drawn(chance: Random, spared: frozenset[int] = frozenset()) -> tuple[Load, ...]:
-    """One to three kinds at the same time, on one member or on all but the `spared`."""
+    """Draw one to three concurrent loads, each on one member or on all but the `spared`."""
     kinds = [kind for kind in Kind if not spared or kind is not Kind.RESTART]
     return tuple(_load(kind, chance, spared) for kind in chance.sample(kinds, chance.randint(1, 3)))
 
 
 def _load(kind: Kind, chance: Random, spared: frozenset[int]) -> Load:
     low, high, _ = BOUNDS[kind]
-    # So that small amounts are as likely as large ones.
+    # Log-uniform, so that small amounts are as likely as large ones.
     amount = low * (high / low) ** chance.random()
     able = [number for number in range(3) if number not in spared]
     count = 1 if kind is Kind.RESTART else chance.choice((1, len(able)))
@@ -91,15 +91,14 @@ def _load(kind: Kind, chance: Random, spared: frozenset[int]) -> Load:
 
 @dataclass(slots=True)
 class Ground:
-    """A cluster that load is put on. `disks` make the flushes of each member's disk take so many
-    milliseconds; `ends` ends whoever was started again."""
+    """A cluster to load. `disk_delay_setters` take milliseconds; `cleanup` kills restarted members."""
 
     etcds: Etcds
     disks: Sequence[Callable[[float], None]]
     ends: ExitStack
 
     def start(self, member: Member) -> None:
-        """Start a member that has ended, with its log where it was."""
+        """Start a stopped member, appending to its log."""
         with member.log.open("ab") as log:
             argv, none = self.etcds.argv(member), subprocess.DEVNULL
             child = subprocess.Popen(argv, stdin=none, stdout=log, stderr=log)
@@ -108,13 +107,12 @@ class Ground:
         self.ends.callback(child.kill)
 
     def restart(self, member: Member) -> None:
-        """End it at once, and start it as soon as it is gone."""
+        """Kill a member and start it again."""
         member.signal(signal.SIGKILL)
         self.start(member)
 
     def rest(self) -> None:
-        """Until all serve again by themselves: none was wedged. Then their history is dropped, so
-        that the next load finds as much room. Raises RuntimeError where one does not come back."""
+        """Wait until all members serve, then compact. Raises RuntimeError if one does not recover."""
         end_s = time.monotonic() + _WELL_S
         for member in self.etcds.members:
             while not self._serves(member):
@@ -136,8 +134,7 @@ class Ground:
 
 @contextmanager
 def ground(program: Path, folder: Path) -> Iterator[Ground]:
-    """Three members, each on a disk of its own whose flushes can be made slow: on the second one,
-    who waits is in D."""
+    """Run three members on separate slow disks. Writers to the second one wait in state D."""
     folder.mkdir(parents=True)
     with ExitStack() as stack:
         disks = (
@@ -156,7 +153,7 @@ def ground(program: Path, folder: Path) -> Iterator[Ground]:
 
 @contextmanager
 def under(whole: Ground, loads: Sequence[Load]) -> Iterator[None]:
-    """All of `loads` at the same time, and the few writes that any cluster has."""
+    """Apply `loads` concurrently, along with light background writes."""
     over = threading.Event()
     chores: list[Callable[[], None]] = [lambda: _trickle(whole, over)]
     for load in loads:
@@ -170,7 +167,7 @@ def under(whole: Ground, loads: Sequence[Load]) -> Iterator[None]:
     finally:
         over.set()
         end_s = time.monotonic() + _JOIN_S
-        # Who waits for an answer still is no load any more, and ends with it.
+        # A thread that still waits for a response adds no load, and exits when it arrives.
         for thread in threads:
             thread.join(max(0.0, end_s - time.monotonic()))
 
@@ -183,7 +180,6 @@ def _chore(whole: Ground, load: Load, number: int, over: threading.Event) -> Cal
 
 
 def _trickle(whole: Ground, over: threading.Event) -> None:
-    """Somebody writes all the time, to whoever takes it."""
     while not over.wait(0.2):
         for member in whole.etcds.members:
             with suppress(*_NO_ANSWER):
@@ -192,7 +188,7 @@ def _trickle(whole: Ground, over: threading.Event) -> None:
 
 
 def _fsyncs(whole: Ground, number: int, amount: float, over: threading.Event) -> None:
-    """Each takes another time, up to `amount` seconds."""
+    """Vary the fsync delay, up to `amount` seconds."""
     chance = Random(f"{number} {amount}")
     while not over.is_set():
         whole.disks[number](1000.0 * amount * chance.uniform(0.2, 1.0))
@@ -212,19 +208,19 @@ def _stress(over: threading.Event, *words: str) -> None:
     argv, none = ("stress-ng", *words, "--timeout", f"{LIMIT_S}s"), subprocess.DEVNULL
     with subprocess.Popen(argv, stdin=none, stdout=none, stderr=none) as child:
         over.wait(LIMIT_S)
-        # It ends its workers then.
+        # stress-ng then stops its workers.
         child.terminate()
 
 
 def _writes(whole: Ground, number: int, amount: float, over: threading.Event) -> None:
-    """Transactions of so many keys, one after the other."""
+    """Send transactions of `amount` keys, one at a time."""
     keys = [{"key": _b64(f"storm-{n}"), "value": _b64("x" * 500)} for n in range(int(amount))]
     body = {"success": [{"requestPut": one} for one in keys]}
     _again_and_again(whole, number, "/v3/kv/txn", body, over, 0.005)
 
 
 def _ranges(whole: Ground, number: int, amount: float, over: threading.Event) -> None:
-    """Some 5 MB in each answer."""
+    """Each response is about 5 MB."""
     body = {"key": _b64("big-"), "range_end": _b64("big.")}
     path = "/v3/kv/range"
     threads = [
@@ -236,7 +232,7 @@ def _ranges(whole: Ground, number: int, amount: float, over: threading.Event) ->
 
 
 def _connections(whole: Ground, number: int, amount: float, over: threading.Event) -> None:
-    """So many at the same time, in front of clients and peers, of which none says a word."""
+    """Hold `amount` idle connections to the client and peer ports."""
     member = whole.etcds.members[number]
     while not over.is_set():
         with ExitStack() as held:
@@ -255,7 +251,6 @@ def _restart(whole: Ground, number: int, amount: float, over: threading.Event) -
 
 
 def _leader(whole: Ground, number: int, amount: float, over: threading.Event) -> None:
-    """Whoever leads hands over to another."""
     chance = Random(amount)
     while not over.wait(amount):
         with suppress(*_NO_ANSWER):
@@ -263,8 +258,7 @@ def _leader(whole: Ground, number: int, amount: float, over: threading.Event) ->
 
 
 def hand_over(etcds: Etcds, chance: Random, spared: str = "") -> None:
-    """The leader makes another member lead, but not `spared`. Raises OSError where somebody does
-    not answer."""
+    """Move leadership to a random member other than `spared`. Raises OSError if the request fails."""
     path = "/v3/maintenance/status"
     ids: dict[str, Member] = {}
     leader = ""
@@ -282,7 +276,7 @@ def hand_over(etcds: Etcds, chance: Random, spared: str = "") -> None:
 
 
 def _defrag(whole: Ground, number: int, amount: float, over: threading.Event) -> None:
-    """The member serves nobody meanwhile."""
+    """The member does not serve while it defragments."""
     _again_and_again(whole, number, "/v3/maintenance/defragment", {}, over, amount)
 
 

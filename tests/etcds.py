@@ -1,4 +1,4 @@
-"""Real etcd members with TLS on this machine's loopback: one cluster, ended by pid."""
+"""A real etcd cluster with TLS on the loopback interface."""
 
 import contextlib
 import datetime
@@ -29,7 +29,7 @@ _DAY = datetime.timedelta(days=1)
 
 
 def binary(cache: Path) -> Path:
-    """The etcd that the lab has built. Raises FileNotFoundError with the remedy."""
+    """Return the etcd in the lab's cache. Raises FileNotFoundError."""
     found = sorted((cache / "lab").glob("etcd-*/etcd"))
     if not found:
         raise FileNotFoundError("no etcd in the lab's cache: stressor lab build")
@@ -49,7 +49,6 @@ def _name(common: str) -> x509.Name:
 
 
 def authority(folder: Path) -> Paper:
-    """A certificate authority of its own."""
     key = ec.generate_private_key(ec.SECP256R1())
     now = datetime.datetime.now(tz=datetime.UTC)
     builder = x509.CertificateBuilder(_name("ca"), _name("ca"), key.public_key())
@@ -60,7 +59,7 @@ def authority(folder: Path) -> Paper:
 
 
 def issued(folder: Path, name: str, by: Paper, days: int = 30) -> Paper:
-    """A certificate for server and client alike, on 127.0.0.1, that ends in `days`."""
+    """Issue a server and client certificate for 127.0.0.1 that expires in `days`."""
     key = ec.generate_private_key(ec.SECP256R1())
     signer = serialization.load_pem_private_key(by.key.read_bytes(), None)
     assert isinstance(signer, ec.EllipticCurvePrivateKey)
@@ -87,7 +86,7 @@ def _written(folder: Path, name: str, cert: x509.Certificate, key: ec.EllipticCu
 
 @dataclass(slots=True)
 class Member:
-    """One member: its ports and folder stay when its process ends."""
+    """A member. Its ports and data directory outlive its process."""
 
     name: str
     client_port: int
@@ -102,8 +101,7 @@ class Member:
         return f"http://127.0.0.1:{self.metrics_port}/metrics"
 
     def signal(self, number: int) -> None:
-        """Signal its process, if it is still the same. After SIGKILL it is gone: until then its
-        ports are taken, and whoever is started there ends at once."""
+        """Signal the process. After SIGKILL, wait until it is gone, so that its ports are free again."""
         assert self.process is not None
         self.process.signal(number)
         end_s = time.monotonic() + _START_S
@@ -113,7 +111,7 @@ class Member:
 
 @dataclass(slots=True)
 class Etcds:
-    """The cluster. `ask` is the JSON gateway, for whoever sets a scene."""
+    """A running cluster."""
 
     program: Path
     folder: Path
@@ -151,7 +149,7 @@ class Etcds:
         ]
 
     def other_ports(self, member: Member) -> tuple[str, ...]:
-        """Options for the same member on ports that are free."""
+        """Return flags that run the same member on free ports."""
         peer = f"https://127.0.0.1:{free_port()}"
         others = [f"{m.name}=https://127.0.0.1:{m.peer_port}" for m in self.members if m != member]
         return (
@@ -163,7 +161,7 @@ class Etcds:
         )
 
     def ask(self, member: Member, path: str, body: object) -> dict[str, object]:
-        """One request to its JSON gateway."""
+        """Send one request to the member's JSON gateway."""
         context = ssl.create_default_context(cafile=str(self.authority.cert))
         context.load_cert_chain(self.papers.cert, self.papers.key)
         url = f"https://127.0.0.1:{member.client_port}{path}"
@@ -173,9 +171,11 @@ class Etcds:
             return said
 
     def data(self) -> tuple[list[int], object]:
-        """What no recovery may change: the data folders themselves, and all keys but those of
-        `written_to`. Raises AssertionError where the members' own hashes of their keys differ."""
-        # Who serves such a read has applied all that was acknowledged before.
+        """Return what a recovery must preserve: the data directories' inodes, and all keys but the background one.
+
+        Raises AssertionError if the members' key hashes differ.
+        """
+        # A member that serves a linearizable read has applied everything acknowledged before it.
         self.wait_for_leader()
         headers = [self.ask(one, "/v3/maintenance/status", {})["header"] for one in self.members]
         oldest = min(int(one["revision"]) for one in headers if isinstance(one, dict))
@@ -185,13 +185,13 @@ class Etcds:
         return [one.data.stat().st_ino for one in self.members], all_keys.get("kvs")
 
     def fill(self, member: Member) -> None:
-        """Write until it takes no more. Raises OSError with its refusal."""
+        """Write until the member refuses. Raises the refusal as OSError."""
         while True:
             self.ask(member, "/v3/kv/put", {"key": "AAAA", "value": "A" * 40000})
 
     @contextlib.contextmanager
     def written_to(self, member: Member) -> Iterator[None]:
-        """Somebody writes all the time, as a cluster does, whatever becomes of it."""
+        """Write continuously, ignoring errors."""
         over = threading.Event()
 
         def write() -> None:
@@ -208,7 +208,7 @@ class Etcds:
             thread.join()
 
     def wait_for_leader(self) -> None:
-        """Until every living member serves a linearizable read."""
+        """Wait until every member serves a linearizable read."""
         end_s = time.monotonic() + _START_S
         for member in self.members:
             while True:
@@ -222,9 +222,10 @@ class Etcds:
 
     @contextlib.contextmanager
     def started_again(self, member: Member, *options: str, pipe: bool = False) -> Iterator[Callable[[], None]]:
-        """Start a member again, with `options` after its own: the last of a name counts. `pipe`:
-        its log goes to a pipe, which somebody reads until the function that is given is called:
-        then it is full, and stays so."""
+        """Start a member again with `options` appended, which override its flags.
+
+        With `pipe`, its log goes to a pipe that is drained until the yielded function fills it.
+        """
         read, write = os.pipe()
         argv, none = (*self.argv(member), *options), subprocess.DEVNULL
         out = write if pipe else none
@@ -238,7 +239,7 @@ class Etcds:
                 drain.close()
 
     def provoke_a_line(self, member: Member) -> None:
-        """Come without a certificate: etcd logs that."""
+        """Connect without a client certificate, which etcd logs."""
         context = ssl.create_default_context(cafile=str(self.authority.cert))
         for _ in range(3):
             with contextlib.suppress(OSError):
@@ -247,7 +248,7 @@ class Etcds:
 
 
 class _Drain:
-    """Reads a pipe until it is told to fill it instead."""
+    """Drains a pipe until `fill` is called."""
 
     def __init__(self, read: int, write: int) -> None:
         self._read, self._write, self._over = read, write, threading.Event()
@@ -255,7 +256,7 @@ class _Drain:
         self._thread.start()
 
     def fill(self) -> None:
-        """Read no more, and write until nothing fits, not even a line."""
+        """Stop reading and fill the pipe completely."""
         self._stop()
         os.set_blocking(self._write, False)
         for size in (4096, 1):
@@ -288,10 +289,11 @@ def _member(folder: Path, name: str) -> Member:
 def running_etcds(
     program: Path, folder: Path, *options: str, names: Sequence[str] = ("n1", "n2", "n3")
 ) -> Iterator[Etcds]:
-    """A cluster that serves, and whose processes are gone afterwards. It lies in memory, unless
-    `folder` holds disks of a test's own: while others write, this machine's takes over half a
-    second for a flush, and a member is rightly called slow for that, or loses its leader. The logs
-    lie beside `folder`, and stay."""
+    """Run a cluster for the duration of the block. Logs are kept next to `folder`.
+
+    Data is on a tmpfs unless `folder` already holds test disks: a busy machine's disk takes over 0.5 s to flush, which
+    makes members slow or causes elections.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
         if not any(folder.iterdir()):

@@ -1,4 +1,4 @@
-"""Tiny HTTP servers on loopback that take what they are told, or behave badly."""
+"""A small loopback HTTP server that records requests and returns scripted responses."""
 
 import json
 import threading
@@ -11,8 +11,6 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Received:
-    """A request as it came."""
-
     method: str
     path: str
     login: str | None
@@ -31,7 +29,7 @@ def answer(status: int, body: bytes = b"ok", *head: str) -> bytes:
 
 @dataclass
 class Inbox:
-    """`got` is what came, in its order. `closing`: the server is about to end."""
+    """The requests received, in order. `closing` is set when the server is about to stop."""
 
     url: str = ""
     got: list[Received] = field(default_factory=list)
@@ -40,7 +38,7 @@ class Inbox:
 
 @contextmanager
 def inbox(say: Callable[[Inbox, Received], bytes] | None = None) -> Iterator[Inbox]:
-    """A server that answers `say`, head and all, or 200, while the block lasts."""
+    """Serve the raw response from `respond`, or 200, for the duration of the block."""
     box = Inbox()
 
     class Handler(BaseHTTPRequestHandler):
@@ -62,7 +60,7 @@ def inbox(say: Callable[[Inbox, Received], bytes] | None = None) -> Iterator[Inb
             self._take()
 
         def log_message(self, *_: object) -> None:
-            """Nothing."""
+            """Do not log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         box.url = f"http://127.0.0.1:{server.server_port}"

@@ -1,4 +1,4 @@
-"""A tiny HTTP server on loopback that answers like a Prometheus, and knows what it was asked."""
+"""A fake Prometheus server on loopback that records its requests."""
 
 import json
 import threading
@@ -14,20 +14,17 @@ RECORDED = Path(__file__).parent / "probes" / "fixtures" / "prometheus"
 
 
 def recorded(name: str) -> bytes:
-    """An answer of a real one."""
     return (RECORDED / f"{name}.json").read_bytes()
 
 
 def clock(unix_s: float) -> bytes:
-    """The answer to `time()`."""
     data = {"resultType": "scalar", "result": [unix_s, str(unix_s)]}
     return json.dumps({"status": "success", "data": data}).encode()
 
 
 @dataclass
 class Played:
-    """`answers`: status and body for each query; `time()` has the clock's. `asked` are the paths
-    with their parameters, `logins` the Authorization headers."""
+    """`responses` maps a query to (status, body); `time()` defaults to the clock."""
 
     answers: Mapping[str, tuple[int, bytes]] = field(default_factory=dict)
     url: str = ""
@@ -42,7 +39,6 @@ class Played:
 
 @contextmanager
 def playing(played: Played) -> Iterator[Played]:
-    """The server, while the block lasts."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -59,7 +55,7 @@ def playing(played: Played) -> Iterator[Played]:
             self.wfile.write(body)
 
         def log_message(self, *_: object) -> None:
-            """Nothing."""
+            """Do not log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         played.url = f"http://127.0.0.1:{server.server_port}"

@@ -1,4 +1,4 @@
-"""A machine that has no thread left."""
+"""Simulate a machine that cannot start threads."""
 
 import threading
 from collections.abc import Iterator
@@ -7,8 +7,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def no_threads() -> Iterator[None]:
-    """As at a limit of processes: none can be had (pthread_create(3), EAGAIN), for no stack is as
-    large as all addresses together."""
+    """Make pthread_create fail with EAGAIN, by requesting a stack as large as the address space."""
     threading.stack_size(1 << 47)
     try:
         yield

@@ -1,5 +1,5 @@
-"""How fast load on many hosts dies over SSH: stressor's ways beside those of its peers.
+"""Benchmark of how fast load on many hosts is killed over SSH, by stressor and by other tools.
 
-`make bench-abort` brings up real sshd processes on loopback addresses, each with a process tree in
-a cgroup of its own, and kills the trees in every way in turn. docs: bench/README.md.
+`make bench-abort` starts real sshd processes on loopback addresses, each with a process tree in a separate cgroup, and
+kills the trees with each client in turn. See bench/README.md.
 """

@@ -1,7 +1,6 @@
-"""The two clocks of a kill, both from the order: until a host's word has arrived, and until the
-kernel says that its cgroup is empty.
+"""Time a kill until each host responds, and until the kernel reports its cgroup empty.
 
-All times are CLOCK_MONOTONIC seconds, which every process of the machine shares.
+All times are CLOCK_MONOTONIC seconds, which all processes share.
 """
 
 import contextlib
@@ -23,9 +22,10 @@ WATCH_S = 180.0
 
 @dataclass(frozen=True, slots=True)
 class Shot:
-    """One kill of all trees. `acked`: when the word of each host arrived; `proven`: when its proof
-    did, for the ways that prove something. `cpu_s`: of the client, children included.
-    `beaten_ms`: of armed ways, a beat to all just before: the same path, and no work behind it."""
+    """One kill of all trees, with each host's acknowledgement and proof times.
+
+    `cpu_s` includes children. `heartbeat_ms` is an armed client's round trip just before, without any work.
+    """
 
     started_s: float
     acked: Mapping[str, float]
@@ -37,7 +37,7 @@ class Shot:
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """Milliseconds over the hosts. `missing`: hosts without a value; they are in no percentile."""
+    """Percentiles over the hosts, in ms. `missing` hosts are not in any percentile."""
 
     median_ms: float | None
     p99_ms: float | None
@@ -80,21 +80,19 @@ class EmptyWatch:
             raise RuntimeError("the watch of the cgroups did not start")
 
     def emptied(self, *, within_s: float) -> dict[str, float]:
-        """When each became empty; a host whose tree lives still is missing."""
-        # It may have ended by now, with all it was to see: `communicate` takes that well.
+        """Return when each cgroup became empty, omitting those that did not."""
+        # The process may already have exited, which `communicate` handles.
         out, _ = self._child.communicate(f"{within_s}\n", timeout=within_s + 10)
         found: dict[str, float] = json.loads(out)
         return found
 
     def close(self) -> None:
-        """End the process."""
         self._child.kill()
         self._child.communicate()
 
 
 @contextlib.contextmanager
 def watching(hosts: Iterable[BenchHost]) -> Iterator[EmptyWatch]:
-    """An EmptyWatch that is ended in any case."""
     watch = EmptyWatch(hosts)
     try:
         yield watch
@@ -107,7 +105,7 @@ def _populated(descriptor: int) -> bool:
 
 
 def _watch() -> None:
-    """The process: cgroup.events says `populated 0` by POLLPRI (kernel, cgroup-v2.rst)."""
+    """In the watcher process: poll cgroup.events for `populated 0` (POLLPRI; see cgroup-v2.rst)."""
     # Its few microseconds must not wait behind hundreds of dying processes.
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))

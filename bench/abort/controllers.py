@@ -1,4 +1,4 @@
-"""Cgroups of the v1 controllers that the scenarios need: weights, task limits, I/O throttles."""
+"""cgroup v1 controllers for the scenarios: CPU weights, task limits and I/O throttles."""
 
 import contextlib
 import os
@@ -11,18 +11,18 @@ from bench.abort.processes import remove_cgroup
 
 V1 = Path("/sys/fs/cgroup")
 LOAD_SHARES, SSH_SHARES, LIGHT_SHARES = 65536, 1024, 1024
-"""64:1, as a node that runs pods with CPU requests against a login session. The load is light
-until the order: trees are planted and guards armed before a node is under load."""
+"""64:1, like pods with CPU requests against a login session. The load stays light until just before the kill, because
+guards are armed before a node is loaded."""
 HEAVY_BEFORE_S = 1.0
 
 
 class NotHere(RuntimeError):
-    """This machine has no such controller; the scenario is not measured."""
+    """This machine lacks the controller, so the scenario is not measured."""
 
 
 @contextlib.contextmanager
 def group(bed: Bed, controller: str, *names: str) -> Iterator[Path]:
-    """A cgroup of the bench in a v1 hierarchy, empty, removed at the end with what is in it."""
+    """Create an empty cgroup in a v1 hierarchy, and remove it with its processes on exit."""
     if not (V1 / controller / "cgroup.procs").exists():
         raise NotHere(f"no v1 hierarchy of {controller}")
     path = V1 / controller / bed.group.name
@@ -37,14 +37,13 @@ def group(bed: Bed, controller: str, *names: str) -> Iterator[Path]:
 
 
 def move(path: Path, pids: Sequence[int]) -> None:
-    """Into the cgroup; what they start later is there, too."""
     for pid in pids:
         (path / "cgroup.procs").write_text(str(pid))
 
 
 @contextlib.contextmanager
 def heavy(load: Path) -> Iterator[None]:
-    """The load has its full weight, for long enough before the order to have taken hold."""
+    """Give the load its full CPU weight, and wait for that to take effect."""
     (load / "cpu.shares").write_text(str(LOAD_SHARES))
     time.sleep(HEAVY_BEFORE_S)
     try:
@@ -55,7 +54,6 @@ def heavy(load: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def no_forks(path: Path) -> Iterator[None]:
-    """Nothing in the pids cgroup can start a process."""
     (path / "pids.max").write_text("1")
     try:
         yield

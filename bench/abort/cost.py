@@ -1,4 +1,4 @@
-"""What it costs to stay armed: the client's CPU and memory, and a guard's, at a beat a second."""
+"""The CPU and memory cost of staying armed, for the client and for a guard, at one heartbeat per second."""
 
 import contextlib
 from collections.abc import Iterable
@@ -13,12 +13,11 @@ from bench.abort.trial import fresh_run
 from stressor.model import Transport
 
 BEAT_S = 200.0
-"""Arming 200 hosts on two cores takes a minute, and nothing beats meanwhile: no guard may trip."""
+"""Arming 200 hosts on two cores takes a minute without heartbeats, during which no guard may trip."""
 
 
 def while_armed(bed: Bed, seconds: float) -> dict[str, object]:
-    """All hosts over both transports, then one host alone: memory that 200 guards share would
-    make each look smaller than it is on a host of its own."""
+    """Measure all hosts over both transports, then one host alone, because 200 guards share memory pages."""
     alone = replace(bed, hosts=bed.hosts[:1])
     return {
         "hosts": len(bed.hosts),

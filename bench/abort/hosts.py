@@ -1,14 +1,10 @@
-"""Hosts: real sshd processes on loopback addresses.
+"""Benchmark hosts: real sshd processes on loopback addresses.
 
-All of them share one kernel, and a guard looks at every process of its host. So each host has a PID
-namespace, a mount namespace and a /run of its own: its guard, its scans and its tombstones see its
-own processes and nobody else's. The sshd is the namespace's process 1; when it ends, all else in
-there ends with it. Networking, CPU and disk are shared; the results say so.
+They share one kernel, so each has separate PID and mount namespaces and /run, to isolate its guard's scans and
+tombstones. sshd is PID 1. Network, CPU and disk are shared.
 
-A guard takes the top CPU weight of its host while load is on. Here that would be the weight of one
-cgroup for all guards, over all that is dying on all hosts: sixteen guards that look for survivors
-then kept 800 killed processes from ending for 2 s. So hosts see no cgroups of the CPU, unless
-weights are what is measured.
+A guard raises its CPU weight during load. Here one cgroup would give that weight to all guards, and 16 of them kept 800
+killed processes from exiting for 2 s. So hosts see no CPU cgroups unless weights are being measured.
 """
 
 import contextlib
@@ -25,7 +21,7 @@ from stressor.model import Host, Route, Transport
 UNIFIED = Path("/sys/fs/cgroup/unified")
 PORT = 4022
 LIFE_S = 5400
-"""A host ends by itself after so long, whatever became of the bench."""
+"""A host exits after this long, whatever happens to the benchmark."""
 _PER_BLOCK = 200
 _START = """\
 [ "$2" = weights ] || umount --lazy /sys/fs/cgroup/cpu 2>/dev/null
@@ -35,7 +31,7 @@ exec /usr/sbin/sshd -D -e -f "$1"
 KILL_SCRIPT = """\
 echo 1 >"$BENCH_CGROUP/cgroup.kill" && echo "done $BENCH_NAME"
 """
-"""What every peer runs on a host: the fastest kill there is, with the path handed to it."""
+"""What other tools run on a host: the fastest possible kill, with the cgroup path given."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,14 +45,13 @@ class BenchHost:
     tree: Path
 
     def host(self, transport: Transport, key_path: Path) -> Host:
-        """As the inventory would have it."""
         route = Route(self.address, PORT, "root", str(key_path), host_key=self.host_key)
         return Host(self.name, (route,), transport=transport)
 
 
 @dataclass(frozen=True, slots=True)
 class Bed:
-    """Everything that the clients need to know of the hosts."""
+    """The hosts, and the files that clients need to reach them."""
 
     folder: Path
     ledger: Ledger
@@ -88,8 +83,7 @@ def address(index: int) -> str:
 
 @contextlib.contextmanager
 def up(folder: Path, count: int, *, weights: bool = False) -> Iterator[Bed]:
-    """`count` hosts, each answering on its port. Ended one by one at the exit. `weights`: their
-    guards may take a CPU weight."""
+    """Run `count` hosts for the duration of the block. `weights` lets guards raise their CPU weight."""
     folder.mkdir(parents=True, exist_ok=True)
     ledger, group = Ledger(folder), UNIFIED / f"stressor-{folder.name}"
     ledger.cgroup(group)
@@ -148,8 +142,7 @@ def _start(
 
 
 def _sshd_config(folder: Path, home: Path, name: str, at: str, tree: Path) -> str:
-    # SHLVL: bash reads root's .bashrc for a session of sshd only where the level is 1. That file
-    # is this machine's affair, and it would slow every cold and warm client by its own cost.
+    # SHLVL: bash reads root's .bashrc in an sshd session only at level 1, which would slow every cold and warm client.
     lines = [
         f"Port {PORT}",
         f"ListenAddress {at}",
@@ -210,8 +203,7 @@ def _await_port(host: BenchHost) -> None:
 
 
 def emptied(bed: Bed) -> None:
-    """End whatever still runs on the hosts but their sshd: a guard whose client was cut off holds
-    its host until its deadline, and would refuse the next one."""
+    """Kill everything but sshd. A guard of an interrupted client would otherwise hold its host until its deadline."""
     for host in bed.hosts:
         for pid in children(host.init.pid):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -220,7 +212,7 @@ def emptied(bed: Bed) -> None:
 
 @contextlib.contextmanager
 def frozen(host: BenchHost) -> Iterator[None]:
-    """sshd and everything that it serves stopped, as in a hung machine: TCP goes on answering."""
+    """Suspend sshd and its sessions, as on a hung machine whose kernel still accepts connections."""
     stopped = [host.init]
     for pid in children(host.init.pid):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):

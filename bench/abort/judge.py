@@ -1,7 +1,6 @@
-"""What the results say about the targets. Pure: the document in, values out.
+"""Evaluate the results against the targets. No I/O.
 
-Several trials become one value in two ways only: the median of their medians, and the worst of
-their 99th percentiles. What was not measured is not met and not missed (None).
+Trials are combined as the median of medians or the worst p99. An unmeasured target is neither met nor missed.
 """
 
 from collections.abc import Iterable, Mapping
@@ -22,7 +21,7 @@ Document = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One target: what was wanted, what was measured, and whether that is enough."""
+    """A target, its measurement, and whether it was met."""
 
     what: str
     wanted: str
@@ -43,7 +42,7 @@ def typical(trials: Iterable[Document], name: str = "acked") -> float | None:
 
 
 def worst(trials: Iterable[Document], name: str = "acked") -> float | None:
-    """The worst 99th percentile, ms; None when a trial lacks a host: that has no p99."""
+    """Return the worst p99 in ms, or None if a trial lacks a host."""
     trials = tuple(trials)
     values = clock(trials, name, "p99_ms")
     return max(values) if values and len(values) == len(trials) else None
@@ -123,7 +122,7 @@ def _frozen(name: str, document: Document) -> Target:
     well, bad = worst(found["all_well"]), worst(found["two_frozen"])
     if well is None or bad is None:
         return Target(what, wanted, "a healthy host did not answer", False)
-    # Three trials: what is typical with frozen hosts must lie within what was seen without.
+    # With only three trials, the median with frozen hosts must be within the range seen without.
     slowest_ms = max(clock(found["all_well"], "acked", "median_ms"))
     usual, frozen = typical(found["all_well"]) or 0.0, typical(found["two_frozen"]) or 0.0
     said = f"median {frozen:.1f} ms against {usual:.1f} ms, worst {bad:.1f} against {well:.1f}"
@@ -140,7 +139,7 @@ def _costs(cost: Document) -> Iterable[Target]:
         one = cost.get("all", {}).get(transport)
         hosts = cost.get("hosts", LARGEST)
         what = f"stressor, armed, {transport}, {hosts} hosts, one heartbeat per second"
-        # Beats that nobody acknowledged say nothing about the cost of acknowledged ones.
+        # The CPU cost counts only if every heartbeat was acknowledged.
         counts = one and one["client"]["answered"] >= one["client"]["sent"]
         share = one["client"]["core_share"] if counts else None
         yield _at_most(f"{what}: client CPU", share, CORE_SHARE, "{:.1%} of a core")

@@ -1,5 +1,4 @@
-"""Where the peers of the benchmark are, and setting them up: a virtual environment outside of the
-tree for those that are Python packages, Debian packages for the rest."""
+"""Install and locate the other tools: Python packages in a separate virtual environment, the rest from Debian."""
 
 import os
 import shutil
@@ -14,7 +13,6 @@ DEBIAN = {"pdsh": "pdsh", "clush": "clustershell", "fio": "fio", "ssh": "openssh
 
 
 def peers_bin() -> Path:
-    """The programs of the peers' environment."""
     return _cache() / "bench-peers" / "bin"
 
 
@@ -51,7 +49,6 @@ def set_up() -> None:
 
 
 def versions() -> dict[str, str]:
-    """Of everything that takes part."""
     asked = {
         "ssh": ("ssh", "-V"),
         "pdsh": ("pdsh", "-V"),

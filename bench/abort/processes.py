@@ -1,7 +1,7 @@
-"""Processes by pid and start time, and the ledger of everything that a run of the bench started.
+"""Process helpers, and a log of everything that the benchmark starts.
 
-A run may be cut off at any moment; `down` then ends what the ledger names, if it is still that very
-process, and removes the cgroups that it names. Nothing is ended by a name.
+After an interrupted run, `clean_up` kills the logged processes (by pid and start time, never by name) and removes the
+logged cgroups.
 """
 
 import contextlib
@@ -19,7 +19,7 @@ _GONE = (FileNotFoundError, ProcessLookupError)
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """A process that was started here: its pid, and field 22 of its stat, proc(5)."""
+    """A pid and its start time (field 22 of /proc/PID/stat)."""
 
     pid: int
     start_ticks: int
@@ -42,8 +42,7 @@ def _stat(pid: int) -> list[str]:
 
 
 def on_its_own_machine(pid: int) -> None:
-    """Serve the session of a client before all hosts (sched(7), autogroup): in truth it shares no
-    processor with them, and two hundred busy guards kept it waiting for seconds."""
+    """Raise a client's autogroup priority (sched(7)). A real client shares no CPU with the hosts' guards."""
     with contextlib.suppress(OSError):
         Path(f"/proc/{pid}/autogroup").write_text("-20")
 
@@ -74,7 +73,7 @@ def pss_mib(pid: int) -> float:
 
 
 def eventually(holds: Callable[[], bool], *, within_s: float, every_s: float = 0.01) -> bool:
-    """Does it become true within the time?"""
+    """Return whether `condition` becomes true within the time."""
     until = time.monotonic() + within_s
     while time.monotonic() < until:
         if holds():
@@ -85,7 +84,7 @@ def eventually(holds: Callable[[], bool], *, within_s: float, every_s: float = 0
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """What was started and made, one JSON line each, written at once."""
+    """The processes and cgroups that were created, one JSON line each."""
 
     folder: Path
 
@@ -94,16 +93,15 @@ class Ledger:
         return self.folder / "ledger"
 
     def process(self, started: Started) -> None:
-        """Note a process whose end `down` has to see to."""
         self._add({"pid": started.pid, "start_ticks": started.start_ticks})
 
     def cgroup(self, path: Path) -> None:
-        """Make a cgroup, noted before it exists."""
+        """Record a cgroup, then create it."""
         self._add({"cgroup": str(path)})
         path.mkdir(parents=True, exist_ok=True)
 
     def entries(self) -> Iterator[dict[str, int | str]]:
-        """Whole lines only: the last one may be cut."""
+        """Yield the entries, skipping a truncated last line."""
         if not self.path.exists():
             return
         for line in self.path.read_text().splitlines():
@@ -116,8 +114,7 @@ class Ledger:
 
 
 def down(folder: Path) -> tuple[str, ...]:
-    """End every process of the ledger in `folder`, remove its cgroups, then the folder. What could
-    not be removed, as lines; the ledger stays then."""
+    """Kill the logged processes and remove the cgroups and `folder`. Return the cgroups that remain."""
     if not folder.exists():
         return ()
     entries = tuple(Ledger(folder).entries())

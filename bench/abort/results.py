@@ -1,4 +1,4 @@
-"""results.json: every trial with what it needs to be judged, each part with revision and date."""
+"""results.json: every trial, with the revision and date of each part."""
 
 import json
 import os
@@ -22,7 +22,6 @@ Document = dict[str, Any]
 
 
 def read(path: Path) -> Document:
-    """What is there so far."""
     if path.exists():
         found: Document = json.loads(path.read_text())
         return found
@@ -30,21 +29,18 @@ def read(path: Path) -> Document:
 
 
 def keep(path: Path, part: str, found: Document) -> None:
-    """Put a part in the place of what was known of it."""
     document = read(path)
     document[part] = {**found, "made": made()}
     _write(path, document)
 
 
 def keep_scenario(path: Path, name: str, found: Document) -> None:
-    """As `keep`, for one scenario."""
     document = read(path)
     document["scenarios"][name] = {**found, "made": made()}
     _write(path, document)
 
 
 def keep_client(path: Path, count: int, client: Client, trials: list[Document]) -> None:
-    """As `keep`, for one client at one number of hosts."""
     document = read(path)
     size = document["sizes"].setdefault(str(count), {})
     size[client.name] = {
@@ -57,7 +53,7 @@ def keep_client(path: Path, count: int, client: Client, trials: list[Document]) 
 
 
 def made() -> Document:
-    """Revision of the code, and when."""
+    """Return the current revision and time."""
     return {"revision": _revision(), "at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())}
 
 
@@ -74,7 +70,6 @@ def _git(*words: str) -> str:
 
 
 def machine() -> Document:
-    """What the figures depend on."""
     models = [
         line.partition(":")[2].strip()
         for line in Path("/proc/cpuinfo").read_text().splitlines()

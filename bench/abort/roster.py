@@ -1,4 +1,4 @@
-"""Every way to kill that takes part, in the order of the table."""
+"""All clients, in the order of the table."""
 
 from functools import partial
 
@@ -24,19 +24,19 @@ CLIENTS: tuple[Client, ...] = (
         "stressor, armed, paramiko",
         Kind.ARMED,
         partial(armed.ready, transport=Transport.PARAMIKO),
-        "engine.fleet, guards armed, load seen",
+        "guard pool, guards armed, load seen",
     ),
     Client(
         "stressor, armed, OpenSSH",
         Kind.ARMED,
         partial(armed.ready, transport=Transport.OPENSSH),
-        "engine.fleet, guards armed, load seen",
+        "guard pool, guards armed, load seen",
     ),
     Client(
         "stressor abort, cold",
         Kind.COLD,
         cold.ready,
-        "the verb in a fresh process; its word is a proof of two scans, so it has no plain ack",
+        "the command in a new process; it replies only after a proof of two scans",
     ),
     Client("ssh", Kind.COLD, ssh.ready, _FAST),
     Client("pdsh", Kind.COLD, pdsh.ready, f"ssh module, {_FAST}"),
@@ -55,5 +55,5 @@ CLIENTS: tuple[Client, ...] = (
         partial(ansible.ready, module="command"),
         f"forks = hosts, pipelining, no facts, interpreter named, {_FAST}",
     ),
-    Client("ssh, ControlMaster", Kind.WARM, ssh.ready_multiplexed, "masters up before the order"),
+    Client("ssh, ControlMaster", Kind.WARM, ssh.ready_multiplexed, "masters up before the kill"),
 )

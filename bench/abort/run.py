@@ -1,4 +1,4 @@
-"""`python -m bench.abort`: bring hosts up, measure, keep the results; `down` ends a cut-off run."""
+"""`python -m bench.abort`: start hosts, measure and save the results. `down` cleans up an interrupted run."""
 
 import argparse
 import os
@@ -25,7 +25,7 @@ QUIET_LOAD = 1.5
 
 
 def main(argv: list[str]) -> int:
-    """The exit code. Needs root."""
+    """Return the exit code. Needs root."""
     asked = _parser().parse_args(argv)
     if asked.what == "down":
         left = down(FOLDER)
@@ -39,7 +39,7 @@ def main(argv: list[str]) -> int:
     _enter_own_mounts(argv)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if down(FOLDER):
-        print("something of an earlier run cannot be removed", file=sys.stderr)
+        print("leftovers of an earlier run cannot be removed: run `down` to list them", file=sys.stderr)
         return 1
     try:
         for what in asked.parts.split(","):
@@ -54,19 +54,19 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m bench.abort")
     parser.add_argument("what", choices=("run", "down", "setup", "table"))
     default = ",".join((*map(str, SIZES), "scenarios", "cost"))
-    parser.add_argument("--parts", default=default, help=f"of {default}")
+    parser.add_argument("--parts", default=default, help=f"comma-separated parts to run, from {default}")
     parser.add_argument("--scenarios", help="only scenarios whose name contains one of these")
     parser.add_argument("--clients", help="only clients whose name contains one of these")
-    parser.add_argument("--repeats", type=int)
+    parser.add_argument("--repeats", type=int, help="trials per client")
     parser.add_argument("--hosts", type=int, default=200, help="armed hosts of the part `cost`")
-    parser.add_argument("--seconds", type=float, default=30.0, help="of beats in the part `cost`")
-    parser.add_argument("--quiet-s", type=float, default=0.0, help="wait so long for a quiet machine")
-    parser.add_argument("--out", type=Path, default=results.PATH)
+    parser.add_argument("--seconds", type=float, default=30.0, help="seconds of heartbeats in the part `cost`")
+    parser.add_argument("--quiet-s", type=float, default=0.0, help="seconds to wait for an idle machine")
+    parser.add_argument("--out", type=Path, default=results.PATH, help="results file")
     return parser
 
 
 def _enter_own_mounts(argv: list[str]) -> None:
-    """Start again in a mount namespace that pins nothing of this machine's other users."""
+    """Re-exec in a private mount namespace, so that other users' mounts are not held open."""
     if os.environ.get(_INSIDE) is None:
         os.environ[_INSIDE] = "1"
         words = ("unshare", "--mount", "--propagation", "private", sys.executable, "-m")
@@ -98,7 +98,6 @@ def _part(what: str, asked: argparse.Namespace) -> None:
 
 
 def _with_hosts(count: int, work: Callable[[Bed], dict[str, object]], *, weights: bool = False) -> dict[str, object]:
-    """Hosts for one scenario."""
     try:
         with up(FOLDER, count, weights=weights) as bed:
             return work(bed)

@@ -1,4 +1,4 @@
-"""What goes wrong on the day: frozen hosts, starved logins, no forks, slow storage."""
+"""Fault scenarios: frozen hosts, CPU-starved logins, no forks and slow storage."""
 
 import sys
 import time
@@ -31,7 +31,7 @@ Found = dict[str, object]
 
 
 class WithHosts(Protocol):
-    """Work on so many hosts; `weights`: their guards may take a CPU weight."""
+    """Runs `work` on `count` hosts. `weights` lets guards raise their CPU weight."""
 
     def __call__(self, count: int, work: Callable[[Bed], Found], *, weights: bool = False) -> Found: ...
 
@@ -43,7 +43,7 @@ FIO = (
     "fio --name=w --directory={folder} --rw=write --bs=256k --direct=1 --ioengine=psync "
     "--numjobs=8 --size=32m --time_based --runtime=120"
 )
-"""Eight writers with 256 KiB each under way: 2 MiB, sixteen seconds at the limit."""
+"""Eight writers with 256 KiB in flight each: 2 MiB, or 16 s at the limit."""
 WRITERS = 8
 FIO_EMPTY_S = 40.0
 
@@ -57,7 +57,7 @@ ARMED = ("stressor, armed, paramiko", "stressor, armed, OpenSSH")
 
 
 def frozen_hosts(with_hosts: WithHosts) -> Found:
-    """16 hosts; two are frozen between arming and order. What the others lose by that."""
+    """Freeze two of 16 hosts after arming, and measure the effect on the others."""
 
     def work(bed: Bed) -> Found:
         bad, good = bed.hosts[:FROZEN], bed.hosts[FROZEN:]
@@ -137,7 +137,7 @@ def _each(
 
 
 def _times(client: Client) -> int:
-    """Cold peers fail or crawl here, each in minutes: once shows it."""
+    """Cold clients take minutes or fail here, so one trial is enough."""
     return 1 if client.kind is Kind.COLD else REPEATS
 
 
@@ -156,7 +156,7 @@ def throttled_fio(with_hosts: WithHosts) -> Found:
 
 
 def _lifting(limited: Path) -> Callable[[Task], AbstractContextManager[Fire]]:
-    """The floor, with the limit taken away first."""
+    """The floor client, which lifts the throttle first."""
 
     @contextmanager
     def ready(task: Task) -> Iterator[Fire]:
@@ -202,7 +202,7 @@ def _waiting(tree: Path) -> int:
 
 
 def _measured_here(scenario: Callable[[WithHosts], Found]) -> Callable[[WithHosts], Found]:
-    """The scenario, or a word about why this machine cannot show it."""
+    """Wrap a scenario so that it reports why it cannot run on this machine."""
 
     def run(with_hosts: WithHosts) -> Found:
         try:

@@ -1,7 +1,7 @@
-"""The load of a host: a process tree with both marks of a run, in a cgroup of its own.
+"""A host's load: a process tree with both of a run's marks, in a separate cgroup.
 
-As in a container, the tree lives in a mount namespace of its own; `STRESSOR_RUN` is in its
-environment and a volume named after the run in its mount table (stressor/guard/marks.sh).
+As in a container, it has a separate mount namespace, `STRESSOR_RUN` in its environment, and a volume named after the
+run.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ from bench.abort.hosts import Bed, BenchHost
 from bench.abort.processes import eventually, remove_cgroup
 
 LIFE_S = 600
-"""A tree ends by itself after so long."""
+"""A tree exits by itself after this long."""
 IDLE = "sleep {life}"
 BUSY = "timeout {life} sh -c 'while :; do :; done'"
 _SCRIPT = """\
@@ -32,7 +32,7 @@ wait
 
 
 def small(hosts: int) -> int:
-    """Processes a tree, for so many hosts on one machine."""
+    """Return the processes per tree for this many hosts on one machine."""
     return 50 if hosts <= 16 else 5
 
 
@@ -47,7 +47,7 @@ def planted(
     also: Sequence[Path] = (),
     life_s: int = LIFE_S,
 ) -> Iterator[None]:
-    """A tree of `count` processes on each host. `also`: further cgroups (v1) that they join."""
+    """Run `count` processes on each host. They also join the v1 cgroups in `extra_cgroups`."""
     chosen = bed.hosts if hosts is None else tuple(hosts)
     leaders = [_plant(bed, host, run, count, command, also, life_s) for host in chosen]
     try:
@@ -63,12 +63,11 @@ def planted(
 
 
 def population(tree: Path) -> int:
-    """Processes in the cgroup now."""
     return len((tree / "cgroup.procs").read_text().split())
 
 
 def clear(tree: Path) -> None:
-    """Empty the cgroup and make it anew: nothing of the last trial stays."""
+    """Remove and recreate the cgroup."""
     if not remove_cgroup(tree):
         raise RuntimeError(f"{tree} does not become empty")
     tree.mkdir()

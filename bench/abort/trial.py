@@ -1,4 +1,4 @@
-"""One trial: plant the trees, get a client ready, give the order, read both clocks."""
+"""One trial: start the trees, prepare a client, kill, and read both clocks."""
 
 import os
 import uuid
@@ -12,12 +12,12 @@ from bench.abort.hosts import Bed, BenchHost, emptied
 from bench.abort.trees import planted, small
 
 EMPTY_S = 10.0
-"""How long after a client's end its trees may take to become empty."""
+"""How long the trees may take to exit after the client finishes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """Both clocks of one trial, and the third one for those that prove."""
+    """The latencies of one trial. The field names are the keys in results.json."""
 
     acked: Spread
     emptied: Spread
@@ -28,17 +28,14 @@ class Measured:
     failed: int
 
     def as_json(self) -> dict[str, object]:
-        """For the results."""
         return asdict(self)
 
 
 def fresh_run() -> str:
-    """A run's identity that nothing else has."""
     return f"b{uuid.uuid4().hex[:10]}"
 
 
 def trial(bed: Bed, client: Client) -> Measured:
-    """One trial on all hosts of the bed."""
     run, count = fresh_run(), small(len(bed.hosts))
     with planted(bed, run, count):
         return measure(Task(bed, run, count), client.ready)
@@ -52,8 +49,7 @@ def measure(
     around: Callable[[], AbstractContextManager[object]] | None = None,
     empty_s: float = EMPTY_S,
 ) -> Measured:
-    """Give the order on trees that are planted. `around` holds from ready to the end (a fault);
-    `healthy`: the hosts that count then."""
+    """Kill running trees and time it. `around` applies a fault; `healthy` limits the hosts that count."""
     counted = task.bed.hosts if healthy is None else tuple(healthy)
     load = os.getloadavg()[0]
     fault = nullcontext if around is None else around

@@ -1,4 +1,4 @@
-"""How often a change is seen that is none, and how soon one that is: on series from seeds.
+"""False alarm rate and detection delay of change-point detection, on seeded series.
 
-`make bench-changepoint` writes the tables in docs/changepoint.md. docs: bench/README.md.
+`make bench-changepoint` writes the tables in docs/changepoint.md. See bench/README.md.
 """

@@ -1,4 +1,4 @@
-"""`python -m bench.changepoint run` measures and writes; `table` only writes the page anew."""
+"""`python -m bench.changepoint run` measures and writes the page; `table` only rewrites the page."""
 
 import argparse
 import json
@@ -20,9 +20,9 @@ PATH = Path(__file__).with_name("results.json")
 PAGE = ROOT / "docs" / "changepoint.md"
 STEPS = ((0.1, 0.02), (0.1, 0.05), (0.2, 0.05), (0.3, 0.05), (0.3, 0.1), (0.5, 0.1))
 METRICS, RUNS = 60, 5000
-"""Of the history that one more night is judged in."""
+"""The size of the history in which one more run is evaluated."""
 PARTS = ("night", "again")
-"""What can be measured by itself, each with its own date."""
+"""Parts that can be measured separately, each with its own date."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -48,13 +48,12 @@ def main(argv: Sequence[str]) -> int:
 
 
 def part(name: str, series: int) -> dict[str, Any]:
-    """One of PARTS."""
     found = night(METRICS, RUNS) if name == "night" else again.measured(series)
     return {"made": made(), **found}
 
 
 def measured(series: int, python: str | None) -> dict[str, Any]:
-    """Everything, with what it depends on. The cost comes first: memory is of the whole process."""
+    """Measure everything. The cost comes first, because peak memory is per process."""
     cost = measure.cost(METRICS, RUNS)
     return {
         "made": made(),

@@ -1,5 +1,4 @@
-"""What a second run in the same night says of a suspect, by what is behind it; and what would come
-of counting it as a night."""
+"""Measure what a same-night rerun says about a suspected change, and the effect of counting it as a data point."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -13,14 +12,14 @@ from stressor.core.changepoint import LEAST_NIGHTS, Night, Rules, Standing, Wors
 
 RULES = Rules(LEVEL / 10, Worse.HIGHER)
 SCATTER = 0.05 / 2**0.5
-"""From night to night, and as much from run to run within one: 5 % in all."""
+"""Per night and per run, which adds up to 5 %."""
 ODD_NIGHTS = 1 / 30
 NIGHTS = 100
 
 
 @dataclass(frozen=True, slots=True)
 class Behind:
-    """What makes the first run of a night odd: how much longer it takes, and the second one."""
+    """A cause of a slow first run, as factors on the first and the second run."""
 
     words: str
     first: float
@@ -35,7 +34,7 @@ CASES: Mapping[str, Behind] = {
 
 
 def second_runs(case: str, series: int) -> Figures:
-    """What second runs said, in so many histories, of suspects with the same cause."""
+    """Count rerun outcomes over `series` histories with the same cause."""
     said: Counter[str] = Counter()
     for seed in range(series):
         chance = Random(f"again {case} {seed}")
@@ -51,8 +50,10 @@ def second_runs(case: str, series: int) -> Figures:
 
 
 def confirmed(series: int, *, counted: bool) -> float:
-    """Changes that are confirmed in a hundred nights of a metric that never changes but for odd
-    nights. `counted`: second runs of suspects are taken for nights."""
+    """Return confirmed changes per 100 nights of a stable metric with outlier nights.
+
+    With `counted`, reruns count as data points.
+    """
     found = 0
     for seed in range(series):
         chance, nights, told = Random(f"counted {seed}"), list[Night](), list[list[int]]()
@@ -75,7 +76,6 @@ def confirmed(series: int, *, counted: bool) -> float:
 
 
 def _night(chance: Random) -> float:
-    """What all runs of a night share."""
     return chance.gauss(0, SCATTER)
 
 
@@ -84,7 +84,6 @@ def _run(chance: Random, night: float) -> float:
 
 
 def measured(series: int) -> Figures:
-    """All of it."""
     return {
         "series": series,
         "said": {case: second_runs(case, series) for case in CASES},

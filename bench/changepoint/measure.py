@@ -1,4 +1,4 @@
-"""The measurements: false alarms, power, and what judging costs."""
+"""Measure false alarms, statistical power and CPU cost."""
 
 import json
 import resource
@@ -22,23 +22,22 @@ from stressor.core.changepoint import (
 )
 
 NIGHTS = 100
-"""That are judged, after the first nine."""
+"""Evaluated runs, after the first nine."""
 SAME = 3
-"""Nights by which a change may move while it stays the same one."""
+"""A change that moves by up to this many runs is still the same change."""
 BEFORE, AFTER = 40, 16
-"""Nights before a step, and after it until it counts as missed."""
+"""Runs before a step, and after it until it counts as missed."""
 ANSWERS = Path(__file__).with_name("otava_answers.py")
 
 Figures = dict[str, Any]
 
 
 def nights(values: Sequence[float]) -> list[Night]:
-    """One a day."""
     return [Night(86400.0 * at, value) for at, value in enumerate(values)]
 
 
 def nightly(values: Sequence[float], rules: Rules, first: int = LEAST_NIGHTS) -> Iterator[Judgement]:
-    """What is said after each night from the `first` on, as a nightly job hears it."""
+    """Yield the evaluation after each run from `first` on, as a nightly job would see it."""
     history, settled = nights(values), Settled()
     for count in range(first, len(values) + 1):
         found = judge(history[:count], rules, settled)
@@ -47,7 +46,7 @@ def nightly(values: Sequence[float], rules: Rules, first: int = LEAST_NIGHTS) ->
 
 
 def alarms(found: Iterable[Iterable[int]]) -> int:
-    """How many different changes were told of over the nights, by their first nights."""
+    """Count the distinct changes reported over all runs."""
     known: list[int] = []
     for changes in found:
         known += [one for one in changes if all(abs(one - other) > SAME for other in known)]
@@ -55,7 +54,7 @@ def alarms(found: Iterable[Iterable[int]]) -> int:
 
 
 def false_alarms(kind: str, rules: Rules, series: int) -> Figures:
-    """Changes of metrics that never change, in a hundred nights of one."""
+    """Return the changes reported per 100 runs of a stable metric."""
     suspects = confirmed = 0
     for seed in range(series):
         told = list(nightly(quiet(kind, seed, NIGHTS + LEAST_NIGHTS - 1), rules))
@@ -72,7 +71,7 @@ def false_alarms(kind: str, rules: Rules, series: int) -> Figures:
 
 
 def power(step: float, scatter: float, rules: Rules, series: int) -> Figures:
-    """After how many nights a step is suspected and confirmed; None: not within AFTER."""
+    """Return the runs until a step is suspected and confirmed (None: not within AFTER)."""
     suspected: list[int | None] = []
     confirmed: list[int | None] = []
     exact = 0
@@ -104,8 +103,7 @@ def long_histories(metrics: int, runs: int) -> list[list[float]]:
 
 
 def cost(metrics: int, runs: int) -> Figures:
-    """CPU time of judging one more night of `metrics` with `runs` before it, and all of them anew.
-    `memory_mib` is the most that this process ever had."""
+    """Measure the CPU time to evaluate one more run, and the whole history. `memory_mib` is the process's peak."""
     rules = Rules(worse=Worse.HIGHER)
     histories = [nights(values) for values in long_histories(metrics, runs + 1)]
     settled = [judge(history[:-1], rules).settled for history in histories]
@@ -123,8 +121,7 @@ def cost(metrics: int, runs: int) -> Figures:
 
 
 def otava(python: str, series: int, metrics: int, runs: int) -> Figures:
-    """What Apache Otava says with its defaults, and what it takes, on the same values. `python` is
-    the interpreter of an environment that has it."""
+    """Run Apache Otava with its defaults on the same values. `python` is an interpreter that has it."""
     figures: Figures = {"false_alarms": {}}
     for kind in KINDS:
         quiets = [quiet(kind, seed, NIGHTS + LEAST_NIGHTS - 1) for seed in range(series)]

@@ -1,7 +1,6 @@
-"""What a night costs after its run: its store is read, its figures are judged, and that is kept.
+"""The cost of a nightly run's analysis: read the store, evaluate, and save the cache.
 
-`python -m bench.changepoint.night STORE` does it once, for the newest run in a store that `filled`
-has made, and says what it took: a process of its own, as memory is of the whole process.
+`python -m bench.changepoint.night STORE` measures it once for the newest run, in a separate process for peak memory.
 """
 
 import json
@@ -25,13 +24,13 @@ from stressor.history.store import Store, open_store
 from stressor.model import Verdict
 
 PHASES = 6
-"""That the metrics are of."""
+"""The metrics are spread over this many phases."""
 TRIES = 5
-"""The one that took the least counts: what others do on the machine takes the caches away."""
+"""The fastest try counts, because other work on the machine evicts caches."""
 
 
 def night(metrics: int, runs: int) -> Figures:
-    """CPU time and the most memory of judging one more night, with so many runs before it."""
+    """Return CPU time and peak memory for evaluating one more run after `runs`."""
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
         where = str(Path(folder) / "history.db")
         filled(where, metrics, runs)
@@ -50,7 +49,7 @@ def _tried(where: str) -> Figures:
 
 
 def filled(where: str, metrics: int, runs: int) -> None:
-    """A store in which all runs but the newest one have been judged."""
+    """Create a store in which all runs but the newest have been evaluated."""
     histories = [mended(seed, runs + 1) for seed in range(metrics)]
     with open_store(where) as store:
         for at, values in enumerate(zip(*histories, strict=True)):
@@ -60,7 +59,7 @@ def filled(where: str, metrics: int, runs: int) -> None:
 
 
 def once(store: Store) -> Figures:
-    """What `stressor nightly` does with a store, once the run is in it."""
+    """Do what `stressor nightly` does after storing a run."""
     last = store.runs()[-1]
     began_s = time.process_time()
     left = nights_kept.load(store, last)

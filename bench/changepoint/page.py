@@ -1,4 +1,4 @@
-"""The tables of docs/changepoint.md, from results.json and from nothing else. Pure."""
+"""Render the tables of docs/changepoint.md from results.json. No I/O."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -48,7 +48,7 @@ def _quiet(document: Document) -> Iterator[str]:
     series = document["false_alarms"]["normal"]["default"]["series"]
     others = f", Otava's {otava['series']}" if otava else ""
     yield f"Each row is {series} metrics{others}. *If a tenth counts*: `--precision` is a tenth of"
-    yield "the level. Otava has its defaults; it tells no suspects from others."
+    yield "the level. Otava has its defaults; it does not distinguish suspected from confirmed changes."
 
 
 def _rate(value: float | None) -> str:
@@ -97,8 +97,8 @@ def _made(own: Document) -> str:
 def _cost(own: Document, otava: Document | None) -> Iterator[str]:
     size = f"{own['metrics']} metrics over {own['runs']} runs"
     more = f"{own['next_s']:.1f} s and {own['memory_mib']:.0f} MiB"
-    yield f"To judge {size} takes {own['anew_s']:.1f} s of CPU; one more night,"
-    yield f"with what was settled the night before, {more}."
+    yield f"To evaluate {size} takes {own['anew_s']:.1f} s of CPU; one more night,"
+    yield f"from the previous checkpoint, {more}."
     if otava:
         yield f"Otava takes {otava['anew_s']:.1f} s for the whole, with numpy and scipy."
 
@@ -109,5 +109,5 @@ def _night(own: Document) -> Iterator[str]:
     yield ""
     yield f"For one more night of as many `stressor nightly` takes {whole_s:.1f} s of CPU, and"
     read, judge, keep = (f"{own[name]:.1f} s" for name in ("read_s", "judge_s", "keep_s"))
-    yield f"{own['memory_mib']:.0f} MiB: {read} to read its store, {judge} to judge, {keep}"
-    yield f"to keep that ({_made(own)})."
+    yield f"{own['memory_mib']:.0f} MiB: {read} to read its store, {judge} to evaluate, {keep}"
+    yield f"to save the cache ({_made(own)})."

@@ -1,4 +1,4 @@
-"""Histories with known answers, from seeds."""
+"""Seeded histories with known change points."""
 
 import math
 from collections.abc import Callable, Mapping
@@ -10,8 +10,7 @@ LEVEL = 100.0
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of metric that never changes. `draw` is its next value from chance and the last one;
-    `precision` is what its measurement can tell apart."""
+    """A stable metric. `draw` gives the next value from the last; `precision` is its resolution."""
 
     words: str
     draw: Callable[[Random, float], float]
@@ -49,7 +48,6 @@ KINDS: Mapping[str, Kind] = {
 
 
 def quiet(kind: str, seed: int, nights: int) -> list[float]:
-    """A history in which nothing happens."""
     chance, found = Random(f"{kind} {seed}"), [LEVEL]
     for _ in range(nights):
         found.append(KINDS[kind].draw(chance, found[-1]))
@@ -64,8 +62,7 @@ def stepped(seed: int, before: int, after: int, step: float, scatter: float) -> 
 
 
 def mended(seed: int, nights: int) -> list[float]:
-    """One night in a hundred makes it a fifth or two slower, until somebody mends it some weeks
-    later."""
+    """Generate a history in which 1 % of runs start a 20 or 40 % regression that is fixed weeks later."""
     chance, factor, found = Random(f"mended {seed}"), 1.0, list[float]()
     for _ in range(nights):
         if factor == 1.0 and chance.random() < 0.01:

@@ -11,17 +11,16 @@ HEAD = """\
 
 {provenance}
 This page is generated; do not edit. {played} of {of}
-cases were played; a second call at the same commit resumes.
+cases were run; a second call at the same commit resumes.
 
-Each line is a real run on the [lab](lab.md): three nodes of Kubernetes, load on two of them. A part
-of Kubernetes was stopped or frozen on all three nodes in mid-load; the load was seen alive; then it
-had to end for one reason. *Dead after* is from that reason to the last marked process gone on the
-slower host, as somebody sees who looks into the hosts from outside. *Alone*: whatever else would
-have ended the load was disabled or minutes away. The exit code is that of `run`, or of the `abort`
-that followed where the run's process was killed.
+Each line is a real run on the [lab](lab.md): three Kubernetes nodes, with load on two. During the load, a
+Kubernetes component was stopped or frozen on all three nodes, and then a trigger had to stop the load.
+*Dead after* is the time from the trigger until the last marked process on the slower host was gone, as observed
+from outside the hosts. *Alone* means that everything else that could stop the load was disabled or minutes away.
+The exit code is that of `run`, or of the following `abort` if the run's process was killed.
 
-A cut network makes 98, because the run cannot know what became of that host. Its guard had killed
-the load there in the time shown, and an abort after the network came back found every host clean.
+A network cut gives exit code 98, because the run cannot reach that host. Its guard killed the load in the time
+shown, and an abort after the network was restored found every host clean.
 """
 
 
@@ -70,5 +69,5 @@ def _problems(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     if wrong:
         yield from ("", "## What did not hold", "")
     for case in wrong:
-        first = (case["problem"].splitlines() or ["no word"])[0]
+        first = (case["problem"].splitlines() or ["no details"])[0]
         yield f"- `{case['case']}`: {first[:300]}"

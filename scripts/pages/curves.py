@@ -1,5 +1,4 @@
-"""Cost curves as one SVG: panels side by side, both axes linear and from zero, so that a cost that
-grows faster than its cause shows as a bend."""
+"""Cost curves as one SVG. Both axes are linear and start at zero, so that superlinear growth shows as a bend."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -9,7 +8,7 @@ from stressor.report.page.charts import ceiling
 
 PANEL, HEIGHT = 260, 200
 LEFT, TOP, WIDE, HIGH = 48, 30, 190, 130
-"""Of a panel's plot."""
+"""The position and size of a panel's plot area."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +20,6 @@ class Curve:
 
 
 def drawn(across: str, curves: Sequence[Curve]) -> str:
-    """`across` is what all of them are drawn against."""
     size = f'width="{PANEL * len(curves)}" height="{HEIGHT}"'
     panels = (
         f'<g transform="translate({PANEL * n + LEFT} {TOP})">{"".join(_panel(across, curve))}</g>'

@@ -1,4 +1,4 @@
-"""docs/names.md, from the tables and types that the code works with: `make docs` writes it."""
+"""Generate docs/names.md from the code's tables and types (`make docs`)."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import fields
@@ -27,7 +27,9 @@ Row = tuple[object, ...]
 
 def names() -> str:
     variables = {"a host": values.HOST_VARIABLES, "the cluster": values.CLUSTER_VARIABLES}
-    read = ((name, of, _said(one)) for of, some in variables.items() for name, one in some.items())
+    read = (
+        (name, of, _said(one).removeprefix("Parse ")) for of, some in variables.items() for name, one in some.items()
+    )
     kinds = ((w.KIND, ", ".join(f"`{k}: {v}`" for k, v in w.DEFAULTS.items())) for w in WORKLOADS)
     records = (*_list_journal_records(Event, "event"), *_list_journal_records(Effect, "effect"))
     signals = ((one.name, f"{one.period_s:g} s", one.meaning) for one in SIGNALS)

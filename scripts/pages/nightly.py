@@ -1,7 +1,6 @@
-"""docs/nightly-evidence.md, made from docs/evidence/nightly.json.
+"""Generate docs/nightly-evidence.md from docs/evidence/nightly.json.
 
-Its figures are `runs`, the names of all runs of the history; `series`, what each of them has of
-each metric; and `nights`, what was told in each that measured anything.
+The data holds `runs` (all run IDs), `series` (values by metric) and `nights` (what each valid run reported).
 """
 
 import re
@@ -14,10 +13,9 @@ from stressor.core.tonight import MOVES
 from stressor.report.lines import number
 
 THROUGH_KUBELET = re.compile(r"density/(?:(?:kubelet|sandbox|container)_\w+|node_pods_per_s)")
-"""Metrics that a slower kubelet makes worse: the legs of a pod that are its own."""
+"""Metrics that a slower kubelet makes worse."""
 WHY: Mapping[str, str] = {}
-"""By metric why it was confirmed though nothing had changed it. Written by hand, from the values
-that the page shows."""
+"""Hand-written explanations of confirmed false alarms, by metric."""
 
 HEAD = """\
 # Nightly: the evidence
@@ -39,8 +37,7 @@ Figures = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """A regression as the nights told it. By their positions among the runs: the `first` that shows
-    it, and those that were the first to suspect and to confirm it; None: none did."""
+    """A regression, with the positions of the runs that first show, suspect and confirm it."""
 
     metric: str
     first: int
@@ -51,7 +48,7 @@ class Told:
 
 
 def changes(figures: Figures) -> list[Told]:
-    """Every regression that some night has told, each once, though its border may have moved."""
+    """Return each reported regression once, even if its change point moved."""
     at = {run: position for position, run in enumerate(figures["runs"])}
     found: list[Told] = []
     for night in figures["nights"]:
@@ -75,14 +72,13 @@ def _same(old: Told, new: Told) -> bool:
 
 
 def slow_from(figures: Figures) -> int:
-    """The first run with slow kubelets; how many there are, where none had them."""
+    """Return the position of the first run with slow kubelets, or the run count if there is none."""
     runs = list(figures["runs"])
     slow = (runs.index(night["run"]) for night in figures["nights"] if night["cores"])
     return next(slow, len(runs))
 
 
 def slower(figures: Figures) -> list[Told]:
-    """Changes that slow kubelets made."""
     start = slow_from(figures)
     return [one for one in changes(figures) if THROUGH_KUBELET.fullmatch(one.metric) and one.first >= start - 1]
 
@@ -94,7 +90,6 @@ def beside(figures: Figures) -> list[Told]:
 
 
 def wrong(figures: Figures) -> list[Told]:
-    """Changes where nothing had changed."""
     explained = [*slower(figures), *beside(figures)]
     return [one for one in changes(figures) if one not in explained]
 
@@ -125,7 +120,7 @@ def _body(figures: Figures, false: Sequence[Told]) -> Iterator[str]:
     if others:
         yield from ("", "Others began to differ in the same night. They are not counted:", "")
         yield from _table(others, start)
-    yield from ("", "## What was told though nothing had changed", "")
+    yield from ("", "## False alarms", "")
     yield from (_false(one, figures["series"]) for one in false)
     if not false:
         yield "Nothing."
@@ -152,7 +147,7 @@ def _false(one: Told, series: Mapping[str, Sequence[float | None]]) -> str:
 
 
 def _nights(nights: Sequence[Figures]) -> Iterator[str]:
-    columns = ("Run", "Cores of a kubelet", "Exit code", "Took", "Figures that count", "Suspected")
+    columns = ("Run", "Cores of a kubelet", "Exit code", "Took", "Valid measurements", "Suspected")
     yield f"| {' | '.join(columns)} | Confirmed |"
     yield "|---|---|---|---|---|---|---|"
     for one in nights:

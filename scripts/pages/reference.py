@@ -3,7 +3,7 @@
 from stressor.cli.manual import commands
 from stressor.main import stressor
 
-HEAD = "# Commands\n\nWhat `--help` prints for each verb. `make docs` writes this page.\n"
+HEAD = "# Commands\n\nWhat `--help` prints for each command. `make docs` writes this page.\n"
 
 
 def reference() -> str:

@@ -13,12 +13,12 @@ from stressor.report.markdown import table
 
 def _sim(seen: dict[str, Any]) -> Iterator[str]:
     yield f"**{seen['seeds']:,} seeds** in {seen['took_s'] / 60:.0f} min; none broke an invariant."
-    yield f"Their ends: {'; '.join(f'{end}: {n:,}' for end, n in sorted(seen['ends'].items()))}.\n"
-    yield from table(("Bug put into the decider", "Caught by"), list(seen["mutants"].items()))
+    yield f"Outcomes: {'; '.join(f'{end}: {n:,}' for end, n in sorted(seen['ends'].items()))}.\n"
+    yield from table(("Bug injected into the controller", "Caught by"), list(seen["mutants"].items()))
 
 
 def _scale(seen: dict[str, Any]) -> Iterator[str]:
-    head = ("Hosts", "Length", "CPU, of a core", "Journal, an hour", "State of the decider")
+    head = ("Hosts", "Length", "CPU, of a core", "Journal, an hour", "Controller state")
     yield from table(head, [_cost(**one) for one in seen["costs"]])
     for name, told in (("hour", "an hour of 10 hosts"), ("day", "a day of 3 hosts")):
         one = seen["report"][name]
@@ -57,12 +57,12 @@ def _nodes(seen: list[dict[str, Any]]) -> Iterator[str]:
         "Nodes",
         "Pods accounted for",
         "Plan with a dry run",
-        "Room of all nodes",
+        "Capacity check",
         "100 Jobs made",
     )
     times = ("plan_s", "ceilings_s", "create_s", "look_s")
     rows = [[f"{one['nodes']:,}", f"{one['pods']:,}", *(f"{one[name]} s" for name in times)] for one in seen]
-    yield from table((*head, "One look at the pods"), rows)
+    yield from table((*head, "One pod poll"), rows)
 
 
 def _mib(size_bytes: float) -> str:
@@ -83,7 +83,7 @@ def _page(seen: dict[str, Any]) -> Iterator[str]:
 
 def _scale_curves(seen: dict[str, Any]) -> str:
     costs = {one["hosts"]: one for one in seen["costs"]}.items()
-    cpu = Curve("Deciding, % of a core", [(hosts, 100 * one["cores"]) for hosts, one in costs])
+    cpu = Curve("Controller, % of a core", [(hosts, 100 * one["cores"]) for hosts, one in costs])
     rates = [(hosts, one["journal_bytes"] / one["length_s"] / 1024) for hosts, one in costs]
     return drawn("hosts", (cpu, Curve("Journal, KiB a second", rates)))
 
@@ -98,7 +98,7 @@ def _hosts_curves(seen: list[dict[str, Any]]) -> str:
 
 
 def _nodes_curves(seen: list[dict[str, Any]]) -> str:
-    titles = {"plan_s": "Plan with a dry run, s", "look_s": "One look at the pods, s"}
+    titles = {"plan_s": "Plan with a dry run, s", "look_s": "One pod poll, s"}
     return _curves(seen, "pods", titles)
 
 
@@ -123,7 +123,7 @@ SECTIONS: Mapping[str, tuple[str, Callable[[Any], Iterator[str]]]] = {
 
 
 def page(name: str) -> tuple[Path, str]:
-    """The page that shows the evidence `name`, and how it has to read."""
+    """Return the path and updated text of the page that shows the result `name`."""
     stem, lines = SECTIONS[name]
     evidence = load_result(name)
     made = f"\n{format_provenance(name, evidence)}\n"
@@ -131,11 +131,11 @@ def page(name: str) -> tuple[Path, str]:
         made = f"\n![Curves of the table above](pictures/cost-{name}.svg)\n{made}"
     path = ROOT / "docs" / f"{stem}.md"
     text = placed(path.read_text(), name, "\n".join((*lines(evidence["figures"]), made)))
-    assert text is not None, f"{path} has no place for it"
+    assert text is not None, f"{path} has no markers for {name}"
     return path, text
 
 
 def picture(name: str) -> tuple[Path, str]:
-    """The same of its curves."""
+    """Return the path and SVG of the result's curves."""
     path = ROOT / "docs" / "pictures" / f"cost-{name}.svg"
     return path, PICTURES[name](load_result(name)["figures"])

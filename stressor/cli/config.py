@@ -1,4 +1,4 @@
-"""`stressor config`: which settings hold, and who set them."""
+"""The `stressor config` command, and logging setup from the resolved settings."""
 
 import difflib
 import os
@@ -23,22 +23,26 @@ OTHER_VARIABLES = (
     "STRESSOR_REVISION",
     "STRESSOR_STATE",
 )
-"""Variables of stressor that set no key of a file."""
+"""stressor's environment variables that have no config file key."""
 
 
 @click.group()
 def config() -> None:
-    """Which settings hold, and who set them."""
+    """Show the effective settings and where they come from."""
 
 
-@config.command()
-@click.option("--show-origin", is_flag=True, help="Who set each value, and what it overrides.")
+@config.command("view")
+@click.option("--show-origin", is_flag=True, help="Show the source of each value and the values it overrides.")
 @output_option
 def view(show_origin: bool, output: str) -> None:
-    """Every setting as a verb called here would find it. Reads files, nothing else.
+    """Print the effective value of every setting. Read-only.
 
-    Order: options, STRESSOR_* variables, the project's stressor.yaml, the user's and the system's
-    config file, defaults. Exit 2, with every mistake, for a file that no verb would accept.
+    Precedence: options, STRESSOR_* variables, the project's stressor.yaml, the user config file, the system config
+    file, defaults. Exits with 2 and lists every error if a file is invalid.
+
+    \b
+    Example:
+      stressor config view --show-origin
     """
     found = resolve(os.environ, flags=given())
     warnings = (*found.warnings, *strangers(os.environ))
@@ -52,19 +56,20 @@ def view(show_origin: bool, output: str) -> None:
 
 
 def strangers(env: Mapping[str, str]) -> Iterator[str]:
-    """Lines on variables that are misspelt, as it seems. Others with our prefix may be anybody's:
-    Kubernetes makes some for a Service of that name."""
+    """Yield a warning for each STRESSOR_* variable that resembles a known one.
+
+    Others are ignored, because Kubernetes sets such variables for a Service named stressor.
+    """
     known = {*(key.variable for key in KEYS), *OTHER_VARIABLES}
     words = sorted(name.removeprefix(PREFIX) for name in known)
     for name in sorted(env):
         near = difflib.get_close_matches(name.removeprefix(PREFIX), words, n=1)
         if name.startswith(PREFIX) and name not in known and near:
-            yield f"${name} sets nothing (did you mean ${PREFIX}{near[0]}?)"
+            yield f"${name} is not a known variable (did you mean ${PREFIX}{near[0]}?)"
 
 
 def as_text(found: Resolved, show_origin: bool) -> Iterator[str]:
-    """A line a key, `key = value`; with origins, who set it before that, what it beats below it,
-    and at the end the files that count."""
+    """Yield `key = value` lines. `show_origin` adds sources, overridden values and the config files."""
     rows = list(_rows(found, overridden=show_origin))
     if not show_origin:
         yield from (line for _, line in rows)
@@ -90,13 +95,13 @@ def _row(origin: Origin, line: str) -> tuple[str, str]:
 
 def _file_line(file: ConfigFile) -> str:
     if file.path is None:
-        return f"{file.layer:<8} no stressor.yaml in this folder or above"
+        return f"{file.layer:<8} no stressor.yaml in this directory or its parents"
     state = "" if file.exists else "  (does not exist)"
     return f"{file.layer:<8} {ascii_only(str(file.path))}{state}"
 
 
 def as_json(found: Resolved, warnings: Iterable[str]) -> str:
-    """One JSON object, ending in a newline. Times are in seconds; null: nobody set it."""
+    """Render the settings as one JSON object. Durations are in seconds; unset values are null."""
     facts = {
         "settings": [
             *(
@@ -125,7 +130,7 @@ def _given(key: Key, one: Given) -> dict[str, object]:
 
 
 def _origin(origin: Origin) -> dict[str, object]:
-    """`file` and `line` are null where no file said it."""
+    """`file` and `line` are null unless the value comes from a file."""
     in_file = origin.layer in (Layer.PROJECT, Layer.USER, Layer.SYSTEM)
     return {
         "layer": origin.layer,

@@ -1,6 +1,6 @@
-"""`stressor init`: drafts an inventory and settings from what is there already, and asks nobody.
+"""`stressor init`: generate an inventory and a settings file without prompting.
 
-The only verb that writes an operator's own files. It replaces none, and writes both or neither.
+It never overwrites a file, and writes both files or neither.
 """
 
 import json
@@ -54,39 +54,45 @@ _BESIDE = ("group_vars", "host_vars")
 
 @dataclass(frozen=True, slots=True)
 class Drafted:
-    """The texts of both files, and what an operator has to know or to do."""
+    """The text of both files, and notes for the operator."""
 
     inventory: str
     settings: str
     notes: tuple[str, ...]
 
 
-@click.command()
-@click.option("--kubeconfig", help="Which API. Default: as kubectl, $KUBECONFIG or ~/.kube/config.")
-@click.option("--context", help="Which of its contexts. Default: the current one.")
-@click.option("--hosts", type=click.Path(path_type=Path), help="A host list: `name address` lines.")
-@click.option("--from-ansible", type=click.Path(path_type=Path), help="An Ansible inventory.")
-@click.option("--from-lab", is_flag=True, help="The inventory of the lab on this machine.")
-@click.option("--control-plane-group", multiple=True, metavar="NAME", help="Of --from-ansible.")
-@click.option("--worker-group", multiple=True, metavar="NAME", help="Of --from-ansible.")
-@click.option("--user", help="Log in as this user, where a host has none of its own.")
-@click.option("--key", help="The private key, where a host has none of its own.")
-@click.option("--become/--no-become", default=None, help="`sudo -n`, where a host says neither.")
-@click.option("--cluster", help="The cluster's name. Default: the kubeconfig's name for it.")
+@click.command("init")
+@click.option("--kubeconfig", help="Kubeconfig file. Default: $KUBECONFIG or ~/.kube/config.")
+@click.option("--context", help="Kubeconfig context. Default: the current context.")
+@click.option("--hosts", type=click.Path(path_type=Path), help="Read hosts from a file of `name address` lines.")
+@click.option("--from-ansible", type=click.Path(path_type=Path), help="Read hosts from an Ansible inventory.")
+@click.option("--from-lab", is_flag=True, help="Read hosts from the lab on this machine.")
+@click.option(
+    "--control-plane-group", multiple=True, metavar="NAME", help="Control-plane group in --from-ansible. Repeatable."
+)
+@click.option("--worker-group", multiple=True, metavar="NAME", help="Worker group in --from-ansible. Repeatable.")
+@click.option("--user", help="SSH user for hosts that do not set one.")
+@click.option("--key", help="SSH private key for hosts that do not set one.")
+@click.option("--become/--no-become", default=None, help="Use `sudo -n` on hosts that do not set ansible_become.")
+@click.option("--cluster", help="Cluster name. Default: its name in the kubeconfig.")
 @click.option(
     "--distro",
     type=click.Choice(list(DISTROS_BY_NAME)),
-    help="Default: detected from the nodes and the inventory.",
+    help="Kubernetes distribution. Default: detected from the nodes and the inventory.",
 )
-@click.option("--out", type=click.Path(path_type=Path), default=".", help="A folder. Default: here.")
-@click.option("--offline", is_flag=True, help="Ask no API: no network at all.")
-@click.option("--dry-run", is_flag=True, help="Print both files, write nothing.")
+@click.option("--out", type=click.Path(path_type=Path), default=".", help="Output directory. Default: the current one.")
+@click.option("--offline", is_flag=True, help="Do not contact the Kubernetes API.")
+@click.option("--dry-run", is_flag=True, help="Print both files instead of writing them.")
 @output_option
 def init(output: str, **typed: Any) -> None:
-    """Draft inventory.yaml and stressor.yaml from a kubeconfig, a host list, or an inventory.
+    """Generate inventory.yaml and stressor.yaml from a kubeconfig, a host list or an Ansible inventory.
 
-    Without --hosts, --from-ansible or --from-lab the hosts are the nodes that the API shows. No
-    host is asked, and no file is replaced.
+    Without --hosts, --from-ansible or --from-lab, the hosts are the cluster's nodes. init does not connect to any
+    host and never overwrites a file.
+
+    \b
+    Example:
+      stressor init --user ops --key ~/.ssh/staging --become
     """
     asked = Asked(**typed)
     if not asked.dry_run:
@@ -123,8 +129,10 @@ def _json(written: Sequence[Path], notes: Sequence[str], next_command: str) -> s
 
 
 def make(asked: Asked, env: Mapping[str, str], open_api: OpenApi, ask: Ask | None) -> Drafted:
-    """The draft of what was asked for. Reads files, asks the API through `open_api` and Ansible
-    through `ask` (None: not installed). Raises ConfigError with all mistakes of a source."""
+    """Generate both files without writing them. Raises ConfigError.
+
+    `run_ansible` is None if Ansible is not installed.
+    """
     login = _login(asked, env)
     source = source_of(asked, env, ask)
     api = api_of(asked, source, env, open_api)
@@ -132,20 +140,19 @@ def make(asked: Asked, env: Mapping[str, str], open_api: OpenApi, ask: Ask | Non
     text = inventory_text(draft)
     read_back(draft, text, asked.out.absolute())
     told = (*source.notes, *notes, *_left_to_do(draft, api), *_beside(asked.out))
-    # Names in them are the API's or a file's, and go to a terminal.
+    # Notes contain names from the API or from files, and are printed to a terminal.
     return Drafted(text, settings_text(draft), tuple(map(ascii_only, told)))
 
 
 def refuse_existing(folder: Path) -> None:
-    """Raises ConfigError, naming each, when one of the two files is there already."""
+    """Raise ConfigError if either output file exists."""
     there = [p for p in (folder / INVENTORY_NAME, folder / SETTINGS_NAME) if os.path.lexists(p)]
     if there:
         raise ConfigError(tuple(map(_exists, there)))
 
 
 def publish(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
-    """Write files that are not there yet, each as a whole, all of them or none, with mode 0600: a
-    source may have been as private. Makes the folder. Raises ConfigError."""
+    """Create all files atomically, or none. Mode is 0600, as the source may be private. Raises ConfigError."""
     drafts: dict[Path, Path] = {}
     made: list[Path] = []
     try:
@@ -158,7 +165,7 @@ def publish(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
     except BaseException as error:
         _take_back(made, drafts)
         if isinstance(error, OSError):
-            told = f"{folder}: cannot be written: {error.strerror}: --out FOLDER elsewhere"
+            told = f"{folder}: cannot be written: {error.strerror}: choose another directory with --out"
             raise ConfigError((told,)) from error
         raise
     finally:
@@ -168,17 +175,17 @@ def publish(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
 
 
 def _connect(login: Login) -> Kube:
-    # Imported here: urllib3 opens a socket when it is imported, and --offline opens none.
+    # Imported lazily: importing urllib3 opens a socket, and --offline must open none.
     from stressor.kube.client import connect
 
     return connect(login)
 
 
 def _login(asked: Asked, env: Mapping[str, str]) -> Mapping[str, object]:
-    """What was typed for all hosts, as variables."""
+    """Convert the login options to inventory variables for all hosts."""
     key = None if asked.key is None else absolute(asked.key)
     if key is not None and not Path(_home(key, env)).is_file():
-        raise ConfigError((f"--key {asked.key}: there is no such file",))
+        raise ConfigError((f"--key {asked.key}: no such file",))
     return readable(
         (
             ("--user", "ansible_user", asked.user),
@@ -196,7 +203,7 @@ def _home(path: str, env: Mapping[str, str]) -> str:
 def _draft(
     asked: Asked, source: Source, api: Api, login: Mapping[str, object], env: Mapping[str, str]
 ) -> tuple[Draft, tuple[str, ...]]:
-    """Everything that is known, and notes on how hosts and nodes fit."""
+    """Combine all sources into a draft, with notes on how hosts match nodes."""
     described = source.hosts if source.hosts is not None else described_nodes(api.nodes or ())
     distro, distro_reason = distro_of_nodes(asked.distro, api.nodes, is_kubespray=source.is_kubespray)
     joined = join(described, api.nodes, distro, keep_all=source.keep_all)
@@ -240,16 +247,16 @@ def _shown(api: Api) -> Iterator[str]:
 
 
 def _left_to_do(draft: Draft, api: Api) -> Iterator[str]:
-    """What the draft could not know, each with where to write it."""
+    """Yield what could not be determined, and the variable to set for it."""
     if draft.uid is None:
-        yield f"not pinned: {draft.uid_problem}: write stressor_cluster_uid"
+        yield f"cluster UID not pinned: {draft.uid_problem}: set stressor_cluster_uid"
     elif api.problem:
         yield api.problem
     if draft.kubeconfig is None and api.kubeconfig is not None:
         paths = ", ".join(api.kubeconfig.paths)
-        yield f"several kubeconfigs are in use ({paths}): write stressor_kubeconfig, one file"
+        yield f"several kubeconfigs are in use ({paths}): set stressor_kubeconfig to one file"
     if draft.distro is None and any(host.etcd for host in draft.hosts):
-        yield f"{draft.distro_reason}: --distro, or write etcd_metrics_url and etcd_data_dir"
+        yield f"{draft.distro_reason}: pass --distro, or set etcd_metrics_url and etcd_data_dir"
     guesses_url = any(h.etcd and "etcd_metrics_url" not in h.variables for h in draft.hosts)
     if draft.distro is not None and guesses_url and LAYOUTS[draft.distro].caveat:
         yield LAYOUTS[draft.distro].caveat
@@ -258,20 +265,20 @@ def _left_to_do(draft: Draft, api: Api) -> Iterator[str]:
         yield f"no gate would read the etcd of {names}: set etcd_metrics_url or stressor_etcd_none"
     if draft.untrusted:
         names = ", ".join(host.name for host in draft.untrusted)
-        yield f"nothing vouches for the keys of {names}: compare each at the host's console:"
-        yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then write stressor_host_key"
+        yield f"no trusted host key for {names}: read each fingerprint at the host's console:"
+        yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then set stressor_host_key"
     if draft.bystanders_asked:
-        yield "nobody has said which neighbours may share storage: group bystanders, or say why not"
+        yield "no bystanders declared: list hosts that share storage in `bystanders`, or set stressor_bystanders_none"
 
 
 def _beside(folder: Path) -> Iterator[str]:
     for name in _BESIDE:
         if (folder / name).is_dir():
-            yield f"{folder / name} will be read with the inventory: Ansible does so, too"
+            yield f"{folder / name} will be read with the inventory, as in Ansible"
 
 
 def _exists(path: Path) -> str:
-    return f"{path}: exists already and is not replaced: --out FOLDER elsewhere, or --dry-run"
+    return f"{path}: already exists and is not overwritten: use --out FOLDER or --dry-run"
 
 
 def _draft_file(path: Path, text: str) -> Path:
@@ -288,7 +295,7 @@ def _draft_file(path: Path, text: str) -> Path:
 
 
 def _link(draft: Path, path: Path) -> None:
-    """A link, unlike a rename, never replaces what somebody else has just put there."""
+    """Use a hard link, which unlike a rename fails if another process has just created `path`."""
     try:
         os.link(draft, path)
     except FileExistsError as error:
@@ -296,7 +303,7 @@ def _link(draft: Path, path: Path) -> None:
 
 
 def _take_back(made: Sequence[Path], drafts: Mapping[Path, Path]) -> None:
-    """Only what is still the file that was put there."""
+    """Remove the created files, unless they have been replaced since."""
     for path in made:
         with suppress(OSError):
             if path.samefile(drafts[path]):

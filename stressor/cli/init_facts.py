@@ -1,6 +1,6 @@
-"""What `stressor init` reads before it drafts: a list or an inventory, the API, known_hosts files.
+"""Read the inputs of `stressor init`: a host list or inventory, the Kubernetes API and known_hosts files.
 
-Every answer that is missing is a value with its reason, for the draft to say so.
+Missing information is returned with a reason, which the draft reports.
 """
 
 import os
@@ -27,7 +27,7 @@ from stressor.kube.login import Login
 from stressor.lifeline import state_dir
 
 API_DEADLINE_S = 10.0
-"""For one answer of the API: a draft can wait, an operator not for long."""
+"""Timeout for one API request."""
 
 _GLOBAL_KNOWN_HOSTS = "/etc/ssh/ssh_known_hosts"
 
@@ -36,7 +36,7 @@ OpenApi = Callable[[Login], Kube]
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What was typed."""
+    """Options of `stressor init`."""
 
     kubeconfig: str | None = None
     context: str | None = None
@@ -57,8 +57,10 @@ class Asked:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Hosts as somebody described them. `hosts` None: nobody did, the API's nodes are taken.
-    `cluster` are variables of the cluster that the source had. `keep_all`: each host is meant."""
+    """Hosts read from a file. `hosts` is None to use the API's nodes.
+
+    `cluster` holds the source's cluster variables. `keep_all` makes a host without a role an error.
+    """
 
     hosts: tuple[Described, ...] | None
     cluster: Mapping[str, object] = field(default_factory=dict)
@@ -70,8 +72,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """What the kubeconfig and the API said. `nodes` and `uid` None: unknown, and `problem` says
-    why. `path` None: no single kubeconfig to name."""
+    """What the kubeconfig and the API returned. If `nodes` or `uid` is None, `problem` says why."""
 
     kubeconfig: Kubeconfig | None = None
     nodes: tuple[NodeFacts, ...] | None = None
@@ -80,17 +81,16 @@ class Api:
 
     @property
     def path(self) -> str | None:
-        """The one file that was read."""
+        """The kubeconfig file, or None unless exactly one was read."""
         paths = self.kubeconfig.paths if self.kubeconfig else ()
         return paths[0] if len(paths) == 1 else None
 
     @property
     def context(self) -> str | None:
-        """The context in use."""
         return self.kubeconfig.context.name if self.kubeconfig else None
 
     def port(self, hosts: Sequence[DraftHost]) -> int:
-        """Of the API servers: the kubeconfig's, where its server is one of the hosts."""
+        """Return the kubeconfig's port if its server is one of the hosts, otherwise the default."""
         try:
             parts = urlsplit(self.kubeconfig.cluster.server if self.kubeconfig else "")
             own = any(parts.hostname == host.address for host in hosts)
@@ -100,7 +100,7 @@ class Api:
 
 
 def source_of(asked: Asked, env: Mapping[str, str], ask: Ask | None) -> Source:
-    """The hosts that a file describes. Raises ConfigError with all its mistakes."""
+    """Read the hosts from the selected source. Raises ConfigError."""
     given = {
         "--hosts": asked.hosts is not None,
         "--from-ansible": asked.from_ansible is not None,
@@ -120,14 +120,16 @@ def source_of(asked: Asked, env: Mapping[str, str], ask: Ask | None) -> Source:
     if asked.from_lab:
         return _adopted(_lab(env), ask, chosen)
     if asked.offline:
-        told = "no hosts: name them with --hosts FILE or --from-ansible FILE, or leave out --offline"
+        told = "no hosts: pass --hosts FILE or --from-ansible FILE, or drop --offline"
         raise ConfigError((told,))
     return Source(None)
 
 
 def api_of(asked: Asked, source: Source, env: Mapping[str, str], open_api: OpenApi) -> Api:
-    """What the kubeconfig says, and with it the API. Raises ConfigError for a kubeconfig that was
-    asked for and cannot be used, and for an API that is silent where only it knows the hosts."""
+    """Read the kubeconfig and query the API.
+
+    Raises ConfigError if an explicit kubeconfig is unusable, or if the API is the only host source and fails.
+    """
     try:
         kubeconfig = _kubeconfig(asked, source, env)
     except ConfigError as error:
@@ -135,22 +137,22 @@ def api_of(asked: Asked, source: Source, env: Mapping[str, str], open_api: OpenA
             raise
         return Api(problem="; ".join(error.mistakes))
     if asked.offline:
-        return Api(kubeconfig, problem="--offline: the API was not asked")
+        return Api(kubeconfig, problem="--offline: the API was not queried")
     api = _answers(kubeconfig, open_api)
     if source.hosts is None and not api.nodes:
-        told = api.problem or "the API names no node"
-        raise ConfigError((f"no hosts: {told}: name them with --hosts FILE",))
+        told = api.problem or "the API returned no nodes"
+        raise ConfigError((f"no hosts: {told}: list them with --hosts FILE",))
     return api
 
 
 def pin_of(source: Source, api: Api) -> tuple[str | None, str]:
-    """The cluster's UID, or None and why. Raises ConfigError when the source pins another one."""
+    """Return the cluster UID, or None and a reason. Raises ConfigError if the source pins another UID."""
     told = source.cluster.get("stressor_cluster_uid")
     if told is not None and api.uid is not None and told != api.uid:
         raise ConfigError(
             (
-                f"{', '.join(source.shown)}: stressor_cluster_uid is {told}, the API's cluster is "
-                f"{api.uid}: choose the API with --kubeconfig or --context",
+                f"{', '.join(source.shown)}: stressor_cluster_uid is {told}, but the API reports "
+                f"{api.uid}: select the cluster with --kubeconfig or --context",
             )
         )
     found = api.uid or (None if told is None else str(told))
@@ -160,7 +162,7 @@ def pin_of(source: Source, api: Api) -> tuple[str | None, str]:
 def distro_of_nodes(
     asked: str | None, nodes: Sequence[NodeFacts] | None, *, is_kubespray: bool = False
 ) -> tuple[Distro | None, str]:
-    """The distribution, or None; and who says so."""
+    """Return the distribution, or None, and the evidence."""
     if asked is not None:
         return DISTROS_BY_NAME[asked], "--distro"
     if by_os := detect_node_os(nodes or ()):
@@ -169,15 +171,15 @@ def distro_of_nodes(
     if is_kubespray and (not nodes or found is Distro.KUBEADM):
         return DISTROS_BY_NAME["kubespray"], "the inventory has kubespray's groups"
     if not nodes:
-        return None, "no node was seen, and nobody said which distribution this is"
+        return None, "the distribution is unknown because no nodes were read"
     versions = ", ".join(sorted({node.kubelet_version or "unknown" for node in nodes}))
     if found is None:
-        return None, f"the kubelets' versions ({versions}) do not say which distribution this is"
+        return None, f"the kubelet versions ({versions}) do not identify a distribution"
     return found, f"kubelet {versions}"
 
 
 def known_hosts(env: Mapping[str, str]) -> Iterator[KnownHosts]:
-    """The known_hosts files of this user and of this machine, as far as they can be read."""
+    """Yield the user's and the system's known_hosts files, if readable."""
     home = env.get("HOME")
     places = [("~/.ssh/known_hosts", f"{home}/.ssh/known_hosts")] if home else []
     for shown, path in (*places, (_GLOBAL_KNOWN_HOSTS, _GLOBAL_KNOWN_HOSTS)):
@@ -188,10 +190,10 @@ def known_hosts(env: Mapping[str, str]) -> Iterator[KnownHosts]:
 
 
 def _lab(env: Mapping[str, str]) -> Path:
-    # Rooms beside each other do not know each other: a test holds this to the lab's own word.
+    # This package must not import the lab. A test checks that the two paths agree.
     path = state_dir(env) / "lab" / "inventory.yaml"
     if not path.exists():
-        raise ConfigError((f"{path}: there is no lab: stressor lab up",))
+        raise ConfigError((f"{path}: no lab is running: start one with `stressor lab up`",))
     return path
 
 
@@ -210,7 +212,7 @@ def _adopted(path: Path, ask: Ask | None, chosen: Chosen) -> Source:
 def _kubeconfig(asked: Asked, source: Source, env: Mapping[str, str]) -> Kubeconfig:
     told = source.cluster.get("stressor_kubeconfig")
     path = asked.kubeconfig or (None if told is None else os.path.expanduser(str(told)))
-    # A context belongs to its kubeconfig: the source's means nothing in another file.
+    # The source's context does not apply to another kubeconfig.
     own = None if asked.kubeconfig else source.cluster.get("stressor_context")
     context = asked.context or (None if own is None else str(own))
     found = load_kubeconfig(path, env, context=context)
@@ -219,20 +221,20 @@ def _kubeconfig(asked: Asked, source: Source, env: Mapping[str, str]) -> Kubecon
 
 
 def _answers(kubeconfig: Kubeconfig, open_api: OpenApi) -> Api:
-    """Each question for itself: a login may be allowed one answer and not the other."""
+    """Request nodes and UID separately, because RBAC may allow only one of them."""
     problems: list[str] = []
     uid: str | None = None
     nodes: tuple[NodeFacts, ...] | None = None
     try:
         kube = open_api(login_of(kubeconfig))
     except (ConfigError, KubeError) as error:
-        return Api(kubeconfig, problem=f"the API gave no answer ({error})")
+        return Api(kubeconfig, problem=f"the API request failed ({error})")
     try:
         nodes = kube.nodes(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        problems.append(f"the API gave no answer ({error})")
+        problems.append(f"the API request failed ({error})")
     try:
         uid = cluster_uid(kube.cluster_uid(deadline_s=API_DEADLINE_S))
     except (KubeError, ValueError) as error:
-        problems.append(f"the API gave no answer ({error})")
+        problems.append(f"the API request failed ({error})")
     return Api(kubeconfig, nodes, uid, "; ".join(dict.fromkeys(problems)))

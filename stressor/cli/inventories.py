@@ -1,5 +1,3 @@
-"""Opening an inventory for a verb of the run side: plain YAML here, anything else by Ansible."""
-
 import os
 import sys
 from pathlib import Path
@@ -10,7 +8,6 @@ from stressor.playbooks import find_ansible
 
 
 def open_inventory(path: Path) -> Inventory:
-    """The inventory at `path`. Raises ConfigError with all mistakes; where only Ansible could read
-    it and none is installed, with what it would be needed for."""
+    """Load the inventory at `path`, using Ansible if it is installed and needed. Raises ConfigError."""
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     return read_inventory(path, None if ansible is None else ansible.ask)

@@ -1,4 +1,4 @@
-"""The log of a verb: from the options before the verb, the environment and the config files."""
+"""Logging setup."""
 
 import os
 import sys
@@ -14,15 +14,17 @@ from stressor.log import Level, Log, Screen
 
 
 def given() -> Mapping[str, object]:
-    """The options before the verb, by key of the settings; none outside of a command."""
+    """Return the options given before the subcommand, by setting name. Empty outside a command."""
     context = click.get_current_context(silent=True)
     found = None if context is None else context.find_root().obj
     return found if isinstance(found, Mapping) else {}
 
 
 def start(chosen: Settings | Resolved, narrated: Screen | None = None) -> AbstractContextManager[Log]:
-    """The log that the settings ask for. `narrated`: where the verb tells people itself, so that
-    the log comes beside it only when more was asked for. Raises ConfigError as `log.start`."""
+    """Start logging as configured. Raises ConfigError if the log file cannot be opened.
+
+    If the command prints its own progress to `progress_screen`, log lines appear there only with -v.
+    """
     more = chosen.log_level in (Level.DEBUG, Level.INFO)
     beside = narrated if more else None
     return log.start(chosen.log_level, chosen.log_file, sys.stderr if narrated is None else beside)
@@ -30,8 +32,7 @@ def start(chosen: Settings | Resolved, narrated: Screen | None = None) -> Abstra
 
 @contextmanager
 def start_anyway() -> Iterator[Log]:
-    """The log of a verb that must do its work whatever config files say, and whether or not the
-    log can be written: then it says so, and logs to stderr alone."""
+    """Start logging. If the configuration is invalid or the log file is unwritable, warn and use stderr."""
     with ExitStack() as stack:
         try:
             kept = stack.enter_context(start(resolve(os.environ, flags=given())))

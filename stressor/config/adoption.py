@@ -1,8 +1,5 @@
-"""An Ansible inventory that was written for something else, as descriptions of hosts.
-
-Its groups are known by the names that the usual playbooks use, its host variables are carried over
-where stressor reads them. What is not carried is named, never shown: it may be a password.
-"""
+"""Ansible inventories. Groups are recognised by the names that common playbooks use. Variables that are not imported
+are reported by name only, because a value may be a password."""
 
 import ipaddress
 import os
@@ -42,7 +39,7 @@ KNOWN_GROUPS: Mapping[Role, tuple[str, ...]] = MappingProxyType(
 _ETCD = ("etcd", "etcd_nodes")
 _KUBESPRAY_CONTROL_PLANE = ("kube_control_plane", "kube_master")
 _ALL_MEMBERS = "nodes"
-"""In openshift-ansible this group also holds the masters, which carry no ordinary pods."""
+"""In openshift-ansible this group also holds the masters, which run no ordinary pods."""
 _PATHS = (
     "ansible_ssh_private_key_file",
     "stressor_known_hosts",
@@ -55,8 +52,7 @@ _HOP_PATHS = ("key", "known_hosts")
 
 @dataclass(frozen=True, slots=True)
 class Adopted:
-    """What an inventory says. `cluster` are stressor's own variables of the whole cluster, `notes`
-    what was understood and what was left out."""
+    """Hosts and cluster variables from an Ansible inventory, with notes on what was mapped or omitted."""
 
     hosts: tuple[Described, ...]
     cluster: Mapping[str, object] = field(default_factory=dict)
@@ -66,15 +62,14 @@ class Adopted:
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """Groups that were named on the command line; none: the known names count."""
+    """Group names from the command line. If empty, the well-known names apply."""
 
     control_plane: tuple[str, ...] = ()
     workers: tuple[str, ...] = ()
 
 
 def adopt(path: Path, groups: Groups, chosen: Chosen) -> Adopted:
-    """The hosts of the inventory at `path`. Raises ConfigError for its structural mistakes, and
-    when a group that was asked for is not there."""
+    """Import the inventory at `path`. Raises ConfigError if it is malformed or lacks a requested group."""
     refuse(str(path), groups.mistakes)
     wrong = tuple(_unknown_groups(path, groups, chosen))
     if wrong:
@@ -117,7 +112,7 @@ def _mapped(path: Path, roles: Mapping[Role, tuple[str, ...]], etcd: tuple[str, 
 
 @dataclass(slots=True)
 class _Reading:
-    """One pass over an inventory's hosts. `left`: (variable, why it is left out) -> of whom."""
+    """Imports hosts. `omitted` maps (variable, reason) to the hosts affected."""
 
     path: Path
     groups: Groups
@@ -125,7 +120,7 @@ class _Reading:
     left: dict[tuple[str, str], list[str]] = field(default_factory=dict)
 
     def notes(self, overrides: Mapping[tuple[str, str], str]) -> Iterator[str]:
-        """Yield what was left out. `overrides` replaces reasons by variable and host."""
+        """Yield a note per omission. `reason_overrides` replaces reasons by variable and host."""
         omitted: dict[tuple[str, str], list[str]] = {}
         for (name, why), owners in self.left.items():
             for owner in owners:
@@ -137,7 +132,7 @@ class _Reading:
             yield f"left out: `{name}` of {shown}{more}: {why}"
 
     def named(self, role: Role) -> Iterator[str]:
-        """The groups that mean `role`, in the order of the file."""
+        """Yield the groups that map to `role`, in file order."""
         chosen = self.chosen
         own = {Role.CONTROL_PLANE: chosen.control_plane, Role.WORKER: chosen.workers}.get(role)
         if own:
@@ -177,7 +172,7 @@ class _Reading:
     def values(
         self, of: str, variables: Mapping[str, Variable], readers: Mapping[str, Reader]
     ) -> Iterator[tuple[str, object]]:
-        """The variables that can be read, as they were written, paths made absolute."""
+        """Yield the valid variables, with paths made absolute."""
         for name, read in readers.items():
             if name not in variables:
                 continue
@@ -188,7 +183,7 @@ class _Reading:
                 if name != "ansible_host":
                     self._leave_out(name, str(error), of)
                 continue
-            # Lists and mappings stay as they were written; the rest as the reader understands it.
+            # Lists and mappings keep their original form; scalars use the parsed value.
             kept = value if isinstance(known, tuple | CephPools) else known
             kept = str(kept) if isinstance(kept, str) else kept
             yield name, self._moved(name, kept)
@@ -216,17 +211,17 @@ class _Reading:
         self.left.setdefault((name, why), []).append(owner)
 
     def _left_out(self, host: str, variables: Mapping[str, Variable]) -> None:
-        """Names alone: a value may be a secret."""
+        """Record names only: a value may be a secret."""
         for name, variable in variables.items():
             if name in REFUSED:
                 self._leave_out(name, REFUSED[name], host)
             elif name in ONLY and not _only(name, variable):
-                self._leave_out(name, f"stressor only does {', '.join(ONLY[name])}", host)
+                self._leave_out(name, f"stressor only supports {', '.join(ONLY[name])}", host)
             elif name.startswith("stressor_") and name not in (*HOST_VARIABLES, *CLUSTER_VARIABLES):
-                self._leave_out(name, "no such variable", host)
+                self._leave_out(name, "unknown variable", host)
 
     def _moved(self, name: str, value: object) -> object:
-        """Paths that were relative to the inventory's folder, for a file in another folder."""
+        """Make paths that are relative to the inventory absolute."""
         if name in _PATHS:
             return self.make_absolute(str(value))
         if isinstance(value, list):

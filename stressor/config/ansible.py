@@ -1,7 +1,6 @@
-"""The plain YAML subset of Ansible inventories: groups, hosts, and variables with their precedence.
+"""Parse the plain YAML subset of Ansible inventories into groups, hosts and variables.
 
-This knows Ansible's structure and nothing of stressor's variables (`inventory` does). Precedence is
-Ansible's: all, then groups from the top down, by name within one depth, then the host itself.
+Variable precedence is Ansible's: `all`, then groups from the top down (by name within a depth), then the host.
 """
 
 import re
@@ -18,7 +17,7 @@ _PORT = re.compile(r"[^:]+:\d+")
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """A variable's value and the line on which it was set, 0 where that is not known."""
+    """A variable's value and its line (0 if unknown)."""
 
     value: object
     line: int
@@ -26,7 +25,7 @@ class Variable:
 
 @dataclass(slots=True)
 class Group:
-    """A group as all of its mentions together describe it."""
+    """A group, merged from all of its definitions."""
 
     name: str
     vars: dict[str, Variable] = field(default_factory=dict)
@@ -36,8 +35,10 @@ class Group:
 
 @dataclass(slots=True)
 class Groups:
-    """Every group and host of a file. `host_lines` holds each host's first mention, in order.
-    `top_line` is where mistakes about the whole are told: 0 where lines are not known."""
+    """All groups and hosts of an inventory.
+
+    `host_lines` holds each host's first line, in order. File-level errors are reported at `top_line`.
+    """
 
     groups: dict[str, Group] = field(default_factory=dict)
     group_lines: dict[str, int] = field(default_factory=dict)
@@ -47,13 +48,13 @@ class Groups:
     top_line: int = 1
 
     def members(self, name: str) -> frozenset[str]:
-        """The hosts in the group and in its children, or none when there is no such group."""
+        """Return the hosts of a group and its descendants; empty for an unknown group."""
         names = _reach(lambda n: self.groups[n].children if n in self.groups else (), (name,))
         below = (self.groups[group] for group in names if group in self.groups)
         return frozenset[str]().union(*(group.hosts for group in below))
 
     def variables(self, host: str) -> Mapping[str, Variable]:
-        """What Ansible would give the host, nearest definition last and therefore valid."""
+        """Return the host's variables, merged with Ansible's precedence."""
         merged: dict[str, Variable] = {}
         parents = self._index_parents()
         above = _reach(parents.get, (g.name for g in self.groups.values() if host in g.hosts))
@@ -105,14 +106,14 @@ def describe_unsafe_name(name: str) -> str | None:
 
 
 def read_groups(document: Document) -> Groups:
-    """The groups of a document, with every structural mistake in `mistakes`."""
+    """Parse a document's groups, collecting structural errors in `errors`."""
     found = Groups(mistakes=list(document.mistakes))
     reading = _Reading(document, found)
     if isinstance(document.data, dict):
         for name, body in document.data.items():
             reading.group(name, body, (name,))
     else:
-        reading.wrong((), "an inventory is a mapping of groups; this is none")
+        reading.wrong((), "an inventory must be a mapping of groups")
     loop = found.cycle()
     if loop is not None:
         found.mistakes.append(Mistake(found.group_lines[loop], f"group `{loop}` is a child of itself"))
@@ -140,7 +141,7 @@ def _measure_depths(parents: Mapping[str, list[str]]) -> dict[str, int]:
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """The walk over one document; what it cannot read becomes a mistake, never a smaller list."""
+    """Walks a document. Anything unsupported is an error, so that no host is dropped silently."""
 
     document: Document
     found: Groups
@@ -174,13 +175,13 @@ class _Reading:
         for name, body in self._mapping(part, place, f"hosts of `{group.name}`").items():
             here = (*place, name)
             if is_range(name):
-                self.wrong(here, f"host range `{name}` is not read: name each host")
+                self.wrong(here, f"host range `{name}` is not supported: list each host")
                 continue
             if has_port(name):
-                self.wrong(here, f"port in host name `{name}` is not read: use `ansible_port`")
+                self.wrong(here, f"port in host name `{name}` is not supported: use `ansible_port`")
                 continue
             if "{{" in name or "{%" in name:
-                self.wrong(here, f"host name `{name}` is a Jinja template: write it out")
+                self.wrong(here, f"host name `{name}` is a Jinja template: use a literal name")
                 continue
             self.found.host_lines.setdefault(name, self.document.line(here))
             if name not in group.hosts:

@@ -1,9 +1,8 @@
-"""Inventories as Ansible reads them: by asking Ansible, wherever plain YAML is not all there is.
+"""Load an inventory: plain YAML directly, and anything else through Ansible.
 
-`ansible-inventory --list` gives groups and hosts with their merged variables, but leaves vault
-values and Jinja templates as written (seen with ansible-core 2.19). Where stressor needs one of
-those, the `debug` action, which connects to no host, gives the value. An answer that Ansible itself
-has doubts about is refused: it must never become a smaller list of hosts.
+`ansible-inventory --list` returns merged variables but leaves vault values and Jinja templates unresolved (ansible-core
+2.19). The `debug` action, which connects to no host, resolves those. If Ansible warns, the result is rejected, because
+hosts may be missing from it.
 """
 
 import json
@@ -29,11 +28,10 @@ from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, Answer
 
 Ask = Callable[[str, tuple[str, ...], float], Answer]
-"""Asks a program of ansible-core, with its arguments, for an answer within so many seconds, as
-`playbooks.Ansible.ask` does."""
+"""Runs an ansible-core program with arguments and a timeout in seconds."""
 
 DEADLINE_S = 60.0
-"""For one answer. Usual is half a second to two; inventory plugins may ask a cloud's API."""
+"""Timeout for one call. 0.5 to 2 s is typical, but inventory plugins may call a cloud API."""
 
 INSTALL = "pip install 'stressor[ansible]'"
 _HARMLESS = (
@@ -43,8 +41,7 @@ _HARMLESS = (
     "Found both group and host with same name",
     "Collection ",
 )
-"""How warnings begin that say nothing of hosts or values. Every other one is refused: it may tell
-of a part that was skipped."""
+"""Prefixes of warnings that do not affect hosts or values. Any other may mean that a part was skipped."""
 _TOLD = re.compile(r"^ ?(?:\[(?:DEPRECATION )?(?:WARNING|ERROR)\]|ERROR!)", re.MULTILINE)
 _EXCERPT = re.compile(r"^Origin: .*\n[\s\S]*", re.MULTILINE)
 _RESULT = re.compile(r"^(\S+) \| (SUCCESS|FAILED!|UNREACHABLE!) => (?=\{)", re.MULTILINE)
@@ -56,11 +53,10 @@ _VAULT, _UNSAFE = "__ansible_vault", "__ansible_unsafe"
 
 
 def read_inventory(path: Path, ask: Ask | None, working_folder: Path | None = None) -> Inventory:
-    """The inventory at `path`: plain YAML is read here, with its lines, everything else by `ask`.
+    """Load the inventory at `path`. Raises ConfigError with every error.
 
-    `ask` is None where ansible-core is not installed. `working_folder` is where Ansible runs (the
-    current folder): it looks for group_vars and host_vars there, too. Raises ConfigError with all
-    mistakes; without `ask`, with all that it would be needed for, and how to install it.
+    `run_ansible` is None if ansible-core is not installed. Ansible also looks for group_vars and host_vars in
+    `working_folder` (default: the current directory).
     """
     outline, groups, is_plain = _read_sources(path, ask, working_folder)
     misspellings = [_relative_to(path, mistake) for mistake in find_misspellings(outline)]
@@ -74,15 +70,14 @@ def read_inventory(path: Path, ask: Ask | None, working_folder: Path | None = No
 
 
 def read_foreign_groups(path: Path, ask: Ask | None) -> Groups:
-    """The groups of an inventory that was written for another tool, as `read_inventory` reads
-    them. Its variables are not validated, except that protection must not get lost."""
+    """Read the groups of another tool's inventory. Only the `protected` variable is validated."""
     outline, groups, _ = _read_sources(path, ask, None)
     refuse(str(path), find_ignored_protection(path, outline, groups))
     return groups
 
 
 def _read_sources(path: Path, ask: Ask | None, working_folder: Path | None) -> tuple[Outline, Groups, bool]:
-    """The outline, the groups, and whether they were read without Ansible."""
+    """Return the outline, the groups, and whether they were read without Ansible."""
     folders = (path if os.path.isdir(path) else path.parent, working_folder or Path())
     outline = outline_inventory(path, folders)
     refuse(str(path), find_inline_comments(outline))
@@ -91,7 +86,7 @@ def _read_sources(path: Path, ask: Ask | None, working_folder: Path | None) -> t
         return outline, read_groups(read_yaml(path)), True
     if ask is None:
         refuse(str(path), (Mistake(r.line, f"{r.message}: {_NEEDS}") for r in reasons))
-        raise AssertionError("a reason is a mistake")
+        raise AssertionError("unreachable: every reason is raised as an error")
     return outline, ansible_groups(path, ask), False
 
 
@@ -99,14 +94,14 @@ def _relative_to(path: Path, mistake: Mistake) -> Mistake:
     return replace(mistake, path="") if mistake.path == str(path) else mistake
 
 
-_NEEDS = f"only Ansible can read that, and it is not installed: {INSTALL}"
+_NEEDS = f"this requires Ansible, which is not installed: {INSTALL}"
 
 
 def ansible_groups(path: Path, ask: Ask) -> Groups:
-    """The groups as Ansible sees them, each host with its merged variables, none with a line.
+    """Read groups and merged host variables through Ansible, without line numbers.
 
-    A variable for the whole cluster counts as one of `all` when every host has it with the same
-    value. Raises ConfigError when Ansible fails, is late, or warns of something it left out.
+    A cluster variable moves to `all` if every host has the same value. Raises ConfigError if Ansible fails, times out
+    or warns.
     """
     asking = _Asking(str(path), ask)
     found = _groups(asking.path, asking.listing())
@@ -128,7 +123,7 @@ def _lift_cluster_variables(found: Groups) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Asking:
-    """The questions about one inventory."""
+    """Runs Ansible against one inventory."""
 
     path: str
     ask: Ask
@@ -138,10 +133,10 @@ class _Asking:
         try:
             return json.loads(stdout)
         except (ValueError, RecursionError) as error:
-            raise self._wrong(f"the answer of {INVENTORY_PROGRAM} is not JSON: {error}") from error
+            raise self._wrong(f"the output of {INVENTORY_PROGRAM} is not JSON: {error}") from error
 
     def resolve(self, found: Groups) -> None:
-        """Puts values where stressor needs them and a vault or template stands."""
+        """Replace the vault values and templates that stressor needs with their values."""
         unread = [
             (host, name)
             for host, own in found.host_vars.items()
@@ -151,7 +146,7 @@ class _Asking:
         left = self._fill(found, unread)
         names = sorted({name for _, name in left})
         if len({name for _, name in unread}) > 1:
-            # One variable that fails takes the host's others with it: asked alone, it shows.
+            # One failing variable fails all of the host's. Retry each separately to find it.
             alone = (self._fill(found, [one for one in left if one[1] == name]) for name in names)
             left = {one: why for some in alone for one, why in some.items()}
         refuse(
@@ -163,7 +158,7 @@ class _Asking:
         )
 
     def _fill(self, found: Groups, unread: list[tuple[str, str]]) -> dict[tuple[str, str], str]:
-        """Fills in the values of these variables of hosts; why some stay as they are."""
+        """Resolve the given (host, variable) pairs in place. Return the reason for each failure."""
         told = self._values(sorted({name for _, name in unread})) if unread else {}
         left = {}
         for host, name in unread:
@@ -175,19 +170,19 @@ class _Asking:
         return left
 
     def _values(self, names: Iterable[str]) -> dict[str, "_Told"]:
-        # The names are those of stressor's tables, never the inventory's. `omit` leaves out what a
-        # host does not have; a template of undefined parts is missing then, and told as such.
+        # The names come from stressor's tables, never from the inventory. `omit` drops variables that a host lacks, so
+        # a template with undefined parts is reported as missing.
         message = {name: f"{{{{ {name} | default(omit) }}}}" for name in names}
         task: tuple[str, ...] = ("-m", "ansible.builtin.debug", "-a", json.dumps({"msg": message}))
         # Ansible decrypts the login passwords even for a task that does not connect.
         task += ("-e", json.dumps(dict.fromkeys(_PASSWORDS, "unused")))
-        # 2: some hosts failed, which their results tell.
+        # Exit code 2 means that some hosts failed; their results say why.
         stdout = self._answer(TEMPLATE_PROGRAM, ("-i", self._source(), "all", *task), (0, 2), None)
         return dict(_results(stdout.decode("utf-8", "replace")))
 
     def _source(self) -> str:
         if "," in self.path:
-            raise self._wrong("Ansible takes a path with a comma for a list of hosts: rename it")
+            raise self._wrong("Ansible treats a path with a comma as a host list: rename it")
         return os.path.abspath(self.path)
 
     def _answer(
@@ -202,7 +197,7 @@ class _Asking:
         except OSError as error:
             raise self._wrong(f"{program} cannot be started: {error.strerror}") from error
         if answer.returncode is None:
-            raise self._wrong(f"{program} gave no answer within {DEADLINE_S:g} s")
+            raise self._wrong(f"{program} timed out after {DEADLINE_S:g} s")
         if answer.returncode not in good:
             why = "; ".join(_messages(answer.stderr)) or f"exit code {answer.returncode}"
             raise self._wrong(f"{program} failed: {why}")
@@ -217,10 +212,10 @@ class _Asking:
 
 @dataclass(frozen=True, slots=True)
 class _Told:
-    """What the debug action told of a host: values, or why there are none."""
+    """The debug action's values for one host, or the reason for their absence."""
 
     values: Mapping[str, object] = field(default_factory=dict)
-    why: str = "it gave no value"
+    why: str = "no value was returned"
 
 
 def _results(stdout: str) -> Iterator[tuple[str, _Told]]:
@@ -228,7 +223,7 @@ def _results(stdout: str) -> Iterator[tuple[str, _Told]]:
         try:
             result, _ = json.JSONDecoder().raw_decode(stdout, found.end())
         except (ValueError, RecursionError):
-            continue  # no result for this host: told as unresolved
+            continue  # reported later as unresolved
         message = result.get("msg")
         if found[2] == "SUCCESS" and isinstance(message, dict):
             values = {name: value for name, value in message.items() if not is_unread(value)}
@@ -238,8 +233,7 @@ def _results(stdout: str) -> Iterator[tuple[str, _Told]]:
 
 
 def _messages(stderr: bytes) -> tuple[str, ...]:
-    """Warnings and errors, each on one line and without the excerpt of a file behind "Origin:",
-    which may hold more than the mistake."""
+    """Return warnings and errors, one per line, without the file excerpts, which may contain secrets."""
     text = stderr.decode("utf-8", "replace")
     starts = [found.start() for found in _TOLD.finditer(text)]
     parts = (text[a:b] for a, b in zip(starts, [*starts[1:], len(text)], strict=False))
@@ -251,26 +245,26 @@ def _origin(found: re.Match[str]) -> str:
 
 
 def _doubts(stderr: bytes) -> tuple[str, ...]:
-    """The warnings that may mean that something was left out."""
+    """Return the warnings that may mean that something was skipped."""
     told = (m.partition("]: ")[2] for m in _messages(stderr) if m.startswith("[WARNING]"))
     return tuple(message for message in told if not message.startswith(_HARMLESS))
 
 
 def _groups(path: str, listing: object) -> Groups:
-    """The answer of `ansible-inventory --list` as groups. Raises ConfigError on another shape."""
+    """Convert the output of `ansible-inventory --list`. Raises ConfigError for an unexpected structure."""
     try:
         return _Shape().groups(listing)
     except (TypeError, KeyError) as error:
-        message = f"{path}: the answer of {INVENTORY_PROGRAM} has another shape than known: {error}"
+        message = f"{path}: unexpected output from {INVENTORY_PROGRAM}: {error}"
         raise ConfigError((message,)) from error
 
 
 @dataclass(frozen=True, slots=True)
 class _Shape:
-    """The walk over the answer: groups by name, each with `hosts` and `children`, and `_meta`."""
+    """Parses a listing: groups by name, each with `hosts` and `children`, and `_meta`."""
 
     def groups(self, listing: object) -> Groups:
-        bodies = _mapping(listing, "the answer")
+        bodies = _mapping(listing, "the output")
         hostvars = _mapping(_mapping(bodies["_meta"], "_meta")["hostvars"], "hostvars")
         found = Groups(top_line=0)
         for name in sorted((n for n in bodies if n != "_meta"), key=lambda n: (n != "all", n)):
@@ -295,12 +289,12 @@ def _value(value: object) -> object:
 
 def _mapping(value: object, what: str) -> dict[str, object]:
     if not isinstance(value, dict):
-        raise TypeError(f"{what} is no mapping")
+        raise TypeError(f"{what} is not a mapping")
     return value
 
 
 def _names(body: Mapping[str, object], key: str) -> list[str]:
     names = body.get(key, [])
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise TypeError(f"{key} is no list of names")
+        raise TypeError(f"{key} is not a list of names")
     return names

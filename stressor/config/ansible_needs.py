@@ -1,8 +1,4 @@
-"""What in an inventory only Ansible can read: each such thing becomes a reason to ask it.
-
-A reason that is missed would be a host or a value lost, so everything that is not proven to be
-plain counts as one.
-"""
+"""Features that require Ansible. Missing one would lose a host or value, so anything not provably plain counts."""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -32,15 +28,14 @@ _VAULT_FILE = b"$ANSIBLE_VAULT;"
 
 
 def is_unread(value: object) -> bool:
-    """Whether a value is a vault's or a Jinja template, which only Ansible turns into a value."""
+    """Return whether `value` is a vault value or a Jinja template."""
     return isinstance(value, Opaque) or (isinstance(value, str) and ("{{" in value or "{%" in value or "{#" in value))
 
 
 def ansible_needs(path: Path, folders: tuple[Path, ...]) -> tuple[Mistake, ...]:
-    """Why Ansible is needed for the inventory at `path`; empty when its plain YAML is all of it.
+    """Return the reasons why the inventory needs Ansible; empty if it is plain YAML.
 
-    `folders` are those in which Ansible looks for group_vars and host_vars: the inventory's own,
-    and the one in which it runs. The caller has checked the limits (`outline_inventory`).
+    `folders` are searched for group_vars and host_vars. The caller must have checked the size limits.
     """
     return (*_of_inventory(path), *_of_folders(folders))
 
@@ -125,7 +120,7 @@ def _cannot_list(error: OSError) -> None:
 
 
 def _is_read(file: Path) -> bool:
-    """Whether Ansible would take the file for one of variables (it goes by suffix and dot)."""
+    """Return whether Ansible would read the file, judging by its name."""
     plain = not file.name.startswith(".") and not file.name.endswith("~")
     return plain and file.suffix in ("", *YAML_SUFFIXES) and file.is_file()
 
@@ -147,7 +142,7 @@ def _of_vars_file(file: Path) -> str | None:
 
 
 def _is_needed(key: yaml.Node) -> bool:
-    """Also names that only look like stressor's, so that a slip is found, and merge keys."""
+    """Also match merge keys and any `stressor_` name, so that typos are detected."""
     if not isinstance(key, yaml.ScalarNode):
         return True
     return key.value in _NEEDED or key.value == "<<" or key.value.startswith("stressor_")

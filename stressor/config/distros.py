@@ -1,9 +1,8 @@
-"""Where the usual distributions keep an etcd: guesses for a draft, which preflight verifies.
+"""Default etcd locations by distribution. These are guesses, which preflight verifies.
 
-Sources: kubeadm's etcd manifest (listen-metrics-urls, data-dir); the documentation and sources of
-RKE2 and k3s, whose embedded etcd listens for metrics on loopback and has an election time-out of
-5 s (k3s, pkg/etcd); kubespray's role etcd_defaults; the pod template of OpenShift's
-cluster-etcd-operator; Talos's documentation. etcd's own default time-out is 1 s.
+Sources: kubeadm's etcd manifest (listen-metrics-urls, data-dir); RKE2 and k3s (pkg/etcd: metrics on loopback, 5 s
+election timeout); kubespray's etcd_defaults role; OpenShift's cluster-etcd-operator; the Talos documentation. etcd's
+default election timeout is 1 s.
 """
 
 import re
@@ -16,7 +15,7 @@ from stressor.kube.base import NodeFacts
 from stressor.metrics_url import DEFAULT_URL
 
 API_PORT = 6443
-"""Of kube-apiserver: the default of kubeadm, RKE2 and k3s alike."""
+"""The default kube-apiserver port of kubeadm, RKE2 and k3s."""
 
 _OPENSHIFT_IMAGES = ("Red Hat Enterprise Linux CoreOS", "CentOS Stream CoreOS")
 _OPENSHIFT_LABEL = "node.openshift.io/os_id"
@@ -26,7 +25,7 @@ _BUILT = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where a control-plane host keeps its etcd, and etcd's election time-out in seconds.
+    """A distribution's default etcd settings.
 
     `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
     """
@@ -87,8 +86,7 @@ def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
 
 
 def distro_of(kubelet_versions: Iterable[str]) -> Distro | None:
-    """What the kubelets' versions say: `v1.34.4+rke2r1`, `v1.34.4+k3s1`, or without a suffix taken
-    for kubeadm's. None when they differ, are missing, or have a suffix of somebody else."""
+    """Detect RKE2 or k3s by version suffix, and kubeadm by its absence. None if mixed, missing or unknown."""
     found = {_builder(version) for version in kubelet_versions}
     return found.pop() if len(found) == 1 else None
 

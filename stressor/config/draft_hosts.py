@@ -1,8 +1,7 @@
-"""Who is who: hosts as somebody described them, held against the nodes that the API shows.
+"""Match the hosts given to `stressor init` with the cluster's nodes, host keys and distribution. No I/O.
 
-Pure. A host is a node when it has the node's name or one of its addresses, as everywhere
-(`core.nodes`). Whatever does not fit is a mistake where a draft would be wrong, and a note where
-it is merely unfinished; nothing is dropped without one.
+A host matches a node by name or address. A mismatch is an error if the draft would be wrong, and a note if it would
+only be incomplete. No host is dropped silently.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -16,13 +15,12 @@ from stressor.kube.base import NodeFacts
 from stressor.model import Role
 
 _EMBEDDED = (Distro.RKE2, Distro.K3S)
-"""Distributions that label each node that carries an etcd."""
+"""Distributions that label every etcd node."""
 
 
 @dataclass(frozen=True, slots=True)
 class DraftHost:
-    """A host as the draft writes it. `etcd`: it is taken to carry one; `apiserver`: it is taken to
-    run an API server; `notes` become comments above it."""
+    """A host in the draft. `etcd` and `apiserver` are inferred; `notes` become comments above it."""
 
     name: str
     address: str
@@ -35,9 +33,7 @@ class DraftHost:
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The hosts of a draft, and what somebody has to know about those that are not in it.
-
-    `unlisted` are nodes that no description names."""
+    """The draft's hosts, notes on mismatches, and the nodes that no entry names (`unlisted`)."""
 
     hosts: tuple[DraftHost, ...]
     notes: tuple[str, ...] = ()
@@ -45,11 +41,10 @@ class Joined:
 
 
 def described_nodes(nodes: Sequence[NodeFacts]) -> tuple[Described, ...]:
-    """The API's nodes as descriptions, for a draft that has no other source. Raises ConfigError
-    for nodes without an InternalIP."""
+    """Convert nodes to host entries. Raises ConfigError if a node has no InternalIP."""
     bare = [node.name for node in nodes if not node.internal_ips]
     if bare:
-        told = f"the API knows no InternalIP of {', '.join(bare)}: list the hosts with --hosts FILE"
+        told = f"the API reports no InternalIP for {', '.join(bare)}: list the hosts with --hosts FILE"
         raise ConfigError((told,))
     return tuple(Described(n.name, n.internal_ips[0], origin="the API's nodes") for n in nodes)
 
@@ -61,18 +56,16 @@ def join(
     *,
     keep_all: bool = True,
 ) -> Joined:
-    """The hosts with their roles. `nodes` None: the API was not asked, or gave no answer.
+    """Assign roles to hosts. `nodes` is None if the API was not queried or failed.
 
-    A host that nobody gave a role is a mistake with `keep_all`, else it is left out with a note:
-    Ansible inventories also hold machines that are none of this cluster's. Raises ConfigError with
-    all mistakes, of which one is a draft without a control plane.
+    A host without a role is an error with `keep_all`, and is otherwise omitted with a note, because Ansible inventories
+    also list unrelated machines. Raises ConfigError, also if there is no control-plane host.
     """
     joining = _Joining(tuple(nodes or ()), nodes is not None, distro, _external_etcd(described))
     hosts = tuple(filter(None, (joining.host(one, keep_all=keep_all) for one in described)))
     if not any(Role.CONTROL_PLANE in host.roles for host in hosts) and not joining.mistakes:
         joining.mistakes.append(
-            "no host is known to be of the control plane: write group=control_plane in the host "
-            "list, or name the group with --control-plane-group"
+            "no control-plane host found: add group=control_plane in the host list, or pass --control-plane-group"
         )
     if joining.mistakes:
         raise ConfigError(tuple(joining.mistakes))
@@ -81,8 +74,7 @@ def join(
 
 
 def roles_of(node: NodeFacts) -> frozenset[Role]:
-    """What a node is to a run. One that carries an etcd is watched like a control plane; one of the
-    control plane carries load, too, when no taint keeps ordinary pods off."""
+    """Infer roles. An etcd node counts as control plane; an untainted control-plane node is also a worker."""
     if not node.is_control_plane_or_etcd:
         return frozenset({Role.WORKER})
     if find_blocking_taints(node.taints, ()):
@@ -96,7 +88,7 @@ def _external_etcd(described: Iterable[Described]) -> bool:
 
 @dataclass(slots=True)
 class _Joining:
-    """One pass over the descriptions, collecting on its way."""
+    """Matches entries to nodes, collecting errors and notes."""
 
     nodes: tuple[NodeFacts, ...]
     asked: bool
@@ -107,11 +99,11 @@ class _Joining:
     claimed: dict[str, str] = field(default_factory=dict)
 
     def host(self, one: Described, *, keep_all: bool) -> DraftHost | None:
-        """The host, or None when it is left out or wrong."""
+        """Return the draft host, or None if it is omitted or invalid."""
         node = self._node(one)
         roles = self._roles(one, node)
         if not roles and not keep_all:
-            self.notes.append(f"left out: {one.name}, in no group that has a meaning here")
+            self.notes.append(f"left out: {one.name}, which is in no recognised group")
             return None
         flaw = name_flaw(one.name)
         if flaw is not None:
@@ -121,8 +113,8 @@ class _Joining:
         address = one.address or next(iter(node.internal_ips if node else ()), None)
         if address is None:
             told = one.told_address or one.name
-            remedy = f"write the address (getent ahosts {told})"
-            self._wrong(one, f"`{told}` is no IP address, and abort asks no DNS: {remedy}")
+            remedy = f"use its address (getent ahosts {told})"
+            self._wrong(one, f"`{told}` is not an IP address, and abort must work without DNS: {remedy}")
             return None
         notes = tuple(self._said_of(one, node, roles))
         return DraftHost(
@@ -136,15 +128,15 @@ class _Joining:
         )
 
     def unlisted(self) -> Iterator[DraftHost]:
-        """Nodes that nobody described, with a note of each."""
+        """Yield the nodes that no entry names, and add a note for each."""
         for node in self.nodes:
             if node.name in self.claimed:
                 continue
             address = next(iter(node.internal_ips), "")
             roles = roles_of(node)
             watched = Role.CONTROL_PLANE in roles
-            why = "its etcd would be watched by nobody" if watched else "it will carry no load"
-            self.notes.append(f"node {node.name} ({address}) is in no description: {why}")
+            why = "its etcd will not be monitored" if watched else "it will carry no load"
+            self.notes.append(f"node {node.name} ({address}) is not in the host list: {why}")
             yield DraftHost(node.name, address, roles)
 
     def _wrong(self, one: Described, message: str) -> None:
@@ -152,11 +144,11 @@ class _Joining:
 
     def _roleless(self) -> str:
         if not self.asked:
-            return "nobody says of which group it is: write group=control_plane or group=workers"
+            return "it has no group: add group=control_plane or group=workers"
         known = ", ".join(f"{node.name} {'/'.join(node.internal_ips)}" for node in self.nodes)
         return (
             f"no node of the cluster has its name or address (nodes: {known or 'none'}): correct "
-            "it, or write group=bystanders (another cluster's host) or group=etcd (external etcd)"
+            "it, or add group=bystanders (another cluster's host) or group=etcd (external etcd)"
         )
 
     def _node(self, one: Described) -> NodeFacts | None:
@@ -166,25 +158,25 @@ class _Joining:
         by_address = [node for node in self.nodes if not ends.isdisjoint(node.addresses)]
         found = by_name or by_address
         if by_name and by_address and by_name[0].name != by_address[0].name:
-            told = f"{one.address} is node {by_address[0].name}'s address, its name is another's"
+            told = f"{one.address} belongs to node {by_address[0].name}, but the name matches another node"
             self._wrong(one, f"{told}: correct one of the two")
         if not found:
             return None
         node = found[0]
         first = self.claimed.setdefault(node.name, one.name)
         if first != one.name:
-            self._wrong(one, f"is node {node.name}, which `{first}` is already: keep one")
+            self._wrong(one, f"matches node {node.name}, as does `{first}`: remove one")
         return node
 
     def _roles(self, one: Described, node: NodeFacts | None) -> frozenset[Role]:
         if Role.BYSTANDER in one.roles:
             if node is not None:
-                told = f"is node {node.name} of this cluster: no bystander"
-                self._wrong(one, f"{told}; take it out of the group bystanders")
+                told = f"is node {node.name} of this cluster, so it cannot be a bystander"
+                self._wrong(one, f"{told}; remove it from the group bystanders")
             return one.roles
         roles = one.roles
         if node is not None:
-            # What the API calls a control-plane node is watched, whatever a list says.
+            # A control-plane node is always monitored, whatever the host list says.
             found = roles_of(node)
             roles = (roles or found) | (found & {Role.CONTROL_PLANE})
         if one.etcd and Role.CONTROL_PLANE not in roles:
@@ -208,17 +200,17 @@ class _Joining:
             yield f"Node {node.name}."
         if one.address is None:
             told = one.told_address or one.name
-            yield f"Its address is the API's InternalIP; {one.origin} says `{told}`."
+            yield f"Its address is the API's InternalIP; {one.origin} has `{told}`."
         elif one.address not in node.addresses:
-            yield f"The API knows it as {', '.join(node.internal_ips) or 'without an address'}."
+            yield f"Its InternalIP in the API is {', '.join(node.internal_ips) or 'not set'}."
         if one.roles and roles != one.roles and not one.etcd:
-            note = f"{one.name} is of the control plane by the API's word, not by {one.origin}"
+            note = f"{one.name} is a control-plane node according to the API, but not in {one.origin}"
             self.notes.append(note)
-            yield f"Of the control plane by the API's word; {one.origin} does not say so."
+            yield f"A control-plane node according to the API, but not in {one.origin}."
 
     def _said_of_stranger(self, one: Described, roles: frozenset[Role]) -> Iterator[str]:
         if self.asked and roles.isdisjoint({Role.BYSTANDER, Role.ETCD}):
-            told = "no node of the cluster has its name or address: preflight will refuse it"
+            told = "no node of the cluster has its name or address: preflight will fail for it"
             self.notes.append(f"{one.name}: {told}")
             yield f"{told.capitalize()}."
 

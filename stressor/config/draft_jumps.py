@@ -1,4 +1,4 @@
-"""Gives the hosts of a foreign Ansible inventory their jump hosts as `stressor_jumps`."""
+"""Convert the jump hosts of another tool's Ansible inventory to `stressor_jumps`."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -49,7 +49,7 @@ class JumpConverter:
 
     def _route_through(self, bastion: Described) -> list[Jump]:
         if bastion.address is None:
-            self.notes.append(f"bastion `{bastion.told_address}` is no IP address: {_REMEDY}")
+            self.notes.append(f"bastion `{bastion.told_address}` is not an IP address: {_REMEDY}")
             return []
         variables = {"ansible_host": bastion.address, **bastion.variables}
         jump = {key: variables[name] for name, key in _JUMP_KEYS.items() if name in variables}

@@ -1,8 +1,4 @@
-"""Which host keys a draft may trust: those that a known_hosts file holds already, and no other.
-
-Nothing is fetched from a host here or anywhere else: a key that the host itself brings proves
-nothing. Where no file vouches for a host, the draft says what to compare, and where.
-"""
+"""Host keys. Only keys in existing known_hosts files are trusted: a key fetched from the host proves nothing."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -16,17 +12,17 @@ _OWN = ("stressor_host_key", "stressor_known_hosts")
 
 @dataclass(frozen=True, slots=True)
 class KnownHosts:
-    """A known_hosts file: its path as the inventory is to name it, and its text."""
+    """A known_hosts file: its path as the inventory will name it, and its text."""
 
     path: str
     text: str
 
 
 def with_trust(host: DraftHost, files: Sequence[KnownHosts]) -> DraftHost:
-    """The host with what vouches for its key, where anything does.
+    """Return the host with its key source set, if a known_hosts file has it.
 
-    A file that knows its address is named; one that knows only its name gives fingerprints, since
-    stressor looks hosts up by address alone.
+    A file that lists the address is referenced. If it lists only the name, the fingerprints are copied, because
+    stressor looks up hosts by address.
     """
     if is_trusted(host):
         return host
@@ -38,7 +34,7 @@ def with_trust(host: DraftHost, files: Sequence[KnownHosts]) -> DraftHost:
     for file in files:
         prints = _good(parse_known_hosts(file.text, host.name, port))
         if prints:
-            note = f"Its key as {file.path} has it under the name {host.name}."
+            note = f"Host key copied from {file.path}, entry {host.name}."
             found = _given(host, {"stressor_host_key": " ".join(prints)})
             return replace(found, notes=(*host.notes, note))
     return host
@@ -63,7 +59,7 @@ def _has_authority(host: DraftHost, file: KnownHosts) -> bool:
 
 
 def is_trusted(host: DraftHost) -> bool:
-    """Whether the draft says what vouches for the host's key, or no key is needed."""
+    """Return whether the host has a key source, or needs none."""
     local = host.variables.get("stressor_transport") == Transport.LOCAL
     return local or any(name in host.variables for name in _OWN)
 

@@ -1,5 +1,4 @@
-"""Values that were typed or found, for a draft: as the inventory reads them, or refused with their
-origin."""
+"""Option values and the cluster name."""
 
 import os
 import re
@@ -10,17 +9,14 @@ from stressor.config.values import CLUSTER_VARIABLES
 from stressor.errors import ConfigError
 
 _GENERIC = frozenset({"kubernetes", "default", "local", "cluster", "k3s", "rke2"})
-"""What kubeadm, k3s and RKE2 call every cluster: two of them would share one lifeline file."""
+"""Default names of kubeadm, k3s and RKE2. Two clusters with one name would share a lifeline file."""
 _NAME_LENGTH = 63
 _UID_LENGTH = 8
-"""The first part of a UID: enough to tell one operator's clusters apart."""
+"""Long enough to distinguish one operator's clusters."""
 
 
 def readable(given: Iterable[tuple[str, str, object]]) -> Mapping[str, object]:
-    """(origin, variable, value) as variables of an inventory; a value None was not given.
-
-    Raises ConfigError, each line with its origin, for values that the inventory's readers refuse.
-    """
+    """Parse (origin, variable, value) triples as inventory variables, skipping None. Raises ConfigError."""
     mistakes: list[str] = []
     found: dict[str, object] = {}
     for origin, variable, value in given:
@@ -32,7 +28,7 @@ def readable(given: Iterable[tuple[str, str, object]]) -> Mapping[str, object]:
         except ValueError as error:
             mistakes.append(f"{origin}: {error}")
         else:
-            # Readers strip text: a context of that name would not be found again.
+            # Parsers strip whitespace, so a context with such a name would not be found again.
             if isinstance(value, str) and found[variable] != value:
                 mistakes.append(f"{origin}: `{value}` begins or ends with a space")
     if mistakes:
@@ -41,22 +37,21 @@ def readable(given: Iterable[tuple[str, str, object]]) -> Mapping[str, object]:
 
 
 def cluster_name(told: str | None, uid: str | None) -> tuple[str, str]:
-    """A name for the cluster from what its kubeconfig calls it, and a note about it.
+    """Derive the cluster name from its kubeconfig name, and return it with a note.
 
-    Names that a distribution gives to each of its clusters get a part of the UID. Raises
-    ConfigError where that leaves nothing to go by.
+    A generic name gets a UID prefix appended. Raises ConfigError if no unique name can be derived.
     """
     base = re.sub(r"[^a-z0-9.-]+", "-", (told or "").lower()).strip("-.")
     if not base or (base in _GENERIC and uid is None):
-        shown = f"it `{told}`, as every such cluster" if told else "it nothing that can be used"
-        raise ConfigError((f"the kubeconfig calls {shown}: name it with --cluster NAME",))
+        shown = f"has the generic name `{told}`" if told else "has no usable name"
+        raise ConfigError((f"the cluster {shown} in the kubeconfig: name it with --cluster NAME",))
     if base not in _GENERIC:
         return base[:_NAME_LENGTH].strip("-."), ""
     assert uid is not None
-    note = f"The kubeconfig calls it `{told}`, as every such cluster: give it a name of its own."
+    note = f"The kubeconfig uses the generic name `{told}`: consider a more descriptive name."
     return f"{base}-{uid[:_UID_LENGTH]}", note
 
 
 def absolute(path: str) -> str:
-    """The path for a file in another folder. `~` stays: it is read for whoever uses the file."""
+    """Make `path` absolute. A leading `~` is expanded later, for the user who reads the file."""
     return path if path.startswith("~") else os.path.abspath(path)

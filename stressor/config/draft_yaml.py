@@ -1,4 +1,4 @@
-"""Lines of YAML that mean what was put in, whatever it is, and comments that stay comments."""
+"""YAML lines."""
 
 import re
 import textwrap
@@ -11,8 +11,7 @@ _WIDTH = 96
 
 
 def scalar(value: object) -> str:
-    """The value on one line. Text stays text: whatever a YAML reader might take for a number, a
-    date or a truth value is quoted. Raises TypeError for what an inventory cannot hold."""
+    """Format a value on one line, quoting text that looks like another type. Raises TypeError if unsupported."""
     match value:
         case bool():
             return "true" if value else "false"
@@ -25,7 +24,7 @@ def scalar(value: object) -> str:
         case Sequence():
             return f"[{', '.join(map(scalar, value))}]"
         case _:
-            raise TypeError(f"{value!r} has no place in an inventory")
+            raise TypeError(f"{value!r} cannot be written to an inventory")
 
 
 def _text(value: str) -> str:
@@ -36,18 +35,15 @@ def _text(value: str) -> str:
 
 
 def entry(indent: int, key: str, value: object) -> Iterator[str]:
-    """A line of a mapping."""
     yield f"{' ' * indent}{scalar(key)}: {scalar(value)}"
 
 
 def comment(text: str, indent: int = 0) -> Iterator[str]:
-    """The text as comment lines. It may come from anywhere: what would end a line, or could not be
-    read as YAML at all, is replaced."""
+    """Wrap untrusted text as comment lines, replacing line breaks and unprintable characters."""
     clean = " ".join("".join(c if c.isprintable() else " " for c in text).split())
     wrapped = textwrap.wrap(clean, _WIDTH - indent, break_long_words=False, break_on_hyphens=False)
     yield from (f"{' ' * indent}# {line}" for line in wrapped)
 
 
 def example(indent: int, line: str) -> str:
-    """A line that means nothing until somebody takes its first word out."""
     return f"{' ' * indent}# example: {line}"

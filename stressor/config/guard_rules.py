@@ -1,4 +1,4 @@
-"""The `guard` part of a phase file: when guards kill by themselves."""
+"""The `guard` section."""
 
 from collections.abc import Iterator
 
@@ -7,16 +7,16 @@ from stressor.config.yamlfile import did_you_mean
 from stressor.model import TRIP_LIMITS, Trip, TripLimit
 
 BEAT_MIN_S, BEAT_MAX_S = 2.0, 30.0
-"""A beat goes out once a second: below 2 s a pause of the decider's machine kills, and above 30 s
-the beat is no limit any more."""
+"""Heartbeats are sent every second. Below 2 s, a pause of the controller's machine would kill the load; above 30 s the
+timeout protects nothing."""
 ETCD_WINDOW_MIN_S = 15.0
-"""The guard asks etcd every 5 s, 2 s for an answer: two looks may fail before silence is one."""
+"""The guard polls etcd every 5 s with a 2 s timeout. This window tolerates two failed polls."""
 WINDOW_MAX_S = 300.0
-"""The guard's own limit, and no limit that watches longer saves anybody."""
+"""The longest window that the guard accepts."""
 
 
 def beat_s(value: object) -> float:
-    """Seconds of the beat time-out. Raises ValueError."""
+    """Parse the heartbeat timeout into seconds. Raises ValueError."""
     seconds = duration_s(value)
     if not BEAT_MIN_S <= seconds <= BEAT_MAX_S:
         raise ValueError(f"{seconds:g}s is not between {BEAT_MIN_S:g}s and {BEAT_MAX_S:g}s")
@@ -24,8 +24,7 @@ def beat_s(value: object) -> float:
 
 
 def trip_limits(value: object) -> tuple[TripLimit, ...]:
-    """The limits under `limits`: the defaults, without those that are `off`, with what the file
-    says of the others. Raises ValueError with every mistake."""
+    """Apply the entries under `limits` to the defaults. Raises ValueError that lists every error."""
     if not isinstance(value, dict):
         raise ValueError("must be a mapping of limits to `off`, or to `above` and `window`")
     mistakes = [text for name, entry in value.items() for text in _mistakes(name, entry)]
@@ -53,7 +52,7 @@ def _mistakes(name: object, entry: object) -> Iterator[str]:
     if _off(entry):
         return
     if not isinstance(entry, dict) or not set(entry) <= {"above", "window"}:
-        yield f"`{name}` is `off`, or has `above` and `window`"
+        yield f"`{name}` must be `off`, or a mapping with `above` and `window`"
         return
     try:
         known = {limit.trip: limit for limit in TRIP_LIMITS}
@@ -63,21 +62,20 @@ def _mistakes(name: object, entry: object) -> Iterator[str]:
         return
     least_s = ETCD_WINDOW_MIN_S if limit.trip is Trip.ETCD_FSYNC else 1.0
     if not least_s <= limit.window_s <= WINDOW_MAX_S:
-        yield f"`{name}`: `window` is {least_s:g}s to {WINDOW_MAX_S:g}s"
+        yield f"`{name}`: `window` must be {least_s:g}s to {WINDOW_MAX_S:g}s"
     if limit.above is not None and not 0.001 <= limit.above <= _ceiling(limit.trip):
-        yield f"`{name}`: `above` is not within 0.001 and {_ceiling(limit.trip):g}"
+        yield f"`{name}`: `above` must be between 0.001 and {_ceiling(limit.trip):g}"
 
 
 def _ceiling(trip: Trip) -> float:
-    """A whole share; or 8 s, the last bound of etcd's histogram, which is long for a disk, too."""
+    """Return 8 s (etcd's last histogram bucket) for latencies, and 1 for ratios."""
     return 8.0 if trip in (Trip.FLUSH, Trip.ETCD_FSYNC) else 1.0
 
 
 def _limit(trip: Trip, entry: dict[str, object], default: TripLimit | None) -> TripLimit:
-    """Raises ValueError for a value without the right unit, and for a missing one that has no
-    default."""
+    """Raises ValueError for a wrong unit, or for a missing value that has no default."""
     if default is None and set(entry) != {"above", "window"}:
-        raise ValueError("it has no default: write `above` and `window`")
+        raise ValueError("this limit has no default: set both `above` and `window`")
     above = None if default is None else default.above
     window_s = 0.0 if default is None else default.window_s
     if "above" in entry:

@@ -1,12 +1,14 @@
-"""A list of hosts as people keep one: a text file with one host a line.
+"""Read hosts for `stressor init` from a host list or from another tool's Ansible inventory.
+
+A host list has one host per line:
 
     cp1  192.0.2.11                          # a name and an address, then user and port
     cp2  192.0.2.12  ops  2222
     ops@192.0.2.13:2222                      # without a name, the address is the name
     w1   192.0.2.21  group=workers  stressor_host_key="ssh-ed25519 AAAA..."
 
-`key=value` gives a host any variable of the inventory that is one word, and `group=` its group.
-Nothing is asked of DNS, and no range is written out. docs/inventory.md has the whole form.
+`key=value` sets a scalar inventory variable, and `group=` the group. Names are not resolved and ranges are not
+expanded. See docs/inventory.md.
 """
 
 import ipaddress
@@ -28,18 +30,17 @@ _END = re.compile(
 )
 _GROUP = "group"
 _NAME_LENGTH = 253
-"""Of a DNS name (RFC 1035); YAML takes no key beyond 1024."""
+"""The DNS limit (RFC 1035). YAML keys are limited to 1024."""
 _LINE_LENGTH = 16_384
 _USED = frozenset({"all", "ungrouped", *ROLES}) - {"etcd"}
 
 
 @dataclass(frozen=True, slots=True)
 class Described:
-    """A host as its owner describes it, in a list or in an Ansible inventory.
+    """A host as given in a host list or an Ansible inventory.
 
-    `address` None: none that is an IP address, and `told_address` is what stands there instead.
-    `roles` empty: nobody said. `etcd`: it was said to carry an etcd. `variables` are those that the
-    inventory writes for it, without `ansible_host`. `origin` is where it stands, as `file:line`.
+    `address` is None if `raw_address` is not an IP address. `roles` is empty if unspecified. `variables` excludes
+    `ansible_host`. `origin` is `file:line`.
     """
 
     name: str
@@ -61,27 +62,24 @@ class _End:
 
 
 def name_flaw(name: str) -> str | None:
-    """Why no inventory can call a host so; None when it can."""
+    """Return why `name` is not a valid host name, or None."""
     if not name.strip() or name != name.strip() or not name.isprintable():
-        return "is no printable word"
+        return "is empty, padded with spaces or not printable"
     if len(name) > _NAME_LENGTH:
         return f"is longer than {_NAME_LENGTH} characters"
     if is_range(name) or "[" in name or "]" in name:
-        return "is a range: name each host on a line of its own"
+        return "is a range: list one host per line"
     if has_port(name):
         return "has a port: write `name address user port`"
     if any(sign in name for sign in ("{{", "{%", "{#")):
-        return "is a Jinja template: write it out"
+        return "is a Jinja template: use a literal name"
     if name in _USED or name == "<<":
-        return "is a word that inventories use otherwise: choose another name"
+        return "is reserved in inventories: choose another name"
     return describe_unsafe_name(name)
 
 
 def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
-    """The hosts in the text of the file that messages call `shown`, in its order.
-
-    Raises ConfigError with every mistake of every line; for a list without any host, too.
-    """
+    """Parse a host list. Raises ConfigError with every error, or if the list is empty."""
     mistakes: list[Mistake] = []
     found: list[tuple[int, Described]] = []
     for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
@@ -93,10 +91,10 @@ def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
             if words:
                 found.append((number, _host(words, f"{shown}:{number}")))
         except _Wrong as wrong:
-            mistakes += (Mistake(number, one) for one in wrong.told)
+            mistakes += (Mistake(number, one) for one in wrong.messages)
     mistakes += _twice(found)
     if not found and not mistakes:
-        mistakes.append(Mistake(1, "names no host: write `name address`, one host a line"))
+        mistakes.append(Mistake(1, "no hosts: add one `name address` line per host"))
     refuse(shown, mistakes)
     return tuple(host for _, host in found)
 
@@ -114,16 +112,15 @@ def describe_ambiguous_users(hosts: Iterable[Described]) -> tuple[str, ...]:
 
 
 class _Wrong(Exception):
-    """What is wrong in one line."""
+    """The errors in one line."""
 
     def __init__(self, *told: str) -> None:
         super().__init__(*told)
-        self.told = told
+        self.messages = told
 
 
 def _words(line: str) -> Iterator[str]:
-    """The words before a comment, which begins with a `#` that stands at the start of a word.
-    Quotes keep spaces in a word, and are kept here."""
+    """Yield tokens up to a `#` that starts a token. Quotes group spaces and are preserved."""
     place = 0
     while (place := len(line) - len(line[place:].lstrip())) < len(line):
         if line[place] == "#":
@@ -170,7 +167,7 @@ def _host(words: tuple[str, ...], origin: str) -> Described:
 
 
 def _beginning(words: list[str], told: list[str]) -> tuple[str, _End, list[str]]:
-    """The name, the address, and the words behind them."""
+    """Return the name, the endpoint and the remaining tokens."""
     alone = _end(words[0])
     name = words[0] if alone is None else alone.address
     flaw = name_flaw(name)
@@ -179,21 +176,21 @@ def _beginning(words: list[str], told: list[str]) -> tuple[str, _End, list[str]]
     if alone is not None:
         return name, alone, words[1:]
     if len(words) == 1:
-        raise _Wrong(*told, f"`{words[0]}` needs an IP address: abort asks no DNS")
+        raise _Wrong(*told, f"`{words[0]}` needs an IP address, because abort must work without DNS")
     end = _end(words[1])
     if end is None:
-        raise _Wrong(*told, f"`{words[1]}` is no IP address: abort asks no DNS")
+        raise _Wrong(*told, f"`{words[1]}` is not an IP address: abort must work without DNS")
     return words[0], end, words[2:]
 
 
 def _end(word: str) -> _End | None:
-    """`[user@]address[:port]`; an IPv6 address with a port stands in brackets. None for others."""
+    """Parse `[user@]address[:port]`, or return None. An IPv6 address with a port needs brackets."""
     match = _END.fullmatch(word)
     if match is None:
         return None
     bare = match["bare"]
     if bare is not None:
-        # Without brackets the last part of an IPv6 address is no port.
+        # Without brackets, the last part of an IPv6 address is not a port.
         bare = word.rpartition("@")[2]
     try:
         address = str(ipaddress.ip_address(str(match["six"] or match["four"] or bare)))
@@ -210,7 +207,7 @@ def _user_and_port(rest: list[str], end: _End, told: list[str]) -> tuple[str | N
         elif user is None and port is None and "@" not in word:
             user = word
         else:
-            told.append(f"`{word}` is one word too many: name, address, user, port, key=value")
+            told.append(f"unexpected `{word}`: the format is name, address, user, port, key=value")
     return user, port
 
 
@@ -235,12 +232,12 @@ def _roles(value: str, told: list[str]) -> dict[str, object]:
         return {}
     roles = frozenset(ROLES[group] for group in groups)
     if Role.BYSTANDER in roles and len(roles) > 1:
-        told.append("a bystander is no part of the cluster: choose one group")
+        told.append("a bystander is not part of the cluster: choose one group")
     return {_GROUP: roles}
 
 
 def _variable(key: str, value: str, told: list[str]) -> dict[str, object]:
-    """The variable as the inventory reads it; what is wrong with it goes to `told`."""
+    """Parse one variable as the inventory would, appending problems to `errors`."""
     if key in REFUSED:
         told.append(f"`{key}` {REFUSED[key]}")
     elif key not in HOST_VARIABLES or key == "ansible_host":
@@ -262,9 +259,9 @@ def _twice(found: list[tuple[int, Described]]) -> Iterator[Mistake]:
     for line, host in found:
         first = names.setdefault(host.name, line)
         if first != line:
-            yield Mistake(line, f"host `{host.name}` stands on line {first} already")
+            yield Mistake(line, f"host `{host.name}` is already defined on line {first}")
             continue
         way = (host.address, host.variables.get("ansible_port", 22))
         first = ways.setdefault(way, line)
         if first != line:
-            yield Mistake(line, f"{host.address} is the address on line {first} already")
+            yield Mistake(line, f"{host.address} is already used on line {first}")

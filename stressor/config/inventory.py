@@ -1,7 +1,7 @@
-"""Inventories: an Ansible inventory in YAML becomes the hosts of a cluster and its bystanders.
+"""Validate an Ansible inventory and convert it to the hosts of a cluster and its bystanders.
 
-The same file serves `ansible-playbook`. Only what stressor needs is read; whatever it needs and
-cannot read is an error with its line, so that no host goes missing in silence.
+The same file works with `ansible-playbook`. Anything that stressor needs but cannot read is an error with a line
+number, so that no host is dropped silently.
 """
 
 import os
@@ -25,19 +25,18 @@ ROLES: Mapping[str, Role] = {
     "bystanders": Role.BYSTANDER,
     "etcd": Role.ETCD,
 }
-"""The groups that mean something here; a host is in one through its child groups, too."""
+"""The groups that stressor recognises. Membership includes child groups."""
 
 _SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
-"""Groups such as `etcd1` or `etcds` are common, and are no misspelling of `etcd`."""
+"""Groups such as `etcd1` or `etcds` are common, and are not misspellings of `etcd`."""
 _READ = (*HOST_VARIABLES, *CLUSTER_VARIABLES)
 _BESIDE = ("group_vars", "host_vars")
 
 
 def load_inventory(path: Path) -> Inventory:
-    """The inventory in the file at `path`. Raises ConfigError with all mistakes.
+    """Load a plain YAML inventory. Raises ConfigError with every error.
 
-    `ansible_user` is root where nobody says otherwise. Paths of keys, known hosts and kubeconfig
-    may start with `~`; relative ones are relative to the inventory's folder.
+    `ansible_user` defaults to root. Local paths may start with `~` or be relative to the inventory.
     """
     document = read_yaml(path)
     groups = read_groups(document)
@@ -45,10 +44,7 @@ def load_inventory(path: Path) -> Inventory:
 
 
 def inventory_of(path: Path, groups: Groups, more: Iterable[Mistake] = ()) -> Inventory:
-    """The inventory that `groups`, read from `path` in whatever way, describe.
-
-    Raises ConfigError with all their mistakes, those in `more`, and those found here.
-    """
+    """Build the inventory from `groups`. Raises ConfigError with their errors, `extra_errors` and its own."""
     reading = _Reading(path, groups)
     mistakes = [*groups.mistakes, *more]
     cluster = reading.cluster(mistakes)
@@ -74,7 +70,7 @@ def inventory_of(path: Path, groups: Groups, more: Iterable[Mistake] = ()) -> In
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """Variables to values. Readers return what is right and add what is wrong to `mistakes`."""
+    """Converts variables to model values. Methods return what is valid and append the rest to `errors`."""
 
     path: Path
     groups: Groups
@@ -133,14 +129,14 @@ class _Reading:
         return roles if external and Role.BYSTANDER not in roles else roles - {Role.ETCD}
 
     def path_of(self, value: object) -> str | None:
-        """A path on this machine, absolute from here on: abort may run in another folder."""
+        """Make a local path absolute, because abort may run in another directory."""
         if value is None:
             return None
         folder = self.path if self.path.is_dir() else self.path.parent
         return os.path.abspath(folder / os.path.expanduser(str(value)))
 
     def _routes(self, found: Mapping[str, object]) -> tuple[Route, ...]:
-        """Ansible's own way in first, then the further ones in their order."""
+        """Return the route from Ansible's variables, then the fallback routes in order."""
         own = self._route(found)
         own = replace(own, jumps=self._jumps(routes.jumps_of(found), own))
         further = found.get("stressor_routes", ())
@@ -153,7 +149,7 @@ class _Reading:
 
     def _jumps(self, hops: object, own: Route) -> tuple[Route, ...]:
         assert isinstance(hops, tuple)
-        # A port is the machine's own, as its key is: neither is taken over.
+        # The port and the host key are specific to a machine, so they are not inherited.
         default = replace(own, port=22)
         return tuple(routes.route(hop, default, self.path_of, ()) for hop in hops)
 
@@ -178,7 +174,7 @@ class _Reading:
 
 
 def _of_host(name: str, mistake: Mistake) -> Mistake:
-    """The mistake, with the host's name where no line tells whose it is."""
+    """Add the host's name to an error that has no line number."""
     return mistake if mistake.line else Mistake(0, f"host `{name}`: {mistake.message}")
 
 
@@ -198,7 +194,7 @@ def _values(
 
 
 def _not_read(variables: Mapping[str, Variable]) -> Iterator[Mistake]:
-    """Variables that would change how a host is reached, and names one letter off."""
+    """Yield errors for unsupported connection variables and for misspelled names."""
     for name, variable in variables.items():
         if name in _READ:
             continue
@@ -217,7 +213,7 @@ def _only(name: str, variable: Variable) -> Iterator[Mistake]:
         yield Mistake(variable.line, f"`{name}`: {error}")
         return
     if value not in ONLY[name]:
-        message = f"`{name}` is `{value}`: stressor only does {', '.join(ONLY[name])}"
+        message = f"`{name}` is `{value}`: stressor only supports {', '.join(ONLY[name])}"
         yield Mistake(variable.line, message)
 
 
@@ -226,18 +222,18 @@ def _misplaced(groups: Groups) -> Iterator[Mistake]:
     for variables in (*scopes, *groups.host_vars.values()):
         for name in CLUSTER_VARIABLES:
             if name in variables:
-                message = f"`{name}` is one for the whole cluster: set it in the vars of `all`"
+                message = f"`{name}` applies to the whole cluster: set it in the vars of `all`"
                 yield Mistake(variables[name].line, message)
 
 
 def _whole(groups: Groups, hosts: tuple[Host, ...], cluster: Mapping[str, object]) -> Iterator[Mistake]:
-    """What only shows when all hosts are looked at together."""
+    """Run the checks that span all hosts."""
     if not any(Role.CONTROL_PLANE in host.roles for host in hosts):
-        yield Mistake(groups.top_line, "no host is in group `control_plane`: nothing would be watched")
+        yield Mistake(groups.top_line, "no host is in group `control_plane`: add one, or nothing can be monitored")
     for name in groups.groups:
         if name not in ROLES and get_close_matches(name, _SPELL_CHECKED_GROUPS, n=1, cutoff=0.8):
             hint = did_you_mean(name, ROLES)
-            yield Mistake(groups.group_lines[name], f"group `{name}` means nothing{hint}")
+            yield Mistake(groups.group_lines[name], f"group `{name}` is not a recognised group{hint}")
     for host in hosts:
         if (problem := describe_unsafe_name(host.name)) is not None:
             yield Mistake(groups.host_lines[host.name], f"host name `{host.name}` {problem}")
@@ -250,7 +246,7 @@ def _whole(groups: Groups, hosts: tuple[Host, ...], cluster: Mapping[str, object
             yield Mistake(groups.host_lines[host.name], message)
     if any(Role.BYSTANDER in h.roles for h in hosts) and "stressor_bystanders_none" in cluster:
         line = groups.groups["all"].vars["stressor_bystanders_none"].line
-        yield Mistake(line, "`stressor_bystanders_none` is set, and there are bystanders")
+        yield Mistake(line, "`stressor_bystanders_none` is set, but bystanders are listed: keep one")
     yield from _same_address(groups, hosts)
 
 
@@ -260,13 +256,15 @@ def _same_address(groups: Groups, hosts: tuple[Host, ...]) -> Iterator[Mistake]:
         route = host.routes[0]
         first = seen.setdefault((route.address, route.port), host.name)
         if route.address and first != host.name:
-            message = f"hosts `{first}` and `{host.name}` have one address, {route.address}"
+            message = f"hosts `{first}` and `{host.name}` have the same address, {route.address}"
             yield Mistake(groups.host_lines[host.name], message)
 
 
 def find_unread_variables(path: Path) -> Iterator[Mistake]:
-    """Ansible also reads group_vars/ and host_vars/ beside an inventory; stressor does not. Where
-    they hold something that it would have needed, that must not pass in silence."""
+    """Yield an error for each file in group_vars/ or host_vars/ that sets a variable that stressor needs.
+
+    Ansible reads those directories; the plain YAML loader does not.
+    """
     for folder in _BESIDE:
         for file in sorted((path.parent / folder).rglob("*")):
             needed = _needed_in(file) if file.is_file() else None

@@ -1,4 +1,4 @@
-"""Finding and reading the files of an inventory, group_vars and host_vars included, with limits."""
+"""Find and read the files of an inventory, including group_vars and host_vars, within size limits."""
 
 import codecs
 import os

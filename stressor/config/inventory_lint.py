@@ -1,4 +1,4 @@
-"""Variables that Ansible would drop or misread without a warning, found in the outline."""
+"""Detect misspelled variables, and variables that Ansible would silently drop or misread."""
 
 import ast
 import re
@@ -33,8 +33,8 @@ def find_inline_comments(outline: Outline) -> Iterator[Mistake]:
             noun = "user name" if item.name == "ansible_user" else "valid value"
             yield _locate(
                 item,
-                f"`{item.name}`: `{value}` is no {noun}: in a :vars section a comment "
-                "is part of the value; move the comment to a line of its own",
+                f"`{item.name}`: `{value}` is not a {noun}: in a :vars section a comment "
+                "is part of the value; move the comment to a separate line",
             )
 
 
@@ -51,7 +51,7 @@ def find_misspellings(outline: Outline) -> Iterator[Mistake]:
 
 
 def find_ignored_protection(path: Path, outline: Outline, groups: Groups) -> Iterator[Mistake]:
-    """Each place that asks for protection, if the inventory at `path` ends up unprotected."""
+    """Yield each attempt to set `protected`, if the inventory at `path` ends up unprotected."""
     variable = groups.groups["all"].vars.get(PROTECTED) if "all" in groups.groups else None
     effective = None if variable is None else parse_flag(variable.value)
     if effective:

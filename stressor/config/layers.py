@@ -1,7 +1,9 @@
-"""Where a setting may stand (options, environment, three files), and reading it there.
+"""Resolve settings from options, STRESSOR_* variables, the project, user and system files, and defaults.
 
-A project file decides which cluster gets load. So a file that somebody else may write is refused,
-not passed over: without it another inventory would win, and nobody would have said so.
+The project file selects the cluster that gets load. A file that other users can write is therefore rejected, not
+skipped: skipping it would silently select another inventory.
+
+Emergency commands never import this module, which is why the state directory cannot be set in a file.
 """
 
 import os
@@ -24,22 +26,21 @@ from stressor.system import exists
 PROJECT_FILE = "stressor.yaml"
 SYSTEM_FILE = Path("/etc/stressor/config.yaml")
 CONFIG_VARIABLE = "STRESSOR_CONFIG"
-"""Names the project file instead of a search; whoever names it vouches for it."""
+"""Names the project file explicitly. That file's permissions are not checked."""
 ELECTION_TIMEOUT_S = 1.0
 """etcd's default, as kubeadm leaves it."""
 _PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
-"""In a URL as SQLAlchemy reads it, where a password may have any letter, or as one of libpq's
-parameters."""
+"""Matches a password in a SQLAlchemy URL (any characters) or in a libpq parameter."""
 STATE_ELSEWHERE = (
-    "`state` is not read from files, because an abort reads none and would look elsewhere: export STRESSOR_STATE=FOLDER"
+    "`state` cannot be set in a file, because `stressor abort` reads no config files: export STRESSOR_STATE=FOLDER"
 )
 
 Value = str | float
-"""Seconds where the key is a time, else text."""
+"""Seconds for a duration, otherwise text."""
 
 
 class Layer(StrEnum):
-    """Highest first: what a layer says beats all below it."""
+    """Sources of settings, highest precedence first."""
 
     FLAG = "flag"
     ENVIRONMENT = "environment"
@@ -51,7 +52,7 @@ class Layer(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Who said it: an option, `$VARIABLE` or a file's path, with its line (0: it has none)."""
+    """The source of a value: an option, `$VARIABLE`, or a file and line (0 if none)."""
 
     layer: Layer
     name: str = ""
@@ -65,7 +66,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """A value and who said it; None: nobody said one, and there is no default."""
+    """A value and its source. None means unset, with no default."""
 
     value: Value | None
     origin: Origin
@@ -73,8 +74,7 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """One setting. `read` raises ValueError with the remedy. `meaning` is what holds when nothing
-    is set and there is no default value."""
+    """Definition of a setting. `parse` raises ValueError. `unset_meaning` describes the behaviour when unset."""
 
     name: str
     flag: str
@@ -89,7 +89,7 @@ class Key:
         return f"STRESSOR_{self.name.upper()}"
 
     def shown(self, value: Value | None) -> str:
-        """The value as a config file may have it."""
+        """Format the value as in a config file."""
         if value is None:
             return f"({self.meaning})"
         return f"{format_number(value, 15)}s" if isinstance(value, float) else value
@@ -101,47 +101,46 @@ def _timeout_s(value: object) -> float:
 
 def _positive_s(seconds: float) -> float:
     if not 0 < seconds < float("inf"):
-        raise ValueError(f"{seconds:g} s is no time-out: it must be above 0")
+        raise ValueError(f"timeout is {seconds:g} s: it must be above 0")
     return seconds
 
 
 def _level(value: object) -> str:
     word = text(value)
     if word not in tuple(Level):
-        raise ValueError(f"`{word}` is no level: use one of {', '.join(Level)}")
+        raise ValueError(f"`{word}` is not a log level: use one of {', '.join(Level)}")
     return word
 
 
 def _store(value: object) -> str:
-    """A URL ends up in process lists, logs and `config view`."""
+    """Reject passwords, because the URL appears in process lists, logs and `config view`."""
     where = text(value)
     if _PASSWORD.search(where):
-        raise ValueError("no password in a URL: write it into ~/.pgpass, or set PGPASSWORD")
+        raise ValueError("the URL contains a password: move it to ~/.pgpass, or set PGPASSWORD")
     return where
 
 
 KEYS = (
     Key("election_timeout", "--election-timeout", _timeout_s, ELECTION_TIMEOUT_S),
-    Key("history", "--store", _store, meaning="history.db in the state folder", is_path=True),
+    Key("history", "--store", _store, meaning="history.db in the state directory", is_path=True),
     Key("image", "--image", text, meaning="stressor_load_image of the inventory"),
-    Key("inventory", "--inventory", text, meaning="none: name one", is_path=True),
+    Key("inventory", "--inventory", text, meaning="not set", is_path=True),
     Key("log_file", "--log-file", text, meaning="none", is_path=True),
     Key("log_level", "-v, -q", _level, Level.WARNING.value),
 )
-"""Every key that a file may have, by name."""
+"""Every key that a config file may set."""
 KEY_NAMES = tuple(key.name for key in KEYS)
 
 
 def read_flag(key: Key, value: object) -> Value:
-    """The value of an option: a number is in seconds there, files and the environment write the
-    unit. Raises ValueError."""
+    """Parse an option's value. A bare number means seconds here; files and variables need a unit."""
     return _positive_s(value) if isinstance(value, float) else key.read(value)
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigFile:
-    """A file that counts or would count. `path` is None where no project file was found. `trusted`:
-    the operator named it, so who may write it is not asked."""
+    """A candidate config file. `path` is None if no project file was found. `trusted` skips the permission check,
+    because the operator named the file."""
 
     layer: Layer
     path: Path | None
@@ -150,8 +149,7 @@ class ConfigFile:
 
 
 def config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE) -> tuple[ConfigFile, ...]:
-    """The project's, the user's and the system's file, in this order. Raises ConfigError for a
-    place that cannot be looked at."""
+    """Return the project, user and system files. Raises ConfigError if a path is inaccessible."""
     user = _user_file(env)
     return (
         _project(env.get(CONFIG_VARIABLE), cwd),
@@ -161,8 +159,10 @@ def config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM
 
 
 def find_project(cwd: Path) -> Path | None:
-    """The nearest `stressor.yaml` in `cwd` or above, up to the first folder that holds `.git`
-    (a project ends there), else up to the root. Folders that cannot be looked into have none."""
+    """Find the nearest `stressor.yaml` in `cwd` or above, stopping at a directory that holds `.git`.
+
+    Inaccessible directories are skipped.
+    """
     for folder in (cwd, *cwd.parents):
         try:
             if (folder / PROJECT_FILE).is_file():
@@ -183,14 +183,13 @@ def _project(named: str | None, cwd: Path | None) -> ConfigFile:
 
 
 def _user_file(env: Mapping[str, str]) -> Path:
-    """A relative XDG folder is ignored, as the XDG Base Directory Specification asks."""
+    """Ignore a relative XDG_CONFIG_HOME, as the XDG Base Directory Specification requires."""
     base = env.get("XDG_CONFIG_HOME", "")
     folder = Path(base) if base.startswith("/") else home(env) / ".config"
     return folder / "stressor" / "config.yaml"
 
 
 def home(env: Mapping[str, str]) -> Path:
-    """The operator's home folder."""
     return Path(env["HOME"]) if env.get("HOME") else Path("~").expanduser()
 
 
@@ -202,32 +201,30 @@ def _exists(path: Path) -> bool:
 
 
 def permission_flaw(owner_uid: int, mode: int, folder_mode: int, own_uid: int) -> str | None:
-    """Why a config file cannot be believed, as the rest of a line that begins with its path."""
+    """Return why a config file is untrusted, as text to follow its path, or None."""
     if owner_uid not in (0, own_uid):
         return (
-            f"belongs to uid {owner_uid}, and would decide for you which cluster gets load: "
-            f"make it yours (chown), or vouch for it: export {CONFIG_VARIABLE}=FILE"
+            f"is owned by uid {owner_uid}, who could choose the cluster that gets load: "
+            f"chown it to yourself, or trust it with export {CONFIG_VARIABLE}=FILE"
         )
     if mode & stat.S_IWOTH:
-        return "may be written by anybody: chmod o-w it"
+        return "is world-writable: chmod o-w it"
     if folder_mode & stat.S_IWOTH and not folder_mode & stat.S_ISVTX:
-        return "may be replaced by anybody: chmod o-w its folder"
+        return "is in a world-writable directory: chmod o-w the directory"
     return None
 
 
 def group_warning(file: ConfigFile) -> str | None:
-    """A word on a file that its group may write: usual where each user has an own group, and not
-    seen from the mode whether it is so here."""
+    """Return a warning for a group-writable file. Not an error, because per-user groups are common."""
     if file.path is None or file.trusted or not file.exists:
         return None
     if file.path.stat().st_mode & stat.S_IWGRP:
-        return f"{file.path}: may be written by its group: chmod g-w it"
+        return f"{file.path}: is group-writable: chmod g-w it"
     return None
 
 
 def read_file(file: ConfigFile, env: Mapping[str, str]) -> dict[str, Given]:
-    """What the file sets, by key; nothing where it does not exist or has comments only. Raises
-    ConfigError with every mistake in it."""
+    """Return the values that a file sets, by key. Raises ConfigError that lists every error."""
     path = file.path
     if path is None or not file.exists:
         return {}
@@ -258,7 +255,7 @@ def _blank(text: str) -> bool:
 
 
 def _take(document: Document, file: ConfigFile, env: Mapping[str, str], given: dict[str, Given]) -> Iterator[Mistake]:
-    """Puts what is right into `given`, and tells what is wrong."""
+    """Add valid entries to `values`, and yield an error for each invalid one."""
     if not isinstance(document.data, dict):
         yield Mistake(document.line(()), "the file must be a mapping of names to values")
         return
@@ -285,8 +282,7 @@ def _unknown(name: str) -> str:
 
 
 def _beside(document: str, written: str, env: Mapping[str, str]) -> str:
-    """A path in a file is relative to that file; `~/` is the home folder, no shell was there. A URL
-    stays as it is."""
+    """Resolve a path relative to the config file and expand `~/`. URLs are unchanged."""
     if "://" in written:
         return written
     if written.startswith("~/"):

@@ -1,9 +1,8 @@
-"""The ways into a host beyond Ansible's own variables: further routes, and jump hosts.
+"""Fallback routes and jump hosts.
 
-`stressor_routes` is a list of mappings, `stressor_jumps` one of mappings or of `USER@IP:PORT`. What
-a route or a jump does not say is taken from the host's own variables, but for the host key: each
-machine has its own. A ProxyJump in `ansible_ssh_common_args` or `ansible_ssh_extra_args` is read
-where it is plain; anything else there is refused, never dropped.
+`stressor_routes` is a list of mappings; `stressor_jumps` also accepts `USER@IP:PORT`. Omitted fields are inherited from
+the host, except the host key. A plain ProxyJump in `ansible_ssh_common_args` or `ansible_ssh_extra_args` is supported;
+anything else there is an error.
 """
 
 import re
@@ -48,7 +47,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """A further route as it was written: its end, and its jumps (None: those of the host)."""
+    """An entry of `stressor_routes`. `jumps` is None to inherit the host's."""
 
     end: Hop
     jumps: tuple[Hop, ...] | None
@@ -63,20 +62,20 @@ class CephPools:
 
 
 def ways(value: object) -> tuple[Way, ...]:
-    """`stressor_routes`. Raises ValueError with all mistakes."""
+    """Parse `stressor_routes`. Raises ValueError with every error."""
     return _each("route", _items(value, "{address: 10.0.1.7, user: rescue}"), _way)
 
 
 def hops(value: object) -> tuple[Hop, ...]:
-    """`stressor_jumps`, outermost first. Raises ValueError with all mistakes."""
+    """Parse `stressor_jumps`, outermost first. Raises ValueError with every error."""
     return _each("jump", _items(value, "ops@192.0.2.1:22"), _hop)
 
 
 def words(value: object) -> tuple[str, ...]:
-    """An argv as a list: no shell ever reads it. Raises ValueError with all mistakes."""
+    """Parse a command given as a list. Raises ValueError with every error."""
     if isinstance(value, str):
-        raise ValueError(f"must be a list of words, as no shell is used: [{_as_list(value)}]")
-    found = _each("word", _items(value, "openstack, server, stop, node1"), text)
+        raise ValueError(f"must be a list of arguments, because no shell is used: [{_as_list(value)}]")
+    found = _each("argument", _items(value, "openstack, server, stop, node1"), text)
     if not found:
         raise ValueError("is empty: name the command, or leave it out")
     return found
@@ -116,8 +115,10 @@ def _as_list(command: str) -> str:
 
 
 def proxy_jump(value: object) -> tuple[Hop, ...]:
-    """The jumps in arguments of ssh that hold nothing else. Raises ValueError, which names what
-    else they hold: stressor dials by itself, and would do without it."""
+    """Parse ssh arguments that hold only a ProxyJump.
+
+    Raises ValueError for any other option, because stressor connects by itself and would ignore it.
+    """
     given = text(value)
     try:
         options = tuple(_options(shlex.split(given)))
@@ -126,18 +127,17 @@ def proxy_jump(value: object) -> tuple[Hop, ...]:
     lists = [jumps for jumps, _ in options if jumps is not None]
     others = [words for jumps, words in options if jumps is None]
     if others:
-        how = "is read only where it is -J or -o ProxyJump alone: use stressor_jumps, and ansible_*"
-        raise ValueError(f"`{' '.join(others)}` cannot be honoured: it {how}")
+        how = "only -J or -o ProxyJump is read here: use stressor_jumps and the ansible_* variables"
+        raise ValueError(f"`{' '.join(others)}` is not supported: {how}")
     if len(lists) != 1:
-        raise ValueError(f"`{given}` names jump hosts {len(lists)} times: once, with commas")
+        raise ValueError(f"`{given}` names jump hosts {len(lists)} times: give one comma-separated list")
     if lists[0].lower() == "none":
         return ()
     return _each("jump", lists[0].split(","), _hop)
 
 
 def _options(words: Sequence[str]) -> Iterator[tuple[str | None, str]]:
-    """The options among the arguments: its jump hosts where it names some, else None; and how it
-    was written."""
+    """Yield each option's jump hosts (None for other options) and its original text."""
     left = list(words)
     while left:
         word = left.pop(0)
@@ -156,20 +156,19 @@ _JUMPS = ("stressor_jumps", "ansible_ssh_common_args", "ansible_ssh_extra_args")
 
 
 def jumps_of(found: Mapping[str, object]) -> object:
-    """The jumps among a host's values, wherever they were written."""
+    """Return a host's jumps from whichever variable sets them."""
     return next((found[name] for name in _JUMPS if name in found), ())
 
 
 def contradiction(found: Mapping[str, object]) -> tuple[str, str] | None:
-    """The variable that says something else than another one, and what is wrong with it: other
-    jumps than `jumps_of` takes, or a harmless form of the fence command that is none."""
+    """Return (variable, message) if jump variables disagree, or if the fence check equals the fence command."""
     given = [name for name in _JUMPS if name in found]
     for name in given[1:]:
         if found[name] != found[given[0]]:
             return name, f"`{name}` and `{given[0]}` name different jump hosts: keep one of them"
     check = found.get("stressor_fence_check")
     if check is not None and check == found.get("stressor_fence"):
-        message = "is the fence itself, and a drill would run it: name a command that only asks"
+        message = "equals the fence command, which a drill would then run: use a read-only command"
         return "stressor_fence_check", f"`stressor_fence_check` {message}"
     return None
 
@@ -184,11 +183,11 @@ HOST_VARIABLES: Mapping[str, Reader] = {
     "stressor_fence_check": words,
     "stressor_ceph_pools": pools,
 }
-"""Every variable of a host that is read, and how its value must look."""
+"""Every host variable that stressor reads, with its parser."""
 
 
 def route(end: Hop, default: Route, path_of: PathOf, jumps: Iterable[Route]) -> Route:
-    """A hop as a route. What it does not say is `default`'s, but for the pinned key."""
+    """Convert a hop to a route. Omitted fields come from `default`, except the pinned host key."""
     found_port = end.get("port", default.port)
     known = path_of(end["known_hosts"]) if "known_hosts" in end else default.known_hosts_path
     return Route(
@@ -210,8 +209,7 @@ def _items(value: object, example: str) -> list[object]:
 
 
 def _each(what: str, items: Iterable[object], read: Callable[[object], T]) -> tuple[T, ...]:
-    """Every item as `read` reads it. Raises ValueError with the mistakes of all of them, each with
-    the number of its item."""
+    """Parse every item. Raises ValueError with all errors, each prefixed with its item number."""
     found, wrong = list[T](), list[str]()
     for number, item in enumerate(items, 1):
         try:
@@ -247,7 +245,7 @@ def _hop(value: object) -> Hop:
     given = text(value)
     match = _JUMP.fullmatch(given)
     if match is None:
-        raise ValueError(f"`{given}` is no jump host: USER@IP:PORT, or a mapping")
+        raise ValueError(f"`{given}` is not a jump host: use USER@IP:PORT, or a mapping")
     named = {"address": match["six"] or match["four"], "user": match["user"], "port": match["port"]}
     return _mapping({key: one for key, one in named.items() if one is not None})
 

@@ -1,8 +1,7 @@
-"""The shape of a phase file, as pydantic models, and pydantic's complaints in an operator's words.
+"""Pydantic models and per-field validation of a phase file, and readable messages for pydantic errors.
 
-pydantic stays inside this package: the models here are read once and turned into the records of
-`stressor.model`. Every check that needs one field only is made here, so that one pass over a file
-finds all of them; checks over several fields are in `phases`.
+The models are read once and converted to `stressor.model` records. Single-field checks live here so that one pass finds
+them all; checks across fields are in `plan.phase_file`.
 """
 
 from collections.abc import Mapping
@@ -18,7 +17,7 @@ from stressor.config.yamlfile import Place, did_you_mean
 from stressor.model import TRIP_LIMITS, GateAction, GuardRules, ParamValue, TripLimit
 
 DEADLINE_LIMIT_S = 24 * 3600.0
-"""No load is planned for longer in one step: a forgotten run must end within a day."""
+"""Longest step deadline, so that a forgotten run ends within a day."""
 
 Name = Annotated[str, StringConstraints(pattern=r"^[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?$")]
 Duration = Annotated[float, BeforeValidator(duration_s)]
@@ -30,7 +29,7 @@ def _one_empty_step() -> list[Params]:
 
 
 class Strict(BaseModel):
-    """Unknown keys and other types are mistakes."""
+    """Base model that rejects unknown keys and does not coerce types."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -50,7 +49,7 @@ class PlacementEntry(Strict):
 
 
 class TolerationEntry(Strict):
-    """Kubernetes' fields of a toleration; `toleration_rules` validates their values."""
+    """A Kubernetes toleration. `validate_toleration` checks its values."""
 
     key: str = ""
     operator: str = ""
@@ -88,15 +87,14 @@ class PhaseEntry(Strict):
 
 
 class GuardEntry(Strict):
-    """When guards kill by themselves. A limit that is `off` is not held; one that is not named is
-    held by its default."""
+    """Limits at which a guard kills the load. `off` disables a limit; an omitted one keeps its default."""
 
     beat: Annotated[float, BeforeValidator(beat_s)] = GuardRules().beat_timeout_s
     limits: Annotated[tuple[TripLimit, ...], BeforeValidator(trip_limits)] = TRIP_LIMITS
 
 
 class SuiteEntry(Strict):
-    """The whole file."""
+    """The top level of a phase file."""
 
     suite: Name
     baseline: Duration = 0.0
@@ -128,8 +126,10 @@ _TYPES = {
 
 
 def complaint(error: ErrorDetails, parts: Mapping[tuple[str, ...], type[BaseModel]] = _PARTS) -> tuple[Place, str]:
-    """Where a pydantic error stands and what it means, in the words of the file. `parts` are the
-    models of the file by their place, without the numbers of items."""
+    """Return the location of a pydantic error and a message for the user.
+
+    `models` maps each location, without list indexes, to its model.
+    """
     place = _without_unions(error["loc"])
     key = str(place[-1]) if place else "the file"
     if error["type"] == "extra_forbidden":
@@ -149,7 +149,7 @@ def complaint(error: ErrorDetails, parts: Mapping[tuple[str, ...], type[BaseMode
 
 
 def _without_unions(loc: tuple[int | str, ...]) -> Place:
-    """Values of `params` and `steps` are unions; pydantic adds the member's type to the place."""
+    """Remove the union member's type, which pydantic appends to locations in `params` and `steps`."""
     for depth, part in enumerate(loc):
         if part in ("params", "steps") and depth == 2:
             return loc[: depth + (2 if part == "params" else 3)]

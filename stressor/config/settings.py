@@ -1,10 +1,3 @@
-"""The settings of one call: flags, then STRESSOR_*, then project, user and system file, then
-defaults. docs/configuration.md is the table.
-
-Never imported by the verbs of an emergency: those know `lifeline.state_dir` and nothing else. That
-is why the state folder is no key of the files.
-"""
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,17 +21,15 @@ from stressor.errors import ConfigError
 from stressor.lifeline import state_dir
 from stressor.log import Level
 
-NO_INVENTORY = (
-    "no inventory: name one with --inventory FILE or $STRESSOR_INVENTORY, or write `inventory: FILE` into stressor.yaml"
-)
+NO_INVENTORY = "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"
 _NO_FLAGS: Mapping[str, object] = MappingProxyType({})
 _LOUD = ("election_timeout", "image", "inventory")
-"""Keys that change what a run does to which cluster: one from a file is worth a line."""
+"""Keys that decide what a run does to which cluster. A value that comes from a file is announced."""
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One key: what holds, and what it beat, highest first."""
+    """A key's effective value and the values that it overrides, highest precedence first."""
 
     key: Key
     given: Given
@@ -47,8 +38,7 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """Every key of KEYS in its order, the state folder and who said it, and the files that count.
-    `warnings` are lines on files that others may write."""
+    """All settings with their sources, the state directory, the config files, and permission warnings."""
 
     settings: tuple[Setting, ...]
     state_dir: Path
@@ -57,12 +47,10 @@ class Resolved:
     warnings: tuple[str, ...] = ()
 
     def given(self, name: str) -> Given:
-        """What holds for the key `name` of KEYS."""
         return next(one.given for one in self.settings if one.key.name == name)
 
     @property
     def log_file(self) -> Path | None:
-        """The file of the log, None for none."""
         return _path(self.given("log_file").value)
 
     @property
@@ -72,8 +60,7 @@ class Resolved:
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What an operator should see before anything starts: which file decided what, since it
-        may lie far above the folder that the command was called in."""
+        """Warnings, and the values that come from files, which may be far above the working directory."""
         return (
             *self.warnings,
             *(
@@ -86,11 +73,10 @@ class Resolved:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The settings of a verb that needs an inventory.
+    """The settings of a command that needs an inventory.
 
-    `inventory_origin` says where the path came from, for messages about it. `image` is None where
-    the inventory's own counts. `notes` are lines for the operator, none where options and variables
-    said all.
+    `inventory_origin` is the source of the path, for messages. `image` is None to use the inventory's. `notes` are
+    lines to print before starting.
     """
 
     state_dir: Path
@@ -111,8 +97,7 @@ def settings(
     cwd: Path | None = None,
     system: Path = SYSTEM_FILE,
 ) -> Settings:
-    """The settings of one call; `flags` and the rest as for `resolve`. Raises ConfigError as that
-    does, and when nobody named an inventory: guessing which cluster is meant is no default."""
+    """Resolve the settings and require an inventory, so that the cluster is never guessed. Raises ConfigError."""
     given = flags if inventory_flag is None else {**flags, "inventory": inventory_flag}
     found = resolve(env, flags=given, cwd=cwd, system=system)
     inventory = found.given("inventory")
@@ -139,9 +124,10 @@ def resolve(
     cwd: Path | None = None,
     system: Path = SYSTEM_FILE,
 ) -> Resolved:
-    """What holds for every key, and who said it. `flags` has values by key, None or empty for an
-    option that was not given; `cwd` (default: this process's) is where the search for the project
-    file begins. Raises ConfigError with every mistake of every layer."""
+    """Resolve every setting and its source. Raises ConfigError with the errors of all layers.
+
+    `flags` holds option values by key (None or empty if not given). The search for the project file starts in `cwd`.
+    """
     files = config_files(env, cwd or _cwd(), system)
     mistakes: list[str] = []
     layers = [_flags(flags, mistakes), _environment(env, mistakes)]
@@ -154,7 +140,7 @@ def resolve(
 
 
 def _cwd() -> Path | None:
-    """None in a folder that was removed: there is nothing to search in."""
+    """Return None if the working directory was deleted."""
     try:
         return Path.cwd()
     except OSError:

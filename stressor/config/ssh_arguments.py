@@ -1,8 +1,5 @@
-"""Parses the jump hosts out of the ssh arguments of an Ansible inventory, for `stressor init`.
-
-The inventory reader accepts only a plain ProxyJump. Inventories written for other tools often use
-a ProxyCommand, or mix the jump with other options; `init` rewrites these as `stressor_jumps`.
-"""
+"""SSH argument parsing. The inventory reader accepts only a plain ProxyJump; other inventories often use a ProxyCommand
+or mix in more options."""
 
 import getopt
 import re

@@ -1,4 +1,4 @@
-"""Validate a toleration by the API server's rules, and refuse those that are unsafe for load."""
+"""Tolerations: the API server's rules, plus a ban on those that are unsafe for load."""
 
 import re
 from collections.abc import Iterator

@@ -1,7 +1,6 @@
-"""What stressor reads from an inventory's variables: a name, and how its value must look.
+"""The inventory variables that stressor reads, and a parser for each.
 
-Each reader takes the value as written and raises ValueError with the remedy. Vault values and Jinja
-templates are refused by all of them: only Ansible can read those.
+Parsers raise ValueError with a remedy. All reject vault values and Jinja templates, which need Ansible.
 """
 
 import ipaddress
@@ -22,7 +21,7 @@ _TRUE, _FALSE = frozenset({"true", "yes", "on", "1"}), frozenset({"false", "no",
 
 
 class Several(ValueError):
-    """More than one thing is wrong with a value: `messages` are all of them."""
+    """Several errors in one value."""
 
     def __init__(self, messages: Sequence[str]) -> None:
         super().__init__("; ".join(messages))
@@ -30,23 +29,22 @@ class Several(ValueError):
 
 
 def told(error: ValueError) -> tuple[str, ...]:
-    """What a reader found wrong, one message for each mistake."""
     return error.messages if isinstance(error, Several) else (str(error),)
 
 
 def plain(value: object) -> object:
-    """The value, when it needs no other program to be read."""
+    """Return `value` unless it is tagged, a template or missing."""
     if isinstance(value, Opaque):
-        raise ValueError(f"a value tagged `{value.tag}` is not read: stressor has no vault key")
+        raise ValueError(f"a value tagged `{value.tag}` is not supported: stressor has no vault key")
     if isinstance(value, str) and ("{{" in value or "{%" in value):
-        raise ValueError(f"`{value}` is a Jinja template, which is not read: write the value out")
+        raise ValueError(f"`{value}` is a Jinja template, which is not supported: use a literal value")
     if value is None:
         raise ValueError("has no value")
     return value
 
 
 def text(value: object) -> str:
-    """Any text that is not empty."""
+    """Parse non-empty text."""
     value = plain(value)
     if not isinstance(value, str) or not value.strip():
         raise ValueError(f"`{value}` must be text (put it in quotes if it is)")
@@ -54,34 +52,34 @@ def text(value: object) -> str:
 
 
 def user_name(value: object) -> str:
-    """A login name. Those from a directory service may have `@`, a backslash or a space."""
+    """Parse a login name. Directory service names may contain `@`, a backslash or a space."""
     value = text(value)
     if INLINE_COMMENT.search(value) or not value.isprintable():
-        raise ValueError(f"`{value}` is no user name: write the name alone, without a comment")
+        raise ValueError(f"`{value}` is not a valid user name: write the name alone, without a comment")
     return value
 
 
 def address(value: object) -> str:
-    """An IP address: abort never asks DNS."""
+    """Parse an IP address. Host names are rejected because abort must work without DNS."""
     value = text(value)
     try:
         return str(ipaddress.ip_address(value))
     except ValueError as error:
-        remedy = "must be an IP address: abort asks no DNS"
+        remedy = "must be an IP address, because abort must work without DNS"
         raise ValueError(f"`{value}` {remedy}") from error
 
 
 def port(value: object) -> int:
-    """A TCP port, also when written as text."""
+    """Parse a TCP port from a number or text."""
     value = plain(value)
     number = int(value) if isinstance(value, str) and value.isdecimal() else value
     if isinstance(number, bool) or not isinstance(number, int) or not 0 < number < 65536:
-        raise ValueError(f"`{value}` is no port: use 1 to 65535")
+        raise ValueError(f"`{value}` is not a valid port: use 1 to 65535")
     return number
 
 
 def flag(value: object) -> bool:
-    """True or false, also in the words that Ansible takes for them."""
+    """Parse a boolean in any spelling that Ansible accepts."""
     value = plain(value)
     word = str(value).lower()
     if word not in _TRUE | _FALSE:
@@ -90,7 +88,7 @@ def flag(value: object) -> bool:
 
 
 def host_path(value: object) -> str:
-    """An absolute path on a host."""
+    """Parse an absolute path on a host."""
     value = text(value)
     if not value.startswith("/"):
         raise ValueError(f"`{value}` must be an absolute path on the host")
@@ -98,19 +96,19 @@ def host_path(value: object) -> str:
 
 
 def url(value: object) -> str:
-    """An http or https address whose host is an IP address."""
+    """Parse an HTTP(S) URL whose host is an IP address."""
     value = text(value)
     parts = urlsplit(value)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"`{value}` must look like http://127.0.0.1:2381/metrics")
     address(parts.hostname)
     if parts.username is not None:
-        raise ValueError("credentials in an address are not read: no secret is kept")
+        raise ValueError("credentials in a URL are not supported: remove them")
     return value
 
 
 def cluster_name(value: object) -> str:
-    """A name that can be a file's and a label's."""
+    """Parse a name that is valid both as a file name and as a label value."""
     value = text(value)
     if not _CLUSTER.fullmatch(value):
         raise ValueError(f"`{value}` must be lower-case letters, digits, dashes and dots, at most 63")
@@ -118,24 +116,24 @@ def cluster_name(value: object) -> str:
 
 
 def cluster_uid(value: object) -> str:
-    """The UID of a namespace: what names a cluster for its whole life."""
+    """Parse the UID of the kube-system namespace, which identifies a cluster."""
     value = text(value).lower()
     if not _UID.fullmatch(value):
         remedy = "kubectl get ns kube-system -o jsonpath={.metadata.uid}"
-        raise ValueError(f"`{value}` is no UID: {remedy}")
+        raise ValueError(f"`{value}` is not a UID: get it with {remedy}")
     return value
 
 
 def server_id(value: object) -> str:
-    """The id of a server in OpenStack; its name may be another server's tomorrow."""
+    """Parse an OpenStack server ID. Names are rejected because they can be reused."""
     value = text(value).lower()
     if not _UID.fullmatch(value):
-        raise ValueError(f"`{value}` is no server's id: openstack server list")
+        raise ValueError(f"`{value}` is not a server ID: get it with openstack server list")
     return value
 
 
 def plain_name(value: object) -> str:
-    """A name that another program gets as one of its arguments, and may not take for an option."""
+    """Parse a name that is passed to another program and must not look like an option."""
     value = text(value)
     if not _NAME.fullmatch(value):
         raise ValueError(f"`{value}` must be letters, digits, dots, dashes and underscores")
@@ -143,8 +141,7 @@ def plain_name(value: object) -> str:
 
 
 def host_key(value: object) -> str:
-    """A public key as in known_hosts (type and base64, without a comment), or fingerprints of keys
-    (SHA256:…)."""
+    """Parse a known_hosts public key (dropping its comment) or SHA256 fingerprints."""
     parts = text(value).split()
     if parts and all(_FINGERPRINT.fullmatch(part) for part in parts):
         return " ".join(parts)
@@ -154,10 +151,10 @@ def host_key(value: object) -> str:
 
 
 def transport(value: object) -> Transport:
-    """The name of a backend."""
+    """Parse the name of an SSH backend."""
     value = text(value)
     if value not in tuple(Transport):
-        raise ValueError(f"`{value}` is no transport: use one of {', '.join(Transport)}")
+        raise ValueError(f"`{value}` is not a transport: use one of {', '.join(Transport)}")
     return Transport(value)
 
 
@@ -193,24 +190,24 @@ CLUSTER_VARIABLES: Mapping[str, Reader] = {
     "protected": flag,
     "stressor_recover_unattended": flag,
 }
-_KEYS_ONLY = "passwords are not read: log in with a key, and let `sudo -n` work"
+_KEYS_ONLY = "passwords are not supported: use an SSH key and passwordless sudo (`sudo -n`)"
 REFUSED: Mapping[str, str] = {
-    "ansible_ssh_args": "is not read, and would change how the host is reached",
+    "ansible_ssh_args": "is not supported, and would change how the host is reached",
     "ansible_ssh_host": "is an old name: use `ansible_host`",
     "ansible_ssh_port": "is an old name: use `ansible_port`",
     "ansible_ssh_user": "is an old name: use `ansible_user`",
-    "ansible_private_key_file": "is not read: use `ansible_ssh_private_key_file`",
+    "ansible_private_key_file": "is not supported: use `ansible_ssh_private_key_file`",
     "ansible_sudo": "is an old name: use `ansible_become`",
     "ansible_password": _KEYS_ONLY,
     "ansible_ssh_pass": _KEYS_ONLY,
     "ansible_ssh_password": _KEYS_ONLY,
     "ansible_become_pass": _KEYS_ONLY,
     "ansible_become_password": _KEYS_ONLY,
-    "ansible_group_priority": "is not read: give the host the value itself",
+    "ansible_group_priority": "is not supported: set the value on the host",
 }
 ONLY: Mapping[str, tuple[str, ...]] = {
     "ansible_become_method": ("sudo",),
     "ansible_become_user": ("root",),
     "ansible_connection": ("ssh", "smart", "paramiko", "paramiko_ssh"),
 }
-"""Variables that stressor obeys without reading them, as long as they have one of these values."""
+"""Variables that are accepted only with one of these values, which match stressor's behaviour."""

@@ -1,4 +1,4 @@
-"""Recognising misspelled inventory variables, without refusing unrelated ones."""
+"""Variable names."""
 
 import re
 from difflib import get_close_matches
@@ -14,7 +14,7 @@ KNOWN_VARIABLES = (*HOST_VARIABLES, *CLUSTER_VARIABLES)
 _SEPARATORS = re.compile(r"[\W_]+")
 _OWN_PREFIX = re.compile(r"\s*stressor[\W_]", re.IGNORECASE)
 _UNRELATED = frozenset({"projected", "ansiblescpextraargs", "ansiblesftpextraargs"})
-"""Close to a known name, and no misspelling: a Kubernetes volume type, and Ansible's own."""
+"""Similar to a known name but not misspelled: a Kubernetes volume type and two Ansible variables."""
 _PROTECTION_WORDS = re.compile(r"(is|stressor|cluster)*prot{1,2}ec?t(|s|ed|et|ion)(cluster)?")
 
 
@@ -63,7 +63,7 @@ def _find_intended(name: str) -> str | None:
     if word in by_word:
         return by_word[word]
     for known_word, known in by_word.items():
-        # Ansible has many variables of its own, so one edit proves nothing there.
+        # Ansible has many similar variable names, so one edit proves nothing there.
         if not known.startswith("ansible_") and _is_one_edit_apart(word, known_word):
             return known
     return next(iter(get_close_matches(name, KNOWN_VARIABLES, n=1, cutoff=0.9)), None)

@@ -1,8 +1,6 @@
-"""A YAML file as plain data that remembers on which line each part stands.
+"""Load a YAML file as plain data with line numbers, so that errors can be reported as `file:line`.
 
-Both loaders start here, so that every mistake, whoever finds it, can be told as `file:line`.
-Anchors, merge keys and several documents in a file are refused: a value must stand where it is
-read. Values with a tag of their own (`!vault`) become `Opaque`; the loader decides if they matter.
+Anchors, merge keys and multiple documents are rejected. Tagged values (`!vault`) become `TaggedValue`.
 """
 
 import difflib
@@ -22,15 +20,14 @@ _TEXT_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "timestam
 
 @dataclass(frozen=True, slots=True)
 class Opaque:
-    """A value that only another program can read, like an Ansible vault: `tag` says which."""
+    """A value with a custom tag, such as an Ansible vault, that stressor cannot read."""
 
     tag: str
 
 
 @dataclass(frozen=True, slots=True)
 class Mistake:
-    """One thing wrong in a file; `line` counts from 1, 0 where no line is known. `path` names the
-    file where it is another one than that which is read; empty: it is that one."""
+    """A validation error. `line` is 1-based, or 0 if unknown. `path` is set if it is in another file."""
 
     line: int
     message: str
@@ -39,8 +36,7 @@ class Mistake:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where a part of a document comes from that another file has: `path` has it, and `taker`
-    ("suite.yaml:5") is the place that takes it from there."""
+    """The source of included content: the file `path`, included at `included_at` ("suite.yaml:5")."""
 
     path: str
     taker: str
@@ -48,8 +44,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A file's data (dict, list, str, int, float, bool, None, Opaque) and where it stands.
-    `origins` has the places that come from other files."""
+    """Parsed YAML data with line numbers. `origins` holds the locations included from other files."""
 
     path: str
     data: object
@@ -58,19 +53,17 @@ class Document:
     origins: Mapping[Place, Origin] = field(default_factory=dict)
 
     def line(self, place: Place) -> int:
-        """The line of the key or item at `place`, or of the nearest part around it."""
+        """Return the line of `location`, or of its nearest ancestor."""
         return self.lines.get(self._written(place), 1)
 
     def mistake(self, place: Place, message: str) -> Mistake:
-        """Something wrong at `place`, told with the file that says it, and who takes it from
-        there."""
+        """Build an error at `location`, naming the including file if there is one."""
         origin = self.origins.get(self._written(place))
         if origin is None:
             return Mistake(self.line(place), message)
-        return Mistake(self.line(place), f"{message}; taken by {origin.taker}", origin.path)
+        return Mistake(self.line(place), f"{message}; included from {origin.taker}", origin.path)
 
     def where(self, place: Place) -> str:
-        """The place in words, for a message about another one."""
         origin = self.origins.get(self._written(place))
         line = self.line(place)
         return f"on line {line}" if origin is None else f"in {origin.path}:{line}"
@@ -81,16 +74,11 @@ class Document:
         return place
 
     def opaque(self) -> Iterator[tuple[Place, Opaque]]:
-        """Every value in the file that needs another program."""
         yield from _opaque_in(self.data, ())
 
 
 def refuse(path: str, mistakes: Iterable[Mistake]) -> None:
-    """Raises ConfigError with all mistakes in the order of their lines, those of other files last;
-    returns if there are none.
-
-    The same mistake found twice is told once.
-    """
+    """Raise ConfigError with the distinct errors, sorted by line, those of other files last."""
     told = sorted(set(mistakes), key=lambda one: (one.path, one.line, one.message))
     if told:
         lines = (f"{one.path or path}{_colon(one.line)}: {one.message}" for one in told)
@@ -102,18 +90,18 @@ def _colon(line: int) -> str:
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """` (did you mean X?)` for the nearest known word, or nothing when none is near."""
+    """Return ` (did you mean X?)` for the closest candidate, or an empty string."""
     near = difflib.get_close_matches(word, sorted(known), n=1, cutoff=0.6)
     return f" (did you mean `{near[0]}`?)" if near else ""
 
 
 def read_yaml(path: Path) -> Document:
-    """The file as data with lines. Raises ConfigError when it is missing, not YAML, or empty."""
+    """Load a file. Raises ConfigError if it is missing, invalid or empty."""
     return parse_yaml(str(path), userfile.load_text(path))
 
 
 def parse_yaml(shown: str, text: str) -> Document:
-    """The text of the file that messages call `shown`, as `read_yaml`."""
+    """Parse `text` like `read_yaml`. Errors are reported against `display_path`."""
     userfile.check_yaml(shown, text)
     try:
         if "*" in text:
@@ -132,7 +120,7 @@ def _refuse_aliases(path: str, text: str) -> None:
     refuse(
         path,
         (
-            Mistake(_line(event.start_mark), f"alias `*{event.anchor}`: write the value out")
+            Mistake(_line(event.start_mark), f"alias `*{event.anchor}` is not supported: repeat the value")
             for event in yaml.parse(text, Loader=yaml.SafeLoader)
             if isinstance(event, yaml.AliasEvent)
         ),
@@ -145,7 +133,7 @@ def _line(mark: object) -> int:
 
 
 def suggest_syntax_fix(text: str, line: int) -> str:
-    """A hint for a syntax error that is hard to see, or nothing. It quotes no content."""
+    """Return a hint for a syntax error that is hard to see, without quoting file content."""
     lines = text.splitlines()[max(0, line - 2) : line]
     for number, content in reversed(list(enumerate(lines, start=max(1, line - 1)))):
         if content.startswith("```"):
@@ -180,7 +168,7 @@ def _opaque_in(value: object, place: Place) -> Iterator[tuple[Place, Opaque]]:
 
 @dataclass(slots=True)
 class _Reading:
-    """One pass over the node tree, collecting lines and mistakes on its way."""
+    """Converts a YAML node tree to plain data, collecting line numbers and errors."""
 
     lines: dict[Place, int] = field(default_factory=dict)
     mistakes: list[Mistake] = field(default_factory=list)
@@ -203,14 +191,14 @@ class _Reading:
         try:
             return yaml.SafeLoader("").construct_object(node)
         except (LookupError, ValueError):
-            self._mistake(node, f"`{node.value}` is not a value that YAML knows")
+            self._mistake(node, f"`{node.value}` is not a valid YAML value")
             return None
 
     def _mapping(self, node: yaml.Node, place: Place) -> dict[str, object]:
         data: dict[str, object] = {}
         for key_node, value_node in node.value:
             if not isinstance(key_node, yaml.ScalarNode) or key_node.value == "<<":
-                self._mistake(key_node, "merge keys and keys that are not text are not read")
+                self._mistake(key_node, "merge keys and non-text keys are not supported")
             elif key_node.value in data:
                 first = self.lines[(*place, key_node.value)]
                 self._mistake(key_node, f"duplicate key `{key_node.value}` (first on line {first})")

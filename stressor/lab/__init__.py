@@ -1,6 +1,6 @@
-"""A real Kubernetes cluster on one machine, with faults, for proving stressor on real parts.
+"""A real Kubernetes cluster on one machine, with fault injection, for testing stressor.
 
-Flow: `requirements` refuses early, `build` fills a cache (binaries, root filesystem,
-images), `up` lays hosts out of it and starts them, `faults` breaks and heals them, `down`
-removes every trace.  `ledger` is the write-ahead record that ties them together.
+`requirements` checks the machine, `build` fills a cache (binaries, root filesystem, images), `up` creates and starts
+the hosts, `faults` injects and heals faults, and `down` removes everything. `state` is the write-ahead record of what
+was created.
 """

@@ -1,4 +1,4 @@
-"""`python -m stressor.lab`: the lab's verbs without the rest of the command line."""
+"""`python -m stressor.lab`: the lab's subcommands without the rest of the CLI."""
 
 from stressor.lab.command import lab
 

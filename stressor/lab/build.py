@@ -1,7 +1,6 @@
-"""Everything that the lab is laid out of, made once into the cache folder.
+"""Build the lab's artifacts into the cache directory.
 
-Each product stands under a key of its ingredients and appears by an atomic rename, so a build
-may be cut off anywhere and go on later.
+Each is keyed by its inputs and published by an atomic rename, so an interrupted build can resume.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from stressor.lab.shell import run
 
 _PAUSE_SOURCE = Path(__file__).with_name("pause.c")
 _SEED_RECIPE = "1"
-"""Raise it when `_SEED` changes: it is part of the cache key."""
+"""Part of the cache key. Increment it when `_SEED_SCRIPT` changes."""
 
 # Runs inside the root filesystem: unpacks every image into the containerd root bound there.
 _SEED = """\
@@ -39,7 +38,7 @@ sync
 
 @dataclass(frozen=True, slots=True)
 class Kit:
-    """The finished products, as paths in the cache."""
+    """Paths of the built artifacts in the cache."""
 
     programs: dict[str, Path]
     root: Path
@@ -62,7 +61,7 @@ def _pause(places: p.Places, say: Callable[[str], None]) -> Path:
 
 
 def _images(places: p.Places, root: Path, pause: Path, programs: dict[str, Path]) -> tuple[images.Image, ...]:
-    """All images; the load image is the last one."""
+    """Return all images, with the load image last."""
     version = p.KUBERNETES_VERSION
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     etcd = {name: programs[name] for name in ("etcd", "etcdctl", "etcdutl")}
@@ -75,7 +74,7 @@ def _images(places: p.Places, root: Path, pause: Path, programs: dict[str, Path]
 
 
 def _image_tars(places: p.Places, wanted: tuple[images.Image, ...], say: Callable[[str], None]) -> Path:
-    """A folder with exactly one tar for each wanted image; older ones are deleted."""
+    """Return a directory with one tar per image, deleting stale ones."""
     folder = places.cache / "lab" / "images"
     folder.mkdir(parents=True, exist_ok=True)
     for image in wanted:
@@ -91,7 +90,7 @@ def _image_tars(places: p.Places, wanted: tuple[images.Image, ...], say: Callabl
 
 
 def _tar_name(places: p.Places, image: images.Image) -> str:
-    """The image's name and, as a tag does not tell, the identity of the files in it."""
+    """Combine the image name with a hash of its files' sizes and mtimes, which the tag does not capture."""
     digest = hashlib.sha256()
     for name, path in sorted(image.files.items()):
         state = path.stat()
@@ -129,20 +128,17 @@ def _seed(places: p.Places, root: Path, tars: Path, say: Callable[[str], None]) 
 
 
 def load_image(places: p.Places) -> images.Image:
-    """The load image as it would be built now."""
+    """Return the spec of the load image, without building it."""
     return images.load_image(rootfs.folder(places), places.image_folder)
 
 
 def cold(places: p.Places) -> bool:
-    """True when something is missing that takes minutes and gigabytes to make."""
+    """Return whether an artifact is missing that takes minutes and gigabytes to build."""
     return bool(golang.missing(places)) or not rootfs.folder(places).exists()
 
 
 def build(places: p.Places, say: Callable[[str], None]) -> Kit:
-    """Make whatever is missing; quick when nothing is.
-
-    Raises LabError (a step failed) or LabRefused (no Go toolchain).
-    """
+    """Build the missing artifacts. Raises LabError, or LabRefused without a Go toolchain."""
     for _ in golang.build(places, say):
         pass
     programs = {entry.name: golang.binary(places, entry) for entry in golang.PROGRAMS}

@@ -1,8 +1,7 @@
-"""A cgroup tree of its own for each lab host, in every hierarchy of this machine.
+"""A separate cgroup tree for each lab host, in every hierarchy, so that kubelets do not share /kubepods.
 
-Three kubelets on one machine would else share one /kubepods.  The trees stand below the
-cgroup that the lab itself runs in (never beside it: that place may belong to somebody else),
-and systemd-nspawn's cgroup namespace makes each the root of its host.
+The trees are below the lab's own cgroup, because its siblings may belong to other software. systemd-nspawn's cgroup
+namespace makes each tree the root for its host.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ _NSPAWN_CGROUPS = ("payload", "supervisor")
 
 @dataclass(frozen=True, slots=True)
 class Hierarchy:
-    """One mounted cgroup hierarchy and the folder in it that this process stands in."""
+    """A mounted cgroup hierarchy. `current` is this process's cgroup in it."""
 
     controllers: str
     """Comma-separated as in /proc/self/cgroup; empty for version 2."""
@@ -33,7 +32,7 @@ class Hierarchy:
 
 
 def parse(cgroup: str, mountinfo: str) -> tuple[Hierarchy, ...]:
-    """Hierarchies from the texts of /proc/self/cgroup and /proc/self/mountinfo."""
+    """Parse the contents of /proc/self/cgroup and /proc/self/mountinfo."""
     mounts: dict[str, tuple[Path, str]] = {}
     for line in mountinfo.splitlines():
         head, _, tail = line.partition(" - ")
@@ -59,15 +58,13 @@ def hierarchies() -> tuple[Hierarchy, ...]:
 
 
 def legacy(found: tuple[Hierarchy, ...]) -> bool:
-    """True when the controllers are on version 1, as hosts have to be started then."""
     return any(not entry.unified and "=" not in entry.controllers for entry in found)
 
 
 def folders(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
-    """Where the tree `name` stands in each hierarchy.
+    """Return the path of tree `name` in each hierarchy.
 
-    With version 2 alone it stands below the root, in the lab's own folder: a cgroup with
-    processes in it cannot hand controllers down.
+    On pure cgroup v2 it is under /stressor-lab, because a cgroup with processes cannot delegate controllers.
     """
     if legacy(found):
         return tuple(entry.own / name for entry in found)
@@ -75,8 +72,10 @@ def folders(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
 
 
 def copies(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
-    """Where systemd-nspawn makes the tree `name` once more: with controllers on version 1 it
-    repeats the path of the unified hierarchy in systemd's own one, or the other way round."""
+    """Return the duplicates of tree `name` that systemd-nspawn creates on cgroup v1.
+
+    It mirrors paths between the unified and the name=systemd hierarchy.
+    """
     two = [entry for entry in found if entry.controllers in ("", "name=systemd")]
     if len(two) < 2 or not legacy(found):
         return ()
@@ -88,7 +87,7 @@ def copies(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
 
 
 def make(folder: Path) -> None:
-    """Create one tree's top folder and hand it what it needs before processes may enter."""
+    """Create a tree's top cgroup and prepare it to accept processes."""
     if (folder.parent.parent / "cgroup.controllers").exists() and folder.parent.name == ("stressor-lab"):
         folder.parent.mkdir(exist_ok=True)
         for above in (folder.parent.parent, folder.parent):
@@ -96,7 +95,7 @@ def make(folder: Path) -> None:
             (above / "cgroup.subtree_control").write_text(" ".join(f"+{n}" for n in names))
     folder.mkdir(exist_ok=True)
     for name in ("cpuset.cpus", "cpuset.mems"):
-        # Version 1: a new cpuset has no processor and refuses every process until it has.
+        # On v1, a new cpuset rejects processes until it has CPUs and memory nodes.
         if (folder / "cgroup.clone_children").exists() and (folder / name).exists():
             (folder / name).write_text((folder.parent / name).read_text())
 
@@ -116,7 +115,7 @@ def limit_memory(trees: tuple[Path, ...], limit_bytes: int) -> None:
 
 
 def pids(folder: Path) -> frozenset[int]:
-    """Every process in the tree below `folder`, as this side numbers them."""
+    """Return every pid in the tree, in this process's pid namespace."""
     found: set[int] = set()
     for where, _, files in os.walk(folder):
         if "cgroup.procs" in files:
@@ -126,10 +125,7 @@ def pids(folder: Path) -> frozenset[int]:
 
 
 def freeze(folder: Path, frozen: bool) -> None:
-    """Stop or thaw every process below `folder` if it is a freezer (version 1 or 2).
-
-    On version 1 a thaw also reaches cgroups below that were frozen on their own.
-    """
+    """Freeze or thaw the tree if it is a freezer. On v1, a thaw also reaches separately frozen descendants."""
     state, switch = folder / "freezer.state", folder / "cgroup.freeze"
     if state.exists():
         if not frozen:
@@ -144,7 +140,7 @@ def freeze(folder: Path, frozen: bool) -> None:
 
 
 def freezer_of(trees: tuple[Path, ...]) -> Path | None:
-    """The tree that can stop a host's processes: version 1's freezer, else version 2."""
+    """Return the v1 freezer tree, or else the v2 tree."""
     for name in ("freezer.state", "cgroup.freeze"):
         for folder in trees:
             if (folder / name).exists():
@@ -164,7 +160,7 @@ def remove_build_leftovers(mounted: tuple[Hierarchy, ...]) -> None:
 
 
 def remove(folder: Path) -> bool:
-    """Delete the empty tree at `folder`, deepest first; True when nothing is left of it."""
+    """Delete an empty tree, deepest first. Return whether it is gone."""
     limit = time.monotonic() + _NO_PROCESSES_WAIT_S
     while folder.exists():
         for where, _, _ in os.walk(folder, topdown=False):

@@ -1,4 +1,4 @@
-"""Kubernetes on the lab's hosts: init, joins, and whether it is well."""
+"""Bootstrap Kubernetes on the lab's hosts, and check its health."""
 
 from __future__ import annotations
 
@@ -23,16 +23,15 @@ _INIT_LIMIT_S = 240.0
 """`kubeadm init` takes 7-9 s on an idle machine, a join 9-30 s."""
 _READY_LIMIT_S = 90.0
 _SHARED_PKI = ("ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key").split()
-"""What every control plane node of a stacked cluster must have in common."""
+"""Files that all control-plane nodes of a stacked cluster must share."""
 _ELSEWHERE = ("kube-controller-manager.yaml", "kube-scheduler.yaml")
-"""Manifests that the further nodes do without, see `kubeadm.init_config`."""
+"""Static pods that run only on the first node."""
 _MEMBER_PAPERS = ("etcd-server", "etcd-peer", "etcd-healthcheck-client", "apiserver-etcd-client")
-"""kubeadm's names for the certificates of one member, and of its two clients."""
+"""kubeadm's names for the certificates of an etcd member and its two clients."""
 
 
 def below(root: Path, path: str) -> Path:
-    """A node's absolute `path` as this side sees it. Links on the way would lead out of `root`:
-    the layouts name real folders."""
+    """Map a node's absolute `path` into `root`. It must contain no symlinks, which would escape `root`."""
     return root / path.lstrip("/")
 
 
@@ -49,8 +48,7 @@ def _hand_over(source: Path, target: Path, names: Iterable[str]) -> None:
 
 
 def start_members(ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], whole: Capacity) -> None:
-    """Certificates for etcds that are units of their own, and their start, all at once: the first
-    is ready only when a second is there."""
+    """Create certificates for systemd-managed etcd members and start all at once, as none is ready alone."""
     layout = ledger.layout
     folders = [below(places.root(node), layout.pki) for node in nodes]
     for node, folder in zip(nodes, folders, strict=True):
@@ -66,7 +64,7 @@ def start_members(ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], w
 
 
 def init(ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], whole: Capacity) -> None:
-    """`kubeadm init` on the first node, and the operator's kubeconfig."""
+    """Run `kubeadm init` on the first node and write the operator's kubeconfig."""
     root, layout = places.root(nodes[0]), ledger.layout
     config = kubeadm.init_config(nodes[0], nodes, whole, layout, ledger.profile)
     _write(root / _CONFIG, config)
@@ -81,7 +79,7 @@ def init(ledger: Ledger, places: p.Places, nodes: tuple[p.Host, ...], whole: Cap
 
 
 def join(ledger: Ledger, places: p.Places, first: p.Host, host: p.Host) -> None:
-    """`kubeadm join` on a further node. A control-plane node gets the certificates as files."""
+    """Run `kubeadm join`, after copying the shared certificates to a control-plane node."""
     source, root, layout = places.root(first), places.root(host), ledger.layout
     if host.is_control_plane:
         _hand_over(below(source, layout.pki), below(root, layout.pki), _SHARED_PKI)
@@ -96,8 +94,7 @@ def join(ledger: Ledger, places: p.Places, first: p.Host, host: p.Host) -> None:
 
 
 def _settle(root: Path, layout: Layout) -> None:
-    """kubeadm writes its manifests to its own place only: a link that led them to the flavour's has
-    done its work. The certificates get the names that the flavour's makers use."""
+    """Remove the symlink that redirected kubeadm's manifests, and add the flavour's certificate names."""
     if (root / kubeadm.MANIFESTS).is_symlink():
         (root / kubeadm.MANIFESTS).unlink()
     for name, target in layout.paper_names.items():
@@ -105,7 +102,7 @@ def _settle(root: Path, layout: Layout) -> None:
 
 
 def kubectl(places: p.Places, program: Path, *argv: str, timeout_s: float = 10.0) -> str:
-    """Run the lab's kubectl as the operator; raises LabError with its words."""
+    """Run kubectl with the operator's kubeconfig. Raises LabError."""
     limit = f"--request-timeout={timeout_s:g}s"
     return run(
         [str(program), "--kubeconfig", str(places.kubeconfig), limit, *argv],
@@ -114,7 +111,7 @@ def kubectl(places: p.Places, program: Path, *argv: str, timeout_s: float = 10.0
 
 
 def unready_nodes(node_list: str, wanted: frozenset[str]) -> frozenset[str]:
-    """Names in `wanted` that a `kubectl get nodes -o json` does not show as Ready."""
+    """Return the `expected` nodes that are not Ready in the output of `kubectl get nodes -o json`."""
     ready = {
         item["metadata"]["name"]
         for item in json.loads(node_list)["items"]
@@ -125,7 +122,7 @@ def unready_nodes(node_list: str, wanted: frozenset[str]) -> frozenset[str]:
 
 
 def sick_members(health: str, wanted: int) -> str:
-    """What `etcdctl endpoint health --cluster -w json` lacks; empty when all are well."""
+    """Describe the problem in the output of `etcdctl endpoint health --cluster -w json`; empty if none."""
     try:
         members = json.loads(health or "[]")
     except ValueError:
@@ -139,7 +136,6 @@ def sick_members(health: str, wanted: int) -> str:
 
 
 def faults(ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.Host, ...]) -> tuple[str, ...]:
-    """Everything that is wrong with the cluster right now; empty when it is well."""
     nodes = tuple(host for host in hosts if host.kubernetes)
     found: list[str] = []
     try:
@@ -156,8 +152,7 @@ def faults(ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.
 
 
 def _api_fault(places: p.Places, kubectl_path: Path, host: p.Host) -> str:
-    """What keeps this API server from its work; empty when nothing does. One that has just started
-    answers, but refuses everybody (403) until it has read its roles."""
+    """Return why the API server is not ready, or "". A new one returns 403 until it has loaded RBAC."""
     ask = ("--server", host.api_url, "get", "--raw", "/readyz")
     try:
         kubectl(places, kubectl_path, *ask, timeout_s=3)
@@ -173,7 +168,7 @@ def _etcd_faults(ledger: Ledger, nodes: tuple[p.Host, ...]) -> list[str]:
         done = attempt([*enter, *ledger.layout.etcdctl, *ask], timeout_s=8)
         said = sick_members(done.stdout, len(nodes))
         return [said] if said else []
-    return ["etcd cannot be asked"]
+    return ["etcd cannot be queried"]
 
 
 def wait_healthy(ledger: Ledger, places: p.Places, kubectl_path: Path, hosts: tuple[p.Host, ...]) -> None:

@@ -1,4 +1,4 @@
-"""The verbs of `stressor lab`: narration on stderr, results on stdout, exit codes by error."""
+"""The `stressor lab` commands. Progress goes to stderr and results to stdout."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 
 
 def _narrator() -> Callable[[str], None]:
-    """A printer of progress lines that start with the seconds since the verb began."""
+    """Return a function that prints a line with the elapsed seconds."""
     began = time.monotonic()
 
     def say(text: str) -> None:
@@ -50,40 +50,45 @@ def _verb(function: _F) -> _F:
 def _running(places: p.Places) -> Ledger:
     ledger = Ledger.load(places.ledger)
     if ledger is None or ledger.record.phase != "up":
-        raise LabRefused(f"no lab is up under {places.state}: `stressor lab up` first")
+        raise LabRefused(f"no lab is up under {places.state}: run `stressor lab up` first")
     return ledger
 
 
 @click.group()
 def lab() -> None:
-    """A real Kubernetes cluster on this machine, with faults, to try stressor on."""
+    """Run a real Kubernetes cluster on this machine and inject faults, to try stressor."""
 
 
-@lab.command()
-@click.option("--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Control-plane nodes.")
+@lab.command("up")
+@click.option("--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Number of control-plane nodes.")
 @click.option(
     "--flavour",
     type=click.Choice([one.value for one in Flavour]),
-    help="Whose places and units; without it that of the lab that is up, or its new profile's.",
+    help="Distribution whose paths and units to imitate. Default: the running lab's, or the new profile's.",
 )
 @click.option(
     "--profile",
     type=click.Choice([one.value for one in ProfileName]),
-    help="What it is set up like (`lab profile`); without it that of the lab that is up.",
+    help="Preset to use (see `lab profile`). Default: the running lab's.",
 )
 @_verb
 def up(nodes: int, flavour: str | None, profile: str | None) -> None:
-    """Bring the lab up (building its parts once), or see that it is up and well."""
+    """Start the lab, or check its health if it is running. The first start builds its components.
+
+    \b
+    Example:
+      stressor lab up --profile plain
+    """
     _bring_up(nodes, flavour, profile)
 
 
-@lab.command()
+@lab.command("profile")
 @click.argument("name", required=False, type=click.Choice([one.value for one in ProfileName]))
 @_verb
 def profile(name: str | None) -> None:
-    """Say what a lab can be set up like; with NAME, bring one up like that.
+    """List the lab's profiles, or start the lab with profile NAME.
 
-    `lab profile NAME` is `lab up --profile NAME`: a lab with another profile is replaced.
+    `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile.
     """
     if name is not None:
         _bring_up(3, None, name)
@@ -111,11 +116,11 @@ def _bring_up(nodes: int, flavour: str | None, profile: str | None) -> None:
         click.echo(f"{name} {record.facts[name]}")
 
 
-@lab.command(hidden=True)
-@click.option("--vm", is_flag=True, help="Only what the virtual machine boots from.")
+@lab.command("build", hidden=True)
+@click.option("--vm", is_flag=True, help="Build only the virtual machine's boot files.")
 @_verb
 def build(vm: bool) -> None:
-    """Build the parts only: programs, root filesystem, images."""
+    """Build the binaries, root filesystem and images without starting the lab."""
     from stressor.lab import build as building
     from stressor.lab import requirements, vm_image
 
@@ -129,11 +134,11 @@ def build(vm: bool) -> None:
     click.echo(f"load image {kit.load_image}")
 
 
-@lab.command()
-@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text")
+@lab.command("status")
+@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
 @_verb
 def status(output: str) -> None:
-    """Say whether the lab is up, well, or broken on purpose; exit code 7 when it is not well."""
+    """Show the lab's health and active faults. Exits with 7 if it is unhealthy."""
     from stressor.lab.up import health
 
     places = p.places()
@@ -152,11 +157,11 @@ def status(output: str) -> None:
         click.echo(json.dumps(shown, indent=1))
     else:
         for entry in broken:
-            click.echo(f"broken on purpose: {entry}")
+            click.echo(f"injected fault: {entry}")
         for line in found:
-            click.echo(f"wrong: {line}")
+            click.echo(f"problem: {line}")
         if ledger is not None and ledger.record.profile != ProfileName.PLAIN:
-            slow = "slow on purpose: " if ledger.profile.is_slow else ""
+            slow = "intentionally slow: " if ledger.profile.is_slow else ""
             click.echo(f"{slow}profile {ledger.record.profile}")
         click.echo(f"state {places.state}")
         click.echo("healthy" if not found else "not healthy")
@@ -167,30 +172,30 @@ def status(output: str) -> None:
 @lab.command("break")
 @click.argument("fault", type=click.Choice([*(one.value for one in faulting.Fault), incident.NAME]))
 @click.argument("node", required=False)
-@click.option("--ms", type=click.FloatRange(0, 60_000), help="Milliseconds a flush takes.")
-@click.option("--frozen", is_flag=True, help="Stop the component's processes, do not end them.")
+@click.option("--ms", type=click.FloatRange(0, 60_000), help="Flush latency in milliseconds, for `spindle`.")
+@click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
 @_verb
 def break_(fault: str, node: str | None, ms: float | None, frozen: bool) -> None:
-    """Put FAULT in force on NODE (`all`: every Kubernetes node) until `heal`.
+    """Inject FAULT on NODE (`all`: every Kubernetes node) until `lab heal`.
 
     \b
-    spindle --ms N   every flush on the shared storage takes N ms, one at a time
-    apiserver NODE   the API server is killed and stays away
-    etcd NODE        the etcd member is killed and stays away
-    kubelet NODE     the kubelet's unit is stopped
-    containerd NODE  containerd's unit is stopped; containers go on
-    sshd NODE        the SSH listener is stopped: the port is open, but silent
-    freeze NODE      every process of the host stops
-    cut NODE         the host's network cable is pulled
-    partition NODE   the other nodes are out of its reach; SSH works
+    spindle --ms N   flushes on the shared disk take N ms each, one at a time
+    apiserver NODE   kill the API server and keep it down
+    etcd NODE        kill the etcd member and keep it down
+    kubelet NODE     stop the kubelet unit
+    containerd NODE  stop the containerd unit; containers keep running
+    sshd NODE        suspend the SSH listener: the port is open but silent
+    freeze NODE      freeze every process on the host
+    cut NODE         take the host's network link down
+    partition NODE   cut the host off from the other nodes; SSH still works
     fsfreeze NODE    writers to /var/lib/stressor-frozen hang in state D
-    diskhang NODE    every flush of the host hangs, etcd's too
-    logpipe NODE     nobody reads etcd's log, and the pipe is full
-    nospace NODE     etcd has its NOSPACE alarm: no writes
-    certificate NODE what etcd serves has ended
-    twin NODE        a second etcd wants the same data folder
-    lock NODE        the member starts, and something else has its db locked
-    incident-003     load on the shared disk takes the quorum, which stays away; takes 5 s
+    diskhang NODE    every flush on the host hangs, including etcd's
+    logpipe NODE     etcd's log pipe is full and has no reader
+    nospace NODE     raise etcd's NOSPACE alarm, which rejects writes
+    certificate NODE etcd serves an expired certificate
+    twin NODE        start a second etcd on the same data directory
+    lock NODE        restart the member while another process locks its db
+    incident-003     shared-disk load causes a lasting quorum loss (takes 5 s)
     """
     places = p.places()
     with exclusive(places.state):
@@ -202,10 +207,10 @@ def break_(fault: str, node: str | None, ms: float | None, frozen: bool) -> None
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 
-@lab.command()
+@lab.command("heal")
 @_verb
 def heal() -> None:
-    """Undo every fault that is in force."""
+    """Undo all injected faults."""
     places = p.places()
     with exclusive(places.state):
         healed = faulting.heal(faulting.Bench(_running(places), places))
@@ -215,10 +220,10 @@ def heal() -> None:
         click.echo("nothing was broken")
 
 
-@lab.command()
+@lab.command("down")
 @_verb
 def down() -> None:
-    """End the lab and remove every trace of it but the caches and keys."""
+    """Stop the lab and remove everything except its caches and keys."""
     from stressor.lab import vm
     from stressor.lab.down import take_down
 

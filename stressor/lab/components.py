@@ -1,4 +1,4 @@
-"""The parts of Kubernetes on one host of the lab: which processes they are, stopping, starting."""
+"""Find, stop and start the Kubernetes components on a lab host."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from stressor.lab.ledger import Ledger, Process, start_time
 
 
 class Component(StrEnum):
-    """What can be stopped or frozen on a node."""
+    """A component that can be stopped or frozen on a node."""
 
     APISERVER = "apiserver"
     ETCD = "etcd"
@@ -38,14 +38,14 @@ _ASIDE = "etc/kubernetes/stressor-broken"
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """One host and the lab that it belongs to."""
+    """A host of a running lab."""
 
     ledger: Ledger
     places: p.Places
     host: p.Host
 
     def processes(self, component: Component) -> tuple[Process, ...]:
-        """The processes whose executable is the component's, never by their title."""
+        """Find the component's processes by executable, not by process title."""
         found = []
         for pid in hosting.pids(self.ledger, self.host):
             started = start_time(pid)
@@ -54,8 +54,7 @@ class Site:
         return tuple(found)
 
     def stop(self, component: Component) -> None:
-        """Stop it for good: a unit by systemd, a static pod by taking its manifest away before its
-        processes are killed, so that the kubelet does not bring it back."""
+        """Stop a component and keep it down. A static pod's manifest is removed before it is killed."""
         if unit := self.unit(component):
             self._unit("stop", unit)
             return
@@ -66,10 +65,10 @@ class Site:
             signal_process(process, signal.SIGKILL)
 
     def start(self, component: Component) -> None:
-        """The other way round; what runs already stays as it is.
+        """Start a stopped component. Idempotent.
 
-        A kubelet that waits for an API server takes half a minute to see a manifest that came back,
-        and one whose API server has no etcd waits on it: both begin anew, the containers go on.
+        Also restarts the kubelet, which otherwise takes 30 s to notice the manifest, and for etcd the API server, on
+        which the kubelet would block. Containers keep running.
         """
         if unit := self.unit(component):
             self._unit("start", unit)
@@ -81,7 +80,7 @@ class Site:
         self._unit("restart", self.ledger.layout.kubelet_unit)
 
     def unit(self, component: Component) -> str:
-        """The unit that it is, or that carries it; empty for a static pod."""
+        """Return the systemd unit that runs the component; empty for a static pod."""
         layout = self.ledger.layout
         return {
             Component.APISERVER: "",
@@ -100,7 +99,7 @@ class Site:
         return templates if templates and component is Component.APISERVER else self._manifests
 
     def _unit(self, verb: str, unit: str) -> None:
-        """Not waited for where ready means that the whole node serves: its quorum may be gone."""
+        """Do not wait for a unit whose readiness needs etcd quorum, which may be lost."""
         patience = ["--no-block"] if self.ledger.layout.waits and verb != "stop" else []
         hosting.inside(self.ledger, self.host, ["systemctl", *patience, verb, unit], timeout_s=60)
 
@@ -112,14 +111,13 @@ class Site:
 
 
 def freeze(processes: tuple[Process, ...]) -> None:
-    """Stop all of them where they are. Raises LabError when there is none."""
+    """Send SIGSTOP to each process. Raises LabError if none exists."""
     sent = [signal_process(process, signal.SIGSTOP) for process in processes]
     if not any(sent):
         raise LabError("nothing to freeze: no such process")
 
 
 def thaw(processes: tuple[Process, ...]) -> None:
-    """Let them go on; those that have ended meanwhile stay ended."""
     for process in processes:
         signal_process(process, signal.SIGCONT)
 

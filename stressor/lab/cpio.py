@@ -1,7 +1,4 @@
-"""Archives that a kernel unpacks into its first root (initramfs): the "newc" form of cpio.
-
-Several of them may follow each other in one file; later entries go over earlier ones.
-"""
+"""cpio archives in the "newc" format of an initramfs. Later entries override earlier ones."""
 
 from __future__ import annotations
 
@@ -13,11 +10,11 @@ from pathlib import PurePosixPath
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One file, folder or link; `path` is relative to the root."""
+    """A file, directory or symlink. `path` is relative to the root."""
 
     path: str
     content: bytes = b""
-    """Of a link: where it leads."""
+    """For a symlink, its target."""
     mode: int = stat.S_IFREG | 0o644
 
 
@@ -34,7 +31,7 @@ def link(path: str, target: str) -> Entry:
 
 
 def archive(entries: Iterable[Entry]) -> bytes:
-    """The entries, with the folders that they stand in."""
+    """Archive the entries and their parent directories."""
     written = b"".join(_record(entry, number) for number, entry in enumerate(_with_folders(entries), 1))
     return written + _record(Entry("TRAILER!!!", mode=0), 0)
 
@@ -50,8 +47,7 @@ def _with_folders(entries: Iterable[Entry]) -> Iterator[Entry]:
 
 
 def _record(entry: Entry, number: int) -> bytes:
-    """The header's fields: inode, mode, uid, gid, links, time, size, four device numbers, length of
-    the name, check sum (none)."""
+    """Header fields: inode, mode, uid, gid, nlink, mtime, size, four device numbers, name length, checksum."""
     name = entry.path.encode() + b"\0"
     fields = (number, entry.mode, 0, 0, 1, 0, len(entry.content), 0, 0, 0, 0, len(name), 0)
     header = b"070701" + b"".join(b"%08X" % field for field in fields)

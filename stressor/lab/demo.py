@@ -1,7 +1,6 @@
-"""`stressor demo`: the product's main job on the lab, through its own command line.
+"""`stressor demo`: a load test, a breach and an abort, on the lab or simulated.
 
-Every step is the command that an operator would type, run as a child and shown. What it must end
-with is checked: a demo that goes otherwise than told says so and fails.
+On the lab, each step runs the real command as a child process and fails the demo on an unexpected exit code.
 """
 
 from __future__ import annotations
@@ -27,28 +26,28 @@ from stressor.lab.simulated import show
 from stressor.lifeline import state_dir
 
 SLOW_DISK_MS = 20
-"""With 32 synced writers in turn on one spindle of 20 ms each etcd fsync takes over half a second,
-the limit of the immediate gate; alone, etcd stays well below a tenth of it."""
+"""With 32 synced writers on a disk with 20 ms flushes, an etcd fsync exceeds the immediate gate's 0.5 s limit. Without
+load it stays well below a tenth of that."""
 LAB_DEFAULT_MS = 1
 STEP_TIMEOUT_S = 1500.0
 
 
 class DemoFailed(StressorError):
-    """A step ended otherwise than it must."""
+    """A demo step had an unexpected result."""
 
     exit_code = ExitCode.FAILED
 
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """Where the demo's files are, and the environment of its commands."""
+    """Runs the demo's commands."""
 
     phases: Path
     places: p.Places
     env: Mapping[str, str]
 
     def stressor(self, *words: str, expect: int = 0) -> str:
-        """Run one stressor command on the terminal; its stdout. Raises DemoFailed."""
+        """Run a stressor command and return its stdout. Raises DemoFailed."""
         _say(f"$ stressor {' '.join(words)}")
         done = subprocess.run(
             (sys.executable, "-m", "stressor", *words),
@@ -60,7 +59,7 @@ class Stage:
         output = done.stdout.decode("utf-8", "replace")
         if done.returncode != expect:
             click.echo(output)
-            raise DemoFailed(f"`stressor {words[0]}` ended with {done.returncode}, not {expect}")
+            raise DemoFailed(f"`stressor {words[0]}` exited with {done.returncode}, expected {expect}")
         return output
 
 
@@ -69,11 +68,16 @@ class Stage:
     "--phases",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     default=shipped.folder("phases"),
-    help="Where demo-cpu.yaml and demo-disk.yaml are.",
+    help="Directory that holds demo-cpu.yaml and demo-disk.yaml.",
 )
-@click.option("--simulated", is_flag=True, help="The incident in 20 s: no root, no cluster.")
+@click.option("--simulated", is_flag=True, help="Replay a simulated incident in 20 s. Needs no root or cluster.")
 def demo(phases: Path, simulated: bool) -> None:
-    """The main job on the lab: load, breach, abort, proof, report. Ends by itself."""
+    """Run a demo on the lab: load, a breached limit, abort, proof and report.
+
+    \b
+    Example:
+      stressor demo --simulated
+    """
     if simulated:
         show(state_dir(os.environ))
         return
@@ -84,12 +88,12 @@ def demo(phases: Path, simulated: bool) -> None:
     _title("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
     stage.stressor("lab", "up", "--profile", "plain")
     stage.stressor("lab", "heal")
-    _title("2. Every way of an abort, tried on a harmless sleep before any load")
+    _title("2. Test every abort method on a harmless sleep process, before any load")
     click.echo(stage.stressor("drill"), nl=False)
     _refusal(stage)
     _cpu(stage)
     aborted = _disk(stage)
-    _title("6. Afterwards: both etcds, and what is left")
+    _title("6. Check both etcd clusters and look for leftovers")
     _etcd(aborted)
     stage.stressor("lab", "break", "spindle", "--ms", str(LAB_DEFAULT_MS))
     click.echo(stage.stressor("lab", "status"), nl=False)
@@ -100,26 +104,26 @@ def demo(phases: Path, simulated: bool) -> None:
 
 
 def _refusal(stage: Stage) -> None:
-    _title("3. Storage load beside an etcd is refused, unless the cluster may be broken")
+    _title("3. Storage load next to an etcd is refused unless the cluster is disposable")
     document = yaml.safe_load(stage.places.inventory.read_text())
     document["all"]["vars"]["disposable"] = False
     guarded = stage.places.state / "inventory-not-disposable.yaml"
     guarded.write_text(yaml.safe_dump(document, sort_keys=False))
     words = ("run", str(stage.phases / "demo-disk.yaml"), "--inventory", str(guarded))
-    # Without a reason preflight would refuse it first, for want of a snapshot.
-    reason = "snapshot=the lab is made anew, not restored"
+    # Otherwise preflight would refuse first, because there is no snapshot.
+    reason = "snapshot=the lab is rebuilt, not restored"
     stage.stressor(*words, "--accept", reason, expect=ExitCode.REFUSED)
-    _say("Refused, as it must be. The lab's own inventory says `disposable: true`; with it, and")
-    _say("only for that, the disk phase below may start. It says so at the head of its report.")
+    _say("Refused, as expected. The lab's real inventory sets `disposable: true`, which allows")
+    _say("the disk phase below to start. Its report says so at the top.")
 
 
 def _cpu(stage: Stage) -> None:
-    _title("4. A cpu phase: armed, seen on the hosts, ended, proven gone")
+    _title("4. A CPU phase: arm the guards, start the load, stop it and prove that it is gone")
     stage.stressor("run", str(stage.phases / "demo-cpu.yaml"))
 
 
 def _disk(stage: Stage) -> dict[str, Any]:
-    _title("5. A disk phase on the disk that two etcds share: the accident, and the abort")
+    _title("5. A disk phase on the disk that two etcds share: a limit is breached and the run aborts")
     stage.stressor("lab", "break", "spindle", "--ms", str(SLOW_DISK_MS))
     stage.stressor("run", str(stage.phases / "demo-disk.yaml"), expect=ExitCode.BREACH)
     click.echo(stage.stressor("report"), nl=False)
@@ -127,21 +131,20 @@ def _disk(stage: Stage) -> dict[str, Any]:
     stop = report["stop"]
     sample_s, proofs = stop["sample_s"], [host["proven_s"] for host in stop["hosts"]]
     if sample_s is None or None in proofs or not proofs:
-        raise DemoFailed("the report does not know when the sample came, or a host was not proven")
+        raise DemoFailed("the report has no time for the breaching sample, or a host was not proven free of load")
     proven_s = max(proofs)
     _say(f"sample arrived      {sample_s:8.3f} s")
-    _say(f"order sent          {stop['ordered_s']:8.3f} s  (+{stop['ordered_s'] - sample_s:.3f})")
+    _say(f"kill sent           {stop['ordered_s']:8.3f} s  (+{stop['ordered_s'] - sample_s:.3f})")
     _say(f"last host proven    {proven_s:8.3f} s  (+{proven_s - sample_s:.3f})")
     return report
 
 
 def _etcd(report: Mapping[str, Any]) -> None:
-    """Quorum was never lost: every sample of etcd_has_leader during the run was 1. Samples that
-    did not come are named, not passed over."""
+    """Check that every etcd_has_leader sample was 1, and print how many samples arrived."""
     leaders = [s for s in report["signals"] if s["signal"] == "etcd_has_leader"]
     lost = [s["source"] for s in leaders if s["low"] != 1]
     if lost or not leaders:
-        raise DemoFailed(f"etcd had no leader at times, seen by {', '.join(lost) or 'nobody'}")
+        raise DemoFailed(f"etcd had no leader at times, according to {', '.join(lost) or 'no samples'}")
     for one in leaders:
         known = one["count"] - one["unknown"]
         _say(f"etcd {one['source']:<10} had a leader in {known} of {one['count']} samples")
@@ -154,7 +157,7 @@ def _next_steps(run: str, places: p.Places) -> tuple[str, ...]:
         "  .venv/bin/stressor abort                    at any moment",
         f"  .venv/bin/stressor report {run} -o html > report.html",
         "  .venv/bin/stressor lab break apiserver all  an abort needs no API: try it",
-        "  .venv/bin/stressor lab down                 take the lab down: nothing is left",
+        "  .venv/bin/stressor lab down                 remove the lab",
     )
 
 

@@ -1,7 +1,7 @@
-"""`lab down`: every recorded thing goes, wherever `up` was cut off; each step may be repeated.
+"""`lab down`: remove everything in the state file, even after an interrupted `up`. Each step is idempotent.
 
-Order: thaw (a frozen process cannot die), end processes, unmount, interfaces and namespaces,
-cgroups, folders, and the ledger last, so that a cut-off `down` is finished by the next one.
+Order: thaw (a frozen process cannot die), processes, mounts, network, cgroups, directories, and the state file last, so
+that an interrupted `down` can be run again.
 """
 
 from __future__ import annotations
@@ -22,10 +22,9 @@ from stressor.lab.ledger import Ledger, Process, alive, boot_id, start_time
 from stressor.lab.shell import attempt
 
 _ORDERLY_S = 3.0
-"""How long hosts get to stop by themselves; nothing in them is worth waiting for longer."""
+"""Grace period for a host to shut down."""
 _KILL_LIMIT_S = 60.0
-"""A host's last process unmounts its overlays as it ends, and each of those writes out the disk
-below: 10 s were too short on a machine whose disk was busy with other work."""
+"""A host's last process syncs the underlying disk as it unmounts overlays. 10 s was too short on a busy disk."""
 _NSPAWN_RUN = Path("/run/systemd/nspawn")
 
 
@@ -46,7 +45,6 @@ def _living(processes: Iterable[Process]) -> tuple[Process, ...]:
 
 
 def _inhabitants(trees: Iterable[Path]) -> tuple[Process, ...]:
-    """Every process in the hosts' cgroups, with the start time seen now."""
     found = []
     for tree in trees:
         for pid in cgroups.pids(tree):
@@ -57,7 +55,7 @@ def _inhabitants(trees: Iterable[Path]) -> tuple[Process, ...]:
 
 
 def _kill_until_empty(trees: tuple[Path, ...]) -> None:
-    """SIGKILL whatever stands in the trees until they stay empty; raises LabError after 60 s."""
+    """Send SIGKILL until the trees are empty. Raises LabError after 60 s."""
     limit = time.monotonic() + _KILL_LIMIT_S
     while left := _inhabitants(trees):
         for process in left:
@@ -69,7 +67,7 @@ def _kill_until_empty(trees: tuple[Path, ...]) -> None:
 
 
 def _where(pid: int) -> str:
-    """State and kernel function of a process that does not end, e.g. `25 (D in ovl_sync_fs)`."""
+    """Return the pid, state and wait channel, e.g. `25 (D in ovl_sync_fs)`."""
     with suppress(OSError):
         state = Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2].split()[0]
         return f"{pid} ({state} in {Path(f'/proc/{pid}/wchan').read_text()})"
@@ -78,14 +76,14 @@ def _where(pid: int) -> str:
 
 def _undying(left: Iterable[Process]) -> LabError:
     shown = ", ".join(sorted({_where(process.pid) for process in left}))
-    return LabError(f"processes do not end: {shown}; run `stressor lab down` again")
+    return LabError(f"processes did not exit: {shown}; run `stressor lab down` again")
 
 
 def _end_hosts(ledger: Ledger) -> None:
-    """Hosts first, in order if they can, by force after 3 s; the spindle serves them until then."""
+    """Stop the hosts, with SIGKILL after 3 s. The slow disk must outlive them."""
     record = ledger.record
     trees = record.cgroups_to_empty
-    # A dying process leaves cgroup.procs before it has ended: those seen now are waited for.
+    # A dying process leaves cgroup.procs before it exits, so remember these and wait for them.
     seen = _inhabitants(trees)
     hosts = _living(process for process in record.processes if process.role != "spindle")
     for process in hosts:
@@ -98,7 +96,7 @@ def _end_hosts(ledger: Ledger) -> None:
 
 
 def mounted_below(folders: tuple[str, ...], mountinfo: str) -> tuple[str, ...]:
-    """Mount points at or below `folders`, in the order in which they have to be undone."""
+    """Return the mount points at or below `folders`, in unmount order."""
     found = []
     for line in mountinfo.splitlines():
         point = line.split()[4].encode().decode("unicode_escape")
@@ -115,13 +113,13 @@ def _unmount(ledger: Ledger) -> None:
             return
         for point in points:
             if attempt(["umount", point], timeout_s=20).returncode != 0:
-                # Busy or without its server: take it out of the tree, the kernel frees it later.
+                # Busy, or its FUSE server is gone: detach it now and let the kernel free it later.
                 attempt(["umount", "--lazy", point], timeout_s=20)
     raise LabError(f"still mounted: {', '.join(points)}")
 
 
 def _end_spindle(ledger: Ledger) -> None:
-    """An unmounted FUSE server ends by itself; one that never mounted has to be told."""
+    """A FUSE server exits when unmounted. One that never mounted needs a signal."""
     servers = _living(ledger.record.processes)
     left = wait_ended(servers, 2.0)
     for process in left:
@@ -129,11 +127,11 @@ def _end_spindle(ledger: Ledger) -> None:
     for process in wait_ended(left, 2.0):
         signal_process(process, signal.SIGKILL)
     if stuck := wait_ended(left, _KILL_LIMIT_S):
-        raise LabError(f"process {stuck[0].pid} ({stuck[0].role}) does not die")
+        raise LabError(f"process {stuck[0].pid} ({stuck[0].role}) did not exit after SIGKILL")
 
 
 def _detach_loops(nodes: Path) -> None:
-    """Free loop devices whose mount was cut off between set-up and mount."""
+    """Detach loop devices left by an interrupted mount."""
     listed = attempt(["losetup", "--list", "--noheadings", "--output", "NAME,BACK-FILE"]).stdout
     for line in listed.splitlines():
         device, _, backing = line.strip().partition(" ")
@@ -150,7 +148,7 @@ def _remove_cgroups(ledger: Ledger) -> None:
 
 
 def _remove_runtime_folders(hosts: tuple[p.Host, ...]) -> None:
-    """What systemd-nspawn keeps for a container that was killed."""
+    """Remove the runtime files that systemd-nspawn leaves for a killed container."""
     for host in hosts:
         for name in ("propagate", "unix-export", "locks"):
             folder = _NSPAWN_RUN / name / host.namespace
@@ -170,17 +168,14 @@ def _remove_files(ledger: Ledger, places: p.Places) -> None:
 
 
 def take_down(places: p.Places, say: Callable[[str], None]) -> bool:
-    """End and remove everything on record; False when there was nothing.
-
-    Raises LabError that names what would not go; calling again goes on from there.
-    """
+    """Remove the lab. Return False if there was none. After a LabError, a second call resumes."""
     cgroups.remove_build_leftovers(cgroups.hierarchies())
     ledger = Ledger.load(places.ledger)
     if ledger is None:
         return False
     record = ledger.record
     if record.boot_id != boot_id():
-        # Nothing that ran before survived the restart; pids would name strangers.
+        # The machine has rebooted, so the recorded pids may belong to other processes.
         ledger.update(boot_id=boot_id(), processes=(), cgroups=())
     ledger.update(phase="down")
     say("hosts and processes: usually 4 s")

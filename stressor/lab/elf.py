@@ -1,5 +1,3 @@
-"""Just enough of the ELF format to tell a static program from one that needs libraries."""
-
 from __future__ import annotations
 
 import struct
@@ -9,7 +7,7 @@ _PT_INTERP = 3
 
 
 def static(path: Path) -> bool:
-    """True for a 64-bit little-endian ELF program without an interpreter segment."""
+    """Return whether `path` is a 64-bit little-endian ELF binary without an interpreter segment."""
     with path.open("rb") as handle:
         head = handle.read(64)
         if len(head) < 64 or head[:6] != b"\x7fELF\x02\x01":

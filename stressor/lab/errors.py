@@ -1,4 +1,4 @@
-"""What can go wrong in the lab, with the exit code that each error ends the program with."""
+"""Lab errors and their exit codes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from stressor.errors import ExitCode, Refused, StressorError
 
 
 class LabError(StressorError):
-    """A lab step failed; the message names the step, the command and what it said."""
+    """A lab step failed. The message has the command and its output."""
 
 
 class LabRefused(LabError, Refused):
@@ -16,6 +16,6 @@ class LabRefused(LabError, Refused):
 
 
 class LabSick(LabError):
-    """The lab runs, but it is not healthy; the message names what is missing."""
+    """The lab is running but unhealthy."""
 
     exit_code = ExitCode.FAILED

@@ -1,4 +1,4 @@
-"""Faults on real parts, and their healing from a list that is written before each is made."""
+"""Inject faults into the lab and heal them. Each fault is recorded before it is injected."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stressor.lab.ledger import Ledger, Process, write_atomic
 
 
 class Fault(StrEnum):
-    """What can be broken; each has exactly one healing."""
+    """The faults that `lab break` can inject."""
 
     SPINDLE = "spindle"
     APISERVER = "apiserver"
@@ -40,7 +40,7 @@ class Fault(StrEnum):
 
 _COMPONENTS = frozenset({Fault.APISERVER, Fault.ETCD, Fault.KUBELET, Fault.CONTAINERD})
 _ANYWHERE = frozenset({Fault.SSHD, Fault.FREEZE, Fault.CUT, Fault.DISKHANG})
-"""What can befall a host that runs no Kubernetes, too."""
+"""Faults that also apply to a host without Kubernetes."""
 _ON_WORKERS = _ANYWHERE | {Fault.KUBELET, Fault.CONTAINERD, Fault.PARTITION, Fault.FSFREEZE}
 """Faults that need neither an etcd member nor an API server."""
 
@@ -48,8 +48,7 @@ _ON_WORKERS = _ANYWHERE | {Fault.KUBELET, Fault.CONTAINERD, Fault.PARTITION, Fau
 @wire.names("fault host processes frozen")
 @dataclass(frozen=True, slots=True)
 class Break:
-    """One fault in force. `frozen`: the component's `processes` stand still, rather than being
-    away. `processes` are those stopped, where healing has to find them again."""
+    """An injected fault. `frozen` means suspended rather than killed; `processes` are the suspended ones."""
 
     fault: Fault
     host: str = ""
@@ -62,13 +61,13 @@ class Break:
 
 @dataclass(frozen=True, slots=True)
 class Bench:
-    """What breaking and healing work on."""
+    """The state and paths of a running lab."""
 
     ledger: Ledger
     places: p.Places
 
     def host(self, name: str) -> p.Host:
-        """Raises LabRefused for a name that the lab does not have."""
+        """Raises LabRefused for an unknown name."""
         known = {host.name: host for host in self.ledger.record.hosts}
         if name not in known:
             raise LabRefused(f"no host {name!r} in the lab: it has {', '.join(known)}")
@@ -76,7 +75,7 @@ class Bench:
 
 
 def load(path: Path) -> tuple[Break, ...]:
-    """The faults in force, oldest first; none when there is no list."""
+    """Return the active faults, oldest first."""
     try:
         entries = json.loads(path.read_text())
     except FileNotFoundError:
@@ -100,8 +99,7 @@ def _store(path: Path, breaks: tuple[Break, ...]) -> None:
 
 
 def targets(bench: Bench, fault: Fault, name: str | None) -> tuple[p.Host, ...]:
-    """The hosts meant by `name`; `all` means the Kubernetes nodes that can have the fault.
-    Raises LabRefused."""
+    """Return the host `name`, or for `all` every Kubernetes node that the fault applies to. Raises LabRefused."""
     if fault is Fault.SPINDLE:
         return ()
     if name is None:
@@ -118,7 +116,7 @@ def targets(bench: Bench, fault: Fault, name: str | None) -> tuple[p.Host, ...]:
 
 
 def _sshd(bench: Bench, host: p.Host) -> Process:
-    """sshd's listener: connections are still accepted by the kernel, nobody answers them."""
+    """While the listener is suspended, the kernel still accepts connections, but they get no banner."""
     argv = ["systemctl", "show", "--property=MainPID", "--value", "ssh.service"]
     inner = int(hosting.inside(bench.ledger, host, argv, timeout_s=10).strip() or 0)
     return hosting.find(bench.ledger, host, inner)
@@ -138,7 +136,7 @@ def _act(bench: Bench, entry: Break) -> None:
 
 
 def _undo(bench: Bench, entry: Break) -> None:
-    """The healing of one fault; safe to repeat."""
+    """Heal one fault. Idempotent."""
     if entry.fault is Fault.SPINDLE:
         spindle.set_delay_ms(bench.places.spindle_delay, bench.ledger.profile.flush_ms)
     elif entry.frozen or entry.fault is Fault.SSHD:
@@ -150,7 +148,6 @@ def _undo(bench: Bench, entry: Break) -> None:
 
 
 def _stopped(bench: Bench, fault: Fault, host: p.Host, frozen: bool) -> tuple[Process, ...]:
-    """The processes that the fault will stop, to be written down before it does."""
     if fault is Fault.SSHD:
         return (_sshd(bench, host),)
     if frozen:
@@ -166,14 +163,12 @@ def break_(
     *,
     frozen: bool = False,
 ) -> None:
-    """Put `fault` in force on the hosts meant by `name`; already broken ones stay as they are.
-    `frozen`: a component's processes are stopped where they are, not ended.
+    """Inject `fault` on the hosts selected by `name`, skipping those that already have it.
 
-    Raises LabRefused (no such host, value missing, no component) or LabError (the fault did not
-    take).
+    `frozen` suspends a component instead of killing it. Raises LabRefused for bad arguments, or LabError.
     """
     if frozen and fault not in _COMPONENTS:
-        raise LabRefused(f"--frozen goes with {', '.join(sorted(_COMPONENTS))}, not with {fault}")
+        raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENTS))}, not to {fault}")
     path = bench.places.breaks
     breaks = load(path)
     if fault is Fault.SPINDLE:
@@ -196,7 +191,7 @@ def break_(
 
 
 def _urgency(entry: Break) -> int:
-    """Thaws first: nothing else on a frozen host can be healed."""
+    """Thaw first, because nothing else can be healed on a frozen host."""
     order = (
         *(Fault.FSFREEZE, Fault.FREEZE, Fault.CUT, Fault.SPINDLE, Fault.DISKHANG),
         *(Fault.PARTITION, Fault.TWIN, Fault.LOCK, Fault.LOGPIPE),
@@ -205,11 +200,7 @@ def _urgency(entry: Break) -> int:
 
 
 def heal(bench: Bench) -> tuple[Break, ...]:
-    """Undo every fault on the list; returns those undone.
-
-    A fault leaves the list only after its healing.  When one cannot be healed the others still
-    are, and LabError names it at the end.
-    """
+    """Heal all active faults and return them. Any that fail stay recorded and are raised as LabError at the end."""
     path = bench.places.breaks
     breaks = load(path)
     left: list[Break] = []

@@ -1,8 +1,7 @@
-"""Where each kind of Kubernetes keeps what belongs to etcd, and which unit starts what.
+"""Lab presets. A flavour sets paths and units; a profile sets the hosts and how slow they are.
 
-`rke2` is an imitation of RKE2: the lab's Kubernetes with RKE2's paths and static pods (see
-`stressor.lab.rke2`), under one unit that behaves like `rke2-server.service`. It has
-KillMode=process, so a stop ends containerd and the kubelet and leaves the containers running.
+The `rke2` flavour imitates RKE2's paths and static pods (see `stressor.lab.rke2`) under one unit like
+`rke2-server.service`. With KillMode=process, a stop ends containerd and the kubelet but not the containers.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ _RKE2 = "/var/lib/rancher/rke2"
 
 
 class Flavour(StrEnum):
-    """The kinds of Kubernetes that `lab up --flavour` makes."""
+    """The values of `lab up --flavour`."""
 
     KUBEADM = "kubeadm"
     RKE2 = "rke2"
@@ -27,10 +26,10 @@ class Flavour(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """One flavour. All paths are those on a node.
+    """The paths and units of a flavour, as seen on a node.
 
-    `etcd_unit` is empty where etcd is a static pod.  `waits`: systemd holds the start of
-    `kubelet_unit` for unfinished until the API server answers.
+    `etcd_unit` is empty if etcd is a static pod. With `has_supervisor`, `kubelet_unit` is not ready until the API
+    server is.
     """
 
     pki: str = "/etc/kubernetes/pki"
@@ -48,11 +47,11 @@ class Layout:
     """Where the supervisor takes the API server's manifest from; empty without a supervisor."""
     etcd_flags: Mapping[str, str] = field(default_factory=dict)
     paper_names: Mapping[str, str] = field(default_factory=dict)
-    """Further names of certificates and keys in the folder `etcd` of `pki`, each with its file."""
+    """Alternative names for files in the `etcd` directory of `pki`, mapped to their targets."""
 
     @property
     def etcdctl(self) -> tuple[str, ...]:
-        """The start of a command that asks this node's own member."""
+        """The etcdctl argv prefix for the node's local member."""
         pki = f"{self.pki}/etcd"
         return (
             "etcdctl",
@@ -96,5 +95,5 @@ _LAYOUTS: Mapping[Flavour, Layout] = MappingProxyType(
 
 
 def layout(flavour: str) -> Layout:
-    """The layout of a flavour as the ledger has it; raises ValueError for an unknown one."""
+    """Raises ValueError for an unknown flavour."""
     return _LAYOUTS[Flavour(flavour)]

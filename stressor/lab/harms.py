@@ -1,7 +1,4 @@
-"""What can be done to one host besides stopping a component, each with its undoing.
-
-An act may have been cut off half-way, and an undoing may come twice: neither minds.
-"""
+"""Host-level faults. Each revert is idempotent and tolerates an interrupted injection."""
 
 from __future__ import annotations
 
@@ -21,10 +18,10 @@ from stressor.lab.shell import attempt, run
 
 _FILL_LIMIT_S = 10.0
 _FULL_S = 1.0
-"""A pipe that takes nothing for so long is full, and so is everything behind it."""
-_LINE = b"stressor lab fills this log until nobody reads it any more" + b"." * 60 + b"\n"
+"""A pipe that accepts nothing for this long is full."""
+_LINE = b"stressor lab is filling this log pipe until writes block..." + b"." * 60 + b"\n"
 _BOUND_S = "3600"
-"""No helper outlives an hour, whatever becomes of the lab."""
+"""Helper processes exit after an hour, whatever happens to the lab."""
 _BACK_LIMIT_S = 60.0
 """A kubelet starts a static pod 2 to 30 s after its manifest came back."""
 _TWIN, _HOLDER = "stressor-lab-twin", "stressor-lab-holder"
@@ -32,7 +29,7 @@ _TWIN, _HOLDER = "stressor-lab-twin", "stressor-lab-holder"
 
 @dataclass(frozen=True, slots=True)
 class Harm:
-    """One kind of harm to one host."""
+    """How to inject and revert one fault."""
 
     act: Callable[[Site], object]
     undo: Callable[[Site], object]
@@ -62,8 +59,7 @@ def _fsthaw(site: Site) -> None:
 
 
 def _hang(site: Site) -> None:
-    """In force when it returns: until its next write an etcd is well on a disk that hangs. The
-    write is made here, and gets no answer."""
+    """Hang the host's flushes, then issue a write, because etcd looks healthy until its next one."""
     spindle.hold(site.places.spindle_delay, site.host.name, True)
     if site.host.is_control_plane:
         write = (*site.ledger.layout.etcdctl, "--command-timeout=2s", "del", "stressor-lab-nothing")
@@ -71,7 +67,7 @@ def _hang(site: Site) -> None:
 
 
 def _partition(site: Site, cut: bool) -> None:
-    """The other nodes are out of reach, the operator is not: a route that leads nowhere."""
+    """Add or remove blackhole routes to the other nodes. The operator can still connect."""
     for other in site.ledger.record.hosts:
         if other.kubernetes and other != site.host:
             verb = "replace" if cut else "delete"
@@ -81,8 +77,10 @@ def _partition(site: Site, cut: bool) -> None:
 
 
 def fill(handle: int, clock: Callable[[], float] = time.monotonic) -> int:
-    """Write into a pipe (opened without blocking) until it takes nothing for a second; returns how
-    many bytes it took. Raises LabError when something goes on reading for 10 s."""
+    """Write to a non-blocking pipe until it accepts nothing for 1 s, and return the bytes written.
+
+    Raises LabError if it is still being drained after 10 s.
+    """
     began = last = clock()
     taken = 0
     while clock() - last < _FULL_S:
@@ -90,16 +88,17 @@ def fill(handle: int, clock: Callable[[], float] = time.monotonic) -> int:
             taken += os.write(handle, _LINE)
             last = clock()
             if last - began > _FILL_LIMIT_S:
-                raise LabError("the log pipe does not fill: somebody reads it")
+                raise LabError("the log pipe did not fill within 10 s: a process is still reading it")
             continue
         time.sleep(0.01)
     return taken
 
 
 def _unread(site: Site) -> None:
-    """Who reads etcd's log is away, and the pipe is full: etcd stands still as soon as its raft
-    loop has to log, e.g. at an election, or when a flush takes over a second.  Source: etcd #22326,
-    rke2 #11056."""
+    """Stop the reader of etcd's log and fill the pipe.
+
+    etcd blocks as soon as its raft loop logs, e.g. at an election or after a flush over 1 s (etcd #22326, rke2 #11056).
+    """
     site.stop(Component.CONTAINERD)
     for member in site.processes(Component.ETCD):
         handle = os.open(f"/proc/{member.pid}/fd/2", os.O_WRONLY | os.O_NONBLOCK)
@@ -110,7 +109,7 @@ def _unread(site: Site) -> None:
 
 
 def _read_again(site: Site) -> None:
-    """The runtime comes back and reads on; what nobody would read is read here."""
+    """Restart the container runtime and drain the pipe."""
     site.start(Component.CONTAINERD)
     for member in site.processes(Component.ETCD):
         handle = os.open(f"/proc/{member.pid}/fd/2", os.O_RDONLY | os.O_NONBLOCK)
@@ -121,7 +120,6 @@ def _read_again(site: Site) -> None:
 
 
 def _no_space(site: Site) -> None:
-    """The alarm that a full quota raises, raised by hand: writes are refused from now on."""
     asked = [*site.ledger.layout.etcdctl, "endpoint", "status", "-w", "json"]
     member = json.loads(_inside(site, *asked))[0]["Status"]["header"]["member_id"]
     alarm = json.dumps({"action": "ACTIVATE", "memberID": str(member), "alarm": "NOSPACE"})
@@ -147,7 +145,7 @@ def _dismiss(site: Site, unit: str) -> None:
 
 
 def _twin(site: Site) -> None:
-    """A second etcd on the same data folder: it waits for the lock that the first one holds."""
+    """Start a second etcd on the same data directory, where it waits for the first one's lock."""
     client, peer = "http://127.0.0.1:12379", "http://127.0.0.1:12380"
     flags = {
         "data-dir": site.ledger.layout.etcd_data,
@@ -162,7 +160,7 @@ def _twin(site: Site) -> None:
 
 
 def _held(site: Site) -> None:
-    """The member starts anew while something that is no etcd has its db locked."""
+    """Restart the member while a process other than etcd holds a lock on its database."""
     site.stop(Component.ETCD)
     lock = f"{site.ledger.layout.etcd_data}/member/snap/db"
     _helper(site, _HOLDER, "flock", "--exclusive", lock, "sleep", _BOUND_S)
@@ -170,7 +168,7 @@ def _held(site: Site) -> None:
     until_s = time.monotonic() + _BACK_LIMIT_S
     while not site.processes(Component.ETCD):
         if time.monotonic() > until_s:
-            raise LabError(f"{site.host.name} does not start its etcd again")
+            raise LabError(f"{site.host.name} did not restart etcd within {_BACK_LIMIT_S:g} s")
         time.sleep(0.2)
 
 

@@ -1,4 +1,4 @@
-"""One lab host: laying out its root, booting it with systemd-nspawn, running things in it."""
+"""A lab host: create its root filesystem and SSH keys, boot it with systemd-nspawn, and run commands in it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _FROZEN_MIB = 32
 
 
 def mount(ledger: Ledger, argv: Sequence[str], point: Path) -> None:
-    """Run one mount command after its mount point was entered in the ledger."""
+    """Record the mount point in the state file, then mount it."""
     point.mkdir(parents=True, exist_ok=True)
     ledger.append("mounts", str(point))
     run(["mount", *argv, str(point)], timeout_s=20)
@@ -63,11 +63,7 @@ def _write_files(ledger: Ledger, root: Path, host: p.Host, hosts: tuple[p.Host, 
 
 
 def copy_seed(seed: Path, target: Path) -> None:
-    """Give a host its own containerd store: shared blobs by hard link, databases by copy.
-
-    Blobs and unpacked layers are never written again (overlayfs copies up), so three hosts share
-    them on disk and in memory; only the databases and open ingests change in place.
-    """
+    """Give a host a containerd store. Blobs and layers are immutable and hard-linked; databases are copied."""
 
     def link_or_copy(source: str, destination: str) -> str:
         if source.endswith(".db"):
@@ -82,7 +78,7 @@ def copy_seed(seed: Path, target: Path) -> None:
 
 
 def _pools(places: p.Places, host: p.Host) -> None:
-    """The host's folders on the spindle; the scratch folder is open to every user."""
+    """Create the host's directories on the slow disk. `scratch` is world-writable."""
     for name, mode in (("etcd", 0o700), ("scratch", 0o1777)):
         folder = places.spindle_backing / host.name / name
         folder.mkdir(parents=True, exist_ok=True)
@@ -90,7 +86,7 @@ def _pools(places: p.Places, host: p.Host) -> None:
 
 
 def _frozen_disk(ledger: Ledger, places: p.Places, host: p.Host) -> None:
-    """A small ext4 on a loop device, for `fsfreeze`; left out where loop devices do not work."""
+    """Mount a small ext4 loop device for `fsfreeze`, if loop devices work here."""
     image = places.node(host) / "frozen.img"
     point = places.frozen(host)
     point.mkdir(parents=True, exist_ok=True)
@@ -103,7 +99,7 @@ def _frozen_disk(ledger: Ledger, places: p.Places, host: p.Host) -> None:
 
 
 def lay_out(ledger: Ledger, places: p.Places, host: p.Host, hosts: tuple[p.Host, ...], kit: Kit) -> None:
-    """Make everything on disk that `host` boots from."""
+    """Create everything on disk that `host` needs to boot."""
     places.node(host).mkdir(parents=True, exist_ok=True)
     root = _overlay(ledger, places, host, kit)
     _write_files(ledger, root, host, hosts, places)
@@ -141,7 +137,7 @@ def _binds(places: p.Places, host: p.Host, kit: Kit, layout: Layout) -> list[str
 def nspawn_argv(
     places: p.Places, host: p.Host, kit: Kit, legacy: bool, layout: Layout
 ) -> tuple[list[str], dict[str, str]]:
-    """Command line and extra environment that boot `host`."""
+    """Return the command line and extra environment that boot `host`."""
     argv = [
         "systemd-nspawn", "--quiet", f"--machine={host.namespace}", "--register=no",
         "--keep-unit", "--boot", "--console=pipe", "-D", str(places.root(host)),
@@ -160,7 +156,7 @@ def nspawn_argv(
 
 
 def boot(ledger: Ledger, places: p.Places, host: p.Host, kit: Kit, memory_bytes: int) -> None:
-    """Start `host` in cgroups of its own; returns as soon as the process exists."""
+    """Start `host` in separate cgroups, without waiting for it to boot."""
     found = cgroups.hierarchies()
     trees = cgroups.folders(found, host.cgroup_name)
     ledger.append("cgroups", *map(str, trees))
@@ -180,13 +176,13 @@ def boot(ledger: Ledger, places: p.Places, host: p.Host, kit: Kit, memory_bytes:
 
 
 def trees(ledger: Ledger, host: p.Host) -> tuple[Path, ...]:
-    """The cgroups that the lab has made for `host`, one in each hierarchy."""
+    """Return the host's cgroup in each hierarchy."""
     names = map(Path, ledger.record.cgroups)
     return tuple(path for path in names if path.name == host.cgroup_name)
 
 
 def pids(ledger: Ledger, host: p.Host) -> frozenset[int]:
-    """All processes in the host's cgroups, numbered as on this side."""
+    """Return the pids in the host's cgroups, in this process's pid namespace."""
     found: frozenset[int] = frozenset()
     for folder in trees(ledger, host):
         found |= cgroups.pids(folder)
@@ -194,7 +190,7 @@ def pids(ledger: Ledger, host: p.Host) -> frozenset[int]:
 
 
 def inner_pid(pid: int) -> tuple[int, ...]:
-    """The pid in each nested pid namespace, outermost first; empty when it is gone."""
+    """Return the pid in each nested pid namespace, outermost first; empty if the process is gone."""
     with suppress(OSError):
         for line in Path(f"/proc/{pid}/status").read_text().splitlines():
             if line.startswith("NSpid:"):
@@ -203,23 +199,22 @@ def inner_pid(pid: int) -> tuple[int, ...]:
 
 
 def init_pid(ledger: Ledger, host: p.Host) -> int:
-    """The host's process 1 as numbered on this side; raises LabError when it does not run."""
+    """Return the outer pid of the host's init. Raises LabError if the host is not running."""
     for pid in pids(ledger, host):
         if inner_pid(pid)[1:] == (1,):
             return pid
-    raise LabError(f"{host.name} does not run")
+    raise LabError(f"{host.name} is not running")
 
 
-# Steps into a cgroup, then becomes the command.
+# Joins a cgroup, then execs the command.
 _STEP_IN = 'echo $$ >"$1" && shift && exec "$@"'
 
 
 def _guest_cgroup(ledger: Ledger, host: p.Host) -> Path:
-    """Where commands that the lab runs in `host` stand, so that `down` finds them as well.
+    """Return the cgroup for commands run in `host`, so that `down` finds them too.
 
-    When a host shuts down it stops every process in it; `nsenter` then stops itself with its
-    child, never collects it, and the host's process 1 waits for that for ever.  Not in the
-    freezer of version 1: a command in a frozen host could not even be killed.
+    At shutdown a host stops all its processes. `nsenter` then stops with its child and never reaps it, and the host's
+    init waits forever. The v1 freezer is avoided, because a command there could not be killed.
     """
     own = [tree for tree in trees(ledger, host) if not (tree / "freezer.state").exists()]
     folder = own[-1] / "lab-guest"
@@ -231,7 +226,7 @@ def _guest_cgroup(ledger: Ledger, host: p.Host) -> Path:
 
 
 def entering(ledger: Ledger, host: p.Host) -> tuple[str, ...]:
-    """The start of a command line that runs in the namespaces of `host` as root."""
+    """Return an argv prefix that runs a command as root in the namespaces of `host`."""
     pid = str(init_pid(ledger, host))
     procs = str(_guest_cgroup(ledger, host) / "cgroup.procs")
     spaces = ("--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup")
@@ -241,12 +236,12 @@ def entering(ledger: Ledger, host: p.Host) -> tuple[str, ...]:
 
 
 def inside(ledger: Ledger, host: p.Host, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
-    """Run `argv` in the namespaces of `host` as root; returns its output, raises LabError."""
+    """Run `argv` as root in `host` and return its output. Raises LabError."""
     return run([*entering(ledger, host), *argv], timeout_s=timeout_s)
 
 
 def import_image(ledger: Ledger, places: p.Places, host: p.Host, tar: Path) -> None:
-    """Bring an image into the containerd of a running node."""
+    """Import an image into the containerd of a running node."""
     inner = f"var/tmp/{tar.name}"
     shutil.copyfile(tar, places.root(host) / inner)
     try:
@@ -258,7 +253,7 @@ def import_image(ledger: Ledger, places: p.Places, host: p.Host, tar: Path) -> N
 
 
 def find(ledger: Ledger, host: p.Host, inner: int) -> Process:
-    """The process that `host` itself knows as `inner`; raises LabError when there is none."""
+    """Raises LabError if `host` has no such process."""
     for pid in pids(ledger, host):
         started = start_time(pid)
         if inner_pid(pid)[1:] == (inner,) and started is not None:
@@ -267,7 +262,7 @@ def find(ledger: Ledger, host: p.Host, inner: int) -> Process:
 
 
 def banner(host: p.Host, timeout_s: float) -> str:
-    """What sshd says first; empty when it is silent or unreachable."""
+    """Return sshd's banner, or "" if it is silent or unreachable."""
     with suppress(OSError), socket.create_connection((host.address, 22), timeout_s) as peer:
         peer.settimeout(timeout_s)
         return peer.recv(64).decode(errors="replace").strip()
@@ -279,5 +274,7 @@ def wait_booted(places: p.Places, host: p.Host) -> None:
     limit = time.monotonic() + _BOOT_LIMIT_S
     while not banner(host, 1.0).startswith("SSH-"):
         if time.monotonic() > limit:
-            raise LabError(f"{host.name} does not answer: see {places.logs}/{host.name}.log")
+            raise LabError(
+                f"{host.name} sent no SSH banner within {_BOOT_LIMIT_S:g} s: see {places.logs}/{host.name}.log"
+            )
         time.sleep(0.1)

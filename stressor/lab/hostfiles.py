@@ -1,4 +1,4 @@
-"""The files that turn the common root filesystem into one particular host, as pure data."""
+"""The files that customise the shared root filesystem for one host. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from stressor.lab.profiles import Profile
 
 @dataclass(frozen=True, slots=True)
 class HostFile:
-    """One file to be written into a host's root before it boots; `path` is relative to it."""
+    """A file to write before the host boots. `path` is relative to the host's root."""
 
     path: str
     text: str
@@ -24,16 +24,16 @@ class HostFile:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What makes a host recognisable over SSH."""
+    """A host's SSH host key and the client key that it authorises."""
 
     host_key: str
     """Private ed25519 key in OpenSSH's format."""
     authorized_key: str
 
 
-# systemd-nspawn leaves the controllers read-only, and a kubelet needs to make cgroups in them; a
-# plain remount answers "busy", a bind remount does not.  The second hierarchy brings cgroup.kill,
-# cgroup.freeze and pressure files, even without controllers.
+# systemd-nspawn mounts the controllers read-only, but the kubelet must create cgroups. A plain remount fails with
+# "busy"; a bind remount works. The v2 hierarchy provides cgroup.kill, cgroup.freeze and pressure files, even without
+# controllers.
 _PREPARE = """\
 #!/bin/sh
 set -u
@@ -110,11 +110,11 @@ RestartSec=2
 WantedBy=multi-user.target
 """
 
-# Source: rke2-server.service as RKE2 ships it. A stop ends the supervisor alone; what it carried
-# dies with it (there by ExecStopPost), and the containers live on, their logs unread.
+# Modelled on RKE2's rke2-server.service. A stop kills the supervisor and its children (ExecStopPost in RKE2).
+# Containers keep running, with no reader for their logs.
 _SUPERVISOR_UNIT = """\
 [Unit]
-Description=A supervisor of runtime and kubelet, as RKE2 has it
+Description=Supervisor of containerd and the kubelet, modelled on RKE2
 [Service]
 Type=notify
 NotifyAccess=all
@@ -192,11 +192,11 @@ Restart=always
 RestartSec=2
 """
 
-# An etcd that nobody writes to finishes no fsync, which says nothing about its disk. A cluster's
-# etcd always has writers (leases, node status); the neighbour gets one too: two puts a second.
+# An idle etcd does no fsyncs, so its metrics say nothing about the disk. A real cluster's etcd always has writers
+# (leases, node status), so the bystander gets two puts a second.
 _WRITER_UNIT = """\
 [Unit]
-Description=The neighbouring cluster's everyday writes
+Description=Background writes to the neighbouring cluster's etcd
 After=etcd.service
 [Service]
 ExecStart=/bin/sh /usr/local/lib/stressor-lab/write
@@ -212,7 +212,7 @@ done
 """
 
 _RUNTIME_UNIT = "containerd.service"
-"""As Debian's package starts it."""
+"""The unit name in Debian's package."""
 
 IDLE_UNITS = (
     "apt-daily.timer",
@@ -229,11 +229,11 @@ IDLE_UNITS = (
     "systemd-networkd.service",
     "systemd-resolved.service",
 )
-"""Units that have no work in a lab host, or wait for what it does not have."""
+"""Units that a lab host does not need, or that would wait for something it lacks."""
 
 
 _SLOW_BRIDGE = "stressor-bridge"
-# Pods take turns: kubelet and network plugin of field report 003 started them one after the other.
+# Pods start one at a time, as observed on a production cluster.
 _SLOW_BRIDGE_SCRIPT = """\
 #!/bin/sh
 [ "$CNI_COMMAND" != ADD ] || flock /run/stressor-lab-cni sleep {pod_start_s:g}
@@ -242,7 +242,7 @@ exec /usr/lib/cni/bridge
 
 
 def cni_config(host: p.Host, profile: Profile) -> str:
-    """A bridge with addresses from the host's own /24; other hosts know the way to it."""
+    """Render a bridge network that uses the host's /24. Other hosts have routes to it."""
     bridge = {
         "type": _SLOW_BRIDGE if profile.pod_start_s else "bridge",
         **({"mtu": OVERLAY_MTU} if profile.overlay else {}),
@@ -282,7 +282,7 @@ def _common(host: p.Host, hosts: tuple[p.Host, ...], identity: Identity) -> list
 
 
 def _member_unit(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout) -> str:
-    """A node's etcd as a unit of its own. It starts once its certificates are there."""
+    """Render the unit of a systemd-managed etcd member."""
     peers = (f"{one.name}=https://{one.address}:2380" for one in p.select_control_plane(hosts))
     return _MEMBER_UNIT.format(
         name=host.name,
@@ -327,7 +327,6 @@ def _node(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout, profile: Prof
 def host_files(
     host: p.Host, hosts: tuple[p.Host, ...], identity: Identity, layout: Layout, profile: Profile
 ) -> tuple[HostFile, ...]:
-    """Every file of `host`, with its role's own units."""
     files = _common(host, hosts, identity)
     if host.kubernetes:
         files += _node(host, hosts, layout, profile)
@@ -341,7 +340,7 @@ def host_files(
 
 
 def links(host: p.Host, layout: Layout) -> tuple[tuple[str, str], ...]:
-    """Symbolic links (path, target): units that start, and units that never do."""
+    """Return the (path, target) symlinks that enable and mask units."""
     system = "etc/systemd/system"
     wants = f"{system}/multi-user.target.wants"
     units = (layout.kubelet_unit,) if host.kubernetes else ("etcd.service", "etcd-writer.service")

@@ -1,6 +1,6 @@
-"""Container images without a builder: docker-archive tars with one layer each, by tarfile.
+"""Build single-layer docker-archive images with tarfile.
 
-Every entry has the same owner and time, so the same content always has the same digest.
+All entries have the same owner and mtime, so equal content gives an equal digest.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _MERGED = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """What goes into one image: files by their path inside (no leading slash)."""
+    """The contents of an image, keyed by path without a leading slash."""
 
     name: str
     files: dict[str, Path]
@@ -49,7 +49,7 @@ class Image:
 
 
 def program_image(name: str, tag: str, programs: dict[str, Path]) -> Image:
-    """An image of static programs, found by kubeadm's manifests through PATH."""
+    """Define an image of static binaries on PATH, as kubeadm's manifests expect."""
     files = {f"usr/local/bin/{program}": path for program, path in programs.items()}
     return Image(
         name=f"{p.IMAGE_REPOSITORY}/{name}:{tag}",
@@ -70,10 +70,7 @@ def pause_image(program: Path) -> Image:
 
 
 def inside(root: Path, path: str) -> Path:
-    """The regular file that `path` leads to within `root`, following links there, not here.
-
-    Raises LabError when it leads nowhere.
-    """
+    """Resolve `path` to a regular file, following symlinks within `root`. Raises LabError if it is missing."""
     place = Path(path.lstrip("/"))
     for _ in range(40):
         walked = Path()
@@ -104,20 +101,20 @@ def _normal(path: Path) -> Path:
 
 
 def libraries(root: Path, programs: Iterable[str]) -> frozenset[str]:
-    """Paths of the shared libraries of `programs`, as their own loader finds them in `root`."""
+    """Return the shared libraries of `programs`, as resolved by `ldd` inside `root`."""
     said = run(["chroot", str(root), "ldd", *programs], timeout_s=60)
     words = (word for line in said.splitlines() for word in line.split())
     return frozenset(word for word in words if word.startswith("/") and not word.endswith(":"))
 
 
 def _merged(path: str) -> str:
-    """`/lib/x` as `usr/lib/x`: the old folders are links in the image."""
+    """Map `/lib/x` to `usr/lib/x`, because the top-level directories are symlinks in the image."""
     first, _, rest = path.lstrip("/").partition("/")
     return f"{_MERGED[first]}/{rest}" if first in _MERGED else path.lstrip("/")
 
 
 def load_image(root: Path, image_folder: Path | None) -> Image:
-    """The image that load runs in: tools and libraries from `root`, the entry point from us."""
+    """Define the load image: tools and libraries from `root`, plus stressor's entry point."""
     tools = [f"/usr/bin/{name}" for name in LOAD_TOOLS]
     files = {path.lstrip("/"): inside(root, path) for path in tools}
     executable = set(files)
@@ -144,7 +141,7 @@ def load_image(root: Path, image_folder: Path | None) -> Image:
 
 
 def load_name(root: Path, image_folder: Path | None) -> str:
-    """Name of the load image; its tag changes with root filesystem, tool list and `image/`."""
+    """Return the load image's name. The tag hashes the root filesystem, the tool list and `image/`."""
     digest = hashlib.sha256(" ".join([root.name, *LOAD_TOOLS]).encode())
     for source in sorted(image_folder.rglob("*")) if image_folder else ():
         if source.is_file():
@@ -198,7 +195,7 @@ def _config(image: Image, layer_digest: str) -> bytes:
 
 
 def write(image: Image, target: Path) -> None:
-    """Write `image` as a docker-archive; the file appears whole or not at all."""
+    """Write `image` atomically as a docker-archive."""
     layer = _layer(image)
     layer_digest = hashlib.sha256(layer).hexdigest()
     config = _config(image, layer_digest)

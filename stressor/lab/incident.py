@@ -1,9 +1,8 @@
-"""Field report 003 played again: load on a shared spindle takes etcd's quorum, and it stays away.
+"""Reproduce a real outage (docs/incidents.md): shared-disk load causes a lasting loss of etcd quorum.
 
-In this order: writers of one host queue up in front of everybody's flushes; etcd's take longer than
-an election; the units that start things are away (there they restarted again and again), so that
-nobody reads etcd's log; a member that wants to log that its disk is slow never comes back from
-that. Then the load ends, and nothing gets better by itself.
+One host's writers delay all flushes until etcd's exceed the election timeout. The kubelet and runtime go down, so
+etcd's log has no reader, and a member that logs a slow-disk warning blocks forever. The cluster does not recover when
+the load ends.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ NAME = "incident-003"
 _SOAK = "stressor-lab-soak"
 _WRITERS = 16
 _DELAY_MS = 100.0
-"""With 16 writers in turn: 1.6 s a flush, as the report's 1.258 s longer than an election."""
+"""With 16 writers queued, a flush takes 1.6 s. Like the outage's 1.258 s, that exceeds the election timeout."""
 _BOUND_S = 120
-"""The load ends by itself, whatever becomes of us."""
+"""The load stops after this long even if this process dies."""
 _LIMIT_S = 90.0
 
 
@@ -40,7 +39,7 @@ def _soak(site: Site) -> None:
 
 
 def stuck_in_log(pid: int) -> bool:
-    """Does a thread of this process wait to write into a full pipe?"""
+    """Return whether a thread of the process is blocked writing to a full pipe."""
     waits = Path(f"/proc/{pid}/task").glob("*/wchan")
     return any("pipe_write" in _text(one) for one in waits)
 
@@ -53,7 +52,7 @@ def _text(path: Path) -> str:
 
 
 def _wait_lost(sites: tuple[Site, ...], clock: Callable[[], float] = time.monotonic) -> int:
-    """Wait until so many members stand still that no quorum is left; returns how many."""
+    """Wait until enough members are blocked to lose quorum, and return their number."""
     until = clock() + _LIMIT_S
     while True:
         members = [one.pid for site in sites for one in site.processes(Component.ETCD)]
@@ -61,24 +60,24 @@ def _wait_lost(sites: tuple[Site, ...], clock: Callable[[], float] = time.monoto
         if len(sites) - stuck < len(sites) // 2 + 1:
             return stuck
         if clock() > until:
-            raise LabError(f"{stuck} of {len(sites)} members stand still after {_LIMIT_S:g} s")
+            raise LabError(f"{stuck} of {len(sites)} members are blocked after {_LIMIT_S:g} s: quorum was not lost")
         time.sleep(0.5)
 
 
 def play(bench: Bench, say: Callable[[str], None]) -> None:
-    """Play it to its end; `heal` undoes what is left.  Raises LabError when the quorum holds."""
+    """Inject the incident; `lab heal` undoes it. Raises LabError if quorum is not lost."""
     nodes = p.select_control_plane(bench.ledger.record.hosts)
     sites = tuple(Site(bench.ledger, bench.places, node) for node in nodes)
-    say(f"{_WRITERS} writers on {nodes[0].name}, on the disk that all share")
+    say(f"{_WRITERS} writers on {nodes[0].name}, on the shared disk")
     _soak(sites[0])
     faults.break_(bench, Fault.SPINDLE, None, _DELAY_MS)
     try:
-        say("runtime and kubelet are away, and nobody reads etcd's log")
+        say("stopping containerd and the kubelet, so that etcd's log has no reader")
         faults.break_(bench, Fault.KUBELET, "all", None)
         faults.break_(bench, Fault.LOGPIPE, "all", None)
-        say(f"{_wait_lost(sites)} of {len(sites)} members stand still")
+        say(f"{_wait_lost(sites)} of {len(sites)} members are blocked")
     finally:
         stop = ["systemctl", "kill", "--signal=KILL", f"{_SOAK}.service"]
         hosting.inside(bench.ledger, nodes[0], stop)
         faults.break_(bench, Fault.SPINDLE, None, bench.ledger.profile.flush_ms)
-    say("the load has ended; the quorum does not come back by itself")
+    say("the load has ended; quorum will not recover by itself")

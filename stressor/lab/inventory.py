@@ -1,4 +1,4 @@
-"""The lab as an ordinary Ansible inventory: the same file serves stressor and ansible-playbook."""
+"""The lab's Ansible inventory, for both stressor and ansible-playbook."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def document(
     layout: Layout,
     hypervisor: str = "",
 ) -> dict[str, Any]:
-    """The inventory as plain data. `hypervisor`: what all hosts stand on; empty: not said."""
+    """Return the inventory as plain data. `hypervisor`, if set, applies to all hosts."""
     variables = {host: _variables(places, host, layout) for host in hosts}
     control_plane = {host.name: variables[host] for host in hosts if host.is_control_plane}
     workers = {host.name: variables[host] for host in hosts if host.worker_only}
@@ -50,7 +50,7 @@ def document(
                 "stressor_cluster": CLUSTER,
                 "stressor_kubeconfig": str(places.kubeconfig),
                 "stressor_load_image": load_image,
-                # The owner's word that this cluster may be broken for a test.
+                # Tests may break this cluster.
                 "disposable": True,
                 **({"stressor_hypervisor": hypervisor} if hypervisor else {}),
                 **({} if bystanders else {"stressor_bystanders_none": _NO_BYSTANDERS}),
@@ -72,6 +72,5 @@ def text(
     layout: Layout,
     hypervisor: str = "",
 ) -> str:
-    """The same as a file."""
     found = document(places, hosts, load_image, layout, hypervisor)
     return yaml.safe_dump(found, sort_keys=False)

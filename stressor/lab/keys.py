@@ -1,4 +1,4 @@
-"""SSH identities of the lab: one client key, one host key for each host, made once and kept."""
+"""SSH keys: one client key and one key per host, generated once."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from stressor.lab.shell import run
 
 
 def pair(path: Path, comment: str) -> None:
-    """Make a private key at `path` and its public companion, unless they are there."""
     if path.exists():
         return
     draft = path.with_name(f".{path.name}.part")
@@ -25,13 +24,13 @@ def host_key(places: p.Places, host: p.Host) -> Path:
 
 
 def public(path: Path) -> str:
-    """`ssh-ed25519 AAAA…` of a private key's companion, without the comment."""
+    """Return the public key for the private key at `path`, without its comment."""
     words = path.with_name(f"{path.name}.pub").read_text().split()
     return " ".join(words[:2])
 
 
 def make(places: p.Places, hosts: tuple[p.Host, ...]) -> None:
-    """Make the keys that are missing and pin all host keys in `known_hosts`."""
+    """Generate missing keys and pin all host keys in `known_hosts`."""
     places.keys.mkdir(parents=True, exist_ok=True, mode=0o700)
     places.keys.chmod(0o700)
     pair(places.client_key, "stressor-lab")

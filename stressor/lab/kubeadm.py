@@ -1,4 +1,4 @@
-"""kubeadm's configuration for the lab's nodes, as pure data."""
+"""kubeadm configuration for the lab's nodes. No I/O."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ from stressor.lab.profiles import Profile
 
 DISCOVERY = "etc/kubernetes/discovery.conf"
 MANIFESTS = "etc/kubernetes/manifests"
-"""Where kubeadm writes them, whatever the kubelet was told."""
+"""kubeadm always writes here, whatever the kubelet's staticPodPath is."""
 _GIB = 1 << 30
 _API = {"apiVersion": "kubeadm.k8s.io/v1beta4"}
 
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What the machine has, and each kubelet takes for its own."""
+    """The machine's resources, all of which each kubelet reports as its capacity."""
 
     memory_bytes: int
     cpus: int
 
 
 def memory_share_bytes(total_bytes: int, nodes: int) -> int:
-    """What one host may use, with 4 GiB left to the machine around the lab."""
+    """Return one host's memory limit, leaving 4 GiB for the rest of the machine."""
     return max(2 * _GIB, (total_bytes - 4 * _GIB) // nodes)
 
 
 def _reserved(whole: Capacity, nodes: int, profile: Profile) -> dict[str, str]:
-    """What a kubelet leaves to the others, and what the profile keeps from pods."""
+    """Return systemReserved: the other nodes' memory, and the CPU that the profile withholds from pods."""
     memory = max(0, whole.memory_bytes - memory_share_bytes(whole.memory_bytes, nodes))
     reserved = {"memory": f"{memory >> 20}Mi"}
     if profile.pods_cpu_m is not None:
@@ -42,7 +42,6 @@ def _reserved(whole: Capacity, nodes: int, profile: Profile) -> dict[str, str]:
 
 
 def kubelet_config(whole: Capacity, nodes: int, layout: Layout, profile: Profile) -> dict[str, Any]:
-    """A kubelet that leaves room to the others: each sees the whole machine's memory as its own."""
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -53,7 +52,7 @@ def kubelet_config(whole: Capacity, nodes: int, layout: Layout, profile: Profile
         "staticPodPath": layout.manifests,
         "systemReserved": _reserved(whole, nodes, profile),
         "evictionHard": dict(profile.eviction_hard),
-        # Nothing can pull an image again: never let the collector delete one.
+        # Images cannot be pulled again, so garbage collection must never delete one.
         "imageGCHighThresholdPercent": 100,
         "imageGCLowThresholdPercent": 99,
     }
@@ -75,14 +74,16 @@ def _arguments(flags: dict[str, str]) -> list[dict[str, str]]:
 
 
 def _alone() -> list[dict[str, str]]:
-    """Scheduler and controllers run on the first node only, and elect nobody. Those that do end
-    when the API is away, and the kubelet starts them later each time: after some faults a lab that
-    was healed had none for over a minute."""
+    """The scheduler and controller manager run on the first node only.
+
+    With leader election they exit when the API is down, and the kubelet's back-off kept them down for over a minute
+    after a heal.
+    """
     return _arguments({"leader-elect": "false"})
 
 
 def _etcd(nodes: tuple[p.Host, ...], layout: Layout) -> dict[str, Any]:
-    """Who kubeadm takes for the cluster's etcd: its own pods, or units that run already."""
+    """Return local (static pod) or external (systemd unit) etcd settings."""
     if not layout.etcd_unit:
         local = {"dataDir": layout.etcd_data, "imageTag": images.ETCD_TAG}
         return {"local": {**local, "extraArgs": _arguments(dict(layout.etcd_flags))}}
@@ -106,8 +107,10 @@ def init_config(
     *,
     certificates: bool = False,
 ) -> str:
-    """kubeadm's configuration for `kubeadm init` on `host`. With `certificates`: for the phases
-    that issue those of an etcd member, which kubeadm does only for a member of its own."""
+    """Render the `kubeadm init` configuration.
+
+    `certificates` declares etcd as local, because kubeadm issues member certificates only for a local etcd.
+    """
     cluster = {
         **_API,
         "kind": "ClusterConfiguration",
@@ -132,7 +135,7 @@ def init_config(
 
 
 def join_config(host: p.Host, layout: Layout, profile: Profile) -> str:
-    """kubeadm's configuration for a further control-plane node or a worker."""
+    """Render the `kubeadm join` configuration for a control-plane node or a worker."""
     endpoint = {"localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT}}
     join = {
         **_API,

@@ -1,8 +1,7 @@
-"""Starting the lab's long-lived processes so that none can run unrecorded.
+"""Start the lab's long-lived processes so that none runs unrecorded.
 
-The child waits on its standard input until its pid and start time are in the ledger and it
-stands in its cgroups; only then does it become the program.  If this process dies first, the
-child reads end of file and ends.  Pid and start time stay the same across exec.
+The child blocks on stdin until its pid and start time are in the state file and it is in its cgroups, then execs the
+program. If this process dies first, the child reads EOF and exits.
 """
 
 from __future__ import annotations
@@ -29,10 +28,7 @@ def launch(
     env: Mapping[str, str] | None = None,
     prepare: Callable[[int], None] = lambda pid: None,
 ) -> Process:
-    """Start `argv` in a session of its own, its output in `log`; returns its ledger entry.
-
-    `prepare` gets the pid before the program runs (to place it in cgroups).
-    """
+    """Start `argv` in a new session with its output in `log`. `prepare` gets the pid before the exec."""
     log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("ab") as output:
         child = subprocess.Popen(
@@ -46,7 +42,7 @@ def launch(
         )
     started = start_time(child.pid)
     if started is None or child.stdin is None:
-        raise LabError(f"{role}: the new process ended at once; see {log}")
+        raise LabError(f"{role}: the new process exited immediately; see {log}")
     process = Process(role, child.pid, started)
     ledger.enter(process)
     prepare(child.pid)
@@ -56,7 +52,7 @@ def launch(
 
 
 def signal_process(process: Process, number: signal.Signals) -> bool:
-    """Send `number` to exactly this process; False when it is gone."""
+    """Signal the process, guarding against pid reuse. Return False if it is gone."""
     if not hasattr(os, "pidfd_open"):
         return _signal_by_pid(process, number)
     try:
@@ -75,7 +71,7 @@ def signal_process(process: Process, number: signal.Signals) -> bool:
 
 
 def _signal_by_pid(process: Process, number: signal.Signals) -> bool:
-    """For a Python without pidfds, as conda-forge's: a moment lies between look and signal."""
+    """Fallback for Python builds without pidfd (conda-forge). The check and the signal can race."""
     try:
         if there := alive(process):
             os.kill(process.pid, number)
@@ -85,7 +81,7 @@ def _signal_by_pid(process: Process, number: signal.Signals) -> bool:
 
 
 def reap() -> None:
-    """Collect ended children, so that they do not look like living processes."""
+    """Reap exited children, so that zombies do not look alive."""
     while True:
         try:
             if os.waitpid(-1, os.WNOHANG)[0] == 0:
@@ -95,7 +91,7 @@ def reap() -> None:
 
 
 def wait_ended(processes: Sequence[Process], timeout_s: float) -> tuple[Process, ...]:
-    """Wait until all have ended; returns those that still run after `timeout_s`."""
+    """Wait for all processes to exit. Return those still running after `timeout_s`."""
     limit = time.monotonic() + timeout_s
     while True:
         reap()

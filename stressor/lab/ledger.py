@@ -1,8 +1,7 @@
-"""`lab.json`: what the lab has started, written before each thing is started.
+"""`lab.json`: a write-ahead record of everything that the lab creates.
 
-A thing is entered first and made second, so that `down` finds every process, mount,
-namespace, interface and cgroup however `up` ended.  An entry whose thing never came to be is
-harmless: taking down something absent succeeds.
+Each resource is recorded before it is created, so `down` finds every process, mount, namespace, interface and cgroup
+however `up` ended. Removing a resource that was never created succeeds.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ SCHEMA_VERSION = 1
 @wire.names("role pid start_time")
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process that the lab started, told from a later one with its pid by its start time."""
+    """A process of the lab. The start time guards against pid reuse."""
 
     role: str
     pid: int
@@ -42,11 +41,11 @@ class Process:
 )
 @dataclass(frozen=True, slots=True)
 class Record:
-    """The whole of lab.json."""
+    """The contents of lab.json."""
 
     boot_id: str
     phase: str
-    """`starting` until the lab was healthy once, then `up`; `down` while it is taken apart."""
+    """`starting` until the lab is first healthy, then `up`, and `down` during teardown."""
     nodes: int = 0
     """Control-plane nodes; the profile adds workers or a bystander."""
     flavour: str = ""
@@ -54,31 +53,30 @@ class Record:
     processes: tuple[Process, ...] = ()
     namespaces: tuple[str, ...] = ()
     interfaces: tuple[str, ...] = ()
-    """Interfaces on the controlling side; those inside namespaces end with these."""
+    """Interfaces in the root namespace. The others are deleted with their namespaces."""
     mounts: tuple[str, ...] = ()
     """Mount points in the order in which they were mounted."""
     cgroups: tuple[str, ...] = ()
     """Top folders of the hosts' cgroup trees, in every hierarchy."""
     cgroup_copies: tuple[str, ...] = ()
-    """Where systemd-nspawn may make such a folder once more. Some never come to be."""
+    """Mirror cgroups that systemd-nspawn may create."""
     folders: tuple[str, ...] = ()
     """Folders that `down` deletes after the mounts are gone."""
     facts: Mapping[str, Any] = field(default_factory=dict)
-    """What others may want to read: versions, addresses, image names, paths."""
+    """Versions, addresses, image names and paths, for other tools to read."""
 
     @property
     def hosts(self) -> tuple[Host, ...]:
-        """Every host of this lab."""
         return profile(self.profile).list_hosts(self.nodes)
 
     @property
     def cgroups_to_empty(self) -> tuple[Path, ...]:
-        """All that `down` empties and removes."""
+        """All cgroups that `down` empties and removes."""
         return tuple(map(Path, (*self.cgroups, *self.cgroup_copies)))
 
 
 def boot_id() -> str:
-    """Identity of this boot: start times of another boot prove nothing."""
+    """Return the kernel's boot ID. Process start times are comparable only within one boot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
@@ -93,12 +91,12 @@ def start_time(pid: int) -> int | None:
 
 
 def alive(process: Process) -> bool:
-    """True while exactly the recorded process runs (a zombie does not run)."""
+    """Return whether the recorded process is running. A zombie is not."""
     return start_time(process.pid) == process.start_time
 
 
 def write_atomic(path: Path, text: str, mode: int = 0o644) -> None:
-    """Replace `path` by `text` so that a reader, or a crash, meets the old or the new whole."""
+    """Replace `path` atomically, with an fsync before the rename."""
     path.parent.mkdir(parents=True, exist_ok=True)
     draft = path.with_name(f".{path.name}.{os.getpid()}.{threading.get_ident()}")
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
@@ -129,7 +127,7 @@ def from_json(text: str) -> Record:
 
 
 class Ledger:
-    """The record on disk, safe to enter things into from several threads."""
+    """The lab's state file. Thread-safe."""
 
     def __init__(self, path: Path, record: Record) -> None:
         self._path = path
@@ -138,7 +136,7 @@ class Ledger:
 
     @classmethod
     def load(cls, path: Path) -> Ledger | None:
-        """The ledger at `path`, or None when no lab was ever started there."""
+        """Load the state file, or return None if it does not exist."""
         try:
             text = path.read_text()
         except FileNotFoundError:
@@ -151,12 +149,10 @@ class Ledger:
 
     @property
     def layout(self) -> Layout:
-        """Where the flavour on record keeps things."""
         return layout(self._record.flavour)
 
     @property
     def profile(self) -> Profile:
-        """What the lab on record is set up like."""
         return profile(self._record.profile)
 
     def update(self, **changes: Any) -> None:
@@ -166,7 +162,7 @@ class Ledger:
             write_atomic(self._path, to_json(self._record))
 
     def append(self, kind: str, *names: str) -> None:
-        """Enter `names` into the list `kind` before they are made; known ones stay in place."""
+        """Add the new `names` to the list `kind`. Call this before creating them."""
         with self._turn:
             known: tuple[str, ...] = wire.to_shallow_dict(self._record)[kind]
             new = tuple(name for name in names if name not in known)
@@ -184,7 +180,7 @@ class Ledger:
         self._path.unlink(missing_ok=True)
 
     def process(self, role: str) -> Process | None:
-        """The newest process entered as `role`, alive or not."""
+        """Return the newest process recorded with `role`, running or not."""
         found = [entry for entry in self._record.processes if entry.role == role]
         return found[-1] if found else None
 

@@ -1,8 +1,6 @@
-"""The lab's wiring: a bridge in a namespace of its own, a cable to each host, one to this side.
+"""The lab's network: a bridge in a separate namespace, with a veth to each host and one to this machine.
 
-Addresses exist only inside these namespaces and on the controlling end of one cable.  Pods of
-different hosts reach each other by static routes between the hosts, or through a VXLAN tunnel whose
-peers are written down: nobody has to learn them.
+Pods on different hosts communicate over static routes, or over a VXLAN tunnel with static peers.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ _NAMESPACES = Path("/run/netns")
 _BRIDGE = "br0"
 _OVERLAY = "vx0"
 OVERLAY_MTU = 1450
-"""A second header of 50 bytes has to fit into the 1500 of the cables."""
+"""1500 minus 50 bytes of VXLAN overhead."""
 NO_TUNNEL_OFFLOADS = (
     (
         *("ethtool", "-K", "eth0"),
@@ -27,13 +25,14 @@ NO_TUNNEL_OFFLOADS = (
     ),
     ("ethtool", "-K", _OVERLAY, "tx", "off", "tso", "off"),
 )
-"""Run on a host: a processor cuts and sums up its tunnelled packets then, as with the virtio NICs
-of field report 003, for which Calico switches its tunnel's own offloads off as well. Measured: 0.12
-of what the nodes reach, and 0.70 with all offloads (docs/overlay.md)."""
+"""Commands that make the CPU segment and checksum tunnelled packets, as Calico does on virtio NICs.
+
+Measured pod throughput is 0.12 of node throughput, against 0.70 with all offloads (docs/overlay.md).
+"""
 
 
 def require_free(hosts: tuple[p.Host, ...]) -> None:
-    """Raise LabRefused when another lab holds the names that this one needs."""
+    """Raise LabRefused if another lab holds the namespace or interface names."""
     names = [p.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
     taken = [name for name in names if (_NAMESPACES / name).exists()]
     if Path("/sys/class/net", p.CONTROL_INTERFACE).exists():
@@ -41,7 +40,7 @@ def require_free(hosts: tuple[p.Host, ...]) -> None:
     if taken:
         raise LabRefused(
             f"another lab holds {', '.join(taken)}: only one can run on a machine; "
-            "end it with `stressor lab down` under its own STRESSOR_STATE"
+            "stop it with `stressor lab down`, using that lab's STRESSOR_STATE"
         )
 
 
@@ -59,12 +58,12 @@ def _inner_mac(host: p.Host) -> str:
 
 
 def _inner_address(host: p.Host) -> str:
-    """The first of the host's pod addresses, which no pod gets: as flannel has it."""
+    """Use the pod subnet's network address, as flannel does."""
     return host.pod_subnet.partition("/")[0]
 
 
 def _tunnel(host: p.Host, others: tuple[p.Host, ...]) -> list[str]:
-    """`ip` lines that lead to the others' pods through a tunnel."""
+    """Return `ip` commands that route to other hosts' pods over VXLAN."""
     kind = f"type vxlan id 77 local {host.address} dev eth0 dstport 8472 nolearning"
     lines = [
         f"link add {_OVERLAY} address {_inner_mac(host)} mtu {OVERLAY_MTU} {kind}",
@@ -81,12 +80,12 @@ def _tunnel(host: p.Host, others: tuple[p.Host, ...]) -> list[str]:
 
 
 def tunnel_ends(host: p.Host, others: tuple[p.Host, ...]) -> list[str]:
-    """`bridge` lines that say behind which host the other ends of the tunnel are."""
+    """Return `bridge` commands that map each peer's tunnel MAC to its host address."""
     return [f"fdb append {_inner_mac(other)} dev {_OVERLAY} dst {other.address}" for other in _peers(host, others)]
 
 
 def host_commands(host: p.Host, others: tuple[p.Host, ...], *, overlay: bool = False) -> list[str]:
-    """`ip` lines that give `host` its address and the ways to the others' pods."""
+    """Return `ip` commands that set the host's address and its routes to other hosts' pods."""
     routes = [f"route add {one.pod_subnet} via {one.address}" for one in _peers(host, others)]
     if overlay:
         routes = _tunnel(host, others) if host.kubernetes else []
@@ -100,7 +99,7 @@ def host_commands(host: p.Host, others: tuple[p.Host, ...], *, overlay: bool = F
 
 
 def wire(ledger: Ledger, hosts: tuple[p.Host, ...]) -> None:
-    """Make all namespaces and cables; each is in the ledger before it exists."""
+    """Create all namespaces and veth pairs, recording each in the state file first."""
     names = [p.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
     ledger.append("namespaces", *names)
     ledger.append("interfaces", p.CONTROL_INTERFACE)
@@ -131,7 +130,7 @@ def wire(ledger: Ledger, hosts: tuple[p.Host, ...]) -> None:
 
 
 def set_cable(host: p.Host, connected: bool) -> None:
-    """Pull or plug the cable of `host` at the switch."""
+    """Bring the host's bridge port up or down."""
     state = "up" if connected else "down"
     run(["ip", "-n", p.SWITCH_NAMESPACE, "link", "set", host.port_name, state], timeout_s=10)
 
@@ -142,12 +141,12 @@ def remove_interface(name: str) -> None:
 
 
 def remove_namespace(name: str) -> None:
-    """Delete a namespace by its name; raises LabError when it stays."""
+    """Delete a network namespace. Raises LabError if it remains."""
     if not (_NAMESPACES / name).exists():
         return
     attempt(["ip", "netns", "del", name], timeout_s=10)
     with suppress(FileNotFoundError):
-        # A cut-off `ip netns add` leaves the plain file without the mount on it.
+        # An interrupted `ip netns add` leaves a plain file with nothing mounted on it.
         (_NAMESPACES / name).unlink()
     if (_NAMESPACES / name).exists():
         raise LabError(f"network namespace {name} cannot be deleted")

@@ -1,4 +1,4 @@
-"""A member's certificate that has ended, and the good one again."""
+"""The expired-certificate fault."""
 
 from __future__ import annotations
 
@@ -14,16 +14,15 @@ from stressor.lab.errors import LabError
 
 _DAY = datetime.timedelta(days=1)
 _SERVED = "server.crt"
-"""What clients see; etcd reads it anew for each of them."""
+"""etcd reloads this file for every new client."""
 
 
 def expired(served: bytes, authority: bytes, now: datetime.datetime) -> bytes:
-    """The certificate `served` as it would look had it ended yesterday, signed by the same
-    authority (its key, as PEM); same names and key.  Raises LabError for a key it cannot use."""
+    """Reissue a certificate so that it expired yesterday. Raises LabError for an unsupported CA key."""
     old = x509.load_pem_x509_certificate(served)
     key = serialization.load_pem_private_key(authority, None)
     if not isinstance(key, (rsa.RSAPrivateKey, ec.EllipticCurvePrivateKey)):
-        raise LabError("etcd's authority has a key of an unexpected kind")
+        raise LabError("etcd's CA key is neither RSA nor ECDSA")
     builder = x509.CertificateBuilder(old.issuer, old.subject, old.public_key())
     builder = builder.serial_number(x509.random_serial_number())
     builder = builder.not_valid_before(now - 30 * _DAY).not_valid_after(now - _DAY)
@@ -37,7 +36,6 @@ def _folder(site: Site) -> Path:
 
 
 def expire(site: Site) -> None:
-    """Clients of this member meet a certificate that has ended."""
     folder = _folder(site)
     aside, served = folder / f"{_SERVED}.good", folder / _SERVED
     if not aside.exists():
@@ -47,7 +45,7 @@ def expire(site: Site) -> None:
 
 
 def restore(site: Site) -> None:
-    """The good one again; nothing where it never was away."""
+    """Restore the valid certificate, if it was replaced."""
     folder = _folder(site)
     if (folder / f"{_SERVED}.good").exists():
         (folder / f"{_SERVED}.good").replace(folder / _SERVED)

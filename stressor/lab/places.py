@@ -1,4 +1,4 @@
-"""Where the lab keeps things, and the fixed facts of its hosts (names, addresses, versions)."""
+"""The lab's file paths, and its fixed host names, addresses and versions."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ METRICS_URL = "http://127.0.0.1:2381/metrics"
 ETCD_DATA = "/var/lib/etcd"
 SCRATCH = "/var/lib/stressor-scratch"
 OPERATOR = "oncall"
-"""A user of every host who is not root and may become it with sudo: how most operators log in."""
+"""A non-root user with sudo on every host, which is how most operators log in."""
 FROZEN = "/var/lib/stressor-frozen"
 API_PORT = 6443
 
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """One lab host: a booted system in a network namespace of its own."""
+    """A lab host: a booted system in a separate network namespace."""
 
     name: str
     number: int
@@ -54,7 +54,7 @@ class Host:
 
     @property
     def port_name(self) -> str:
-        """Name of the switch's end of this host's cable (interface names end at 15 bytes)."""
+        """The bridge side of the host's veth pair (interface names are limited to 15 bytes)."""
         return f"p-{self.name}"
 
     @property
@@ -71,7 +71,7 @@ class Host:
 
 
 def hosts(nodes: int) -> tuple[Host, ...]:
-    """The Kubernetes nodes `node1`… and the bystander, in the order in which they start."""
+    """Return the nodes `node1`… and the bystander, in start order."""
     members = tuple(Host(f"node{i}", 10 + i, kubernetes=True) for i in range(1, nodes + 1))
     return (*members, Host("bystander", 21, kubernetes=False))
 
@@ -93,7 +93,7 @@ def select_control_plane(hosts: tuple[Host, ...]) -> tuple[Host, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """Folders and files of one lab, derived from the environment once."""
+    """The directories and files of one lab."""
 
     cache: Path
     state: Path
@@ -154,11 +154,11 @@ class Places:
         return self.nodes / host.name
 
     def root(self, host: Host) -> Path:
-        """The mounted root filesystem of `host`, as the controlling side sees it."""
+        """Return the host's mounted root filesystem, as seen from this machine."""
         return self.node(host) / "root"
 
     def frozen(self, host: Host) -> Path:
-        """Mount point of the small filesystem of `host` that `fsfreeze` may stop."""
+        """Return the mount point of the host's small filesystem for `fsfreeze`."""
         return self.node(host) / "frozen"
 
 
@@ -168,7 +168,7 @@ def _base(environ: Mapping[str, str], xdg: str, fallback: str) -> Path:
 
 
 def places(environ: Mapping[str, str] | None = None) -> Places:
-    """Folders from STRESSOR_CACHE and STRESSOR_STATE, else the XDG folders, else ~/.cache etc."""
+    """Derive the paths from STRESSOR_CACHE and STRESSOR_STATE, or else from the XDG directories."""
     env = os.environ if environ is None else environ
     cache = env.get("STRESSOR_CACHE")
     state = env.get("STRESSOR_STATE")

@@ -1,8 +1,4 @@
-"""What a lab may be set up like: values for `lab up` that differ from one real cluster to another.
-
-A flavour sets paths and units; a profile sets the hosts and how fast they are. A lab keeps its
-profile: `heal` restores the profile's own delays, not the default ones.
-"""
+"""Profiles. `lab heal` restores the profile's delays, not the defaults."""
 
 from __future__ import annotations
 
@@ -17,7 +13,7 @@ from stressor.lab.spindle import DEFAULT_DELAY_MS
 
 
 class ProfileName(StrEnum):
-    """What `lab up --profile` takes."""
+    """The values of `lab up --profile`."""
 
     PLAIN = "plain"
     STOCK = "stock"
@@ -25,20 +21,17 @@ class ProfileName(StrEnum):
 
 
 _EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})
-"""Upstream's for memory; the disk is the machine's, and may be as full as it likes."""
+"""The upstream memory threshold. Disk thresholds are minimal, because the disk is the machine's."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """How the hosts of a lab are set up, and how slow they are on purpose.
+    """The hosts of a lab and their intentional slowness.
 
-    `flavour` is the usual one.  `eviction_hard` are the kubelets' thresholds.  `pods_cpu_m`: what
-    all pods of a node may ask for, in thousandths of a core; None: all that the machine has.
-    `pod_start_s`: what a node's network plugin takes for each pod, one after the other.
-    `overlay`: pods of different nodes reach each other through a VXLAN tunnel, which no device
-    helps with, instead of by routes.  `hypervisor`: what the inventory says that all hosts stand
-    on; empty: nothing. `list_hosts` gives the hosts for a number of control-plane nodes.
-    `taint_control_plane` keeps kubeadm's `NoSchedule` taint on those nodes.
+    `flavour` is the default flavour. `pods_cpu_m` is the allocatable CPU per node in millicores (None: all).
+    `pod_start_s` is the CNI delay per pod, applied serially. `overlay` uses VXLAN without offloads instead of routes.
+    `hypervisor` is written to the inventory if set. `list_hosts` takes the number of control-plane nodes.
+    `taint_control_plane` keeps kubeadm's `NoSchedule` taint.
     """
 
     about: tuple[str, ...]
@@ -60,7 +53,7 @@ class Profile:
 
 PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
     {
-        ProfileName.PLAIN: Profile(about=("an ordinary small cluster: flushes of 1 ms, and nothing that is wrong",)),
+        ProfileName.PLAIN: Profile(about=("a small healthy cluster with 1 ms flushes",)),
         ProfileName.STOCK: Profile(
             about=(
                 "a cluster as kubeadm installs it by default:",
@@ -72,22 +65,21 @@ PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
         ),
         ProfileName.REPORT_003: Profile(
             about=(
-                "the cluster of field report 003, whose every wall was its storage:",
-                "one spindle under all etcds: flushes of 20 ms that wait for each other",
-                "kubelets as RKE2 ships them: memory that runs out evicts nobody",
-                "pods may ask for 1.2 cores a node, and that is what they run out of",
+                "a model of a production cluster whose bottleneck is its storage:",
+                "all etcd members share one disk with serialised 20 ms flushes",
+                "RKE2's kubelet defaults: no eviction under memory pressure",
+                "1.2 allocatable cores per node, which limits pod density",
                 "a network plugin that starts 0.36 pods a second on each node",
                 "VXLAN between the nodes' pods, in software; all nodes on one hypervisor",
                 "no StorageClass",
             ),
             flavour=Flavour.RKE2,
-            # The report's fsyncs took 43 ms. Here four etcds share the spindle, so that each waits
-            # for others, too: with 20 ms their fsyncs took 50 ms in the mean, without any load.
-            # With 43 ms it would be about 180, and preflight refuses to load an etcd like that.
+            # The real cluster's fsyncs took 43 ms. Here four etcd members queue for one disk, so 20 ms flushes give a
+            # mean idle fsync of 50 ms. 43 ms would give about 180 ms, which preflight rejects.
             flush_ms=20.0,
             # As RKE2 and k3s set it (k3s, pkg/daemons/agent).
             eviction_hard=MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"}),
-            # node1's own static pods ask for 0.65 of them.
+            # node1's static pods request 650m of this.
             pods_cpu_m=1200,
             pod_start_s=2.8,
             overlay=True,
@@ -98,5 +90,5 @@ PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
 
 
 def profile(name: str) -> Profile:
-    """The profile of a name as the ledger has it; raises ValueError for an unknown one."""
+    """Raises ValueError for an unknown profile."""
     return PROFILES[ProfileName(name)]

@@ -1,4 +1,4 @@
-"""What a machine must have before the lab touches it; each lack is said with its remedy."""
+"""Check that this machine can run the lab. Each problem comes with a remedy."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def lacking_room(places: p.Places, cold: bool) -> list[str]:
         free = shutil.disk_usage(folder).free / _GIB
         if free < wanted:
             found.append(
-                f"{free:.1f} GiB free under {folder}, {wanted} GiB needed: make room, or set "
+                f"{free:.1f} GiB free under {folder}, {wanted} GiB needed: free some space, or set "
                 "STRESSOR_CACHE and STRESSOR_STATE to folders on a larger disk"
             )
     return found
@@ -70,7 +70,7 @@ def _lacking_memory() -> list[str]:
     free = available_memory_gib(Path("/proc/meminfo").read_text())
     if free >= MEMORY_GIB:
         return []
-    return [f"{free:.1f} GiB of memory available, {MEMORY_GIB} GiB needed: end other programs"]
+    return [f"{free:.1f} GiB of memory available, {MEMORY_GIB} GiB needed: stop other programs"]
 
 
 def _filesystem(name: str) -> bool:
@@ -85,7 +85,7 @@ _OVERLAY = "ip link add name vxlan0 type vxlan id 1 dstport 8472"
 
 
 def _links_work(script: str) -> bool:
-    """Ask the kernel, in a namespace that vanishes with its process."""
+    """Run `script` in a temporary network namespace."""
     try:
         return attempt(["unshare", "--net", "sh", "-c", script], timeout_s=10).returncode == 0
     except LabError:
@@ -104,7 +104,7 @@ def _lacking_kernel(overlay: bool) -> Iterable[str]:
 
 
 def lacking_links(overlay: bool) -> Iterable[str]:
-    """Network devices that the kernel does not make; `overlay`: tunnels are wanted, too."""
+    """Check for veth and bridge support, and for VXLAN if `overlay` is set."""
     if not _links_work(_WIRING):
         yield "network namespaces with veth and bridge do not work: modprobe veth bridge, as root"
     elif overlay and not _links_work(_OVERLAY):
@@ -123,8 +123,7 @@ def _lacking_cgroups() -> Iterable[str]:
 
 
 def check(places: p.Places, cold: bool, *, overlay: bool = False) -> None:
-    """Raise LabRefused that lists everything missing; nothing is changed. `overlay`: the lab is to
-    have tunnels between its nodes."""
+    """Raise LabRefused with everything that is missing. `overlay` also requires VXLAN."""
     if os.geteuid() != 0:
         raise LabRefused("the lab needs root (namespaces, mounts, cgroups): run it with sudo")
     found = [
@@ -137,7 +136,7 @@ def check(places: p.Places, cold: bool, *, overlay: bool = False) -> None:
         text = ".".join(map(str, golang.wanted_go()))
         found.append(f"Go {text} or newer is missing: install it, or use a virtual environment")
     if found:
-        raise LabRefused("this machine cannot carry the lab:\n  " + "\n  ".join(found))
+        raise LabRefused("this machine cannot run the lab:\n  " + "\n  ".join(found))
 
 
 def _may_install_go() -> bool:

@@ -3,7 +3,7 @@
 kubeadm bootstraps the cluster. Its static pods are then rewritten to match what RKE2 generates
 (k3s `pkg/etcd/etcd.go` and `pkg/daemons/control/server.go`, rke2 `pkg/executor/staticpod`): etcd
 reads a configuration file and serves HTTP on a separate port, and the API server rejects anonymous
-requests. The supervisor in `hostfiles` installs the API server's manifest from a template.
+requests. The supervisor in `host_files` installs the API server's manifest from a template.
 """
 
 from __future__ import annotations

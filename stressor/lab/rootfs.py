@@ -1,4 +1,4 @@
-"""The root filesystem that all hosts share read-only, made by debootstrap once."""
+"""The read-only root filesystem that all hosts share, built once with debootstrap."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ PACKAGES = (
     "containernetworking-plugins conntrack ethtool socat fio stress-ng ca-certificates kmod mount "
     "util-linux iperf3 python3-minimal busybox curl sudo"
 ).split()
-"""What a kubelet needs, what the load image is cut from, and what guards use on a host."""
+"""Packages for the kubelet, the load image and the guards."""
 _LIMIT_S = 1800.0
 _RECIPE = "3"
-"""Raise it when `_finish` changes: it is part of the cache key."""
+"""Part of the cache key. Increment it when `_finalize_rootfs` changes."""
 
 
 def folder(places: p.Places) -> Path:
@@ -30,7 +30,7 @@ def folder(places: p.Places) -> Path:
 
 
 def mirror() -> str | None:
-    """The package source that this machine already uses for the suite, if it has one."""
+    """Return the mirror that this machine already uses for the suite, if any."""
     shown = "$(REPO_URI) $(CREATED_BY) $(RELEASE) $(COMPONENT)"
     with suppress(LabError):
         listed = attempt(["apt-get", "indextargets", "--format", shown], timeout_s=20).stdout
@@ -42,7 +42,7 @@ def mirror() -> str | None:
 
 
 def _unmount_inside(root: Path) -> None:
-    """A cut-off debootstrap leaves /proc and /sys mounted in what it was making."""
+    """Unmount the /proc and /sys that an interrupted debootstrap leaves behind."""
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     for point in reversed(points):
         if point.startswith(f"{root}/"):
@@ -50,7 +50,7 @@ def _unmount_inside(root: Path) -> None:
 
 
 def _finish(root: Path) -> None:
-    """Drop what must not be shared (keys, resolver) and what no host reads."""
+    """Remove per-host files (keys, resolver) and unused ones, and add the operator user."""
     for key in (root / "etc/ssh").glob("ssh_host_*"):
         key.unlink()
     for name in ("var/cache/apt/archives", "var/lib/apt/lists", "usr/share/man", "usr/share/doc"):
@@ -61,7 +61,7 @@ def _finish(root: Path) -> None:
 
 
 def build(places: p.Places, say: Callable[[str], None]) -> Path:
-    """Make the root filesystem unless it is there; raises LabError with debootstrap's words."""
+    """Build the root filesystem unless it is cached. Raises LabError with debootstrap's output."""
     target = folder(places)
     if target.exists():
         return target

@@ -1,4 +1,4 @@
-"""Running other programs: always an argument list, always a time limit, errors with context."""
+"""Run subprocesses with an argument list, a timeout and descriptive errors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from stressor.lab.errors import LabError
 
 _SHOWN_OUTPUT = 2000
-"""Characters of a failed program's output that an error quotes, from the end."""
+"""Trailing characters of a failed program's output to quote in the error."""
 
 
 def attempt(
@@ -20,10 +20,7 @@ def attempt(
     env: Mapping[str, str] | None = None,
     cwd: Path | None = None,
 ) -> subprocess.CompletedProcess[str]:
-    """Run `argv` and return how it ended, whatever the exit code.
-
-    Raises LabError when the program cannot be started or outlives `timeout_s`.
-    """
+    """Run `argv`, ignoring its exit code. Raises LabError if it cannot start or times out."""
     try:
         return subprocess.run(
             list(argv),
@@ -38,7 +35,7 @@ def attempt(
             check=False,
         )
     except subprocess.TimeoutExpired as late:
-        raise LabError(f"`{' '.join(argv)}` did not end within {timeout_s:g} s") from late
+        raise LabError(f"`{' '.join(argv)}` timed out after {timeout_s:g} s") from late
     except OSError as missing:
         raise LabError(f"`{argv[0]}` cannot be started: {missing}") from missing
 
@@ -51,12 +48,9 @@ def run(
     env: Mapping[str, str] | None = None,
     cwd: Path | None = None,
 ) -> str:
-    """Run `argv` and return its standard output.
-
-    Raises LabError with the end of its output when it fails or outlives `timeout_s`.
-    """
+    """Run `argv` and return its stdout. Raises LabError with its output if it fails or times out."""
     done = attempt(argv, timeout_s=timeout_s, stdin=stdin, env=env, cwd=cwd)
     if done.returncode != 0:
         said = (done.stdout + done.stderr).strip()[-_SHOWN_OUTPUT:]
-        raise LabError(f"`{' '.join(argv)}` ended with {done.returncode}: {said}")
+        raise LabError(f"`{' '.join(argv)}` exited with {done.returncode}: {said}")
     return done.stdout

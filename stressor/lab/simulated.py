@@ -1,9 +1,5 @@
-"""`stressor demo --simulated`: a simulated run is written to a journal at the pace of a real one,
-and the real `watch` and `report` show it.
-
-It lies apart from the runs: no history, no exporter and no `report` without a name ever takes
-made-up figures for measured ones.
-"""
+"""`--simulated` writes a simulated run to a journal in real time, for the real `watch` and `report`. The journal is
+stored apart from real runs, so that history, the exporter and `report` never pick it up."""
 
 import os
 import secrets
@@ -26,16 +22,16 @@ from stressor.supervisor import supervise
 from stressor.testing.incident import NEIGHBOUR, incident
 from stressor.testing.recorded import records
 
-MADE_UP = "SIMULATED: the decisions are real; hosts and figures are made up."
+MADE_UP = "SIMULATED: the controller is real; hosts and measurements are not."
 STORY = (
     f"Disk load on two workers slowed the etcd of another cluster, {NEIGHBOUR}, whose storage "
-    "was believed to be apart. Its first slow fsync stopped all load."
+    "was believed to be separate. Its first slow fsync stopped all load."
 )
 PATIENCE_S = 30.0
 
 
 def show(state: Path) -> None:
-    """About 20 s. Raises JournalError, and StressorError where it could not be shown."""
+    """Play the simulated incident (about 20 s). Raises JournalError or StressorError."""
     sim = incident(f"s{secrets.token_hex(3)}")
     sim.run()
     path, clock = state / "simulated" / sim.plan.run / "journal.jsonl", BootClock.start()
@@ -45,7 +41,7 @@ def show(state: Path) -> None:
         try:
             _play(records(sim), journal, clock)
             if watch.wait(PATIENCE_S) != 0:
-                raise StressorError(f"`stressor watch` ended with {watch.returncode}")
+                raise StressorError(f"`stressor watch` exited with {watch.returncode}")
         finally:
             watch.terminate()
     page = path.with_name("report.html")
@@ -54,8 +50,7 @@ def show(state: Path) -> None:
 
 
 def header(plan: Plan, unix_s: float, boot_s: float) -> Header:
-    """Of a simulated run with this anchor."""
-    who = ("nobody", "no machine", ("stressor", "demo", "--simulated"), MADE_UP, os.getpid())
+    who = ("demo", "simulator", ("stressor", "demo", "--simulated"), MADE_UP, os.getpid())
     return Header(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *who, version=__version__)
 
 

@@ -1,10 +1,8 @@
-"""One slow disk under several hosts: a FUSE pass-through whose flushes take turns.
+"""A slow disk shared by several hosts: a FUSE pass-through that serialises flushes.
 
-`python -m stressor.lab.spindle BACKING MOUNT DELAY_FILE` serves BACKING at MOUNT.  Every fsync
-and fdatasync, from whatever host, waits for one lock and sleeps the milliseconds that
-DELAY_FILE says at that moment: separate "pools", the same spindle, as in field report 003.
-Reads and writes go straight through, each on a thread of its own.  The flushes of one host can be
-held: its writers then hang in state D, as on a disk that is gone.
+`python -m stressor.lab.slow_disk BACKING MOUNT DELAY_FILE` serves BACKING at MOUNT. Every fsync and fdatasync takes one
+lock and sleeps for the milliseconds currently in DELAY_FILE. Reads and writes are not delayed. One host's flushes can
+be held, which leaves its writers in state D, as on a failed disk.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ _THREADS = 256
 """libfuse 3 allows 10 threads by default; 64 sleeping flushes of one fio job would stop reads."""
 
 HELD_S = 0.05
-"""How often a flush that hangs looks whether it may go on."""
+"""How often a held flush checks whether it is released."""
 
 _STAT_FIELDS = (
     "st_atime_ns st_ctime_ns st_mtime_ns st_gid st_mode st_nlink st_size st_uid st_ino st_blocks st_blksize st_rdev"
@@ -35,7 +33,7 @@ _STATVFS_FIELDS = ("f_bavail f_bfree f_blocks f_bsize f_favail f_ffree f_files f
 
 
 def read_delay_ms(path: Path) -> float:
-    """The set time; anything unreadable or out of range counts as the default."""
+    """Return the configured delay, or the default if it is unreadable or out of range."""
     try:
         value = float(path.read_text())
     except (OSError, ValueError):
@@ -44,7 +42,7 @@ def read_delay_ms(path: Path) -> float:
 
 
 class Spindle:
-    """The operations that FUSE calls; paths are as seen from the mount point."""
+    """FUSE operations. Paths are relative to the mount point."""
 
     use_ns = True
 
@@ -66,7 +64,6 @@ class Spindle:
         return self._backing + path
 
     def _give(self, path: str) -> None:
-        """A new file belongs to who made it, not to this process."""
         uid, gid, _ = self._caller()
         os.lchown(self._real(path), uid, gid)
 
@@ -158,7 +155,7 @@ class Spindle:
 
     def open(self, path: str, flags: int) -> int:
         # O_APPEND would make pwrite ignore offsets; the kernel already computed them. O_DIRECT is
-        # heeded by the kernel; here it would refuse Python's buffers, which are not aligned.
+        # handled by the kernel; here it would refuse Python's buffers, which are not aligned.
         return os.open(self._real(path), flags & ~(os.O_APPEND | os.O_DIRECT))
 
     def read(self, path: str, size: int, offset: int, fh: int) -> bytes:
@@ -198,12 +195,11 @@ class Spindle:
 
 
 def library_present() -> bool:
-    """True when a libfuse that mfusepy can drive is installed."""
     return bool(ctypes.util.find_library("fuse") or ctypes.util.find_library("fuse3"))
 
 
 def serve(backing: Path, mount: Path, delay_file: Path) -> None:
-    """Serve until unmounted or told to end; needs root."""
+    """Serve until unmounted or signalled. Needs root."""
     import mfusepy
 
     os.umask(0)
@@ -220,7 +216,7 @@ def serve(backing: Path, mount: Path, delay_file: Path) -> None:
 
 
 def set_delay_ms(path: Path, delay_ms: float) -> None:
-    """Turn the knob while everything runs; raises ValueError outside 0…60 000 ms."""
+    """Change the delay of a running disk. Raises ValueError outside 0 to 60,000 ms."""
     if not 0.0 <= delay_ms <= MAX_DELAY_MS:
         raise ValueError(f"a delay of {delay_ms:g} ms is not within 0…{MAX_DELAY_MS:g}")
     draft = path.with_name(f".{path.name}.{os.getpid()}")
@@ -233,7 +229,7 @@ def _hold_file(delay_file: Path, host: str) -> Path:
 
 
 def hold(delay_file: Path, host: str, held: bool) -> None:
-    """Let every flush of one host hang, or go on; those of the others are none the worse."""
+    """Hold or release all flushes of one host. Other hosts are not affected."""
     if held:
         _hold_file(delay_file, host).touch()
     else:

@@ -1,4 +1,4 @@
-"""`lab up`: from a cache full of parts to a healthy cluster, with everything on record."""
+"""`lab up`: start a healthy cluster from the cached artifacts, recording every resource."""
 
 from __future__ import annotations
 
@@ -38,22 +38,21 @@ _MOUNT_LIMIT_S = 15.0
 _SIZE = "size=4g"
 """Four etcds take 0.3 GiB, and the largest load of the demo 0.5 GiB."""
 _RECOVERY_LIMIT_S = 60.0
-"""How long a lab that runs may take to become well, e.g. after `heal`, before it is replaced."""
+"""How long a running lab may take to become healthy, e.g. after `heal`, before it is replaced."""
 Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """What `up` was asked for."""
+    """The options of `lab up`."""
 
     nodes: int = 3
     flavour: Flavour | None = None
-    """None: that of the lab on record, unless its profile changes; then the new profile's own."""
+    """None: the existing lab's, or the new profile's default if the profile changes."""
     profile: ProfileName | None = None
-    """None: that of the lab on record, else plain."""
+    """None: the existing lab's, or else plain."""
 
     def settled(self, record: Record | None) -> Shape:
-        """The same with flavour and profile decided."""
         known = None if record is None else ProfileName(record.profile)
         name = self.profile or known or ProfileName.PLAIN
         usual = profile(name).flavour
@@ -85,13 +84,15 @@ def _facts(places: p.Places, hosts: tuple[p.Host, ...], kit: building.Kit) -> di
 
 
 def _in_memory(ledger: Ledger, places: p.Places) -> None:
-    """What the spindle serves lies in memory: how slow its flushes are is the knob's to say. On the
-    machine's own disk an etcd at rest saw flushes of over half a second whenever others wrote."""
+    """Back the slow disk with memory, so that only the configured delay counts.
+
+    On the machine's disk, an idle etcd saw flushes over 0.5 s whenever other programs wrote.
+    """
     hosting.mount(ledger, ["-t", "tmpfs", "-o", _SIZE, "stressor-lab"], places.spindle_backing)
 
 
 def _spin(ledger: Ledger, places: p.Places) -> None:
-    """Start the shared slow disk and wait until it serves."""
+    """Start the shared slow disk and wait until it is mounted."""
     places.spindle_mount.mkdir(parents=True, exist_ok=True)
     spindle.set_delay_ms(places.spindle_delay, spindle.DEFAULT_DELAY_MS)
     ledger.append("mounts", str(places.spindle_mount))
@@ -103,12 +104,12 @@ def _spin(ledger: Ledger, places: p.Places) -> None:
     limit = time.monotonic() + _MOUNT_LIMIT_S
     while not os.path.ismount(places.spindle_mount):
         if not alive(process) or time.monotonic() > limit:
-            raise LabError(f"the spindle does not serve: see {places.logs}/spindle.log")
+            raise LabError(f"the slow disk did not mount: see {places.logs}/spindle.log")
         time.sleep(0.05)
 
 
 def _all(work: Callable[[p.Host], None], hosts: Iterable[p.Host]) -> None:
-    """Do `work` for all hosts at once; the first error wins, after all have ended."""
+    """Run `work` for all hosts. Raises the first error after all have finished."""
     with ThreadPoolExecutor(max_workers=8) as pool:
         for done in [pool.submit(work, host) for host in hosts]:
             done.result()
@@ -123,7 +124,7 @@ def _start(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], kit: bui
     nodes = tuple(host for host in hosts if host.kubernetes)
     whole = _capacity()
     share = kubeadm.memory_share_bytes(whole.memory_bytes, len(nodes))
-    say("spindle, network and host folders: usually 2 s")
+    say("slow disk, network and host folders: usually 2 s")
     network.wire(ledger, hosts)
     _in_memory(ledger, places)
     _all(lambda host: hosting.lay_out(ledger, places, host, hosts, kit), hosts)
@@ -155,21 +156,21 @@ def _start(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], kit: bui
 
 
 def health(ledger: Ledger, places: p.Places) -> tuple[str, ...]:
-    """What is wrong with a lab on record; empty when it is up and well.  Raises nothing."""
+    """Return the lab's problems; empty if it is healthy. Never raises."""
     record = ledger.record
     if record.boot_id != boot_id():
-        return ("the machine was started anew since",)
+        return ("the machine has rebooted since the lab started",)
     if record.phase != "up":
-        return (f"it is {record.phase}",)
+        return (f"the lab is {record.phase}",)
     dead = [entry.role for entry in record.processes if not alive(entry)]
     if dead:
-        return (f"ended: {', '.join(dead)}",)
+        return (f"processes exited: {', '.join(dead)}",)
     return cluster.faults(ledger, places, Path(record.facts["programs"]["kubectl"]), record.hosts)
 
 
 def _wait_well(ledger: Ledger, places: p.Places, say: Say, found: tuple[str, ...]) -> tuple[str, ...]:
-    """What is still wrong after up to 60 s; members and leases need a while after a fault."""
-    say("it runs, but is not well yet: " + "; ".join(found))
+    """Return the problems that remain after up to 60 s. Members and leases take time to recover."""
+    say("the lab is running but not healthy yet: " + "; ".join(found))
     limit = time.monotonic() + _RECOVERY_LIMIT_S
     while found and time.monotonic() < limit:
         time.sleep(1.0)
@@ -178,11 +179,11 @@ def _wait_well(ledger: Ledger, places: p.Places, say: Say, found: tuple[str, ...
 
 
 def _refresh(ledger: Ledger, places: p.Places, shape: Shape, say: Say) -> bool:
-    """True when the lab on record is the one asked for and well."""
+    """Return whether the existing lab matches `spec` and is healthy."""
     record = ledger.record
     known = (record.nodes, record.flavour, record.profile)
     if record.phase == "up" and known != (shape.nodes, shape.flavour, shape.profile):
-        say(f"a lab with {record.nodes} nodes ({record.flavour}, {record.profile}) is replaced")
+        say(f"replacing the lab with {record.nodes} nodes ({record.flavour}, {record.profile})")
         return False
     found = health(ledger, places)
     if not found:
@@ -190,11 +191,11 @@ def _refresh(ledger: Ledger, places: p.Places, shape: Shape, say: Say) -> bool:
     running = record.boot_id == boot_id() and all(map(alive, record.processes))
     if record.phase == "up" and running:
         if places.breaks.exists():
-            raise LabSick("the lab is broken on purpose; `stressor lab heal` first: " + found[0])
+            raise LabSick("the lab has injected faults; run `stressor lab heal` first: " + found[0])
         found = _wait_well(ledger, places, say, found)
         if not found:
             return True
-    say("remains of an earlier lab are cleaned up: " + "; ".join(found))
+    say("cleaning up an earlier lab: " + "; ".join(found))
     return False
 
 
@@ -205,12 +206,12 @@ def _write_inventory(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...]
 
 
 def _renew_load_image(ledger: Ledger, places: p.Places, say: Say) -> None:
-    """Bring the load image into running nodes when `image/` changed since they started."""
+    """Import a new load image into the running nodes if `image/` has changed."""
     facts = ledger.record.facts
     image = building.load_image(places)
     if image.name == facts["load_image"]:
         return
-    say(f"{image.name} into the running nodes: usually 5 s")
+    say(f"importing {image.name} into the running nodes: usually 5 s")
     hosts = ledger.record.hosts
     tar = places.state / image.file_name
     images.write(image, tar)
@@ -222,9 +223,9 @@ def _renew_load_image(ledger: Ledger, places: p.Places, say: Say) -> None:
 
 
 def bring_up(places: p.Places, shape: Shape, say: Say) -> Record:
-    """Bring the lab up, or see that it is up; returns its record.
+    """Start the lab unless it is already healthy, and return its record.
 
-    Raises LabRefused (machine or names not free), LabSick (up, but broken), LabError.
+    Raises LabRefused (requirements not met, names in use), LabUnhealthy or LabError.
     """
     ledger = Ledger.load(places.ledger)
     shape = shape.settled(None if ledger is None else ledger.record)
@@ -251,7 +252,7 @@ def bring_up(places: p.Places, shape: Shape, say: Say) -> Record:
     ledger = Ledger(places.ledger, record)
     ledger.update()
     _write_inventory(ledger, places, hosts, kit.load_image)
-    # A new cluster under the old name: its first run is a first contact.
+    # This is a new cluster with the old name, so forget the old cluster's identity.
     known_clusters.file_of(places.state.parent, inventory.CLUSTER).unlink(missing_ok=True)
     _start(ledger, places, hosts, kit, say)
     ledger.update(phase="up")

@@ -1,8 +1,7 @@
-"""Virtual machines with Debian's own kernel: cgroup v2 with all controllers, every capability,
-systemd as process 1 and real reboots, whatever kernel this machine has.
+"""Virtual machines with Debian's kernel: full cgroup v2, all capabilities, systemd and real reboots.
 
-They are emulated in software, so they are slow, and are for trials that namespaces cannot carry.
-They are heard only on this machine, and reach nothing but the ports that they are given.
+They are emulated in software and slow, and are for tests that containers cannot support. They listen only on this
+machine, and can reach only the ports that they are given.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ from stressor.model import Host, Route
 
 PROGRAM = "qemu-system-x86_64"
 OUTSIDE = "10.0.2.100"
-"""Where a guest dials what it may reach. qemu answers for it: no packet has this address."""
+"""The address at which a guest reaches its allowed ports. qemu intercepts it."""
 MEMORY_MIB = 1024
 _TRANSLATED_MIB = 256
-"""What qemu keeps of translated code, beside the guest's memory; its default is 1 GiB."""
+"""qemu's translation cache, in addition to guest memory. The default is 1 GiB."""
 _BOOT_LIMIT_S = 180.0
 """sshd answers after 15 to 40 s on two idle cores."""
 _OWNER = "owner"
@@ -40,11 +39,11 @@ _IDLE = (
     *("dev-hugepages.mount", "dev-mqueue.mount", "sys-kernel-debug.mount"),
     *("sys-kernel-tracing.mount", "systemd-update-utmp.service", "systemd-update-done.service"),
 )
-"""Start-up work that no trial needs: emulated, it takes half a minute."""
+"""Units that no test needs, and that take 30 s to start under emulation."""
 _CPU = "max,la57=off,erms=off,fsrm=off"
 _KERNEL_WORDS = "console=ttyS0 random.trust_cpu=on mitigations=off norandmaps init_on_alloc=0"
-"""The emulator translates a program anew for each address that it is loaded to, and copies byte by
-byte where the CPU says that this is fast: starting a program costs a third with these."""
+"""These and the CPU flags cut program start time to a third. The emulator retranslates code for every load address, and
+copies byte by byte if the CPU advertises fast string operations."""
 
 _FIRST_BOOT = "linux /vmlinuz {words}\ninitrd /initrd.img\nboot\n"
 _GRUB = """\
@@ -60,9 +59,11 @@ Say = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """`psi`: what it is booted with until somebody in it says otherwise. `files` go over those of
-    its disk. `serves`: ports of it, heard at the lab's CONTROL_ADDRESS; `reaches`: addresses and
-    ports that it may dial at OUTSIDE. After `life_s` it ends, even when nobody ends it."""
+    """A virtual machine.
+
+    `psi` is the initial kernel setting. `files` overlay its disk. `exposed_ports` listen on the lab's CONTROL_ADDRESS.
+    `allowed_targets` are the (address, port) pairs that it can reach. It is killed after `life_s`.
+    """
 
     name: str = "vm"
     psi: bool = True
@@ -82,12 +83,12 @@ def _ledger(places: p.Places, name: str) -> Path:
 
 
 def _files(places: p.Places, name: str) -> Path:
-    """All that one start needs, and its log; gone afterwards."""
+    """Return the directory for one VM's keys, seed and log, which is deleted when it stops."""
     return _home(places) / name
 
 
 def end_leftover(places: p.Places) -> None:
-    """End the machines of processes that are gone; one whose owner lives is left alone."""
+    """Stop the VMs whose owner process has exited."""
     for path in sorted(_home(places).glob("*.json")):
         ledger = Ledger.load(path)
         if ledger is None:
@@ -108,13 +109,13 @@ def _end(ledger: Ledger, here: Path) -> None:
         if not (left := wait_ended(machine, 10.0)):
             break
     else:
-        raise LabError(f"the virtual machine does not end: process {left[0].pid}")
+        raise LabError(f"the virtual machine did not stop: process {left[0].pid}")
     shutil.rmtree(here, ignore_errors=True)
     ledger.remove()
 
 
 def _claim(places: p.Places, name: str) -> Ledger:
-    """The record of a machine that is about to start; raises LabRefused when its name is in use."""
+    """Create the state file of a new VM. Raises LabRefused if the name is in use."""
     with exclusive(_home(places)):
         end_leftover(places)
         if (taken := Ledger.load(_ledger(places, name))) is not None:
@@ -125,7 +126,7 @@ def _claim(places: p.Places, name: str) -> Ledger:
 
 
 def _own_files(machine: Machine, here: Path) -> bytes:
-    """What makes the common root this machine: its name, keys and boot, and no idle units."""
+    """Archive the VM's host name, keys, boot configuration and unit masks."""
     words = f"{_KERNEL_WORDS} psi={machine.psi:d}"
     texts = {
         "etc/hostname": f"{machine.name}\n",
@@ -155,7 +156,7 @@ def _network(machine: Machine, ssh_port: int) -> str:
 
 
 def _argv(machine: Machine, image: Path, seed: Path, port: int) -> tuple[str, ...]:
-    """qemu, which ends with the `timeout` above it, in whatever way that ends."""
+    """Run qemu under `timeout`, so that it dies with `timeout` however that exits."""
     disk = "format=raw,if=virtio,cache=unsafe,snapshot=on"
     return (
         *("timeout", "--kill-after=5", str(machine.life_s), "setpriv", "--pdeathsig", "KILL"),
@@ -186,7 +187,7 @@ def _start(ledger: Ledger, machine: Machine, here: Path, image: Path) -> Route:
 
 
 def _banner(port: int) -> bytes:
-    """What sshd says first. qemu accepts at once, and is silent until the guest listens."""
+    """Return sshd's banner. qemu accepts immediately, but is silent until the guest listens."""
     with suppress(OSError), socket.create_connection(("127.0.0.1", port), 2.0) as peer:
         peer.settimeout(2.0)
         return peer.recv(64)
@@ -200,15 +201,15 @@ def _wait_booted(ledger: Ledger, here: Path, route: Route) -> None:
         late = time.monotonic() > until_s
         if late or machine is None or not alive(machine):
             said = (here / "log").read_text(errors="replace")[-2000:]
-            raise LabError(f"the virtual machine {'is late' if late else 'has ended'}: {said}")
+            raise LabError(f"the virtual machine {'did not boot in time' if late else 'exited'}: {said}")
         time.sleep(0.2)
 
 
 @contextmanager
 def running(places: p.Places, say: Say, machine: Machine) -> Iterator[Host]:
-    """A booted machine, reachable as root with a pinned host key; at the end nothing is left of it.
+    """Boot a VM, yield it as a host with a root login and a pinned key, and remove it afterwards.
 
-    Raises LabRefused (qemu is missing, its name is in use) or LabError.
+    Raises LabRefused (qemu is missing, or the name is in use) or LabError.
     """
     if shutil.which(PROGRAM) is None:
         raise LabRefused(f"program {PROGRAM} is missing: apt-get install qemu-system-x86")

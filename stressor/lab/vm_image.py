@@ -1,9 +1,7 @@
-"""What the lab's virtual machine boots from: Debian's own kernel and the hosts' root as a disk.
+"""The boot image: Debian's kernel, and the hosts' root filesystem as a read-only disk.
 
-GRUB reads its configuration from the disk, so a machine comes back from a reboot with what
-`update-grub` wrote. The kernel is not installed, only unpacked: a first root of a few files loads
-its drivers, mounts the disk, lays the machine's own files from a second disk over it, once, and
-hands over to systemd. The image itself is never written.
+GRUB reads its configuration from the disk, so `update-grub` takes effect at a reboot. A minimal initramfs loads
+drivers, mounts the disk, unpacks the VM's files from a second disk on first boot, and starts systemd.
 """
 
 from __future__ import annotations
@@ -23,11 +21,11 @@ PACKAGES = ("grub2-common", "grub-pc-bin", "linux-perf")
 ADDRESS = "10.0.2.15"
 """What qemu's user network gives to the first guest."""
 _RECIPE = "2"
-"""Raise it when anything below changes: it is part of the cache key."""
+"""Part of the cache key. Increment it when the image's contents change."""
 _DISK = "4G"
 _GRUB = "usr/lib/grub/i386-pc"
 
-# In the order in which they need each other. null_blk makes disks as slow as a test wants them.
+# In dependency order. null_blk provides disks with configurable latency.
 _MODULES = (
     "virtio_ring virtio virtio_pci_legacy_dev virtio_pci_modern_dev virtio_pci virtio_blk "
     "failover net_failover virtio_net configfs null_blk"
@@ -55,7 +53,7 @@ def folder(places: p.Places) -> Path:
 
 
 def _unpacked_kernel(draft: Path) -> Path:
-    """The newest kernel that this machine's package source has, unpacked. Raises LabError."""
+    """Download and unpack the newest kernel package. Raises LabError."""
     said = run(["apt-cache", "depends", "--important", KERNEL_PACKAGE]).split()
     names = [word for word in said if word.startswith("linux-image-") and word != KERNEL_PACKAGE]
     if not names:
@@ -67,7 +65,7 @@ def _unpacked_kernel(draft: Path) -> Path:
 
 
 def _first_root(root: Path, kernel: Path) -> bytes:
-    """busybox from the hosts' root with its libraries, the drivers, and what runs them."""
+    """Archive busybox, its libraries, the drivers and the init script."""
     found = {path.stem: path for path in kernel.rglob("*.ko")}
     drivers = [cpio.Entry(f"modules/{name}.ko", found[name].read_bytes()) for name in _MODULES]
     order = "".join(f"{name} {_OPTIONS.get(name, '')}\n" for name in _MODULES)
@@ -83,7 +81,7 @@ def _first_root(root: Path, kernel: Path) -> bytes:
 
 
 def _install(root: Path, archives: Path) -> None:
-    """PACKAGES, and what `root` lacks for them. Fetched from here: it has no resolver."""
+    """Install VM_PACKAGES into `root`. They are downloaded from outside, because `root` has no resolver."""
     (archives / "partial").mkdir(parents=True)
     there = (f"-oDir::State::status={root}/var/lib/dpkg/status", "-oDir::Cache::pkgcache=")
     fetch = ("install", "-qy", "--download-only", "--no-install-recommends", *PACKAGES)
@@ -93,13 +91,13 @@ def _install(root: Path, archives: Path) -> None:
 
 
 def _make_bootable(root: Path, kernel: Path) -> None:
-    """Kernel, drivers and GRUB where Debian has them. GRUB's first part ends up at `/loader`."""
+    """Install the kernel, drivers and GRUB at Debian's paths, with GRUB's core image at `/loader`."""
     (drivers,) = (kernel / "lib/modules").iterdir()
     (root / f"boot/initrd.img-{drivers.name}").write_bytes(_first_root(root, kernel))
     shutil.copytree(kernel / "boot", root / "boot", dirs_exist_ok=True)
     shutil.copytree(drivers, root / "usr/lib/modules" / drivers.name)
     shutil.copytree(root / _GRUB, root / "boot/grub/i386-pc")
-    # Until the machine's own files are on its disk, GRUB reads them in their archive.
+    # Until the VM's files are unpacked, GRUB reads its configuration from their archive.
     (root / "boot/grub/grub.cfg").write_text("insmod newc\nsource (hd1)/boot/grub/grub.cfg\n")
     for name in ("vmlinuz", "initrd.img"):
         (root / name).symlink_to(f"boot/{name}-{drivers.name}")
@@ -109,7 +107,7 @@ def _make_bootable(root: Path, kernel: Path) -> None:
 
 
 def build(places: p.Places, say: Callable[[str], None]) -> Path:
-    """The folder with `loader` and `disk`, made unless it is there. Raises LabError."""
+    """Return the directory with `loader` and `disk`, building it unless cached. Raises LabError."""
     target = folder(places)
     if target.exists():
         return target

@@ -1,4 +1,4 @@
-"""Groups the rows of a history into runs, also where each row has a time of its own."""
+"""Group the rows of a history into runs, even if each row has a different time."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -6,7 +6,7 @@ from itertools import pairwise
 from statistics import median
 
 MAX_GAP_S = 3600.0
-"""Between two rows of a run that has no unique name."""
+"""The largest gap between two rows of a run that has no unique name."""
 MAX_GAP_SHARE = 0.25
 """The same, as a share of the usual time between two values of a metric."""
 

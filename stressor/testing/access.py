@@ -1,4 +1,4 @@
-"""What a request to the API asks the authorizer, as the server reads it from method and path."""
+"""Authorization attributes of a request, derived from its method and path as the API server does."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -10,9 +10,9 @@ _VERBS = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete
 
 
 def question_of(request: Request) -> AccessQuestion | None:
-    """The access that `request` needs; None for what every login may read (/apis, /readyz).
+    """Return the access that `request` needs, or None for public paths (/apis, /readyz).
 
-    A namespace's own object counts as inside that namespace (apiserver/pkg/endpoints/request).
+    A Namespace object counts as inside itself (apiserver/pkg/endpoints/request).
     """
     if request.path == "/metrics":
         return AccessQuestion("get", request.path)
@@ -33,7 +33,7 @@ def question_of(request: Request) -> AccessQuestion | None:
 
 
 def reviewed(review: Mapping[str, Any], may: Callable[[AccessQuestion], bool | None]) -> dict[str, Any]:
-    """A SelfSubjectAccessReview with its answer; `may` None: the authorizer errs."""
+    """Fill in the status of a SelfSubjectAccessReview. `is_allowed` returns None for an authorizer error."""
     path = review["spec"].get("nonResourceAttributes")
     if path is None:
         question = AccessQuestion(**review["spec"]["resourceAttributes"])

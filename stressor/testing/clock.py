@@ -1,11 +1,11 @@
-"""A clock that tests move by hand."""
+"""A fake clock that tests advance manually."""
 
 from dataclasses import dataclass
 
 
 @dataclass(slots=True)
 class ManualClock:
-    """Stands still until `advance`."""
+    """A clock that moves only when `advance` is called."""
 
     at_s: float = 0.0
     epoch_s: float = 1_700_000_000.0
@@ -17,5 +17,4 @@ class ManualClock:
         return self.epoch_s + self.at_s
 
     def advance(self, span_s: float) -> None:
-        """Let `span_s` seconds pass."""
         self.at_s += span_s

@@ -1,7 +1,6 @@
-"""The outage that stressor began with, under the real decider and the real gates: disk load on two
-workers, whose disks also carry the etcd of another cluster.
+"""A simulated outage under the real controller and gates: disk load on two workers slows another cluster's etcd.
 
-Every reading is made up. Only the slowest fsync is of that day (docs/incidents.md).
+All readings are synthetic, except that the slowest fsync is from the real outage (docs/incidents.md).
 """
 
 import math
@@ -18,15 +17,14 @@ WORKERS = ("work-1", "work-2")
 SLOWEST_FSYNC_S = 1.258
 ELECTION_TIMEOUT_S = 1.0
 GROWTH = 1.75
-"""Of the neighbour's fsyncs, each second of load: they break the limit after about eight."""
+"""Growth factor of the neighbour's fsync latency per second of load. The limit is reached after about 8 s."""
 SEED = 3
 
 
 class Incident(SimCluster):
-    """Quiet until load comes; then the neighbour's fsyncs take longer and longer."""
+    """A cluster whose neighbour's fsync latency grows once load starts."""
 
     def reading(self, signal: str, source: str) -> float | None:
-        """Made up."""
         ages_s = (self.at_s - h.started_s for h in self._hosts.values() if h.loaded(self.at_s))
         loaded_s = max(ages_s, default=0.0) if source in (NEIGHBOUR, *WORKERS) else 0.0
         fsync_s, noise = (
@@ -43,7 +41,7 @@ class Incident(SimCluster):
 
 
 def incident(run: str) -> Incident:
-    """Not yet run. The same each time."""
+    """Create the deterministic incident, ready to run."""
     return Incident(SEED, random.Random(SEED), _plan(run))
 
 

@@ -1,7 +1,6 @@
-"""A Kubernetes API in memory: Jobs make pods, preconditions bind, faults are scripted.
+"""An in-memory Kubernetes API: Jobs create pods, preconditions are enforced, faults are scripted.
 
-`FakeKube` is the real verbs over this API, so that what passes with it can fail on a real server
-only where the server itself behaves otherwise; the contract suite runs against both.
+`FakeKube` runs the real client code over this API. The contract suite runs against both it and a real server.
 """
 
 import itertools
@@ -22,10 +21,11 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """What happens to the next `times` requests of `method` whose path contains `path`.
+    """A fault for the next `times` requests of `method` whose path contains `path`.
 
-    `status` 0: no answer comes (KubeError); with `lands`, the request takes effect all the same,
-    and dry runs, which have none, are spared."""
+    `status` 0 means no response (KubeError). With `is_applied`, the request still takes effect, and dry runs are
+    exempt.
+    """
 
     method: str
     path: str
@@ -39,13 +39,11 @@ class Fault:
 
 
 class MemoryApi:
-    """The part of the API that stressor uses, as a `Transport`. Requests are answered one by one.
+    """The part of the Kubernetes API that stressor uses, as a `Transport`. Requests are serialised.
 
-    Objects are kept by path. `unix_s` is the server's clock; tests move it. `denied` are the
-    (verb, resource) that this login may not do, a subresource behind a slash; `unsure` are those
-    that the authorizer errs about. `refusals` (status and message) and `warnings` are what
-    admission says to new objects of a kind. `groups` are the API's groups, `configz` and
-    `cadvisor` what the kubelet of a node says there.
+    `objects` is keyed by path. `unix_s` is the server's clock. `denied` holds forbidden (verb, resource[/subresource])
+    pairs, and `authorizer_errors` those on which the authorizer fails. `rejections` (status, message) and `warnings`
+    are admission responses by kind. `configz` and `cadvisor` are kubelet responses by node.
     """
 
     def __init__(self, unix_s: float = 1_800_000_000.0) -> None:
@@ -69,15 +67,15 @@ class MemoryApi:
             self._add("/api/v1/namespaces", {"kind": "Namespace", "metadata": {"name": name}})
 
     def fail(self, fault: Fault) -> None:
-        """Let `fault` happen; faults are used up in the order given."""
+        """Queue `fault`. Faults are consumed in order."""
         self._faults.append(fault)
 
     def keep(self, kind: str) -> None:
-        """From now on, deleted objects of `kind` stay, terminating, as with a stuck finalizer."""
+        """Leave deleted objects of `kind` in Terminating, as a stuck finalizer does."""
         self.kept.add(kind)
 
     def add(self, path: str, thing: Object) -> None:
-        """Put an object into the collection at `path`, past every admission."""
+        """Add an object to the collection at `path`, bypassing admission."""
         self._add(path, thing)
 
     def add_node(
@@ -112,8 +110,7 @@ class MemoryApi:
         self._add("/api/v1/nodes", node)
 
     def finish(self, job_name: str, *, exit_code: int, log: str = "", reason: str = "", evicted: str = "") -> None:
-        """End the load container of a Job's pod, and the Job with it. `evicted`: why its kubelet
-        did that."""
+        """Terminate a Job and its load container. `evicted` is the kubelet's eviction message."""
         for pod in self._pods_of(job_name):
             ended = {"exitCode": exit_code, "reason": reason or _ended(exit_code)}
             pod["status"] = {
@@ -130,7 +127,6 @@ class MemoryApi:
             job["status"] = {"active": 0, **counted, "conditions": [condition]}
 
     def send(self, request: Request, *, deadline_s: float) -> Response:
-        """As `Transport.send`."""
         with self._lock:
             return self._send(request, deadline_s)
 
@@ -177,7 +173,7 @@ class MemoryApi:
         return Response(status, json.dumps(body).encode(), self.unix_s, told)
 
     def _may(self, question: AccessQuestion) -> bool | None:
-        """None: the authorizer errs."""
+        """Return None if the authorizer fails."""
         resource = "/".join(filter(None, (question.resource, question.subresource)))
         if (question.verb, resource) in self.unsure:
             return None
@@ -239,7 +235,7 @@ class MemoryApi:
             return 409, _status(409, "the object has been modified")
         body["metadata"] |= {key: current["metadata"][key] for key in ("uid", "resourceVersion")}
         if body != current:
-            # As in a real server, writing what is there already makes no new version.
+            # As on a real server, a no-op update does not change the resourceVersion.
             body["metadata"]["resourceVersion"] = str(next(self._versions))
         self.objects[request.path] = body
         return 200, body
@@ -307,7 +303,7 @@ class MemoryApi:
         self._add(f"/api/v1/namespaces/{meta['namespace']}/pods", pod)
 
     def _remove(self, path: str) -> None:
-        """Delete, with what hangs on it: a Job's pods, a namespace's content."""
+        """Delete an object and its dependents: a Job's pods, a namespace's contents."""
         thing = self.objects[path]
         if thing["kind"] in self.kept:
             thing["metadata"] |= {"deletionTimestamp": "2027-01-15T08:00:00Z"}
@@ -336,7 +332,7 @@ class MemoryApi:
         return (thing for thing in things if thing["metadata"]["name"] == name)
 
     def _in(self, collection: str) -> list[Object]:
-        """Everything of a collection, or of all namespaces' collections of that name."""
+        """List a collection, in one namespace or across all of them."""
         group, _, plural = collection.rpartition("/")
         return [
             thing
@@ -346,7 +342,7 @@ class MemoryApi:
 
 
 class FakeKube(ApiKube):
-    """`Kube` in memory. Script it through `api`: nodes, ends of Jobs, faults, the clock."""
+    """An in-memory `Kube`. Set up nodes, Job results, faults and the clock through `api`."""
 
     def __init__(self, api: MemoryApi | None = None) -> None:
         self.api = MemoryApi() if api is None else api
@@ -369,7 +365,7 @@ def _is_collection(path: str) -> bool:
 
 
 def _selected(thing: Object, request: Request) -> bool:
-    """By labels (`key`, or `key=value`), and by fields (`path=value`, `path!=value`)."""
+    """Match label selectors (`key`, `key=value`) and field selectors (`path=value`, `path!=value`)."""
     labels = thing["metadata"].get("labels", {})
     key, equals, value = request.query.get("labelSelector", "").partition("=")
     fields = (one for one in request.query.get("fieldSelector", "").split(",") if one)

@@ -1,7 +1,7 @@
-"""The invariants as an onlooker can check them, from what goes into the decider and what comes out.
+"""Check the invariants from the controller's events and effects alone.
 
-It shares neither code nor constants with `core`: a limit that is wrong there must not be wrong here
-as well. Its figures are those of ARCHITECTURE.md.
+This shares no code or constants with the controller, so that a wrong limit there is not repeated here. The values come
+from ARCHITECTURE.md.
 """
 
 import math
@@ -18,18 +18,20 @@ LATENESS_S = 1.0
 STALE_PERIODS = 3.0
 ABORT_S = 30.0
 ARRIVAL_S = 62.0
-"""For so long after its order load may begin; an abort has its time from then on."""
+"""Load may start this long after it was requested. An abort's time limit counts from then."""
 COLD_TICKS = 28
-"""7 s of a decider that runs: 3 s for a proof, and as many where it is asked for again."""
+"""7 s of controller time: 3 s for a proof, and 3 s more if it is requested again."""
 SLACK_S = 0.01
 
 
 @dataclass(slots=True)
 class Observer:
-    """Of one run. `cause`: why it has to stop; empty: it need not. `doubt_s`: proofs that were
-    ordered before then say nothing. `unseen`: load that was ordered and that no guard saw.
-    `waiting`: for how many ticks since the stop a host has had neither a proof nor a cold kill.
-    `survivors`: by host, when its last report of survivors arrived, and its uptime in it."""
+    """Checks one run.
+
+    `stop_cause` is why it must stop, if it must. Proofs requested before `last_start_s` do not count. `unseen` is
+    started load that no guard has seen. `waiting` counts the ticks since the stop for which a host had neither a proof
+    nor a kill over a new connection. `survivors` holds the arrival time and uptime of each host's last survivor report.
+    """
 
     plan: Plan
     step: Step | None = None
@@ -49,7 +51,6 @@ class Observer:
     through: bool = False
 
     def hear(self, event: ev.Event) -> None:
-        """What the decider is told."""
         match event:
             case ev.GuardArmed():
                 self.armed_s[event.host] = self.heard_s[event.host] = event.at_s
@@ -76,7 +77,7 @@ class Observer:
                 pass
 
     def broken(self, effect: fx.Effect, at_s: float) -> Iterator[str]:
-        """What is wrong with doing this now. To be read to its end, for each effect in turn."""
+        """Yield the invariants that `effect` violates. Call it for every effect, and exhaust the iterator."""
         match effect:
             case fx.StartLoad():
                 yield from self._starting(effect.step, at_s)
@@ -85,13 +86,13 @@ class Observer:
             case fx.StopLoad():
                 self.proven, self.waiting = set(), dict.fromkeys(self.plan.guarded, 0)
                 self.verdict_by_s = max(at_s, self.doubt_s + ARRIVAL_S) + ABORT_S
-                self._must_stop("the order to stop")
+                self._must_stop("the stop")
             case fx.ColdKill():
                 yield from self._going_cold(effect.host, at_s)
             case fx.CleanUp(suspend_only=False):
                 self.through = True
             case fx.Disarm() if self._unproven():
-                yield f"guards were told to quit without proof of {self._unproven()} (I5)"
+                yield f"guards were disarmed without proof of {self._unproven()} (I5)"
             case fx.Finish():
                 yield from self._ending(effect.exit_code)
             case _:
@@ -140,7 +141,7 @@ class Observer:
 
     def _starting(self, step: Step, at_s: float) -> Iterator[str]:
         if self._unproven():
-            yield f"a start, and the load before it is not proven dead on {self._unproven()} (I5)"
+            yield f"a start before the previous load was proven dead on {self._unproven()} (I5)"
         self.step, self.starts, self.proven, self.doubt_s = step, self.starts + 1, set(), at_s
         self.unseen |= {(step.index, node) for node in step.nodes if step.kind != "api"}
         if not self._armed():
@@ -151,20 +152,20 @@ class Observer:
 
     def _going_on(self, at_s: float) -> Iterator[str]:
         if self.cause:
-            yield f"the run went on after {self.cause} (I3)"
+            yield f"the run continued after {self.cause} (I3)"
         if not self._armed():
             return
         if at_s - min(self.heard_s.values()) > SILENCE_S + SLACK_S:
-            yield "the run went on with a silent guard (I1)"
+            yield "the run continued with a silent guard (I1)"
         for signal, source in self._needed():
             age_s = at_s - self.known_s.get((signal, source), max(self.armed_s.values()))
             if age_s > STALE_PERIODS * self.plan.periods_s[signal] + SLACK_S:
-                yield f"the run went on without {signal} of {source} (I4)"
+                yield f"the run continued without {signal} of {source} (I4)"
 
     def _going_cold(self, host: str, at_s: float) -> Iterator[str]:
         self.gone_cold.add(host)
         if at_s > self.verdict_by_s + LATENESS_S:
-            yield "an abort went on beyond its time"
+            yield "an abort exceeded its time limit"
         if self.waiting.pop(host, 0) > COLD_TICKS:
             yield f"no new connection to {host} was tried in time (I5)"
 
@@ -176,4 +177,4 @@ class Observer:
         if not self.through and not self.gone_cold >= set(self._unproven()):
             yield "a host was given up, and no new connection was tried (I5)"
         if code == ExitCode.PASS and (self.cause or self.unseen):
-            yield f"a pass after {self.cause or 'load that nobody saw'} (I4)"
+            yield f"a pass after {self.cause or 'load that no guard saw'} (I4)"

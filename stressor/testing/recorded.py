@@ -1,5 +1,3 @@
-"""What happened in a simulated run, as its journal would have it."""
-
 from collections.abc import Iterator
 
 from stressor.core import effects as fx
@@ -9,7 +7,7 @@ from stressor.testing.sim import SimCluster
 
 
 def records(sim: SimCluster) -> Iterator[Record]:
-    """After `sim.run()`. Ticks and beats are left out, as the loop leaves them out."""
+    """Yield the journal records of a finished simulation. As in a real run, ticks and heartbeats are omitted."""
     at_s = 0.0
     for family, item in (("note", sim.plan), *sim.history):
         at_s = item.at_s if isinstance(item, ev.Event) else at_s

@@ -1,4 +1,4 @@
-"""A host made of values, behind the Remote seam, for tests of what stands on it."""
+"""An in-memory host and a `Remote` that connects to it, for tests."""
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +28,7 @@ Scripted = TypeVar("Scripted")
 
 
 class FakeFault(StrEnum):
-    """What is wrong with a fake host. LYING: every command ends with 0, says and does nothing."""
+    """Failure mode of a fake host. LYING: every command exits with 0, prints nothing and has no effect."""
 
     NONE = "none"
     UNREACHABLE = "unreachable"
@@ -39,14 +39,12 @@ class FakeFault(StrEnum):
 
 @dataclass(slots=True)
 class FakeHost:
-    """The machine: its state is plain data that a test sets and reads.
+    """The state of a fake machine, which a test sets and reads.
 
-    `commands` maps the beginning of an argv to an outcome or to a function of (argv, stdin); the
-    longest beginning wins, and what matches none ends with 127. `channels` maps the beginning of an
-    argv to a function from a received line to the lines that it answers. `ports` maps a port of the
-    loopback to a function from request to answer; `forwards` False forbids to reach them. `address`
-    is the only one that those ports are reached at. `calls` records every argv that arrived, put
-    and get included.
+    `commands` maps an argv prefix to an outcome or a function of (argv, stdin); the longest prefix wins, and no match
+    exits with 127. `channels` maps an argv prefix to a function from a line to its reply lines. `ports` maps a port on
+    `address` to a function from request to response; `forwards=False` forbids port forwarding. `calls` records every
+    argv, including put and get.
     """
 
     host: Host
@@ -62,14 +60,13 @@ class FakeHost:
     opened: list["FakeChannel"] = field(default_factory=list)
 
     def drop_channels(self) -> None:
-        """Every open channel ends, as when the session's sshd dies."""
+        """Close every open channel from the host's side, as when sshd dies."""
         for channel in self.opened:
             channel.end()
 
 
 class FakeRemote:
-    """A Remote to a FakeHost. No call takes time: a frozen host times out at once, and the outcome
-    says the deadline."""
+    """A `Remote` for a `FakeHost`. Calls never block: a frozen host times out immediately."""
 
     def __init__(self, machine: FakeHost) -> None:
         self._machine = machine
@@ -79,7 +76,6 @@ class FakeRemote:
         return self._machine.host
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
-        """The scripted outcome."""
         if not argv:
             raise ValueError("an empty argv names no command")
         self._machine.calls.append(tuple(argv))
@@ -87,7 +83,6 @@ class FakeRemote:
         return fault or self._scripted(tuple(argv), stdin)
 
     def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> Outcome:
-        """Sets `files` and `modes`."""
         self._machine.calls.append(("put", path))
         fault = self._fault(deadline_s)
         if fault is None:
@@ -95,7 +90,6 @@ class FakeRemote:
         return fault or Completed(0, b"", b"", 0.0)
 
     def get(self, path: str, *, deadline_s: float) -> Outcome:
-        """Reads `files`."""
         self._machine.calls.append(("get", path))
         fault = self._fault(deadline_s)
         if fault is not None:
@@ -105,7 +99,7 @@ class FakeRemote:
         return Completed(0, self._machine.files[path], b"", 0.0)
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
-        """A channel that answers by script; PROTOCOL when none is scripted."""
+        """Open a scripted channel. Returns a PROTOCOL failure if none matches."""
         self._machine.calls.append(tuple(argv))
         fault = self._fault(deadline_s)
         if isinstance(fault, Unreachable | TimedOut):
@@ -118,7 +112,7 @@ class FakeRemote:
         return channel
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
-        """A stream to a scripted port, where the host listens on `address`."""
+        """Open a stream to a scripted port on `address`."""
         fault = self._fault(deadline_s)
         if isinstance(fault, Unreachable | TimedOut):
             return fault
@@ -129,7 +123,7 @@ class FakeRemote:
         return FakeStream(self._machine.ports[port])
 
     def close(self) -> None:
-        """Nothing is kept open."""
+        """Do nothing: no connection is held."""
 
     def _fault(self, deadline_s: float) -> Outcome | None:
         match self._machine.fault:
@@ -157,8 +151,7 @@ class FakeRemote:
 
 
 class FakeChannel:
-    """A channel whose peer answers by script. With a frozen or unreachable host, sends succeed and
-    nothing comes back: just what a real one does."""
+    """A channel with a scripted peer. If the host is frozen or unreachable, sends succeed but get no reply."""
 
     def __init__(self, machine: FakeHost, answer: Answer) -> None:
         self._machine, self._answer = machine, answer
@@ -169,7 +162,7 @@ class FakeChannel:
         self.sent: list[str] = []
 
     def fileno(self) -> int:
-        """Readable while lines wait or the channel has ended."""
+        """Return a descriptor that is readable while lines are queued or after the peer has closed."""
         return self._readable.fileno()
 
     def send(self, line: str) -> None:
@@ -183,7 +176,7 @@ class FakeChannel:
                 self.say(*self._answer(line))
 
     def receive(self) -> tuple[str, ...]:
-        """The lines that wait. Raises ChannelClosed after the last one."""
+        """Return the queued lines. Raises ChannelClosed after the last one."""
         with self._lock:
             lines, self._lines = tuple(self._lines), []
             if self._closed or (self._ended and not lines):
@@ -193,46 +186,43 @@ class FakeChannel:
             return lines
 
     def say(self, *lines: str) -> None:
-        """The peer says something of its own accord."""
+        """Queue unsolicited lines from the peer."""
         with self._lock:
             self._lines += lines
             if lines:
                 self._readable.set()
 
     def end(self) -> None:
-        """The peer goes away."""
         with self._lock:
             self._ended = True
             self._readable.set()
 
     def close(self) -> None:
-        """Close; safe to repeat."""
+        """Close the channel. Idempotent."""
         with self._lock:
             self._closed = True
             self._readable.close()
 
 
 class FakeStream:
-    """A stream to a scripted port: each `sendall` is a request, and its answer follows."""
+    """A stream to a scripted port. Each `sendall` is one request."""
 
     def __init__(self, serve: Serve) -> None:
         self._serve = serve
         self._unread = b""
 
     def settimeout(self, timeout: float | None) -> None:
-        """No call takes time."""
+        """Do nothing: calls never block."""
 
     def sendall(self, data: bytes) -> None:
-        """Ask."""
         self._unread += self._serve(data)
 
     def recv(self, size: int) -> bytes:
-        """The next bytes of the answer, b"" after them."""
         data, self._unread = self._unread[:size], self._unread[size:]
         return data
 
     def close(self) -> None:
-        """Nothing to close."""
+        """Do nothing."""
 
 
 def _longest(table: Mapping[tuple[str, ...], Scripted], argv: tuple[str, ...]) -> Scripted | None:

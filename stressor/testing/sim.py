@@ -1,8 +1,7 @@
-"""A simulated cluster under the real decider, in virtual time, with faults from a seed.
+"""A simulated cluster that drives the real controller in virtual time, with seeded faults.
 
-`SimCluster` plays everything around `core.run`: the loop's pulse, guards with dead-man, deadline
-and tombstone, hosts that freeze, load processes, fsync samples, and an API with faults (`simapi`).
-Invariants are checked after every event; `Violation` names the seed. Same seed, same run.
+`SimCluster` simulates the event loop, guards (heartbeat timeout, deadline, tombstone), hosts, load, fsync samples and
+the API. Invariants are checked after every event. A run is deterministic for its seed.
 """
 
 import heapq
@@ -26,15 +25,15 @@ from stressor.testing.story import HOSTS, a_plan, one_step
 TICK_S = 0.25
 BEAT_S = 1.0
 END_LIMIT_S = 600.0
-"""Far above any way through the simulated plan: a run that is not over by then hangs."""
+"""Far longer than any simulated plan. A run that is still going by then has hung."""
 AFTERMATH_S = 120.0
-"""How long hosts are watched after the run's end."""
+"""How long hosts are checked after the run ends."""
 WATCHER_S = 5.0
-"""How often a guard looks for late-comers after a kill (design.md, Kill)."""
+"""How often a guard scans for late-starting load after a kill."""
 
 
 class Violation(AssertionError):
-    """An invariant did not hold; the message carries the seed and a command that replays it."""
+    """An invariant was violated. The message has the seed and a replay command."""
 
 
 Record = tuple[str, object]
@@ -43,9 +42,11 @@ Action = Callable[[], None]
 
 @dataclass(slots=True)
 class SimCluster:
-    """One seeded run. `rng` is the only source of chance; `history` lists events and effects.
-    `found` are the hosts as an earlier process left them; `left` as this one does, a seeded while
-    after it was killed, or when it has ended without proof."""
+    """One seeded run. `rng` is the only source of randomness; `history` lists events and effects.
+
+    `initial_hosts` is the state left by an earlier process. `leftover_hosts` is what this one leaves, shortly after it
+    is killed or when it ends without proof.
+    """
 
     seed: int
     rng: random.Random
@@ -75,15 +76,14 @@ class SimCluster:
 
     @classmethod
     def seeded(cls, seed: int) -> "SimCluster":
-        """A cluster with up to three faults, all drawn from the seed."""
+        """Create a cluster with up to three faults drawn from the seed."""
         rng = random.Random(seed)
         chosen = rng.sample(tuple(Fault), rng.randint(0, 3))
         faults = {fault: round(rng.uniform(0.0, 40.0), 2) for fault in chosen}
         return cls(seed, rng, faults=faults)
 
     def run(self) -> int | None:
-        """To the end of the run and of all load; the exit code, None if the process was killed.
-        Raises Violation."""
+        """Run until the controller and all load end. Return the exit code, or None if the controller was killed."""
         self._hosts = {name: SimHost(name) for name in self.plan.guarded}
         self._hosts |= {host.name: replace(host) for host in self.found}
         self._lame = self.rng.choice(self.plan.guarded)
@@ -100,7 +100,7 @@ class SimCluster:
             action()
             self._check()
         if self.exit_code is None and self.killed_s is None:
-            self._fail(f"not over after {END_LIMIT_S:g} s, in {self._state.stage}")
+            self._fail(f"still running after {END_LIMIT_S:g} s, in {self._state.stage}")
         return self.exit_code
 
     # --- the loop
@@ -133,7 +133,7 @@ class SimCluster:
         self.history.append(("event", event))
         self._observer.hear(event)
         if self._state.stop is not None and self._state.stage not in STOPPED:
-            self._fail("a stopped run went on (I3)")
+            self._fail("a stopped run continued (I3)")
         if was in STOPPED and self._state.stage not in STOPPED:
             self._fail(f"{was} was left for {self._state.stage} (I3)")
         self._perform(effects)
@@ -210,7 +210,7 @@ class SimCluster:
             self._tell(ev.GuardAcknowledged(self.at_s, host.name, "beat", 0.01))
 
     def _guards(self) -> None:
-        """What guards do on their own, four times a second: dead-man, deadline, late-comers."""
+        """Simulate each guard every 250 ms: heartbeat timeout, deadline and rescans."""
         for host in self._hosts.values():
             if not host.armed or host.quit or host.frozen(self.at_s):
                 continue
@@ -231,7 +231,7 @@ class SimCluster:
 
     def _order(self, name: str, *, kill: bool, cold: bool = False, by_uid: bool = False) -> None:
         host, sent_s = self._hosts[name], self.at_s
-        # The guard gets its order late, and the answer of the new connection is held up longer.
+        # The guard gets its order late, and the reply over the new connection is delayed even longer.
         reordered = kill and name == self._lame and self._broken(Fault.PROOFS_REORDERED)
 
         def arrive() -> None:
@@ -312,7 +312,7 @@ class SimCluster:
         if self.at_s + host.clock_ahead_s > last_s or self._api_suspended:
             return
         if self.exit_code is not None and host.quit:
-            self._fail(f"load came to {name} after its guard was told to quit (I5)")
+            self._fail(f"load started on {name} after its guard was disarmed (I5)")
         hold_s = effect.step.hold_s
         if Fault.LOAD_ENDS_EARLY in self.faults:
             hold_s = 0.3
@@ -346,7 +346,7 @@ class SimCluster:
     # --- signals and faults
 
     def reading(self, signal: str, source: str) -> float | None:
-        """What a probe finds now."""
+        """Return the current value of a signal."""
         if self._broken(Fault.PROBE_NONE):
             return None
         return 0.6 if self._broken(Fault.SLOW_FSYNC) else 0.005

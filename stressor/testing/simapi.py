@@ -1,8 +1,4 @@
-"""The API of a simulated cluster: what its faults make of a start, and of the word that load ended.
-
-The client is played too, as `engine.start` and `engine.results` behave: no request is made twice,
-each is given up after 5 s, and pods are listed anew each second.
-"""
+"""The simulated API and its client, which never retries, times out after 5 s and lists pods every second."""
 
 import random
 from collections.abc import Iterator, Set
@@ -13,17 +9,19 @@ from stressor.model import LoadResult, Step, Verdict
 from stressor.testing.simhost import Fault
 
 VOID_S = 2.0
-"""A start whose API request is slower than this was sent, and cannot be called back."""
+"""A create request slower than this has been sent and cannot be cancelled."""
 GIVEN_UP_S = 5.0
 POD_UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
 DEAD = frozenset({Fault.API_REFUSES, Fault.API_SILENT, Fault.API_HALF_OPEN})
-"""With these a clean-up achieves nothing."""
+"""Faults under which cleanup fails."""
 
 
 @dataclass(frozen=True, slots=True)
 class Creation:
-    """`after_s` from the order on, the Jobs of `nodes` are stored, each `stored_s` later at most.
-    `problem` is what the client hears instead of success; None: it never hears anything."""
+    """The outcome of creating Jobs: those of `nodes` are stored after `after_s`, plus at most `stored_s`.
+
+    `problem` is the client's error, "" for success, or None if no response arrives.
+    """
 
     after_s: float
     nodes: tuple[str, ...]
@@ -31,14 +29,13 @@ class Creation:
     stored_s: float = 0.0
 
     def word(self, at_s: float, step: int) -> ev.Event | None:
-        """What the decider is told of it."""
+        """Return the event that the controller receives, if any."""
         if self.problem:
             return ev.StartDropped(at_s, step, self.problem, len(self.nodes))
         return None if self.problem is None else ev.LoadCreated(at_s, step)
 
 
 def creation(nodes: tuple[str, ...], faults: Set[Fault], rng: random.Random) -> Creation:
-    """What becomes of the order to make a Job for each of `nodes`."""
     slow = faults & {Fault.API_SILENT, Fault.API_SLOW}
     after_s = rng.uniform(VOID_S, 20.0) if slow else rng.uniform(0.1, 0.8)
     if Fault.API_REFUSES in faults:
@@ -61,14 +58,14 @@ def block_pod(step: int, node: str, at_s: float, rng: random.Random) -> tuple[in
 
 
 def check_pod(at_s: float, step: int, node: str, *, unmarked: bool) -> ev.PodsChecked:
-    """The finding for a node's pod in the first list that shows it."""
+    """Return the pod check result for the first list that shows the node's pod."""
     if unmarked:
         return ev.PodsChecked(at_s, step, node, ev.PodFinding.UNMARKED, (POD_UID,), "no marks")
     return ev.PodsChecked(at_s, step, node, ev.PodFinding.MARKED)
 
 
 def result_after_s(faults: Set[Fault], rng: random.Random) -> float | None:
-    """From the end of a pod until a list shows it; None: none ever does."""
+    """Return the delay until a pod list shows the pod's exit, or None if it never does."""
     if Fault.API_HALF_OPEN in faults:
         return None
     failing = faults & {Fault.API_THROTTLES, Fault.API_GONE}
@@ -76,8 +73,7 @@ def result_after_s(faults: Set[Fault], rng: random.Random) -> float | None:
 
 
 def nonsense(step: Step, rng: random.Random) -> Iterator[tuple[float, int, LoadResult]]:
-    """After how many seconds, of which step, what: results of steps and nodes that there are and
-    that there are not, too early, twice, and at odds with each other."""
+    """Yield (delay, step, result) for results that are early, repeated, conflicting or for unknown nodes."""
     for _ in range(rng.randint(1, 12)):
         index = rng.choice((step.index, step.index, step.index - 1, step.index + 1, 99))
         result = LoadResult(rng.choice((*step.nodes, "", "nobody")), rng.choice(tuple(Verdict)))

@@ -1,4 +1,4 @@
-"""The machines of a simulated cluster, and what may go wrong with them. Times are absolute."""
+"""Simulated hosts and faults. Times are absolute."""
 
 import random
 from dataclasses import dataclass, replace
@@ -8,12 +8,12 @@ from stressor.core import events as ev
 from stressor.model import HostProof, HostState, Survivor
 
 PROCESSES = 4
-"""Of the load on one host."""
+"""Load processes per host."""
 SURVIVOR = Survivor(4711, "fio", "D", "blk_mq_get_tag", 9.0)
 
 
 class Fault(StrEnum):
-    """What goes wrong. One run suffers up to three."""
+    """Faults that a simulated run can have, up to three at a time."""
 
     SLOW_FSYNC = "slow_fsync"
     PROBE_DEAD = "probe_dead"
@@ -51,9 +51,11 @@ class Fault(StrEnum):
 
 @dataclass(slots=True)
 class SimHost:
-    """One machine: what runs there and what its guard knows. Times are absolute. `held`: the guard
-    of an earlier process lives there. `unmarked`: its load has no mark, and it has not been sent
-    the pod's UID; scans and kills miss that load."""
+    """A host's load and guard state.
+
+    `has_stale_guard`: an earlier process's guard is running. `unmarked`: its load has no marker and the guard lacks the
+    pod's UID, so scans and kills miss it.
+    """
 
     name: str
     held: bool = False
@@ -76,7 +78,7 @@ class SimHost:
     booted_s: float = -86400.0
 
     def suffer(self, fault: Fault, at_s: float, rng: random.Random) -> None:
-        """Those faults of which nobody is told."""
+        """Apply a fault that produces no event."""
         match fault:
             case Fault.CHANNEL_FROZEN:
                 self.channel_frozen_s = at_s
@@ -89,10 +91,10 @@ class SimHost:
             case Fault.PROOF_CUT:
                 self.cuts_proofs = True
             case Fault.CLOCK_SKEWED:
-                # Behind by more, it starts load after the last proof: docs/reliability.md.
+                # A clock further behind would start load after the last proof (docs/reliability.md).
                 self.clock_ahead_s = rng.choice((-2.0, 30.0, 3600.0))
             case Fault.HOST_REBOOTS:
-                # Guard, tombstone and timer were in memory. A pod that had not begun may yet.
+                # The guard, tombstone and timer were in memory. A pending pod may still start.
                 self.armed = self.tombstone = False
                 self.load_until_s, self.frozen_until_s = None, at_s + rng.uniform(10.0, 200.0)
                 self.booted_s = at_s
@@ -100,8 +102,10 @@ class SimHost:
                 pass
 
     def inherited(self, at_s: float) -> "SimHost":
-        """The same machine for a process that begins at `at_s`, and counts its time from there.
-        Its load counts as marked: a run that dies before it sends a pod's UID is not simulated."""
+        """Return this host as seen by a process that starts at `at_s`, with times relative to that.
+
+        Its load counts as marked: a run that dies before it sends a pod's UID is not simulated.
+        """
         return SimHost(
             self.name,
             held=self.armed and not self.quit,
@@ -114,7 +118,7 @@ class SimHost:
         )
 
     def arm(self, at_s: float) -> ev.Event:
-        """Its answer to the order to arm."""
+        """Return the host's response to an arm request."""
         if self.frozen(at_s) or not self.channel_open:
             return ev.GuardRefused(at_s, self.name, "unreachable")
         if self.held:
@@ -125,7 +129,7 @@ class SimHost:
         return ev.GuardArmed(at_s, self.name, ())
 
     def proof(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
-        """Its answer to an order; how long that took is not said."""
+        """Return the host's response to a kill or scan, without its duration."""
         return replace(self._scan(at_s, kill=kill, cold=cold), uptime_s=at_s - self.booted_s)
 
     def _scan(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
@@ -137,7 +141,7 @@ class SimHost:
         return HostProof(self.name, HostState.STOPPED if had else HostState.CLEAN, PROCESSES * had)
 
     def loaded(self, at_s: float) -> bool:
-        """Whether load is alive, a frozen or a stuck one too."""
+        """Return whether load is alive, including frozen or stuck load."""
         return self.load_until_s is not None and (
             at_s < self.load_until_s or at_s < self.stuck_until_s or self.frozen(at_s)
         )
@@ -146,12 +150,12 @@ class SimHost:
         return at_s < self.frozen_until_s
 
     def reachable(self, at_s: float) -> bool:
-        """Whether a line to the guard is answered over the armed channel."""
+        """Return whether the guard responds on the armed channel."""
         silent = self.channel_frozen_s is not None and at_s >= self.channel_frozen_s
         return self.armed and self.channel_open and not silent and not self.frozen(at_s)
 
     def kill(self, at_s: float) -> bool:
-        """Kill what can be killed; whether there was anything."""
+        """Kill the load if possible. Return whether there was any."""
         self.tombstone = True
         had = self.load_until_s is not None and not self.unmarked
         if had and at_s >= self.stuck_until_s:

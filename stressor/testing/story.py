@@ -1,4 +1,4 @@
-"""Small plans, and runs of the decider told event by event: values only, no clock, no I/O."""
+"""Small plans, and a builder that drives the controller event by event. No clock and no I/O."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
@@ -29,13 +29,13 @@ NODES = ("n1", "n2")
 
 
 def one_step(index: int = 0, **changes: object) -> Step:
-    """A step of 60 s at most on two nodes, with one stopping gate."""
+    """Build a step on two nodes, with a 60 s deadline and one stopping gate."""
     plain = Step(index, "disk", "disk", NODES, {}, 0.0, 30.0, 2.0, 60.0, (FSYNC,))
     return replace(plain, **changes)  # type: ignore[arg-type]
 
 
 def a_plan(*steps: Step, **changes: object) -> Plan:
-    """Three guarded hosts, fsyncs of the first each second."""
+    """Build a plan with three guarded hosts and one fsync sample per second from the first."""
     plain = Plan(
         run="r1",
         cluster="c",
@@ -54,7 +54,7 @@ def a_plan(*steps: Step, **changes: object) -> Plan:
 
 @dataclass(slots=True)
 class Story:
-    """A run told event by event: `said` holds all effects, `last` those of the last event."""
+    """Drives the controller. `effects` holds all effects, and `last_effects` those of the last event."""
 
     plan: Plan = field(default_factory=a_plan)
     at_s: float = 0.0
@@ -77,7 +77,7 @@ class Story:
         return self.tell(ev.Tick(self.at_s, lateness_s))
 
     def quiet(self, span_s: float, silent: Iterable[str] = (), fsync_s: float = 0.005) -> "Story":
-        """Ticks for `span_s`, with answers of all guards but `silent`, and good samples."""
+        """Tick for `span_s` with good samples and acknowledgements from all guards except `silent`."""
         for _ in range(round(span_s / 0.25)):
             for host in self.plan.guarded:
                 if host not in silent:
@@ -98,7 +98,7 @@ class Story:
         return self.arm().quiet(2.25)
 
     def created(self, index: int = 0, *, listed: bool = True) -> "Story":
-        """The Jobs exist. `listed`: the API has also shown their pods, with marks."""
+        """Report that the Jobs exist. With `listed`, the API has also shown their marked pods."""
         for node in self.state.step.nodes if listed else ():
             self.tell(ev.PodsChecked(self.at_s, index, node, ev.PodFinding.MARKED))
         return self.tell(ev.LoadCreated(self.at_s, index))

@@ -1,4 +1,4 @@
-"""docs/changepoint.md shows what was measured, and how alarms are counted."""
+"""Tests for the change-point benchmark and its section of docs/changepoint.md."""
 
 import json
 from pathlib import Path
@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 def test_the_page_shows_what_was_measured() -> None:
     document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
     shown = section_of((ROOT / "docs/changepoint.md").read_text(), "changepoint")
-    assert shown == render(document), "write it anew: python -m bench.changepoint table"
+    assert shown == render(document), "regenerate it: python -m bench.changepoint table"
     assert document["made"]["revision"]
 
 
@@ -34,7 +34,7 @@ def test_series_are_the_same_for_the_same_seed() -> None:
 
 
 def test_rates_are_of_a_hundred_nights_of_one_metric() -> None:
-    """Whoever lets chance be anything is told of something in each of two metrics."""
+    """A very loose significance level raises an alarm in each of two metrics."""
     loose = false_alarms("normal", Rules(max_p=0.09), 2)
     assert loose["confirmed"] * 2 >= 2
     assert false_alarms("normal", Rules(1000.0), 1)["confirmed"] == 0

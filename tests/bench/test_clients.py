@@ -1,4 +1,4 @@
-"""How the words of clients are read, and what a cut-off run leaves to `down`."""
+"""Tests for parsing the benchmark clients' output, and for cleanup after an interrupted run."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""What counts as a target met: worst cases decide, and what is missing is never good."""
+"""Tests for the benchmark targets: the worst case decides, and a missing result never passes."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Commands as an operator starts them: a process of its own, a state folder of its own."""
+"""Run commands in a child process with an isolated state directory."""
 
 import os
 import subprocess
@@ -16,7 +16,7 @@ def run(
     limit_s: float = 50.0,
     **env: str,
 ) -> subprocess.CompletedProcess[str]:
-    """Run `argv` to its end with `state` as the state folder, and no cluster of the caller's."""
+    """Run `argv` with `state` as the state directory, and without the caller's cluster settings."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith(("STRESSOR_", "KUBE"))}
     return subprocess.run(
         argv,
@@ -30,7 +30,7 @@ def run(
 
 
 def run_as(program: str, *words: str, state: Path) -> subprocess.CompletedProcess[str]:
-    """Run this Python with `words`, in the belief that its interpreter is `program`."""
+    """Run this Python with `args`, with `program` as its argv[0]."""
     python = os.path.realpath(sys.executable)
     path = os.pathsep.join((str(ROOT), sysconfig.get_paths()["purelib"]))
     home = {"PYTHONHOME": sys.base_prefix, "PYTHONPATH": path}

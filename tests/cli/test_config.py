@@ -1,4 +1,4 @@
-"""`stressor config view` as an operator calls it, and what it says of misspelt variables."""
+"""Tests for `stressor config view` and its warnings about misspelled variables."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from stressor.cli.config import strangers
 
 
 class Desk:
-    """A project folder with a home beside it; each call is a process of its own."""
+    """A project directory and a home directory. Each command runs in a child process."""
 
     def __init__(self, path: Path) -> None:
         self.path, self.home = path, path / "home"
@@ -49,7 +49,7 @@ def test_view_lists_every_key_with_its_value(desk: Desk) -> None:
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.splitlines() == [
         "election_timeout = 1s",
-        "history = (history.db in the state folder)",
+        "history = (history.db in the state directory)",
         "image = (stressor_load_image of the inventory)",
         f"inventory = {desk.project.parent}/site.yaml",
         "log_file = (none)",
@@ -67,7 +67,7 @@ def test_show_origin_names_file_and_line_and_what_was_overridden(desk: Desk) -> 
     assert [line.split(maxsplit=1) for line in rows.splitlines() if "-v" not in line] == [
         [f"{desk.user}:2", "election_timeout = 1.5s"],
         ["default", "overrides 1s"],
-        ["default", "history = (history.db in the state folder)"],
+        ["default", "history = (history.db in the state directory)"],
         ["$STRESSOR_IMAGE", "image = load:2"],
         [f"{desk.project}:2", f"inventory = {desk.project.parent}/site.yaml"],
         [f"{desk.user}:1", "overrides /mine.yaml"],
@@ -135,7 +135,7 @@ def test_a_misspelt_variable_is_named_and_a_foreign_one_is_not(desk: Desk) -> No
         "STRESSOR_SERVICE_HOST": "10.0.0.1",
         "INVENTORY": "x",
     }
-    line = "$STRESSOR_INVENTROY sets nothing (did you mean $STRESSOR_INVENTORY?)"
+    line = "$STRESSOR_INVENTROY is not a known variable (did you mean $STRESSOR_INVENTORY?)"
     assert list(strangers(env)) == [line]
     done = desk.stressor("config", "view", STRESSOR_INVENTROY="x")
     assert done.stderr == f"WARNING  {line}\n"

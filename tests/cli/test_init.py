@@ -1,4 +1,4 @@
-"""`stressor init`: what it drafts, what it leaves open, and that it replaces nothing."""
+"""Tests for the content that `stressor init` generates and the notes that it prints."""
 
 import json
 import os
@@ -66,7 +66,7 @@ def cluster(version: str = "v1.34.4") -> FakeKube:
 
 
 class Desk:
-    """An operator's folder, with a kubeconfig and a host list."""
+    """A directory with a kubeconfig and a host list."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -86,7 +86,7 @@ class Desk:
         return make(replace(typed, **asked), self.env, self.open_api, None)
 
     def read(self, **asked: Any) -> Inventory:
-        """The draft, written and read by the reader of every other verb."""
+        """Generate the inventory and load it with the real loader."""
         path = self.path / "read.yaml"
         path.write_text(self.make(**asked).inventory)
         return load_inventory(path)
@@ -175,15 +175,15 @@ def test_i4_an_api_without_an_answer_leaves_the_pin_open_and_says_so(desk: Desk)
     desk.silent()
     desk.hosts.write_text("cp1 192.0.2.1 group=control_plane\n")
     drafted = desk.make(hosts=desk.hosts)
-    assert "not pinned: the API gave no answer" in " ".join(drafted.inventory.split())
+    assert "not pinned: the API request failed" in " ".join(drafted.inventory.split())
     assert "# example: stressor_cluster_uid: " in drafted.inventory
-    assert any(note.startswith("not pinned: the API gave no answer") for note in drafted.notes)
+    assert any(note.startswith("cluster UID not pinned: the API request failed") for note in drafted.notes)
     assert desk.read(hosts=desk.hosts).cluster_uid is None
 
 
 def test_i4_an_api_without_an_answer_and_without_a_list_is_no_empty_cluster(desk: Desk) -> None:
     desk.silent()
-    with pytest.raises(ConfigError, match=r"no hosts: the API gave no answer .* --hosts FILE"):
+    with pytest.raises(ConfigError, match=r"no hosts: the API request failed .* --hosts FILE"):
         desk.make()
 
 
@@ -212,7 +212,7 @@ def test_offline_asks_no_api(desk: Desk) -> None:
     inventory = desk.read(hosts=desk.hosts, offline=True)
     assert desk.logins == []
     assert (inventory.context, inventory.cluster_uid) == ("ctx", None)
-    with pytest.raises(ConfigError, match="or leave out --offline"):
+    with pytest.raises(ConfigError, match="or drop --offline"):
         desk.make(offline=True)
 
 
@@ -222,7 +222,7 @@ def test_without_a_kubeconfig_a_list_is_enough_and_the_name_is_asked_for(desk: D
     assert desk.read(hosts=desk.hosts, cluster="c").kubeconfig_path is None
     with pytest.raises(ConfigError, match="--cluster NAME"):
         desk.make(hosts=desk.hosts)
-    with pytest.raises(ConfigError, match="there is no such kubeconfig"):
+    with pytest.raises(ConfigError, match="kubeconfig not found"):
         desk.make(hosts=desk.hosts, kubeconfig="/no/such")
 
 
@@ -230,7 +230,7 @@ def test_several_kubeconfigs_are_not_one(desk: Desk) -> None:
     second = kubeconfig(desk.path / "second")
     desk.env["KUBECONFIG"] = f"{desk.kubeconfig}:{second}"
     assert desk.read().kubeconfig_path is None
-    assert any("write stressor_kubeconfig, one file" in note for note in desk.make().notes)
+    assert any("set stressor_kubeconfig to one file" in note for note in desk.make().notes)
 
 
 def test_the_name_that_every_kubeadm_cluster_has_is_told_apart(desk: Desk) -> None:
@@ -244,7 +244,7 @@ def test_host_keys_come_from_known_hosts_and_from_nowhere_else(desk: Desk) -> No
     routes = {host.name: host.routes[0] for host in desk.read().hosts}
     assert os.path.basename(str(routes["cp1"].known_hosts_path)) == "known_hosts"
     assert (routes["w1"].known_hosts_path, routes["w1"].host_key) == (None, None)
-    (note,) = [one for one in drafted.notes if "nothing vouches" in one]
+    (note,) = [one for one in drafted.notes if "no trusted host key" in one]
     assert "w1" in note
     assert "cp1" not in note
     assert "keyscan" not in drafted.inventory + "".join(drafted.notes)
@@ -270,7 +270,7 @@ def test_every_mistake_of_a_list_is_told_with_its_line(desk: Desk) -> None:
 
 
 def test_a_key_that_is_not_there_is_a_mistake(desk: Desk) -> None:
-    with pytest.raises(ConfigError, match=r"--key ~/\.ssh/none: there is no such file"):
+    with pytest.raises(ConfigError, match=r"--key ~/\.ssh/none: no such file"):
         desk.make(key="~/.ssh/none")
     (desk.path / "id").write_text("")
     assert "ansible_ssh_private_key_file: ~/id\n" in desk.make(key="~/id").inventory
@@ -299,7 +299,7 @@ lb: {hosts: {lb1: {ansible_host: lb.example}}}
 def test_what_only_ansible_can_read_needs_ansible(desk: Desk) -> None:
     site = desk.path / "hosts.ini"
     site.write_text("[masters]\ncp1\n")
-    with pytest.raises(ConfigError, match=r"only Ansible can read that, .*pip install"):
+    with pytest.raises(ConfigError, match=r"this requires Ansible, .*pip install"):
         desk.make(from_ansible=site)
 
 
@@ -311,7 +311,7 @@ def test_a_pin_that_the_source_has_is_kept_and_held_against_the_api(desk: Desk) 
     assert desk.read(from_ansible=site, offline=True).cluster_uid == UID
     assert desk.read(from_ansible=site).cluster_uid == UID
     site.write_text(text.replace(UID, OTHER_UID) + group)
-    with pytest.raises(ConfigError, match="choose the API with --kubeconfig or --context"):
+    with pytest.raises(ConfigError, match="select the cluster with --kubeconfig or --context"):
         desk.make(from_ansible=site)
 
 

@@ -1,4 +1,4 @@
-"""What `stressor init` writes: both files or neither, and never over another; and as a process."""
+"""`stressor init` writes both files or neither, and never overwrites one."""
 
 import os
 import sys
@@ -37,7 +37,7 @@ def test_both_files_are_written_privately(tmp_path: Path) -> None:
 def test_nothing_is_replaced_and_nothing_is_left(tmp_path: Path, there: list[str]) -> None:
     for name in there:
         (tmp_path / name).write_text("mine")
-    with pytest.raises(ConfigError, match=f"{there[0]}: exists already and is not replaced"):
+    with pytest.raises(ConfigError, match=f"{there[0]}: already exists and is not overwritten"):
         publish(tmp_path, PAIR)
     assert sorted(os.listdir(tmp_path)) == sorted(there)
     assert {(tmp_path / name).read_text() for name in there} == {"mine"}
@@ -48,9 +48,9 @@ def test_nothing_is_replaced_and_nothing_is_left(tmp_path: Path, there: list[str
 
 def test_a_link_that_leads_nowhere_is_a_file_of_somebody(tmp_path: Path) -> None:
     (tmp_path / "stressor.yaml").symlink_to(tmp_path / "elsewhere")
-    with pytest.raises(ConfigError, match="exists already"):
+    with pytest.raises(ConfigError, match="already exists"):
         refuse_existing(tmp_path)
-    with pytest.raises(ConfigError, match="exists already"):
+    with pytest.raises(ConfigError, match="already exists"):
         publish(tmp_path, PAIR)
     assert os.listdir(tmp_path) == ["stressor.yaml"]
 
@@ -79,7 +79,7 @@ def test_offline_opens_no_socket_and_starts_no_child(desk: Desk) -> None:
     assert parse_yaml("t", settings).data == {"inventory": "inventory.yaml"}
     again = stressor(desk, "--offline", "--out", out)
     assert again.returncode == 2
-    assert again.stderr.count("exists already and is not replaced") == 2
+    assert again.stderr.count("already exists and is not overwritten") == 2
 
 
 @pytest.mark.slow

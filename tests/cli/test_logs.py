@@ -1,4 +1,4 @@
-"""Which log a verb gets: what settings ask for, and less beside a narrator."""
+"""Tests for logging setup from the settings."""
 
 import sys
 from dataclasses import replace
@@ -14,7 +14,7 @@ CHOSEN = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, Level.
 
 
 @pytest.mark.parametrize(
-    ("level", "narrated", "shown"),
+    ("level", "has_progress", "is_logged"),
     [
         (Level.WARNING, False, True),
         (Level.WARNING, True, False),
@@ -23,13 +23,13 @@ CHOSEN = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, Level.
         (Level.DEBUG, True, True),
     ],
 )
-def test_beside_a_narrator_the_screen_has_a_log_only_when_more_was_asked_for(
-    level: Level, narrated: bool, shown: bool, capsys: pytest.CaptureFixture[str]
+def test_log_appears_beside_progress_output_only_when_verbose(
+    level: Level, has_progress: bool, is_logged: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    screen = sys.stderr if narrated else None
+    screen = sys.stderr if has_progress else None
     with logs.start(replace(CHOSEN, log_level=level), screen) as log:
         log.error("x")
-    assert ("event=x" in capsys.readouterr().err) is shown
+    assert ("event=x" in capsys.readouterr().err) is is_logged
 
 
 def test_the_file_has_the_log_of_a_narrated_verb_too(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Somebody has pressed Ctrl-S."""
+"""Commands must not block on a terminal that was paused with Ctrl-S."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Drawn kubeconfig files, good and doubtful, for the comparison with kubectl."""
+"""Random kubeconfig files, valid and invalid, for comparison with kubectl."""
 
 import base64
 import json
@@ -12,7 +12,7 @@ V1, V1BETA1 = (f"client.authentication.k8s.io/{v}" for v in ("v1", "v1beta1"))
 
 
 class Maker:
-    """Draws entries; about one in six has something that kubectl may not like."""
+    """Generates entries, of which about one in six may be rejected by kubectl."""
 
     def __init__(self, seed: int, pair: tuple[bytes, bytes]) -> None:
         self.draw = random.Random(seed)
@@ -111,7 +111,6 @@ class Maker:
         return [{"name": name, key: make()} for name in names]
 
     def file(self) -> str:
-        """The text of one file."""
         if self.chance(0.12):
             return self.draw.choice(ODD_TEXTS)
         data: dict[str, Any] = {f"{key}s": self.named(key) for key in ("cluster", "user", "context")}

@@ -1,4 +1,4 @@
-"""Inventories that were made for other playbooks: nothing is lost in silence."""
+"""Importing another tool's Ansible inventory drops nothing silently."""
 
 from pathlib import Path
 

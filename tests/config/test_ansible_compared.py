@@ -1,8 +1,7 @@
-"""What stressor makes of an inventory, held against what `ansible-inventory` answers for it.
+"""Compare stressor's reading of 36 generated inventories with that of `ansible-inventory`.
 
-36 generated inventories: ini and YAML, nested groups, ranges, variables at every level of Ansible's
-precedence, group_vars and host_vars. The answers are asked for here, by themselves: they share no
-code with stressor's way of asking.
+They cover INI and YAML, nested groups, ranges, every precedence level, group_vars and host_vars. The reference output
+is obtained without any of stressor's code.
 """
 
 import json
@@ -48,7 +47,7 @@ ROLES = {
 
 @dataclass
 class Tree:
-    """A generated inventory: what is in the file, and what lies beside it by path."""
+    """A generated inventory, with its group_vars and host_vars files by path."""
 
     vars: dict[str, dict[str, object]] = field(default_factory=dict)
     hosts: dict[str, dict[str, dict[str, object]]] = field(default_factory=dict)
@@ -103,7 +102,7 @@ def _put(chance: random.Random, tree: Tree, group: str, prefix: str, *, ranges: 
 
 
 def _mention_again(chance: random.Random, tree: Tree, cluster: list[str]) -> None:
-    """A host in a second group, with more variables: the later mention wins where both tell."""
+    """Add a host to a second group with more variables. The later definition wins."""
     mine = sorted({name for group in cluster for name in tree.hosts.get(group, {})} - {"named-1"})
     name = chance.choice(mine)
     tree.hosts.setdefault(chance.choice(cluster), {}).setdefault(name, some(chance, 0.2))
@@ -269,7 +268,7 @@ ansible_port={{ 2200 + 22 }}
 
 
 def _secrets(folder: Path) -> Path:
-    """Templates, a vault value, and a folder of settings that names the vault's password file."""
+    """Write an inventory with templates and a vault value, and the vault's password file."""
     (folder / "password").write_text("a word\n")
     program = str(installed().folder / "ansible-vault")
     argv = (program, "encrypt_string", "--vault-password-file", "password", "--name")
@@ -289,7 +288,7 @@ def _secrets(folder: Path) -> Path:
 
 
 def with_setting(folder: Path, setting: str) -> Ansible:
-    """The installed programs, for an operator who has `setting` in the environment."""
+    """Return wrappers that run Ansible with `setting` in its environment."""
     folder.mkdir()
     for name in ("ansible", "ansible-inventory"):
         program = folder / name

@@ -1,6 +1,6 @@
-"""What Ansible answers becomes the inventory, whole, or an error that names what is missing.
+"""Ansible's output becomes a complete inventory, or an error that names what is missing.
 
-The answers in ansible_answers/ were recorded from ansible-core 2.19.14.
+The files in ansible_answers/ were recorded from ansible-core 2.19.14.
 """
 
 from dataclasses import dataclass, field
@@ -23,7 +23,7 @@ control_plane: {hosts: {n1: {ansible_host: 10.0.0.1}}}
 
 @dataclass
 class Ansible:
-    """Gives recorded answers, in their order, and keeps what it was asked."""
+    """Returns recorded results in order, and records its calls."""
 
     answers: list[Answer]
     asked: list[tuple[str, tuple[str, ...], float]] = field(default_factory=list)
@@ -56,7 +56,7 @@ def mistakes(folder: Path, *answers: Answer) -> list[str]:
 def needs(path: Path, working_folder: Path | None = None) -> list[str]:
     with pytest.raises(ConfigError) as told:
         read_inventory(path, None, working_folder or path.parent)
-    tail = ": only Ansible can read that, and it is not installed: pip install 'stressor[ansible]'"
+    tail = ": this requires Ansible, which is not installed: pip install 'stressor[ansible]'"
     assert all(line.endswith(tail) for line in told.value.mistakes), told.value.mistakes
     return [m.removesuffix(tail).replace(f"{path.parent}/", "") for m in told.value.mistakes]
 
@@ -140,8 +140,8 @@ def test_a_value_that_stays_a_template_or_is_missing_is_told(tmp_path: Path) -> 
     for answer, why in (
         ('n1 | SUCCESS => {"msg": {"etcd_data_dir": "{{ y }}"}}', "a part of it is not defined"),
         ('n1 | SUCCESS => {"msg": {}}', "a part of it is not defined"),
-        ('n2 | SUCCESS => {"msg": {"etcd_data_dir": "/x"}}', "it gave no value"),
-        ('n1 | SUCCESS => {"msg": ', "it gave no value"),
+        ('n2 | SUCCESS => {"msg": {"etcd_data_dir": "/x"}}', "no value was returned"),
+        ('n1 | SUCCESS => {"msg": ', "no value was returned"),
         ('n1 | UNREACHABLE! => {"msg": "no route"}', "no route"),
     ):
         assert mistakes(tmp_path, listing(host), listing(answer)) == [wrong + why]
@@ -168,7 +168,7 @@ def test_a_failed_or_late_or_strange_answer_is_an_error(tmp_path: Path) -> None:
     stderr = (RECORDED / "broken_stderr.txt").read_bytes()
     (told,) = mistakes(tmp_path, Answer(1, b"", stderr))
     assert told.startswith("site.ini: ansible-inventory failed: [WARNING]: Failed to parse inven")
-    late = "site.ini: ansible-inventory gave no answer within 60 s"
+    late = "site.ini: ansible-inventory timed out after 60 s"
     assert mistakes(tmp_path, Answer(None, b"", b"")) == [late]
     assert mistakes(tmp_path, Answer(3, b"", b"")) == ["site.ini: ansible-inventory failed: exit code 3"]
     for text in (
@@ -179,9 +179,9 @@ def test_a_failed_or_late_or_strange_answer_is_an_error(tmp_path: Path) -> None:
         '{"_meta": {"hostvars": {"n": 7}}}',
     ):
         (told,) = mistakes(tmp_path, listing(text))
-        assert "has another shape than known" in told, text
+        assert "unexpected output from ansible-inventory" in told, text
     (told,) = mistakes(tmp_path, listing('{"_meta": '))
-    assert told.startswith("site.ini: the answer of ansible-inventory is not JSON")
+    assert told.startswith("site.ini: the output of ansible-inventory is not JSON")
 
 
 def test_a_program_that_cannot_be_started_is_told(tmp_path: Path) -> None:
@@ -199,11 +199,12 @@ def test_values_stressor_refuses_are_told_with_their_host(tmp_path: Path) -> Non
         "n2": {"stressor_cluster": "b", "ansible_port": 0}}},
         "control_plane": {"hosts": ["n1", "n2"]}}"""
     assert mistakes(tmp_path, listing(text)) == [
-        "site.ini: `stressor_cluster` is one for the whole cluster: set it in the vars of `all`",
-        "site.ini: host `n1`: `ansible_host`: `n1.example` must be an IP address: abort asks no DNS",
-        "site.ini: host `n1`: `ansible_password` passwords are not read: log in with a key, and let `sudo -n` work",
+        "site.ini: `stressor_cluster` applies to the whole cluster: set it in the vars of `all`",
+        "site.ini: host `n1`: `ansible_host`: `n1.example` must be an IP address, because abort must work without DNS",
+        "site.ini: host `n1`: `ansible_password` passwords are not supported: use an SSH key and "
+        "passwordless sudo (`sudo -n`)",
         "site.ini: host `n2` needs `ansible_host`, an IP address",
-        "site.ini: host `n2`: `ansible_port`: `0` is no port: use 1 to 65535",
+        "site.ini: host `n2`: `ansible_port`: `0` is not a valid port: use 1 to 65535",
         "site.ini: missing `stressor_cluster` in the vars of `all`",
     ]
 
@@ -218,7 +219,7 @@ def test_a_host_that_no_group_names_is_not_lost(tmp_path: Path) -> None:
 def test_the_plain_reader_does_not_take_a_port_for_a_part_of_the_name(tmp_path: Path) -> None:
     path = tmp_path / "inv.yaml"
     path.write_text(PLAIN.replace("n1:", '"n1:2222":'))
-    with pytest.raises(ConfigError, match=r"inv\.yaml:2: port in host name `n1:2222` is not read"):
+    with pytest.raises(ConfigError, match=r"inv\.yaml:2: port in host name `n1:2222` is not supported"):
         load_inventory(path)
 
 
@@ -235,7 +236,7 @@ def test_plain_yaml_is_read_here_and_keeps_its_lines(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "expected"),
     [
         ("n1:", '"n[1:3]":', "inv.yaml:2: host range `n[1:3]`"),
         ("n1:", '"n1:2222":', "inv.yaml:2: a port in host name `n1:2222`"),
@@ -249,19 +250,19 @@ def test_plain_yaml_is_read_here_and_keeps_its_lines(tmp_path: Path) -> None:
     ],
 )
 def test_without_ansible_the_error_names_what_it_is_needed_for(
-    tmp_path: Path, old: str, new: str, told: str | None
+    tmp_path: Path, old: str, new: str, expected: str | None
 ) -> None:
     path = tmp_path / "inv.yaml"
     assert old in PLAIN
     path.write_text(PLAIN.replace(old, new))
-    if told is not None:
-        assert needs(path) == [told]
+    if expected is not None:
+        assert needs(path) == [expected]
     else:
         assert len(read_inventory(path, None, tmp_path).hosts) == 1
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "told"),
+    ("name", "text", "expected"),
     [
         ("hosts", "[a]\nn1\n", ":1: an inventory that is not a YAML mapping"),
         ("hosts", "n1 ansible_host=10.0.0.1\n", ":1: an inventory that is not a YAML mapping"),
@@ -272,10 +273,10 @@ def test_without_ansible_the_error_names_what_it_is_needed_for(
         ("a.yml", "all: &x {hosts: {n: }}\nb: *x\n", ":2: alias `*x`"),
     ],
 )
-def test_other_formats_need_ansible(tmp_path: Path, name: str, text: str, told: str) -> None:
+def test_other_formats_need_ansible(tmp_path: Path, name: str, text: str, expected: str) -> None:
     path = tmp_path / name
     path.write_text(text)
-    assert needs(path)[0].removeprefix(str(path)).startswith((told, name + told))
+    assert needs(path)[0].removeprefix(str(path)).startswith((expected, name + expected))
 
 
 def test_a_folder_needs_ansible_and_is_where_relative_paths_start(tmp_path: Path) -> None:
@@ -286,7 +287,7 @@ def test_a_folder_needs_ansible_and_is_where_relative_paths_start(tmp_path: Path
 
 
 @pytest.mark.parametrize(
-    ("file", "text", "told"),
+    ("file", "text", "expected"),
     [
         ("group_vars/all.yml", "ansible_user: x\n", "variable `ansible_user`"),
         ("group_vars/all/a", "ansible_password: x\n", "variable `ansible_password`"),
@@ -303,7 +304,7 @@ def test_a_folder_needs_ansible_and_is_where_relative_paths_start(tmp_path: Path
     ],
 )
 def test_variables_beside_the_inventory_or_where_ansible_runs_need_ansible(
-    tmp_path: Path, file: str, text: str, told: str | None
+    tmp_path: Path, file: str, text: str, expected: str | None
 ) -> None:
     beside, elsewhere = tmp_path / "site" / file, tmp_path / "work" / file
     for path in (beside, elsewhere):
@@ -312,12 +313,12 @@ def test_variables_beside_the_inventory_or_where_ansible_runs_need_ansible(
     inventory.write_text(PLAIN)
     for path in (beside, elsewhere):
         path.write_text(text)
-        if told is None:
+        if expected is None:
             assert len(read_inventory(inventory, None, tmp_path / "work").hosts) == 1
         else:
             (found,) = needs(inventory, tmp_path / "work")
             shown = file if path == beside else str(path)
-            assert found.startswith(f"inv.yaml: {told}")
+            assert found.startswith(f"inv.yaml: {expected}")
             assert found.endswith(f" in {shown}")
             path.unlink()
 

@@ -1,4 +1,4 @@
-"""Drafts: what is written is what is read, whatever it is called; guesses say that they are."""
+"""A rendered draft loads back unchanged, whatever its names are, and marks its guesses."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -44,7 +44,7 @@ def read(one: Draft) -> Inventory:
 
 
 def told(one: Draft) -> str:
-    """The text with its comments on one line."""
+    """Render the inventory on one line, without comment markers."""
     return " ".join(inventory_text(one).replace("#", " ").split())
 
 
@@ -91,7 +91,7 @@ def test_a_distribution_is_a_guess_that_says_so(distro: Distro, folder: str) -> 
     one = draft(distro=distro, distro_reason="kubelet v1")
     host = read(one).host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == (folder, "http://127.0.0.1:2381/metrics")
-    said = f"Guesses: where {distro} keeps an etcd (kubelet v1). As the host itself sees it."
+    said = f"Guessed from the etcd defaults of {distro} (kubelet v1), as seen from the host."
     assert f"{said} Preflight verifies them." in told(one)
 
 
@@ -99,7 +99,7 @@ def test_i4_an_unknown_distribution_is_no_kubeadm() -> None:
     one = draft(distro_reason="no node was seen")
     host = read(one).host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == (None, None)
-    assert "Where etcd is: no node was seen." in inventory_text(one)
+    assert "etcd location unknown: no node was seen." in inventory_text(one)
 
 
 def test_where_not_every_host_has_an_etcd_the_guess_stands_with_those_that_have() -> None:
@@ -114,7 +114,7 @@ def test_a_source_that_knows_where_its_etcd_is_is_not_guessed_over() -> None:
     one = draft(cp(**own), distro=Distro.KUBEADM)
     host = read(one).host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == tuple(own.values())
-    assert "Guesses" not in inventory_text(one)
+    assert "Guessed" not in inventory_text(one)
 
 
 def test_nobodys_answer_about_bystanders_is_invented() -> None:
@@ -122,14 +122,14 @@ def test_nobodys_answer_about_bystanders_is_invented() -> None:
     assert "# QUESTION" in text
     assert "    # example: stressor_bystanders_none:" in text
     assert read(draft()).bystanders_none_reason is None
-    answered = draft(carried={"stressor_bystanders_none": "its own: disks"})
+    answered = draft(cluster_variables={"stressor_bystanders_none": "its own: disks"})
     assert read(answered).bystanders_none_reason == "its own: disks"
     assert "QUESTION" not in inventory_text(answered)
 
 
 def test_who_may_recover_unattended_is_not_forgotten() -> None:
     assert not read(draft()).recover_unattended
-    assert read(draft(carried={"stressor_recover_unattended": True})).recover_unattended
+    assert read(draft(cluster_variables={"stressor_recover_unattended": True})).recover_unattended
 
 
 def test_an_external_etcd_host_does_not_answer_the_bystander_question() -> None:
@@ -164,7 +164,7 @@ def test_examples_mean_nothing_and_are_marked() -> None:
         samples = [line for line in text.splitlines() if "# example: " in line]
         assert samples
         for line in samples:
-            # What an operator gets by taking the word out is a line of YAML.
+            # Removing the prefix must leave valid YAML.
             parse_yaml("t", line.strip().removeprefix("# example: "))
 
 
@@ -247,7 +247,7 @@ def test_any_host_list_is_read_as_it_was_meant(
         ),
         context=context,
         sources=tuple(notes),
-        left_out=tuple(notes),
+        omissions=tuple(notes),
         uid_problem="".join(notes),
         distro=Distro.KUBEADM,
         unlisted=(DraftHost("".join(notes), "", CP),),
@@ -266,7 +266,7 @@ def test_a_draft_that_would_be_refused_is_never_text() -> None:
 
 
 @pytest.mark.parametrize(
-    ("versions", "found"),
+    ("versions", "expected"),
     [
         (["v1.34.4"], Distro.KUBEADM),
         (["v1.34.4+rke2r1", "v1.34.3+rke2r2"], Distro.RKE2),
@@ -278,12 +278,12 @@ def test_a_draft_that_would_be_refused_is_never_text() -> None:
         ([], None),
     ],
 )
-def test_kubelets_say_whose_they_are(versions: list[str], found: Distro | None) -> None:
-    assert distro_of(versions) is found
+def test_distro_is_detected_from_kubelet_versions(versions: list[str], expected: Distro | None) -> None:
+    assert distro_of(versions) is expected
 
 
 @pytest.mark.parametrize(
-    ("told", "name"),
+    ("kubeconfig_name", "name"),
     [
         ("staging-1", "staging-1"),
         ("Prod_EU/1", "prod-eu-1"),
@@ -293,16 +293,16 @@ def test_kubelets_say_whose_they_are(versions: list[str], found: Distro | None) 
         ("." + "a" * 62 + "-b", "a" * 62),
     ],
 )
-def test_a_cluster_gets_a_name_that_can_be_a_files(told: str, name: str) -> None:
-    found, _ = cluster_name(told, UID)
-    assert found == name
-    assert readable((("x", "stressor_cluster", found),)) == {"stressor_cluster": name}
+def test_cluster_name_is_sanitised_for_use_as_a_file_name(kubeconfig_name: str, name: str) -> None:
+    derived, _ = cluster_name(kubeconfig_name, UID)
+    assert derived == name
+    assert readable((("x", "stressor_cluster", derived),)) == {"stressor_cluster": name}
 
 
-@pytest.mark.parametrize("told", ["default", "___", None])
-def test_a_name_that_says_nothing_is_asked_for(told: str | None) -> None:
+@pytest.mark.parametrize("kubeconfig_name", ["default", "___", None])
+def test_unusable_cluster_name_requires_the_cluster_option(kubeconfig_name: str | None) -> None:
     with pytest.raises(ConfigError, match="--cluster NAME"):
-        cluster_name(told, None)
+        cluster_name(kubeconfig_name, None)
 
 
 def test_what_was_typed_is_refused_by_its_option() -> None:

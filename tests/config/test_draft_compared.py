@@ -1,4 +1,4 @@
-"""Drafts, as `ansible-inventory` reads them: the same hosts, groups and values as stressor's."""
+"""`ansible-inventory` and stressor read the same hosts, groups and values from a draft."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Hosts against nodes: who is who, and everything that does not fit by name."""
+"""Tests for matching hosts to nodes and to known host keys."""
 
 import pytest
 
@@ -95,7 +95,7 @@ def test_a_listed_host_is_a_node_by_name_or_by_address() -> None:
     joined = join((listed("cp1", "192.0.2.1"), listed("other", "10.0.0.2")), NODES)
     first, second = joined.hosts
     assert (first.address, first.roles) == ("192.0.2.1", CP)
-    assert first.notes == ("The API knows it as 10.0.0.1.",)
+    assert first.notes == ("Its InternalIP in the API is 10.0.0.1.",)
     assert (second.name, second.roles, second.notes) == ("other", WORKER, ("Node w1.",))
 
 
@@ -113,17 +113,17 @@ def test_a_group_that_was_written_lets_a_stranger_in_with_a_note() -> None:
 
 
 def test_name_of_one_node_and_address_of_another_is_a_mistake() -> None:
-    assert "10.0.0.2 is node w1's address" in wrong(listed("cp1", "10.0.0.2"))
+    assert "10.0.0.2 belongs to node w1" in wrong(listed("cp1", "10.0.0.2"))
 
 
 def test_two_hosts_that_are_one_node_are_a_mistake() -> None:
     told = wrong(listed("cp1", "192.0.2.1"), listed("again", "10.0.0.1"))
-    assert "host `again`: is node cp1, which `cp1` is already" in told
+    assert "host `again`: matches node cp1, as does `cp1`" in told
 
 
 def test_a_bystander_that_is_a_node_is_a_mistake() -> None:
     told = wrong(listed("cp1", "10.0.0.1"), listed("w1", "10.0.0.2", Role.BYSTANDER))
-    assert "is node w1 of this cluster: no bystander" in told
+    assert "is node w1 of this cluster, so it cannot be a bystander" in told
 
 
 def test_nodes_that_nobody_listed_are_named() -> None:
@@ -131,31 +131,32 @@ def test_nodes_that_nobody_listed_are_named() -> None:
     joined = join((listed("cp1", "10.0.0.1"),), (*NODES, second))
     assert [host.name for host in joined.unlisted] == ["w1", "cp2"]
     assert joined.notes == (
-        "node w1 (10.0.0.2) is in no description: it will carry no load",
-        "node cp2 (10.0.0.4) is in no description: its etcd would be watched by nobody",
+        "node w1 (10.0.0.2) is not in the host list: it will carry no load",
+        "node cp2 (10.0.0.4) is not in the host list: its etcd will not be monitored",
     )
 
 
 def test_the_api_decides_what_is_of_the_control_plane() -> None:
     joined = join((listed("cp1", "10.0.0.1", Role.WORKER), listed("w1", "10.0.0.2")), NODES)
     assert joined.hosts[0].roles == CP | WORKER
-    assert "cp1 is of the control plane by the API's word, not by h:1" in joined.notes
+    assert "cp1 is a control-plane node according to the API, but not in h:1" in joined.notes
 
 
 def test_i4_without_an_answer_roles_are_asked_for_and_not_guessed() -> None:
     told = wrong(listed("a", "10.0.0.1"), nodes=None)
-    assert "nobody says of which group it is" in told
-    assert "no host is known to be of the control plane" in wrong(listed("a", "10.0.0.1", Role.WORKER), nodes=None)
+    assert "it has no group" in told
+    assert "no control-plane host found" in wrong(listed("a", "10.0.0.1", Role.WORKER), nodes=None)
 
 
 def test_a_name_where_an_address_belongs_is_taken_from_the_api_or_refused() -> None:
     named = Described("c", None, CP, origin="i:3", told_address="cp1")
     (host,) = join((named,), (CP1,)).hosts
     assert host.address == "10.0.0.1"
-    assert "Its address is the API's InternalIP; i:3 says `cp1`." in host.notes
+    assert "Its address is the API's InternalIP; i:3 has `cp1`." in host.notes
     told = wrong(named, nodes=None)
     assert told == (
-        "i:3: host `c`: `cp1` is no IP address, and abort asks no DNS: write the address (getent ahosts cp1)"
+        "i:3: host `c`: `cp1` is not an IP address, and abort must work without DNS: use its address "
+        "(getent ahosts cp1)"
     )
 
 
@@ -163,7 +164,7 @@ def test_hosts_of_no_known_group_are_left_out_with_their_names() -> None:
     described = (listed("cp1", "10.0.0.1", Role.CONTROL_PLANE), listed("lb", None))
     joined = join(described, None, keep_all=False)
     assert [host.name for host in joined.hosts] == ["cp1"]
-    assert joined.notes == ("left out: lb, in no group that has a meaning here",)
+    assert joined.notes == ("left out: lb, which is in no recognised group",)
 
 
 def test_names_that_the_api_made_up_are_held_to_the_same_rule() -> None:
@@ -215,7 +216,7 @@ def test_a_file_that_knows_the_name_gives_fingerprints() -> None:
     host = known(f"cp1 {KEY}\n")
     (print_,) = host.variables.values()
     assert str(print_).startswith("SHA256:")
-    assert host.notes == ("Its key as ~/k has it under the name cp1.",)
+    assert host.notes == ("Host key copied from ~/k, entry cp1.",)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The `guard` part of a phase file."""
+"""Tests for the `guard` section of a phase file."""
 
 from pathlib import Path
 
@@ -41,7 +41,7 @@ def test_limits_hold_unless_the_file_says_otherwise(tmp_path: Path) -> None:
 
 
 def test_no_limit_on_the_cpu_by_default() -> None:
-    """A load that saturates it is what a CPU phase is for."""
+    """A CPU phase is meant to saturate the CPU."""
     assert not [limit for limit in TRIP_LIMITS if limit.trip is Trip.PSI_CPU_SOME]
 
 
@@ -52,21 +52,21 @@ def test_a_beat_outside_of_its_bounds_is_refused(beat: object) -> None:
 
 
 @pytest.mark.parametrize(
-    ("limits", "words"),
+    ("limits", "expected"),
     [
         ([], "must be a mapping"),
         ({"psi_io_ful": "off"}, "unknown limit `psi_io_ful`"),
-        ({"flush": "on"}, "`flush` is `off`, or has"),
+        ({"flush": "on"}, "`flush` must be `off`, or a mapping"),
         ({"flush": {"above": 500}}, "`flush`: `500` is not a duration"),
-        ({"psi_io_full": {"above": "120%"}}, "`psi_io_full`: `above` is not within"),
-        ({"psi_io_full": {"above": "0%"}}, "`psi_io_full`: `above` is not within"),
-        ({"flush": {"window": "10m"}}, "`flush`: `window` is 1s to 300s"),
-        ({"etcd_fsync": {"window": "10s"}}, "`etcd_fsync`: `window` is 15s to 300s"),
-        ({"psi_cpu_some": {"above": "90%"}}, "`psi_cpu_some`: it has no default"),
+        ({"psi_io_full": {"above": "120%"}}, "`psi_io_full`: `above` must be between"),
+        ({"psi_io_full": {"above": "0%"}}, "`psi_io_full`: `above` must be between"),
+        ({"flush": {"window": "10m"}}, "`flush`: `window` must be 1s to 300s"),
+        ({"etcd_fsync": {"window": "10s"}}, "`etcd_fsync`: `window` must be 15s to 300s"),
+        ({"psi_cpu_some": {"above": "90%"}}, "`psi_cpu_some`: this limit has no default"),
     ],
 )
-def test_a_limit_that_means_nothing_is_refused(limits: object, words: str) -> None:
-    with pytest.raises(ValueError, match=words):
+def test_invalid_limit_is_rejected(limits: object, expected: str) -> None:
+    with pytest.raises(ValueError, match=expected):
         trip_limits(limits)
 
 

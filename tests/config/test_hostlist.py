@@ -1,4 +1,4 @@
-"""Host lists: what a line means, and every mistake of every line at once."""
+"""Tests for host list parsing and its error messages."""
 
 import pytest
 from hypothesis import given
@@ -100,21 +100,21 @@ group=workers
 cp9 192.0.2.9 ops ansible_user=ops group=workers,bystanders
 """
     assert wrong(text) == (
-        "hosts.txt:2: host `cp1` stands on line 1 already",
-        "hosts.txt:3: 192.0.2.1 is the address on line 1 already",
-        "hosts.txt:4: `cp3` needs an IP address: abort asks no DNS",
-        "hosts.txt:5: `cp4.example` is no IP address: abort asks no DNS",
-        "hosts.txt:6: host name `node[1:3]` is a range: name each host on a line of its own",
-        "hosts.txt:7: `extra` is one word too many: name, address, user, port, key=value",
-        "hosts.txt:8: `ansible_port`: `99999` is no port: use 1 to 65535",
+        "hosts.txt:2: host `cp1` is already defined on line 1",
+        "hosts.txt:3: 192.0.2.1 is already used on line 1",
+        "hosts.txt:4: `cp3` needs an IP address, because abort must work without DNS",
+        "hosts.txt:5: `cp4.example` is not an IP address: abort must work without DNS",
+        "hosts.txt:6: host name `node[1:3]` is a range: list one host per line",
+        "hosts.txt:7: unexpected `extra`: the format is name, address, user, port, key=value",
+        "hosts.txt:8: `ansible_port`: `99999` is not a valid port: use 1 to 65535",
         "hosts.txt:8: unknown group `control-plane` (did you mean `control_plane`?): "
         "use control_plane, workers, bystanders, etcd",
-        "hosts.txt:9: `ansible_password` passwords are not read: log in with a key, and let `sudo -n` work",
+        "hosts.txt:9: `ansible_password` passwords are not supported: use an SSH key and passwordless sudo (`sudo -n`)",
         "hosts.txt:9: unknown key `ansible_usr` (did you mean `ansible_user`?)",
         "hosts.txt:10: a quote is not closed",
         "hosts.txt:11: begins with `group=workers`: write `name address` first",
         "hosts.txt:12: `ansible_user` is given twice",
-        "hosts.txt:12: a bystander is no part of the cluster: choose one group",
+        "hosts.txt:12: a bystander is not part of the cluster: choose one group",
     )
 
 
@@ -129,7 +129,7 @@ def test_one_address_with_two_ports_is_two_hosts() -> None:
 
 
 def test_a_list_without_a_host_is_a_mistake() -> None:
-    assert wrong("# nothing\n") == ("hosts.txt:1: names no host: write `name address`, one host a line",)
+    assert wrong("# nothing\n") == ("hosts.txt:1: no hosts: add one `name address` line per host",)
 
 
 def test_a_password_is_never_repeated_in_a_message() -> None:

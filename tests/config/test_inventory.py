@@ -1,4 +1,4 @@
-"""Inventories: Ansible's structure and precedence, and no host or value lost in silence."""
+"""Inventories follow Ansible's structure and precedence, and drop no host or value silently."""
 
 from pathlib import Path
 
@@ -135,9 +135,9 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "expected"),
     [
-        ("node1:\n", "node[01:10]:\n", "inv.yaml:20: host range `node[01:10]` is not read"),
+        ("node1:\n", "node[01:10]:\n", "inv.yaml:20: host range `node[01:10]` is not supported"),
         ("node1:\n", '"{{ n }}":\n', "inv.yaml:20: host name `{{ n }}` is a Jinja template"),
         ("10.0.0.1\n", '"{{ ip }}"\n', "inv.yaml:21: `ansible_host`: `{{ ip }}` is a Jinja"),
         ("10.0.0.1\n", "!vault x\n", "inv.yaml:21: `ansible_host`: a value tagged `!vault`"),
@@ -157,9 +157,9 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         (
             "ansible_port: 2225",
             "ansible_port: 70000",
-            "inv.yaml:22: `ansible_port`: `70000` is no p",
+            "inv.yaml:22: `ansible_port`: `70000` is not a valid p",
         ),
-        ("ansible_port: 2225", "ansible_port: no", "inv.yaml:22: `ansible_port`: `False` is no p"),
+        ("ansible_port: 2225", "ansible_port: no", "inv.yaml:22: `ansible_port`: `False` is not a valid p"),
         ("become: yes", "become: maybe", "inv.yaml:15: `ansible_become`: `maybe` must be true or"),
         (
             "http://127.0.0.1",
@@ -185,7 +185,7 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         (
             "openssh",
             "telnet",
-            "inv.yaml:34: `stressor_transport`: `telnet` is no transport: use one",
+            "inv.yaml:34: `stressor_transport`: `telnet` is not a transport: use one",
         ),
         (
             "disposable: true",
@@ -205,7 +205,7 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         (
             "scratch_dir: /s",
             "disposable: no, scratch_dir: /s",
-            "inv.yaml:30: `disposable` is one for",
+            "inv.yaml:30: `disposable` applies to",
         ),
         ("ansible_user: ops", "ansible_user:", "inv.yaml:7: `ansible_user`: has no value"),
         (
@@ -227,7 +227,7 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         (
             "        workers:",
             "        worker:",
-            "inv.yaml:28: group `worker` means nothing (did you",
+            "inv.yaml:28: group `worker` is not a recognised group (did you",
         ),
         ("control_plane:", "masters:", "inv.yaml:1: no host is in group `control_plane`"),
         ("far1: {", "node1: {", "inv.yaml:20: host `node1` is a bystander and part of the cluster"),
@@ -239,7 +239,7 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         (
             "fd00::1",
             "10.0.0.3",
-            "inv.yaml:34: hosts `10.0.0.3` and `far1` have one address, 10.0.0.3",
+            "inv.yaml:34: hosts `10.0.0.3` and `far1` have the same address, 10.0.0.3",
         ),
         ("bystanders:\n  hosts", "bystanders:\n  host", "inv.yaml:33: unknown key `host` in group"),
         (
@@ -254,18 +254,18 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_cannot_be_read_is_told_with_its_line(tmp_path: Path, old: str, new: str, told: str) -> None:
+def test_invalid_value_is_reported_with_its_line(tmp_path: Path, old: str, new: str, expected: str) -> None:
     assert old in GOOD
     text = GOOD.replace("2222", "2223") if new == "10.0.0.3" else GOOD
     found = mistakes(tmp_path, text.replace(old, new, 1))
-    assert any(line.startswith(told) for line in found), found
+    assert any(line.startswith(expected) for line in found), found
 
 
 def test_all_mistakes_are_told_at_once(tmp_path: Path) -> None:
     text = GOOD.replace("ansible_user: ops", "ansible_user: 7").replace("fd00::1", "far.example")
     assert mistakes(tmp_path, text) == [
         "inv.yaml:7: `ansible_user`: `7` must be text (put it in quotes if it is)",
-        "inv.yaml:34: `ansible_host`: `far.example` must be an IP address: abort asks no DNS",
+        "inv.yaml:34: `ansible_host`: `far.example` must be an IP address, because abort must work without DNS",
     ]
 
 
@@ -281,7 +281,7 @@ def test_variables_in_files_beside_the_inventory_do_not_pass_in_silence(tmp_path
 
 
 def test_no_inventory_at_all_says_so(tmp_path: Path) -> None:
-    assert "inv.yaml:1: an inventory is a mapping of groups; this is none" in mistakes(tmp_path, "- a\n")
+    assert "inv.yaml:1: an inventory must be a mapping of groups" in mistakes(tmp_path, "- a\n")
 
 
 def test_the_ceph_that_may_be_asked_is_one_for_the_cluster(tmp_path: Path) -> None:

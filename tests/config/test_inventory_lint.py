@@ -127,8 +127,8 @@ def test_unrelated_variables_are_accepted(tmp_path):
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("ansible_user=ops # our login", "`ansible_user`: `ops # our login` is no user name"),
-        ("scratch_dir=/scratch ; fast", "`scratch_dir`: `/scratch ; fast` is no valid value"),
+        ("ansible_user=ops # our login", "`ansible_user`: `ops # our login` is not a user name"),
+        ("scratch_dir=/scratch ; fast", "`scratch_dir`: `/scratch ; fast` is not a valid value"),
     ],
 )
 def test_comment_in_an_ini_vars_value_is_refused(tmp_path, line, message):

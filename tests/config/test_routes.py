@@ -1,4 +1,4 @@
-"""Further routes, jump hosts, fence and hypervisor, as an inventory says them."""
+"""Tests for the inventory's fallback routes, jump hosts, fence, hypervisor and storage variables."""
 
 from pathlib import Path
 
@@ -89,14 +89,14 @@ def test_the_harmless_form_of_the_fence_is_kept_and_must_not_be_the_fence(tmp_pa
     fence = "stressor_fence: [ipmitool, power, 'off']"
     host = read(tmp_path, fence, "stressor_fence_check: [ipmitool, power, status]")
     assert host.fence_check == ("ipmitool", "power", "status")
-    with pytest.raises(ConfigError, match="is the fence itself"):
+    with pytest.raises(ConfigError, match="equals the fence command"):
         read(tmp_path, fence, "stressor_fence_check: [ipmitool, power, 'off']")
 
 
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("stressor_fence: openstack server stop node1", "list of words"),
+        ("stressor_fence: openstack server stop node1", "list of arguments"),
         ("stressor_fence: []", "is empty"),
         ("stressor_routes: {address: 10.0.0.2}", "must be a list"),
         ("stressor_routes: [10.0.0.2]", "must be a mapping"),
@@ -104,22 +104,22 @@ def test_the_harmless_form_of_the_fence_is_kept_and_must_not_be_the_fence(tmp_pa
         ("stressor_routes: [{address: node1}]", "must be an IP address"),
         ("stressor_routes: [{address: 10.0.0.2, prot: 1}]", "unknown key `prot`"),
         ("stressor_jumps: [gate.example]", "must be an IP address"),
-        ("stressor_jumps: ['a b']", "no jump host"),
-        ("stressor_jumps: ['x@10.0.0.2:99999']", "is no port"),
+        ("stressor_jumps: ['a b']", "not a jump host"),
+        ("stressor_jumps: ['x@10.0.0.2:99999']", "is not a valid port"),
         ("ansible_ssh_common_args: '-o ProxyJump=gate.example'", "must be an IP address"),
-        ("ansible_ssh_common_args: '-o ProxyCommand=nc'", "read only where it is"),
-        ("ansible_ssh_common_args: '-J 10.0.0.9 -o X=y'", "read only where it is"),
-        ("ansible_ssh_common_args: '-J 10.0.0.9 -o X=y'", "`-o X=y` cannot be honoured"),
-        ("ansible_ssh_extra_args: '-J 10.0.0.9 -A -F x'", "`-A -F x` cannot be honoured"),
-        ("ansible_ssh_extra_args: -o ProxyCommand=nc", "`-o ProxyCommand=nc` cannot be"),
+        ("ansible_ssh_common_args: '-o ProxyCommand=nc'", "only -J or -o ProxyJump is read"),
+        ("ansible_ssh_common_args: '-J 10.0.0.9 -o X=y'", "only -J or -o ProxyJump is read"),
+        ("ansible_ssh_common_args: '-J 10.0.0.9 -o X=y'", "`-o X=y` is not supported"),
+        ("ansible_ssh_extra_args: '-J 10.0.0.9 -A -F x'", "`-A -F x` is not supported"),
+        ("ansible_ssh_extra_args: -o ProxyCommand=nc", "`-o ProxyCommand=nc` is not supported"),
         ("ansible_ssh_extra_args: '-J 10.0.0.9 -J 10.0.0.8'", "names jump hosts 2 times"),
         ('ansible_ssh_extra_args: "-J \'10.0.0.9"', "No closing quotation"),
-        ("ansible_ssh_extra_args: -J", "`-J` cannot be honoured"),
+        ("ansible_ssh_extra_args: -J", "`-J` is not supported"),
         ("ansible_ssh_common_args: -J ssh://gate.example:22", "must be an IP address"),
-        ("ansible_ssh_args: '-J 10.0.0.9'", "is not read"),
+        ("ansible_ssh_args: '-J 10.0.0.9'", "is not supported"),
         ("stressor_routes: [{address: 10.0.0.2, prot: 1}]", "did you mean `port`"),
-        ("stressor_fence: [ipmitool, chassis, power, off]", "word 4: `False` must be text"),
-        ('stressor_fence: "it\'s off"', "list of words"),
+        ("stressor_fence: [ipmitool, chassis, power, off]", "argument 4: `False` must be text"),
+        ('stressor_fence: "it\'s off"', "list of arguments"),
     ],
 )
 def test_what_cannot_be_honoured_is_told_and_never_dropped(tmp_path: Path, line: str, said: str) -> None:
@@ -145,12 +145,12 @@ def test_all_mistakes_in_routes_and_jumps_are_told_at_once(tmp_path: Path) -> No
     ] * 2
     for part in (
         "route 1: address: `node9` must be an IP",
-        "route 1: port: `0` is no port",
+        "route 1: port: `0` is not a valid port",
         "route 1: unknown key `usr` (did you mean `user`?)",
         "route 2: each route must be a mapping",
         "route 3: jump 1: address: `gate` must be an IP",
         "jump 1: a route or jump needs an `address`",
-        "jump 2: `ops@10.0.0.8:x` is no jump host",
+        "jump 2: `ops@10.0.0.8:x` is not a jump host",
     ):
         assert any(part in line for line in said), part
 
@@ -198,7 +198,7 @@ def test_where_to_ask_about_storage_is_kept(tmp_path: Path) -> None:
         ("stressor_ceph_pools: {data: [vms], parent: [images]}", "unknown key `parent`"),
         ("stressor_ceph_pools: {data: [vms], parents: images}", "parents: must be a list"),
         ("stressor_ceph_pools: [vms, --admin-daemon]", "pool 2: `--admin-daemon` must be letters"),
-        ("stressor_openstack_server: cp1", "`cp1` is no server's id"),
+        ("stressor_openstack_server: cp1", "`cp1` is not a server ID"),
         ("stressor_openstack_cloud: --debug", "must be letters"),
     ],
 )

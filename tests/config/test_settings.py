@@ -1,4 +1,4 @@
-"""Settings: flag, environment, project, user, system, default; and no guess at an inventory."""
+"""Tests for settings precedence: flag, environment, project, user, system, default."""
 
 import os
 from pathlib import Path
@@ -19,7 +19,7 @@ ENV = {"STRESSOR_STATE": "/state", "STRESSOR_INVENTORY": "/env.yaml"}
 
 
 class Desk:
-    """A machine made of folders: a home, a system file, and a project with a folder below it."""
+    """A home directory, a system file, and a project with a nested working directory."""
 
     def __init__(self, path: Path) -> None:
         self.user = path / "home" / ".config" / "stressor" / "config.yaml"
@@ -60,7 +60,7 @@ def test_a_flag_beats_the_environment(desk: Desk) -> None:
 
 
 def test_no_inventory_is_no_default(desk: Desk) -> None:
-    with pytest.raises(ConfigError, match="name one with --inventory"):
+    with pytest.raises(ConfigError, match="pass --inventory"):
         desk.settings(**{**ENV, "STRESSOR_INVENTORY": ""})
 
 
@@ -135,13 +135,13 @@ def test_every_mistake_of_every_layer_is_told_with_its_place(desk: Desk) -> None
     desk.system.write_text("- a\n")
     env = {"STRESSOR_ELECTION_TIMEOUT": "0s"}
     assert desk.mistakes(env, election_timeout=-1.0, log_level="x") == (
-        "--election-timeout: -1 s is no time-out: it must be above 0",
-        "-v, -q: `x` is no level: use one of debug, info, warning, error",
-        "$STRESSOR_ELECTION_TIMEOUT: 0 s is no time-out: it must be above 0",
+        "--election-timeout: timeout is -1 s: it must be above 0",
+        "-v, -q: `x` is not a log level: use one of debug, info, warning, error",
+        "$STRESSOR_ELECTION_TIMEOUT: timeout is 0 s: it must be above 0",
         f"{desk.project}:1: unknown key `inventroy` (did you mean `inventory`?)",
         f"{desk.project}:2: `election_timeout`: `10` is not a duration: write it like 90s, 10m or 2h",
-        f"{desk.project}:3: `image`: a value tagged `!vault` is not read: stressor has no vault key",
-        f"{desk.user}:1: `log_level`: `loud` is no level: use one of debug, info, warning, error",
+        f"{desk.project}:3: `image`: a value tagged `!vault` is not supported: stressor has no vault key",
+        f"{desk.user}:1: `log_level`: `loud` is not a log level: use one of debug, info, warning, error",
         f"{desk.user}:2: duplicate key `log_level` (first on line 1)",
         f"{desk.system}:1: the file must be a mapping of names to values",
     )
@@ -156,7 +156,7 @@ def test_a_value_that_says_nothing_is_a_mistake_in_a_file(desk: Desk, text: str)
 def test_i6_the_state_folder_stands_in_no_file_for_an_abort_reads_none(desk: Desk) -> None:
     desk.user.write_text("state: /srv/stressor\n")
     (mistake,) = desk.mistakes()
-    assert mistake.startswith(f"{desk.user}:1: `state` is not read from files, because an abort")
+    assert mistake.startswith(f"{desk.user}:1: `state` cannot be set in a file")
     assert "export STRESSOR_STATE=" in mistake
 
 
@@ -204,12 +204,12 @@ def test_a_file_that_anybody_may_write_is_refused_not_passed_over(desk: Desk) ->
     desk.user.write_text("inventory: /mine.yaml\n")
     desk.project.write_text("inventory: /theirs.yaml\n")
     desk.project.chmod(0o666)
-    assert desk.mistakes() == (f"{desk.project}: may be written by anybody: chmod o-w it",)
+    assert desk.mistakes() == (f"{desk.project}: is world-writable: chmod o-w it",)
     desk.project.chmod(0o664)
-    assert desk.resolve().notes[0] == f"{desk.project}: may be written by its group: chmod g-w it"
+    assert desk.resolve().notes[0] == f"{desk.project}: is group-writable: chmod g-w it"
     desk.project.chmod(0o644)
     desk.root.chmod(0o777)
-    assert desk.mistakes() == (f"{desk.project}: may be replaced by anybody: chmod o-w its folder",)
+    assert desk.mistakes() == (f"{desk.project}: is in a world-writable directory: chmod o-w the directory",)
     desk.root.chmod(0o1777)
     assert len(desk.resolve().notes) == 1, "others cannot rename in a sticky folder"
 
@@ -225,7 +225,7 @@ def test_root_does_not_believe_a_users_file(desk: Desk) -> None:
     desk.project.write_text("inventory: /theirs.yaml\n")
     os.chown(desk.project, 12345, 12345)
     (mistake,) = desk.mistakes()
-    assert mistake.startswith(f"{desk.project}: belongs to uid 12345")
+    assert mistake.startswith(f"{desk.project}: is owned by uid 12345")
     assert desk.resolve({"STRESSOR_CONFIG": str(desk.project)}).settings
 
 

@@ -1,4 +1,4 @@
-"""The files that come with stressor mean something to it."""
+"""The phase files and the example inventory that ship with stressor are valid."""
 
 from pathlib import Path
 
@@ -20,7 +20,7 @@ LAB = Inventory(
 )
 
 AROUND_STEP_S = 10.0
-"""Room for Jobs to appear and for hosts to be proven clean: testing.sim draws up to 7 s."""
+"""Time for Jobs to start and for hosts to be proven clean. The simulator draws up to 7 s."""
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_the_files_load_on_the_lab(name: str, phases: list[str]) -> None:
 
 @pytest.mark.parametrize(("name", "minutes"), [("smoke", 3), ("nightly", 30), ("staging-full", 60)])
 def test_a_suite_takes_no_longer_than_it_says(name: str, minutes: int) -> None:
-    """As planned, with some time to start each step's load and to prove it dead."""
+    """Uses the planned durations, plus time to start and prove each step."""
     suite = load_suite(ROOT / "phases" / f"{name}.yaml", inventory=LAB)
     assert suite.name == name
     planned = schedule.plan(suite, LAB, run="r", image="i", signals=(), safety_gates=())

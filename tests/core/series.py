@@ -1,4 +1,4 @@
-"""Series with known answers, and where they are from."""
+"""Published time series with known change points."""
 
 
 def _numbers(text: str) -> tuple[float, ...]:

@@ -1,6 +1,7 @@
-"""Who runs each command that README and docs/ show on a line of its own. Keys are patterns for the
-beginning of a line. Commands of stressor that stand in neither table are typed by test_typed.py;
-the console blocks of tutorial and runbooks by tests/lab."""
+"""Which test runs each command shown in the README and docs/. Keys match the start of a line.
+
+test_typed.py runs the other stressor commands, and tests/lab runs the tutorial and the runbooks.
+"""
 
 import re
 from collections.abc import Iterator
@@ -41,7 +42,7 @@ RUN_BY = {
         f"{_DIST}::test_both_images_are_built_without_an_engine_and_run"
     ),
 }
-"""A test below tests/ that runs this program in this way, with names and paths of its own."""
+"""The test that runs each command, with different names and paths."""
 NOT_RUN = {
     r"make test": "it is what runs the tests",
     r"export |cd |less ": "they only prepare a shell, or show a file",
@@ -52,7 +53,7 @@ NOT_RUN = {
     r"\(umask 077; oc whoami|oc -n openshift-": "it needs an OpenShift",
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))
-"""Of stressor's own, these make a cluster or wait for ever."""
+"""stressor commands that create a cluster or never exit."""
 
 _PROGRAMS = (
     "amtool ansible ansible-playbook apt apt-get awk bash buildah cat cd chmod cp crictl ctr curl"
@@ -61,11 +62,11 @@ _PROGRAMS = (
     " sqlite3 ssh ssh-keygen sudo systemctl tar uv wget"
 )
 _COMMAND = re.compile(rf"({_PROGRAMS.replace(' ', '|')}|\S*/bin/\S+|\./\S+) |\(|\w+=\S+$|done$")
-"""Indented blocks hold output and files, too: a command is known by its program, or by `$`."""
+"""Indented blocks also hold output and files. A command is recognised by its program or by `$`."""
 
 
 def shown() -> Iterator[str]:
-    """Those that test_typed.py and the console blocks leave to others."""
+    """Yield the commands that neither test_typed.py nor the console blocks cover."""
     for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
         text = re.sub(r"(?ms)^```.*?^```$", "", page.read_text())
         for prompt, whole in re.findall(r"(?m)^ {4}(\$ )?(\S.*)", text):

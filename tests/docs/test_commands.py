@@ -1,5 +1,4 @@
-"""The docs name no verb and no option that the program lacks, each command in them is accounted
-for, and the site has every page and no dead link."""
+"""The docs use only existing commands and options, each command is tested, and the site has no dead links."""
 
 import re
 import subprocess
@@ -44,7 +43,7 @@ def test_every_command_in_the_docs_exists() -> None:
 
 
 def test_the_reference_is_what_help_prints() -> None:
-    """By another process: a command that a test has called by itself has lost its `-h` for good."""
+    """Uses a child process, because a command that a test has invoked directly loses its `-h` option."""
     said = subprocess.check_output((sys.executable, "-m", "scripts.pages.reference"), cwd=ROOT)
     assert (ROOT / "docs" / "cli.md").read_bytes() == said, "make docs"
 
@@ -75,7 +74,7 @@ def prose(page: Path) -> str:
 
 
 def anchors(page: Path) -> set[str]:
-    """As Python-Markdown makes them of headings."""
+    """Derive anchors from headings as Python-Markdown does."""
     titles = re.findall(r"(?m)^#+ (.*)", re.sub(r"\]\(.*?\)", "", prose(page)))
     bare = (re.sub(r"(?a)[^\w\s-]", "", title).strip().lower() for title in titles)
     return {re.sub(r"[-\s]+", "-", title) for title in bare}
@@ -92,7 +91,7 @@ def test_every_link_in_the_readme_resolves() -> None:
 
 
 def test_every_link_leads_to_a_place_on_the_site() -> None:
-    """What `mkdocs build --strict` refuses, without mkdocs."""
+    """Checks what `mkdocs build --strict` does, without mkdocs."""
     for page in (ROOT / "docs").rglob("*.md"):
         for file, anchor in re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", prose(page)):
             target = (page.parent / file).resolve() if file else page

@@ -1,4 +1,4 @@
-"""docs/complaints.md and the tests that it names: neither says more than the other."""
+"""docs/complaints.md and the tests that it names must agree."""
 
 import ast
 import re
@@ -17,8 +17,6 @@ _COMPLAINT = re.compile(r"[a-z][a-z0-9-]*#\d+")
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A line of the page's tables."""
-
     number: int
     where: str
     wrong: str
@@ -32,7 +30,6 @@ class Row:
 
 @cache
 def rows() -> tuple[Row, ...]:
-    """In the page's order."""
     lines = (line for line in PAGE.read_text().splitlines() if re.match(r"\| \d", line))
     cells = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
     return tuple(Row(int(number), *rest) for number, *rest in cells)
@@ -40,7 +37,6 @@ def rows() -> tuple[Row, ...]:
 
 @cache
 def functions() -> frozenset[str]:
-    """Every test function that there is."""
     return frozenset(name for path in (ROOT / "tests").rglob("test_*.py") for name in _named(path))
 
 
@@ -51,7 +47,6 @@ def _named(path: Path) -> Iterator[str]:
 
 
 def numbers(test: str) -> frozenset[int]:
-    """The complaints that a test's name carries."""
     return frozenset(int(number) for number in _NUMBER.findall(test))
 
 

@@ -1,4 +1,4 @@
-"""What the docs have people type beside stressor, in real shells: `make experiment NAME=docs`."""
+"""Run the docs' shell commands in real shells: `make experiment NAME=docs`."""
 
 import os
 import re
@@ -42,7 +42,7 @@ def test_a_shell_completes(tmp_path: Path, shell: str) -> None:
     with terminal(*shell.split(), HOME=str(tmp_path), PATH=PATH) as shown:
 
         def heard(keys: str) -> str:
-            """The words of the line that these keys make: Ctrl-A puts a printf before them."""
+            """Type `keys` and return the resulting line. Ctrl-A inserts a printf before it."""
             os.write(shown.fd, f"{keys}\x01printf '%s ' BE''GIN \x05 E''ND\n".encode())
             shown.until("BEGIN ")
             return shown.until(" END")
@@ -54,14 +54,14 @@ def test_a_shell_completes(tmp_path: Path, shell: str) -> None:
 
 
 def block(page: str, first: str) -> str:
-    """The indented lines of a page, from the one that begins so."""
+    """Return the indented block of a page that starts with `first`."""
     found = re.search(rf"(?m)^    {first}.*\n(    .*\n)*", (ROOT / "docs" / page).read_text())
     assert found is not None
     return textwrap.dedent(found[0])
 
 
 def typed(script: str, folder: Path, *words: str) -> str:
-    """With a network, mounts and processes of its own."""
+    """Run a script in new network, mount and pid namespaces."""
     alone = ("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
     argv = (*alone, "sh", "-ec", f'ip link set lo up; cd "$HOME"\n{script}', "sh", *words)
     done = run(*argv, state=folder, limit_s=180.0, PATH=PATH, HOME=str(folder))

@@ -1,8 +1,7 @@
-"""Each command that the docs show on a line of its own, and each verb, typed on a bad night: there
-are two old runs, and nothing of the cluster answers. `make experiment NAME=docs`.
+"""Run every documented command with two old runs and an unreachable cluster: `make experiment NAME=docs`.
 
-What they print is a snapshot, with # for what differs from time to time. On a living cluster,
-tutorial and runbooks are run by tests/lab.
+Output is compared with a snapshot, with # for varying parts. tests/lab runs the tutorial and runbooks on a live
+cluster.
 """
 
 import os
@@ -40,9 +39,9 @@ MORE = (
     "exporter textfile --out run.prom",
     "report -o junit",
 )
-"""Verbs that the docs name only within sentences."""
+"""Commands that the docs mention only inside sentences."""
 HOPELESS = frozenset({"init"})
-"""It has no hosts but the API's: exit 2 is its answer to a dead one. tests/cli/test_init.py."""
+"""Without a host list, `init` needs the API, so it exits with 2."""
 VARYING = re.compile(
     r"[\d-]{8,}T[\d:.]+Z?(-\d+)?|\b[rm]?[\da-f]{6,}\b(-\d+)?|-?\d+\.\d+(?= ?s\b|,?$)|\d\d:\d\d:\d\d"
     r"|(?<=node)\d|(?<=192\.0\.2\.)\d",
@@ -102,7 +101,7 @@ def desk(tmp_path: Path) -> Path:
 
 
 def said(line: str, desk: Path) -> str:
-    """Without a network, and with nothing to write to but the desk, which is /mnt everywhere."""
+    """Run without a network, and with only the workspace writable, mounted at /mnt."""
     for word, meant in MEANT.items():
         line = re.sub(rf"(?<!\S){word}(?!\S)", meant, line)
     script = """set -e; mount --bind . /mnt; cd /mnt; mount -t tmpfs none /tmp
@@ -135,7 +134,7 @@ def with_workers(desk: Path) -> None:
 
 
 def with_profiles(desk: Path) -> None:
-    """Of two nights, in October and November 2026."""
+    """Add the profiles of two runs, in October and November 2026."""
     found = (Recording(Component.KUBELET, "node1", State.RECORDED, "a.pb.gz"),)
     for at_s, name in ((1_791_000_000.0, "before"), (1_794_000_000.0, "mix")):
         data = {"a.pb.gz": (desk / f"{name}.pb.gz").read_bytes()}
@@ -151,7 +150,7 @@ def with_a_suite_half_done(desk: Path) -> None:
 
 
 def prepare(line: str, desk: Path) -> None:
-    """What the page says to be there when this is typed."""
+    """Create what the docs assume to exist for this command."""
     if "sync_p99_s" in line:
         path = journal_path(desk / "state", "r4f09c2")
         more = '"write_p99_s": 0.01, "write_iops"'
@@ -185,7 +184,7 @@ def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
     assert not text.startswith("exit 127\n"), "/tmp is hidden here: use a checkout outside it"
     assert text.startswith("exit 2\n") == (line in HOPELESS), text
     assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
-    # Hosts answer in any order, and the ways of a drill end in any.
+    # Hosts respond, and drill methods finish, in any order.
     lines = dict.fromkeys(one[:160].rstrip() for one in text.splitlines())
     assert "\n".join((sorted(lines) if line.startswith("drill") else list(lines))[:SHOWN_LINES]) == snapshot
 

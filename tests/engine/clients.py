@@ -1,5 +1,4 @@
-"""Stand-ins for the operator's `ceph`, `rbd` and `openstack`: programs on PATH that print what the
-fixtures hold."""
+"""Fake `ceph`, `rbd` and `openstack` programs that print fixtures."""
 
 import os
 from pathlib import Path
@@ -47,8 +46,7 @@ cat "$fixtures/openstack/$f.json"
 
 
 def install(folder: Path, patch: pytest.MonkeyPatch, **programs: str) -> Path:
-    """Put shell scripts on PATH, and nothing else before them; each notes its arguments in the file
-    that comes back."""
+    """Put shell scripts first on PATH. Return the file in which they log their arguments."""
     calls = folder / "calls"
     calls.touch()
     for name, script in programs.items():

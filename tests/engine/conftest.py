@@ -1,4 +1,4 @@
-"""What several tests here stand on."""
+"""Shared fixtures."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,6 @@
-"""Set-ups with one fault each, made on the lab and undone afterwards, whatever happens.
+"""Single misconfigurations, applied to the lab and always undone.
 
-Faults of hosts are made on the bystander where they can be: no kubelet suffers there. The operator
-is `oncall`, who has sudo, as on most clusters.
+Host faults go on the bystander where possible, to spare the kubelets. The login is `oncall`, with sudo.
 """
 
 import base64
@@ -23,7 +22,7 @@ FAULTY = "bystander"
 
 @dataclass(slots=True)
 class Site:
-    """The lab under the operator's own inventory, which a fault may edit before it is written."""
+    """The lab with a copy of its inventory, which a fault may edit before it is written."""
 
     bed: Bed
     folder: Path
@@ -49,28 +48,26 @@ class Site:
         return found
 
     def write(self) -> Path:
-        """The inventory as a file."""
         path = self.folder / "inventory.yaml"
         path.write_text(yaml.safe_dump(self.document, sort_keys=False))
         return path
 
     def sh(self, host: str, script: str) -> str:
-        """Run a script on a host, as root by the lab's own key: it must end well."""
+        """Run a script as root on a host, and assert that it succeeds."""
         said = self.bed.ssh(host, "sh", "-euc", f"{script}\necho it is done")
         assert said.endswith("it is done\n"), f"{host}: {script} stopped after: {said}"
         return said
 
     def change(self, host: str, do: str, undo: str) -> None:
-        """Do something on a host now, and undo it at the end."""
+        """Run `do` on a host now, and `undo` at the end."""
         self.undo.callback(self.sh, host, undo)
         self.sh(host, do)
 
     def kubectl(self, *argv: str, stdin: str | None = None) -> str:
-        """The lab's kubectl, as its administrator."""
         return self.bed.kubectl(*argv, stdin=stdin)
 
     def kubeconfig(self, **changes: str) -> dict[str, Any]:
-        """The administrator's kubeconfig, to be changed and used instead."""
+        """Return a copy of the administrator's kubeconfig."""
         found: dict[str, Any] = yaml.safe_load(places().kubeconfig.read_text())
         return found
 
@@ -102,7 +99,7 @@ def sudo_asks(site: Site) -> None:
 
 
 def bashrc(line: str) -> Fault:
-    """A line at the head of the operator's .bashrc, which bash reads for every command over SSH."""
+    """Prepend a line to the operator's .bashrc, which bash reads for every SSH command."""
 
     def break_(site: Site) -> None:
         file = f"/home/{OPERATOR}/.bashrc"
@@ -113,7 +110,7 @@ def bashrc(line: str) -> Fault:
 
 
 def dead_resolver(site: Site) -> None:
-    """UseDNS, and a name server that swallows what it is sent."""
+    """Enable UseDNS with a name server that drops packets."""
     site.change(
         FAULTY,
         "echo 'UseDNS yes' >/etc/ssh/sshd_config.d/00-dns.conf;"
@@ -135,7 +132,7 @@ def sshd_silent(site: Site) -> None:
 
 
 def behind_a_jump(site: Site) -> None:
-    """The host's address cannot be reached from here: TEST-NET-1, routed nowhere."""
+    """Give the host an unroutable TEST-NET-1 address."""
     site.group("bystanders")[FAULTY]["ansible_host"] = "192.0.2.9"
     argv = ("ip", "route", "add", "unreachable", "192.0.2.9")
     subprocess.run(argv, check=True, timeout=10)
@@ -156,8 +153,7 @@ def forwarding_forbidden(site: Site) -> None:
 
 
 def clock_off(site: Site) -> None:
-    """All hosts of the lab have one kernel and one clock, so `date` is made to lie. What preflight
-    makes of that is uncertain by half a round trip: so it is no whole number of seconds."""
+    """Wrap `date`, because all lab hosts share one clock. The offset is fractional to allow for round-trip error."""
     lie = '#!/bin/sh\nexec /bin/date.true -d "now + 5.5 seconds" "$@"\n'
     data = base64.b64encode(lie.encode()).decode()
     site.change(
@@ -177,12 +173,12 @@ def psi_off(site: Site) -> None:
 
 
 def read_only_run(site: Site) -> None:
-    """A remount is refused (files are open there), so a read-only mount goes on top."""
+    """Open files prevent a remount, so a read-only bind mount goes on top."""
     site.change(FAULTY, "mount -o bind,ro,private /run /run", "umount /run")
 
 
 def disk_full(site: Site) -> None:
-    """A small filesystem over etcd's data folder, as full as 99 %."""
+    """Mount a small filesystem that is 99 % full over the scratch directory."""
     at = "/var/lib/stressor-scratch"
     site.change(
         FAULTY,
@@ -197,7 +193,6 @@ def node_missing(site: Site) -> None:
 
 
 def stranger(site: Site) -> None:
-    """The neighbour, called a node of this cluster."""
     site.group("control_plane")[FAULTY] = site.group("bystanders").pop(FAULTY)
     site.common["stressor_bystanders_none"] = "a test"
 
@@ -215,7 +210,7 @@ RULES = """\
 - {apiGroups: [batch], resources: [jobs], verbs: [get, list, create, patch]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update, delete]}
 """
-"""A role that somebody wrote by hand: it lacks the deletion of Jobs, and nothing else."""
+"""A hand-written role that lacks only the deletion of Jobs."""
 
 
 def one_verb_short(site: Site) -> None:
@@ -254,7 +249,7 @@ def proxy_path(site: Site) -> None:
 
 
 def namespace_terminating(site: Site) -> None:
-    """What a run left: its namespace, held by an object with a finalizer that nobody serves."""
+    """Leave a run's namespace stuck on a finalizer."""
     name = "stressor-r0dead0"
     namespace = {
         "apiVersion": "v1",
@@ -286,7 +281,7 @@ phases:
 
 
 def phases(site: Site, params: str) -> None:
-    """Ask preflight about this load, too."""
+    """Pass a phase file to preflight."""
     path = site.folder / "phases.yaml"
     path.write_text(PHASES.replace("PARAMS", params))
     site.words = (str(path),)
@@ -297,7 +292,7 @@ def no_storage_class(site: Site) -> None:
 
 
 def quota(site: Site) -> None:
-    """What an operator of tenants does: the same small quota in every namespace."""
+    """Put the same small quota in several namespaces, as a tenant operator does."""
     phases(site, "size: 16MiB")
     for at in range(3):
         name = f"stressor-test-tenant{at}"
@@ -319,8 +314,7 @@ def apiserver_down(site: Site) -> None:
 
 
 def image_missing(site: Site) -> None:
-    """A name of the load image that node3 does not know. Kubelets look every 30 s, and say it when
-    something has changed."""
+    """Tag the load image on two nodes only. Kubelets report image changes within 30 s."""
     image, name = site.bed.inventory.load_image, "registry.invalid/stressor/load:two"
     for node in ("node1", "node2"):
         tag = f"ctr -n k8s.io images tag --force {image} {name}"
@@ -339,6 +333,6 @@ def _named(site: Site, image: str) -> list[str]:
 
 
 def killed_run(site: Site) -> None:
-    """What the host of a killed guard shows: the run's folder, and neither guard nor tombstone."""
+    """Leave a run directory with neither a guard nor a tombstone."""
     folder = "/run/stressor/r0dead1"
     site.change(FAULTY, f"mkdir -p {folder}; echo 999999 1 >{folder}/guard.pid", f"rm -r {folder}")

@@ -1,4 +1,4 @@
-"""The lab, up and well, and runs that are cleared whatever a test did to them."""
+"""Fixtures for a healthy lab, and for runs that are always cleaned up."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,8 +10,7 @@ from stressor.lab.places import SCRATCH
 from tests.lab.bed import Bed, Run
 
 PATIENT = "    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]\n"
-"""Two processors carry three nodes here: one late fsync of an etcd at rest must not end a test that
-is about something else."""
+"""Three nodes share two CPUs, so one slow fsync of an idle etcd must not stop an unrelated test."""
 CPU = (
     """\
 suite: cpu
@@ -55,11 +54,10 @@ phases:
     + PATIENT
 )
 NO_LIMITS = "guard: {limits: {psi_io_full: off, psi_memory_full: off, flush: off, etcd_fsync: off}}\n"
-"""The guards' own limits, all of them taken away."""
+"""Disables all of the guards' limits."""
 
 
 def cpu_phases(*, hold: str, deadline: str) -> str:
-    """The text of a phase file with a cpu phase of those lengths."""
     return _filled(CPU, baseline="3s", hold=hold, deadline=deadline)
 
 
@@ -69,22 +67,24 @@ def _filled(text: str, *, baseline: str, hold: str, deadline: str) -> str:
 
 @pytest.fixture
 def bed(lab: Bed) -> Iterator[Bed]:
-    """The lab; whatever a test broke is healed, and etcd is at rest before the next one."""
+    """The lab, healed after the test."""
     yield lab
     lab.heal()
 
 
 @pytest.fixture
 def launch(bed: Bed, tmp_path: Path) -> Iterator[Callable[..., Run]]:
-    """Start runs: `launch("cpu", "disk" or "api", hold=…, …)`; each is cleared at the end. With
-    `patient=False` the first slow fsync of an etcd stops the run, as it does for everybody."""
+    """Start runs with `launch("cpu" | "disk" | "api", hold=…)`, and clean them up afterwards.
+
+    With `patient=False`, the first slow fsync stops the run, as it does by default.
+    """
     with launching(bed, tmp_path) as start:
         yield start
 
 
 @contextmanager
 def launching(bed: Bed, folder: Path) -> Iterator[Callable[..., Run]]:
-    """The same for a part of a test. At its end the lab is healed, and free for the next run."""
+    """Like `launch`, for part of a test. Heals the lab and releases it on exit."""
     runs: list[Run] = []
 
     def start(

@@ -1,8 +1,6 @@
-"""The matrix of the `abort` experiment: one part of Kubernetes away or frozen on every node,
-one way in which the load has to end, one kind of load; in half of the cases nothing else would
-end it.
+"""The cases of the `abort` experiment: a stopped or frozen Kubernetes component, a trigger and a load.
 
-Each case is one real run. What it saw is a value, in docs/abort-evidence.md.
+In half of the cases nothing but the trigger can stop the load. Each case is one real run (docs/abort-evidence.md).
 """
 
 import random
@@ -38,7 +36,7 @@ class Trigger(StrEnum):
 
 
 class Load(StrEnum):
-    """What runs: the kind of the phase, and the program that it starts."""
+    """The load program, with its phase kind as the value."""
 
     FIO = "disk"
     STRESS_NG = "cpu"
@@ -47,24 +45,23 @@ class Load(StrEnum):
 PROGRAM: Mapping[Load, str] = MappingProxyType({Load.FIO: "fio", Load.STRESS_NG: "stress-ng"})
 BOUND_S: Mapping[Trigger, float] = MappingProxyType(
     {
-        # A gate that sees a slow fsync or goes stale (3 periods), the kill, and its floor behind a
-        # spindle that holds each flush for a quarter of a second.
+        # Time for a gate to see a slow fsync or go stale (3 periods), plus the kill behind 250 ms flushes.
         Trigger.THRESHOLD: 12.0,
-        # Login and kill, once more where the first try fell on a bad moment.
+        # Login and kill, with one retry.
         Trigger.HAND: 12.0,
-        # The end of the channel: no time-out is involved.
+        # The channel closes, so no timeout is involved.
         Trigger.SIGKILLED: 5.0,
-        # Five seconds without a beat, the second in which that is noticed, the kill.
+        # The 5 s heartbeat timeout, 1 s to notice it, and the kill.
         Trigger.SUSPENDED: 10.0,
         Trigger.CUT: 10.0,
     }
 )
-"""From the trigger to the last marked process gone, on the slowest host, in seconds."""
+"""Maximum seconds from the trigger until the last marked process is gone."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One cell. `alone`: every backstop but the one that the trigger is about is disabled."""
+    """One cell of the matrix. `alone` disables every backstop except the one under test."""
 
     component: Component
     frozen: bool
@@ -80,8 +77,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What one case showed. `alive` are marked processes just before the trigger; `dead_s` is from
-    the trigger to the last of them gone; `verdict` the first line of what was said at the end."""
+    """`alive` counts marked processes before the trigger, and `dead_s` is the time until all are gone."""
 
     alive: int
     dead_s: float
@@ -92,7 +88,7 @@ class Seen:
 
 @dataclass(slots=True)
 class Death:
-    """Waits for the last marked process of a host, beside whatever else happens."""
+    """Waits in the background until a host has no marked process."""
 
     inside: "Inside"
     host: str
@@ -115,9 +111,11 @@ class Death:
 
 
 def cases() -> tuple[Case, ...]:
-    """All 80; a seeded half of them alone. Five in a row hold each trigger, and the first 40 each
-    part, stopped and frozen, with each trigger, under one of the loads in turn: who stops early has
-    seen something of all."""
+    """Return all 80 cases, a seeded half of them `alone`.
+
+    Every five cover each trigger, and the first 40 cover each component state with each trigger, so that a partial run
+    is still representative.
+    """
     parts = [(component, frozen) for component in Component for frozen in (False, True)]
     chance, loads = random.Random(SEED), tuple(Load)
     orders = [chance.sample(list(enumerate(parts)), len(parts)) for _ in Trigger]
@@ -132,7 +130,7 @@ def cases() -> tuple[Case, ...]:
 
 
 def sample(count: int) -> tuple[Case, ...]:
-    """`count` cases, each with another trigger than those before it."""
+    """Return `count` cases with distinct triggers."""
     chance, chosen = random.Random(SEED), list[Case]()
     for case in chance.sample(cases(), len(cases())):
         if case.trigger not in {other.trigger for other in chosen} and len(chosen) < count:
@@ -142,7 +140,7 @@ def sample(count: int) -> tuple[Case, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Inside:
-    """A look into hosts that needs no network: through their namespaces."""
+    """Inspects hosts through their namespaces, without the network."""
 
     ledger: Ledger
     hosts: Mapping[str, p.Host]
@@ -154,7 +152,7 @@ class Inside:
         return cls(ledger, {host.name: host for host in p.hosts(ledger.record.nodes)})
 
     def marked(self, name: str, run: str) -> tuple[str, ...]:
-        """The live marked processes of `run` there, as pid:comm."""
+        """Return the live marked processes of `run`, as pid:comm."""
         argv = ["python3", "-c", SCAN, run]
         return tuple(hosting.inside(self.ledger, self.hosts[name], argv, timeout_s=10).split())
 
@@ -164,7 +162,7 @@ class Inside:
 
 
 def play(bed: Bed, launch: Launch, case: Case) -> Seen:
-    """Run, break, trigger, look. Fails where load outlives its bound or a verdict is not true."""
+    """Start a run, inject the fault and fire the trigger. Fails if load outlives its bound or the verdict is wrong."""
     began_s, inside = time.monotonic(), Inside.of_lab()
     run = launch(
         case.load.value,
@@ -204,9 +202,10 @@ def _break(bed: Bed, *words: str) -> None:
 
 
 def _disable(bed: Bed, inside: Inside, run: Run, trigger: Trigger) -> None:
-    """Leave only what the trigger is about. Deadlines of entry point, pod, Job and guard are
-    minutes away in any case; the host timer goes; and where the abort comes by hand, the run and
-    its guards are stopped first and killed then, so that none notices the others' end."""
+    """Disable the host timer; all deadlines are minutes away anyway.
+
+    For a manual abort, also suspend and then kill the run and its guards, so that none notices the others' exit.
+    """
     if trigger is Trigger.HAND:
         run.signal(signal.SIGSTOP)
     for host in bed.inventory.hosts:
@@ -224,7 +223,7 @@ def _disable(bed: Bed, inside: Inside, run: Run, trigger: Trigger) -> None:
 
 
 def _dead_s(deaths: list[Death], trigger_s: float) -> float:
-    """From the trigger to the last process gone; infinite where one lived on."""
+    """Return the seconds from the trigger to the last exit, or infinity if a process survived."""
     for death in deaths:
         death.thread.join()
     gone_s = [death.gone_s for death in deaths if death.gone_s is not None]
@@ -232,17 +231,17 @@ def _dead_s(deaths: list[Death], trigger_s: float) -> float:
 
 
 Ended = Callable[[], tuple[int, str]]
-"""Waits for the end of what was triggered: the exit code and the verdict that somebody read."""
+"""Waits for the triggered stop, and returns the exit code and the verdict line."""
 
 
 def _threshold(bed: Bed, run: Run) -> Ended:
-    """Slow flushes; a gate on what was broken before may be quicker."""
+    """Slow the flushes. A gate on the broken component may fire first."""
     _break(bed, "spindle", "--ms", "250")
     return lambda: _ended(run, 99)
 
 
 def _by_a_gate(run: Run) -> bool:
-    """Did the run itself decide to stop, by one of its gates, and no guard before it?"""
+    """Return whether one of the run's gates stopped it before any guard did."""
     (stop,) = (record["data"] for record in run.records() if record["kind"] == "effect.StopLoad")
     return isinstance(stop, dict) and stop["reason"] in (StopReason.THRESHOLD, StopReason.STALE)
 
@@ -280,7 +279,7 @@ def _suspended(bed: Bed, run: Run) -> Ended:
 
 
 def _cut(bed: Bed, run: Run) -> Ended:
-    """The run cannot reach that host any more, and must say so, whatever is true there."""
+    """The run must report the unreachable host as not proven."""
     _break(bed, "cut", CUT_OFF)
 
     def ended() -> tuple[int, str]:
@@ -318,7 +317,7 @@ def _aborted(bed: Bed, run: Run) -> tuple[int, str]:
 
 
 def _last(said: str) -> str:
-    """The verdict: the line after the last rule."""
+    """Return the line after the last horizontal rule."""
     lines = said.splitlines()
     rules = [number for number, line in enumerate(lines) if set(line) == {"-"}]
     return lines[rules[-1] + 1] if rules and rules[-1] + 1 < len(lines) else "?"

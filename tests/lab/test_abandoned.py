@@ -1,4 +1,4 @@
-"""The run's process is gone, hangs or slept: the hosts stop the load on their own."""
+"""When the run's process dies, hangs or is suspended, the guards stop the load."""
 
 import signal
 import time
@@ -16,7 +16,7 @@ BEAT_TIMEOUT_S = 5.0
 RECORDS_S = 1.0
 """Between two samples, and so between two records of a quiet run."""
 LOOK_S = 1.5
-"""What our own look at two hosts by new connections may cost on two busy cores."""
+"""Time to poll two hosts over new connections on two busy cores."""
 
 
 @pytest.mark.ci
@@ -33,12 +33,11 @@ def test_i2_a_hung_decider_stops_beating_and_the_load_ends(bed: Bed, launch: Lau
     last_s = wait_until_hung(run)
     limit_s = RECORDS_S + BEAT_TIMEOUT_S + 1.0 + LOOK_S
     run.wait_gone(("node1", "node2"), limit_s - (time.monotonic() - last_s))
-    assert run.process.poll() is None, "the decider was to hang, not to end"
+    assert run.process.poll() is None, "the controller should hang, not exit"
 
 
 def wait_until_hung(run: Run) -> float:
-    """The hook stops the decider 25 s after the run's anchor: its journal falls silent then. When
-    its last record was seen, by the monotonic clock."""
+    """Wait until the debug hook silences the journal, and return the monotonic time of its last record."""
     count, last_s = 0, time.monotonic()
     end_s = last_s + 60
     while time.monotonic() < end_s:
@@ -48,7 +47,7 @@ def wait_until_hung(run: Run) -> float:
         elif time.monotonic() - last_s > 3 * RECORDS_S:
             return last_s
         time.sleep(0.3)
-    raise AssertionError("the decider never fell silent")
+    raise AssertionError("the controller never fell silent")
 
 
 @pytest.mark.ci

@@ -1,4 +1,4 @@
-"""`stressor abort` from another terminal, under the conditions that it exists for."""
+"""`stressor abort` from another terminal, with a broken cluster or a dead run."""
 
 import os
 import signal
@@ -16,8 +16,7 @@ Launch = Callable[..., Run]
 
 
 def disable_guards(bed: Bed, run: str) -> None:
-    """Leave nothing on any host that would stop the load by itself. The guard's processes are
-    stopped first, so that none of them notices the others' end."""
+    """Remove everything that would stop the load by itself. Guards are suspended first, so that none reacts."""
     for host in bed.inventory.hosts:
         script = (
             'read -r pid start <"/run/stressor/$1/guard.pid" || exit 1; '
@@ -33,8 +32,7 @@ def disable_guards(bed: Bed, run: str) -> None:
 
 @pytest.mark.ci
 def test_the_minimum_acceptance(bed: Bed, launch: Launch) -> None:
-    """API server and kubelet stopped everywhere, the run's process SIGKILLed in mid-fio, guards,
-    dead-man and host timers disabled: abort itself must do the work, and prove it."""
+    """The run is SIGKILLed during fio and all backstops are disabled, so abort must kill and prove by itself."""
     run = launch("disk", jobs=2)
     run.wait_loading()
     run.signal(signal.SIGSTOP)

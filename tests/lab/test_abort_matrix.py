@@ -1,4 +1,4 @@
-"""Load is dead on every host that can be reached, whatever of Kubernetes is away or frozen."""
+"""Load stops on every reachable host, whichever Kubernetes component is stopped or frozen."""
 
 import os
 import time
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 Launch = Callable[..., Run]
 SAMPLED = 2
 LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
-"""No new case is begun after that."""
+"""No new case starts after this long."""
 
 
 @pytest.mark.parametrize("case", sample(SAMPLED), ids=str)
@@ -30,8 +30,7 @@ def test_a_sampled_case(bed: Bed, launch: Launch, case: Case) -> None:
 @pytest.mark.evidence
 @pytest.mark.timeout(LIMIT_S + 400)
 def test_evidence_abort(bed: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
-    """As many cases as an hour gives; the next call at the same commit resumes there.
-    One that fails is recorded as such, and the others are still played."""
+    """Runs for up to an hour, and resumes at the same commit. A failing case is recorded and the rest continue."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "abort")
     for case in cases():
@@ -46,7 +45,7 @@ def test_evidence_abort(bed: Bed, tmp_path: Path, record: Callable[[object], Non
 
 
 def tried(bed: Bed, logs: Path, case: Case) -> dict[str, object]:
-    """What a case showed, or what was wrong with it; the lab is well again after it."""
+    """Run a case and return its result or its failure. Heals the lab afterwards."""
     told = {"case": str(case), **asdict(case), "problem": None}
     try:
         with launching(bed, logs) as launch:

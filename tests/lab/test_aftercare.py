@@ -1,4 +1,4 @@
-"""A run that looks after etcd when its breach has left it without a quorum, on the lab."""
+"""A run recovers etcd automatically after a breach that loses quorum."""
 
 import json
 from collections.abc import Callable

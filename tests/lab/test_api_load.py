@@ -1,4 +1,4 @@
-"""Requests to real API servers: as many as were asked for, and none after a stop."""
+"""API load against real API servers sends the requested number of requests, and none after a stop."""
 
 import json
 import signal
@@ -36,5 +36,4 @@ def test_a_stop_in_its_middle_leaves_nothing(bed: Bed, launch: Launch) -> None:
 
 
 def left(bed: Bed, run: Run) -> str:
-    """The run's objects in its namespace, one a line."""
     return bed.kubectl("get", "configmaps", "-n", f"stressor-{run.name}", "-l", MARK, "-o", "name")

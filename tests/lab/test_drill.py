@@ -1,4 +1,4 @@
-"""The whole drill on the lab: every backstop, a real Job, an API that is down, a route file."""
+"""The full drill on the lab: every backstop, a real Job, an API outage and the lifeline."""
 
 import json
 
@@ -12,7 +12,7 @@ OF_ANY_HOST = frozenset({"dead-man", "deadline", "timer", "console", "late"})
 
 
 def drilled(bed: Bed) -> tuple[int, dict[tuple[str, str], dict[str, object]], str]:
-    """The exit code, each rehearsal by host and name, and all that was said."""
+    """Return the exit code, the results by host and method, and the output."""
     done = bed.stressor("drill", "abort", "--backstops", "-o", "json", timeout_s=240)
     document = json.loads(done.stdout)
     assert document["exit_code"] == done.returncode, done.stderr
@@ -21,7 +21,6 @@ def drilled(bed: Bed) -> tuple[int, dict[tuple[str, str], dict[str, object]], st
 
 
 def drill_objects(bed: Bed) -> str:
-    """The namespaces of drills in the cluster."""
     names = bed.kubectl("get", "namespaces", "-o", "name").split()
     return " ".join(name for name in names if name.startswith("namespace/stressor-d"))
 
@@ -47,7 +46,7 @@ def test_i4_with_the_api_down_the_hosts_are_proven_and_the_job_is_unknown(bed: B
     for (host, what), one in found.items():
         unknown = what in ("job", "entry")
         assert one["evidence"] == ("unknown" if unknown else "proven"), (host, what, one)
-        assert not unknown or str(one["detail"]).startswith("not rehearsed: API"), one
+        assert not unknown or str(one["detail"]).startswith("not tested: API"), one
 
 
 def test_the_lifeline_is_dialled_without_the_api_and_a_cut_host_is_named(bed: Bed) -> None:

@@ -1,5 +1,7 @@
-"""Real faults between a run and its cluster (the `faults` experiment). After each the verdict is
-true, the report agrees with it, and a clean-up leaves nothing."""
+"""Real faults between a run and its cluster (the `faults` experiment).
+
+After each, the verdict is correct, the report agrees, and cleanup leaves nothing.
+"""
 
 import base64
 import json
@@ -41,12 +43,12 @@ int clock_nanosleep(int clock, int flags, const void *until, void *left) {
     return syscall(SYS_clock_nanosleep, clock, flags, until, left) ? errno : 0;
 }
 """
-"""libfaketime 0.9.10 spoils sleeps until a time of the monotonic clock, as Python's are."""
+"""libfaketime 0.9.10 breaks absolute sleeps on the monotonic clock, which Python uses."""
 
 
 @pytest.fixture
 def site(bed: Bed, tmp_path: Path) -> Site:
-    """The lab with an inventory and a state folder that may be changed."""
+    """The lab with a private inventory and state directory."""
     (tmp_path / "state").mkdir()
     document = yaml.safe_load(bed.inventory_path.read_text())
     return Site(moved(bed, tmp_path / "state"), tmp_path, document)
@@ -74,7 +76,7 @@ def loading(site: Site, phases: str = SHORT) -> Iterator[Run]:
 
 @pytest.mark.parametrize("fault", ["slow", "reset", "half-open", "cut"])
 def test_the_way_to_the_api(site: Site, fault: str) -> None:
-    """Where no result comes, the step's deadline ends the run."""
+    """If no result arrives, the step's deadline ends the run."""
     kubeconfig = site.kubeconfig()
     cluster = kubeconfig["clusters"][0]["cluster"]
     with proxy(cluster["server"].removeprefix("https://")) as way:
@@ -87,7 +89,7 @@ def test_the_way_to_the_api(site: Site, fault: str) -> None:
 
 @pytest.mark.parametrize("fault", ["reset", "half-open"])
 def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
-    """Its load dies there, and nobody here can know it."""
+    """The load dies on the host, but the run cannot know that."""
     node = site.group("control_plane")["node1"]
     with proxy(f"{node['ansible_host']}:22") as way:
         node |= {"ansible_host": "127.0.0.1", "ansible_port": way.port}
@@ -101,7 +103,7 @@ def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
 
 @pytest.mark.parametrize("jump_s", [3600, -3600])
 def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
-    """For the run alone, before the second step gets the times of its start and its end."""
+    """Only the run's clock jumps, before the second step's start and end times are set."""
     authority = site.kubeconfig()["clusters"][0]["cluster"]["certificate-authority-data"]
     valid_from = x509.load_pem_x509_certificate(base64.b64decode(authority)).not_valid_before_utc
     (offset := site.folder / "offset").write_text("+0")
@@ -132,14 +134,14 @@ def test_a_quota_refuses_the_second_step(site: Site) -> None:
 
 
 def test_the_image_is_gone_from_one_node_before_the_second_step(site: Site) -> None:
-    """As after a kubelet's garbage collection; preflight has found it there."""
+    """As after a kubelet's image garbage collection that follows preflight."""
     image, spare = site.bed.inventory.load_image, "registry.invalid/stressor/load:spare"
     images = "ctr -n k8s.io images"
     with site.undo, loading(site, SHORT + "    steps: [{}, {}]\n") as run:
         site.change("node2", f"{images} tag --force {image} {spare}", f"{images} rm {spare}")
         site.change("node2", f"{images} rm {image}", f"{images} tag --force {spare} {image}")
         assert run.end(200.0) == 99, run.said()
-        assert "a pod does not start on node2: ErrImagePull" in run.said(), run.said()
+        assert "pod is not starting on node2: ErrImagePull" in run.said(), run.said()
 
 
 def test_i2_admission_rewrites_the_second_step(site: Site) -> None:
@@ -160,7 +162,7 @@ def test_i11_admission_removes_both_marks_from_the_pods_of_the_second_step(site:
 
 @pytest.mark.parametrize("what", ["token", "certificate"])
 def test_the_login_expires(site: Site, what: str) -> None:
-    """After half a minute; a server is lenient with a token for a whole one."""
+    """Expires after 30 s. The API server allows a token one minute of leeway."""
     pki, kubeconfig = places().root(hosts(3)[0]) / "etc/kubernetes/pki", site.kubeconfig()
     if what == "token":
         role = ("--clusterrole=cluster-admin", "--serviceaccount=default:default")
@@ -189,7 +191,7 @@ def test_i6_the_name_server_is_silent(site: Site) -> None:
             assert (site.bed.stressor("abort").returncode, run.end()) == (0, 99), run.said()
         assert not select.select([server], [], [], 0)[0], server.recv(512)
         subprocess.run((*site.bed.under, "timeout", "1", "getent", "hosts", "a.test"), check=False)
-        assert select.select([server], [], [], 0)[0], "a question would not have been noticed"
+        assert select.select([server], [], [], 0)[0], "a DNS query would not have been noticed"
 
 
 def test_its_disk_turns_read_only(site: Site) -> None:
@@ -218,7 +220,7 @@ def test_its_disk_turns_read_only(site: Site) -> None:
 
 
 def test_no_secret_is_written_or_shown(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nor may anybody else read what is written."""
+    """Written files must also be private."""
     kubeconfig, log = site.kubeconfig(), site.folder / "debug.log"
     user = kubeconfig["users"][0]["user"]
     user["token"] = "planted-as-a-token"
@@ -250,11 +252,10 @@ def _command_lines() -> Iterator[str]:
             yield path.read_text(errors="replace")
 
 
-# The node that is booted stays, on the lab's record.
+# The rebooted node keeps running, recorded in the lab's state file.
 @pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning")
 def test_a_node_loses_power_and_comes_back(site: Site) -> None:
-    """Without guard, tombstone and timer: its kubelet does not start the load again. The last test
-    here, for the next `lab up` takes the lab for broken."""
+    """The reboot loses guard, tombstone and timer. Afterwards `lab up` considers the lab broken."""
     ledger, node = Ledger.load(places().ledger), hosts(3)[1]
     assert ledger is not None
     kit = build.build(places(), print)
@@ -274,8 +275,7 @@ def test_a_node_loses_power_and_comes_back(site: Site) -> None:
 
 
 def test_the_holder_of_the_lock_is_dead(bed: Bed, launch: Callable[..., Run], tmp_path: Path) -> None:
-    """Its guards stay on the watch for late pods, and its Lease has most of a minute left. Who
-    types what each command says comes out of that."""
+    """The guards still watch for late pods, and the Lease has most of a minute left."""
     first = launch("cpu")
     first.wait_loading()
     first.signal(signal.SIGKILL)

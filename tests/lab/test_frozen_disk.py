@@ -1,4 +1,4 @@
-"""Storage that does not answer: nothing ends its writers, and every verb says so until it does."""
+"""Writers on frozen storage cannot be killed, and every command reports that until it thaws."""
 
 from collections.abc import Callable, Iterator
 
@@ -16,8 +16,7 @@ BUDGET_S = 12
 
 @pytest.fixture
 def small_disk(bed: Bed) -> Iterator[str]:
-    """A small file system of NODE that can be frozen. Killed writers leave files, and clean-up
-    looks in the inventory's folder only (docs/limitations.md)."""
+    """A small filesystem on NODE that can be frozen. Cleanup does not search it (docs/limitations.md)."""
     yield FROZEN
     bed.stressor("lab", "heal")
     bed.ssh(NODE, "find", FROZEN, "-maxdepth", "1", "-name", "stressor-*", "-delete")
@@ -38,7 +37,7 @@ def test_writers_on_a_frozen_file_system_are_survivors_until_it_thaws(
     assert all(line.split("state D in ")[1].strip() not in ("", "-", "0") for line in named)
     assert run.end(120) == 98, run.said()
     assert "NOT PROVEN DEAD" in run.said(), run.said()
-    # Threads, for their leader is a zombie by now.
+    # List threads, because the main thread is a zombie by now.
     threads = bed.ssh(NODE, "ps", "-eLo", "stat=,comm=").splitlines()
     assert [line for line in threads if line.startswith("D") and "fio" in line], threads
     assert bed.stressor("lab", "heal").returncode == 0

@@ -1,4 +1,4 @@
-"""Nights in a row on the lab: kubelets that became slower are found, and little else is."""
+"""Consecutive nightly runs on the lab detect slower kubelets, with few false alarms."""
 
 import os
 import time
@@ -15,7 +15,7 @@ from tests.lab.nights import CORES, TAKES_S, figures, kubelets, planned, play, t
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 
 LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
-"""No night is begun after that."""
+"""No new run starts after this long."""
 
 
 @pytest.mark.timeout(LIMIT_S + TAKES_S + 60)
@@ -36,7 +36,7 @@ def test_evidence_nightly(bed: Bed, record: Callable[[object], None]) -> None:
             if night["figures"]:
                 known = figures([*done.values()], store)
                 page.render({"date": "", "revision": "", "machine": "m", "figures": known})
-    assert plan is None, "these are not all nights yet: call it again"
+    assert plan is None, "more runs are needed: run the experiment again"
     found = figures([*done.values()], store)
     record(found)
     assert [one.metric for one in page.slower(found) if one.confirmed is not None]

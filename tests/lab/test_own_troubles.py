@@ -1,5 +1,4 @@
-"""What happens to the run's own machine: its disk is full or hangs, its terminal is gone, it has no
-memory left. The load ends all the same, and abort works from there."""
+"""The load stops and abort works when the run's own machine has a full or hung disk, no terminal or no memory."""
 
 import os
 import pty
@@ -26,8 +25,7 @@ STATE_BYTES = 24 * 2**20
 
 
 def moved(bed: Bed, state: Path) -> Bed:
-    """The same lab with its runs kept in `state`, where they are known as the first bed knows
-    them: drills and the way in."""
+    """Return the same lab with its runs in `state`, and with the existing drills and lifeline."""
     known = Path(bed.env()["STRESSOR_INVENTORY"]).parent
     (state / "lab").symlink_to(known)
     shutil.copytree(known.parent / "lifeline", state / "lifeline")
@@ -44,7 +42,7 @@ def loading(bed: Bed, tmp_path: Path) -> Run:
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A state folder on a disk of its own."""
+    """A state directory on a small tmpfs."""
     folder = tmp_path / "small"
     folder.mkdir()
     subprocess.run(("mount", "-t", "tmpfs", "-o", f"size={STATE_BYTES}", "state", str(folder)), check=True)
@@ -54,7 +52,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.fixture
 def slow_disk(tmp_path: Path) -> Iterator[tuple[Path, Path]]:
-    """A state folder whose flushes take as long as a file says, and that file."""
+    """A state directory on the slow disk, and its delay file."""
     backing, folder, delay = tmp_path / "backing", tmp_path / "slow", tmp_path / "delay"
     backing.mkdir()
     folder.mkdir()
@@ -69,7 +67,6 @@ def slow_disk(tmp_path: Path) -> Iterator[tuple[Path, Path]]:
 
 
 def fill(path: Path) -> None:
-    """Write until there is no room."""
     with path.open("wb", buffering=0) as file, pytest.raises(OSError, match="No space"):
         write_for_ever(file)
 
@@ -80,7 +77,7 @@ def write_for_ever(file: RawIOBase) -> None:
 
 
 def ended(run: Run, inside_s: float) -> int:
-    """Its exit code; no load is left when it ends, and it ends in time."""
+    """Return the run's exit code, and assert that no load is left."""
     code = run.end(inside_s)
     assert all(not run.bed.marked(host, run.name) for host in NODES)
     return code
@@ -115,7 +112,7 @@ def test_a_hanging_disk_stops_the_run_and_abort_does_not_wait_for_it(
         assert aborted.returncode == 0, aborted.stdout + aborted.stderr
         assert time.monotonic() - began_s < 20.0
         set_delay_ms(delay, 0.0)
-        # The flush that hangs keeps its file for the minute that it was told.
+        # A flush that has started sleeps for its full minute.
         assert ended(run, 100.0) == 99, run.said()
         assert "journal" in run.said()
     finally:
@@ -124,8 +121,7 @@ def test_a_hanging_disk_stops_the_run_and_abort_does_not_wait_for_it(
 
 
 def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: Bed, tmp_path: Path) -> None:
-    """Its window is closed in mid-load: SIGHUP, and nobody reads what it prints any more. Nothing
-    is killed by that, and nothing runs on that an abort could not end."""
+    """The terminal closes during load (SIGHUP). The run continues, and abort can still stop it."""
     phases = tmp_path / "cpu.yaml"
     phases.write_text(cpu_phases(hold="60s", deadline="120s"))
     ours, theirs = pty.openpty()
@@ -161,7 +157,7 @@ def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: Bed, tmp_path
 
 
 def test_out_of_memory_is_a_killed_run_and_the_guards_end_its_load(bed: Bed, tmp_path: Path) -> None:
-    """The kernel's way out of want of memory is SIGKILL; then the channel ends."""
+    """The OOM killer sends SIGKILL, which closes the guards' channels."""
     run = loading(bed, tmp_path)
     try:
         run.signal(signal.SIGKILL)

@@ -26,7 +26,7 @@ def wait_for_stop(run, *expected):
 
 
 def check_output(bed, run, detail):
-    assert run.end(120.0) == 99, run.said()
+    assert run.wait_for_exit(120.0) == 99, run.said()
     assert detail in run.said()
     report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     assert (report["verdict"], report["exit_code"]) == ("fail", 99)

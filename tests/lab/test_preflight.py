@@ -1,4 +1,4 @@
-"""Preflight on the lab: what is well passes, and what is broken is named on its host."""
+"""Preflight passes a healthy lab, and reports each fault on its host."""
 
 import json
 import re

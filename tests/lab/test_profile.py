@@ -1,4 +1,4 @@
-"""Profiles of a real cluster's own programs, two nights of which compare."""
+"""Collect and compare CPU profiles of a real cluster's components."""
 
 import json
 from dataclasses import replace
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
 def night(lab: Bed) -> dict[str, Any]:
     done = lab.stressor("profile", "collect", "--seconds", "2", "-o", "json")
-    # The lab's etcd runs without its switch.
+    # The lab's etcd runs without --enable-pprof.
     assert done.returncode == 6, done.stderr
     found: dict[str, Any] = json.loads(done.stdout)
     return found
@@ -34,7 +34,7 @@ def test_each_component_is_recorded_where_it_runs(lab: Bed, tmp_path: Path) -> N
         assert sorted(states[component].values())[:2] == ["absent", "absent"], found
         assert set(states[component].values()) & {"recorded", "idle"}, found
     assert {one["why"] for one in found["recordings"] if one["component"] == "etcd"} == {
-        "switched off: it runs without --enable-pprof"
+        "profiling is disabled: it runs without --enable-pprof"
     }
     following = lab.stressor("profile", "diff", found["folder"], found["folder"], "-o", "json")
     # Two seconds of an idle cluster are too few samples to say that nothing became slower.

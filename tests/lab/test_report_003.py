@@ -1,4 +1,4 @@
-"""Field report 003 replayed: on a lab set up like its cluster, phases find what it found there."""
+"""On the `report-003` lab profile, the phases find the bottlenecks of the production cluster that it models."""
 
 import json
 import time
@@ -16,15 +16,15 @@ from tests.paths import ROOT
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(1200)]
 
 SERIES = ROOT / "phases" / "report-003.yaml"
-OPTIONS = ("--election-timeout", "5", "--accept", "snapshot=this lab is made anew, not restored")
+OPTIONS = ("--election-timeout", "5", "--accept", "snapshot=this lab is rebuilt, not restored")
 BUSY_FLUSH_MS = "24"
-"""At 20 etcd may just take its writes. At 30 /readyz takes about as long as it is waited for, and
-the run is mostly stopped for that, before etcdctl has told anything."""
+"""At 20 ms etcd may just sustain the writes. At 30 ms /readyz nearly times out, which usually stops the run before
+etcdctl reports."""
 
 
 @pytest.fixture(scope="module")
 def replica(lab: Bed) -> Iterator[Bed]:
-    """A lab like the report's cluster; afterwards an ordinary one is up again."""
+    """Switch the lab to the `report-003` profile, and back afterwards."""
     try:
         verb(lab, "profile", "report-003")
         bed = Bed.of_lab()
@@ -42,7 +42,7 @@ def judged(
     meanwhile: Callable[[Run], None] = lambda _: None,
     series: Path = SERIES,
 ) -> dict[str, Any]:
-    """One phase of the series, run to its end and judged."""
+    """Run one phase of the suite and return its result."""
     run = bed.start(series, "--phases", phase, *OPTIONS, log=folder / f"{phase}.log")
     try:
         meanwhile(run)
@@ -58,12 +58,10 @@ def judged(
 
 
 def figures(found: Mapping[str, Any]) -> dict[str, Any]:
-    """By name, their values."""
     return {one["name"]: one["value"] for one in found["figures"]}
 
 
 def findings(found: Mapping[str, Any], severity: str) -> str:
-    """All findings that are so severe, one a line."""
     return "\n".join(one["text"] for one in found["findings"] if one["severity"] == severity)
 
 
@@ -73,7 +71,7 @@ def test_what_is_wrong_at_rest_is_said_before_any_load(replica: Bed) -> None:
     for one in json.loads(done.stdout)["findings"]:
         said.setdefault(one["check"], []).append(f"{one['level']} {one['text']}")
     assert any("no StorageClass exists" in one for one in said["storage-class"]), said
-    assert any("on compute1: without it, no quorum" in one for one in said["failure-domain"]), said
+    assert any("on compute1: losing it loses quorum" in one for one in said["failure-domain"]), said
     assert any("no memory.available" in one for one in said["node-config"]), said
 
 
@@ -90,7 +88,7 @@ def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: Bed, 
 
 
 def test_the_disk_part_of_a_soak_is_refused(replica: Bed, tmp_path: Path) -> None:
-    """Where the cluster is not disposable, as the report's was not; no written reason helps."""
+    """The cluster is not disposable, and no accepted reason overrides that."""
     inventory, path = tmp_path / "inventory.yaml", tmp_path / "soak.yaml"
     written = replica.inventory_path.read_text()
     inventory.write_text(written.replace("disposable: true", "disposable: false"))
@@ -104,8 +102,7 @@ def test_the_disk_part_of_a_soak_is_refused(replica: Bed, tmp_path: Path) -> Non
 
 
 def test_an_api_server_that_flaps_under_the_burst_is_named(replica: Bed, tmp_path: Path) -> None:
-    """The report's flapped because its etcd's disk stalled. Two dozen pods do not do that to this
-    one, so it is held for some seconds while they come up."""
+    """Two dozen pods do not stall this etcd's disk, so the test holds it for a few seconds while they start."""
 
     def stall(run: Run) -> None:
         run.wait_loading(120.0)
@@ -120,7 +117,7 @@ def test_an_api_server_that_flaps_under_the_burst_is_named(replica: Bed, tmp_pat
 
 
 def test_load_beside_the_leader_is_compared_with_its_interval(replica: Bed, tmp_path: Path) -> None:
-    """Nodes that share their cores cannot show that it is worse, and nor can three blocks."""
+    """Nodes that share cores, and only three blocks, cannot show a difference."""
     path = tmp_path / "placement.yaml"
     written = SERIES.with_name("cpu-placement.yaml").read_text().replace("turns: 6", "turns: 3")
     path.write_text(written + "    gates: [{signal: etcd_wal_fsync_p99_s, above: 256ms, hold: 10s}]")
@@ -153,7 +150,7 @@ def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(re
 
 def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: Bed, tmp_path: Path) -> None:
     def busy(run: Run) -> None:
-        """Only until the load has ended: an etcd that is slow is not defragmented."""
+        """Slow the disk only during load, because a slow etcd is not defragmented."""
         verb(replica, "break", "spindle", "--ms", BUSY_FLUSH_MS)
         ends = {"event.LoadFinished", "effect.StopLoad"}
         wait_for(lambda: ends & {*run.kinds()} or None, 400.0, run.said)
@@ -161,7 +158,7 @@ def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: Bed, tm
 
     found = judged(replica, tmp_path, "etcd-writes", busy)
     assert found["verdict"] == "fail"
-    assert "etcd does not carry 150 writes/s" in findings(found, "fail")
+    assert "etcd did not sustain 150 writes/s" in findings(found, "fail")
     assert found["binds"].startswith("etcd's disk")
     assert figures(found)["etcd_db_given_back_bytes"] > 0
 
@@ -169,7 +166,7 @@ def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: Bed, tm
 def test_pods_wait_for_the_kubelet_not_for_the_scheduler(replica: Bed, tmp_path: Path) -> None:
     found = judged(replica, tmp_path, "density")
     assert found["verdict"] == "fail"
-    assert "kubelet, runtime and network: half of the pods waited" in findings(found, "fail")
+    assert "kubelet, runtime and network: p50" in findings(found, "fail")
     known = figures(found)
     assert known["scheduler_p50_s"] <= 5 < known["kubelet_p50_s"]
     assert found["binds"].startswith("CPU requests")

@@ -55,7 +55,7 @@ def test_a_channel_that_freezes_under_load_aborts_and_is_named(bed: Bed, launch:
     assert "node2" in json.dumps(stops), stops
     proofs = [r for r in run.records() if r["kind"] == "event.HostProven"]
     cold = [p for p in proofs if '"node2"' in json.dumps(p)]
-    assert cold, "no word about node2 at all"
+    assert cold, "no proof for node2"
     assert code == 98 or any('"cold": true' in json.dumps(p) for p in cold), cold
 
 
@@ -79,9 +79,10 @@ def test_complaint_13_a_breach_stops_the_disk_phase_within_three_seconds(bed: Be
 
 
 def abort_latency_s(bed: Bed, launch: Launch) -> float:
-    """One disk phase on the shared spindle, to its breach: seconds from the arrival of the sample
-    that made the gate fire to the last host proven clean. Quorum must not be lost. The guards' own
-    limits are off: they look at the same etcds, and are sometimes quicker."""
+    """Return the seconds from the breaching sample to the last host proven clean. Quorum must hold.
+
+    The guards' limits are off, because they watch the same etcds and sometimes fire first.
+    """
     bed.stressor("lab", "break", "spindle", "--ms", "20")
     run = launch("disk", jobs=32, nodes="node1", own_limits=False, patient=False)
     code = run.end()
@@ -128,6 +129,6 @@ def test_a_second_run_is_refused_while_one_holds_the_lock(bed: Bed, launch: Laun
     second = bed.stressor("run", str(tmp_path / "cpu-0.yaml"))
     assert second.returncode == 5, second.stderr
     assert first.name in second.stderr
-    assert "RUN " not in second.stderr, "it had a name of its own before it was refused"
+    assert "RUN " not in second.stderr, "the run was given an ID before it was refused"
     first.signal(signal.SIGTERM)
     assert first.end() == 143

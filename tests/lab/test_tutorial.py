@@ -1,4 +1,4 @@
-"""docs/tutorial.md, typed by somebody who is not root, with a wheel outside of the checkout."""
+"""Run docs/tutorial.md as a non-root user, with a wheel installed outside the checkout."""
 
 import os
 import re
@@ -32,7 +32,7 @@ def test_a_page_is_read_as_commands_and_their_output() -> None:
 
 @pytest.fixture
 def operator(lab: Bed) -> Iterator[Operator]:
-    """A folder of nobody's with the wheel installed, the lab's kubeconfig and key in it."""
+    """A home directory for uid 65534, with the wheel installed and the lab's kubeconfig and key."""
     with tempfile.TemporaryDirectory(dir="/var/tmp", prefix="stressor-tutorial-") as name:
         folder = Path(name)
         folder.chmod(0o755)
@@ -41,7 +41,7 @@ def operator(lab: Bed) -> Iterator[Operator]:
         home.mkdir()
         image = _hand_over(home)
         assert image == lab.inventory.load_image
-        # What an installation wrote is on its way to the disk that the lab's etcds stand on.
+        # Flush the installation's writes, which would otherwise slow the lab's etcds.
         os.sync()
         env = {"PATH": f"{folder / 'venv' / 'bin'}:/usr/bin:/bin", "HOME": str(home), "USER": "me"}
         env |= {"LC_ALL": "C.UTF-8", "COLUMNS": "80", "LOAD_IMAGE": image}
@@ -56,7 +56,7 @@ def _install(venv: Path) -> None:
     pins = venv.with_name("pins.txt")
     lock = (ROOT / "requirements.lock").read_text()
     pins.write_text("\n".join(re.findall(r"^\S+==[^\s;\\]+", lock, re.MULTILINE)) + "\n")
-    # A Python that others may read: root's own may lie in its home.
+    # Use a Python that other users can read; root's may be in its home.
     subprocess.run(("/usr/bin/python3", "-m", "venv", venv), check=True, timeout=120)
     (wheel,) = wheels.glob("stressor-*.whl")
     pip = (venv / "bin" / "pip", "install", "-q", "--disable-pip-version-check")
@@ -66,7 +66,7 @@ def _install(venv: Path) -> None:
 
 
 def _hand_over(home: Path) -> str:
-    """What an administrator gives to somebody, by the page's own commands; the load image."""
+    """Run the tutorial's administrator commands, and return the load image."""
     (block,) = re.findall(r"(?ms)^```sh\n(.*?)^```$", PAGE.read_text())
     env = {"PATH": os.defpath, "HOME": str(home), "LAB": str(places().state)}
     argv = ("sh", "-ec", f'{block}echo "$LOAD_IMAGE"')

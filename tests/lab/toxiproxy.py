@@ -1,4 +1,4 @@
-"""One TCP proxy on loopback that can be made to misbehave (Shopify/toxiproxy)."""
+"""A loopback TCP proxy with injectable faults (Shopify/toxiproxy)."""
 
 import http.client
 import json
@@ -18,7 +18,7 @@ TOXICS = {
     "half-open": ("timeout", {"timeout": 0}),
     "cut": ("limit_data", {"bytes": 3500}),
 }
-"""All on the way back. `cut`: a handshake comes through, and a list of pods does not."""
+"""All apply downstream. `cut` lets a TLS handshake through, but not a pod list."""
 
 
 @dataclass(frozen=True, slots=True)

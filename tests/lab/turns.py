@@ -1,4 +1,4 @@
-"""The records of a journal upon which a run is killed, and the wait for one of them."""
+"""The journal records at which a test kills a run, and a way to wait for them."""
 
 import json
 import random
@@ -8,7 +8,7 @@ from pathlib import Path
 
 SEED = 20261201
 LOAD_IS_THERE = "event.LoadSeen with load"
-"""The first looks of the guards find no process yet."""
+"""The guards' first scans find no process yet."""
 TURNS = (
     "header",
     "note.Plan",
@@ -30,31 +30,27 @@ TURNS = (
     "effect.Disarm",
     "effect.Finish",
 )
-"""Each kind of record of a run that passes, but for samples and the notes that come with the
-plan."""
+"""Every record kind of a passing run, except samples and the plan's notes."""
 SEEDED = 3
 FEWEST = 900
-"""Records of such a run on the lab: it had 966 after 15 s, six seconds before its end."""
+"""A lower bound for such a run on the lab, which had 966 records six seconds before its end."""
 LOOK_S = 0.002
 
 
 def targets() -> tuple[str | int, ...]:
-    """The first record of each turn, and one by its number from each part of the run, the same in
-    every process."""
+    """Return each record kind, and one seeded record number from each part of the run."""
     seeded, part = random.Random(SEED), FEWEST // SEEDED
     return (*TURNS, *(at + seeded.randrange(part) for at in range(0, FEWEST, part)))
 
 
 def turn_of(line: bytes) -> str:
-    """The kind of the record."""
     record = json.loads(line)
     there = record["kind"] == "event.LoadSeen" and record["data"]["processes"]
     return LOAD_IS_THERE if there else str(record["kind"])
 
 
 def await_record(journal: Path, target: str | int, lives: Callable[[], bool], limit_s: float) -> tuple[int, str] | None:
-    """Number and kind of the record, as soon as it is in the file; the header is number 0. None:
-    the run has ended without it."""
+    """Wait for the record, and return its number (header: 0) and kind. None if the run ends first."""
     for number, line in enumerate(_growing(journal, lives, time.monotonic() + limit_s)):
         if target in (number, turn := turn_of(line)):
             return number, turn

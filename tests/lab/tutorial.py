@@ -1,8 +1,7 @@
-"""Running a page of documentation: its commands are typed, and what they print is compared.
+"""Run the commands of a documentation page and compare their output.
 
-In a block that begins with three backticks and `console`, a line that begins with `$ ` is a command
-and what follows is what it printed. In the output `...` stands for anything, also over several
-lines (as in doctest), because times, names of runs and figures differ from day to day.
+In a `console` block, a line that starts with `$ ` is a command, followed by its output. As in doctest, `...` matches
+anything.
 """
 
 import doctest
@@ -18,7 +17,7 @@ OPTIONS = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """A command, and what the page says that it prints on both streams."""
+    """A command and its expected output on both streams."""
 
     command: str
     output: str
@@ -36,14 +35,14 @@ def exchanges(page: str) -> Iterator[Exchange]:
 
 @dataclass(frozen=True, slots=True)
 class Operator:
-    """Somebody who is not root, with a folder and an environment."""
+    """A non-root user with a directory and an environment."""
 
     uid: int
     folder: Path
     env: Mapping[str, str]
 
     def type(self, command: str, *, timeout_s: float) -> str:
-        """What a command of the page prints, both streams as a terminal mixes them."""
+        """Run a command and return stdout and stderr, interleaved."""
         done = subprocess.run(
             ("/bin/sh", "-c", command),
             cwd=self.folder,
@@ -62,7 +61,7 @@ class Operator:
 
 
 def difference(wanted: str, got: str) -> str | None:
-    """None when `got` is what the page says; else both, for somebody to read."""
+    """Return None if the output matches, and otherwise both texts."""
     if doctest.OutputChecker().check_output(wanted, got, OPTIONS):
         return None
     return f"--- the page\n{wanted}--- the command\n{got}"

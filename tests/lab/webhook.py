@@ -1,4 +1,4 @@
-"""A real admission webhook, served from here, that patches the Jobs or pods of runs."""
+"""A real mutating admission webhook that patches the Jobs or pods of runs."""
 
 import base64
 import json
@@ -40,7 +40,7 @@ class _Patching(BaseHTTPRequestHandler):
 
 @contextmanager
 def rewriting(site: Site, resource: str = "jobs") -> Iterator[None]:
-    """Jobs lose their deadline, and restart; or pods lose both marks."""
+    """Remove Jobs' deadline and make them restart, or remove both marks from pods."""
     with socket.socket(type=socket.SOCK_DGRAM) as way:
         way.connect((site.group("control_plane")["node1"]["ansible_host"], 9))
         here = way.getsockname()[0]

@@ -1,4 +1,4 @@
-"""The lab as tests find it and leave it, and what this machine holds before and after it."""
+"""Fixtures that restore the lab's state, and snapshots of what a lab can leave on the machine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ UP_LIMIT_S = 3600
 
 @dataclass(frozen=True, slots=True)
 class Traces:
-    """What a lab could leave behind on a machine, by kind."""
+    """Resources that a lab could leave behind, by kind."""
 
     processes: frozenset[str]
     namespaces: frozenset[str]
@@ -32,7 +32,7 @@ class Traces:
 
 
 def _processes() -> frozenset[str]:
-    """Processes with the marks of a lab: its cgroups, its spindle, or its hosts' launcher."""
+    """List processes in the lab's cgroups, its slow disk and systemd-nspawn."""
     found = set()
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -42,7 +42,7 @@ def _processes() -> frozenset[str]:
             except OSError:
                 continue
             started_by_lab = command.startswith("systemd-nspawn ") or "stressor.lab." in command
-            # An ended process that init has not collected yet runs nothing and holds nothing.
+            # A zombie holds no resources.
             running = start_time(int(entry.name)) is not None
             if running and ("/lab-" in groups or started_by_lab):
                 found.add(f"{entry.name} {command}")
@@ -69,10 +69,7 @@ def _loops(grounds: tuple[str, ...]) -> frozenset[str]:
 
 
 def traces() -> Traces:
-    """Everything of these kinds that is there right now, on the lab's grounds where they say.
-
-    Other tests may mount and attach things of their own meanwhile; those are not the lab's.
-    """
+    """Snapshot the machine. Only mounts and loop devices under the lab's paths count, as other tests make their own."""
     netns = Path("/run/netns")
     places = p.places()
     grounds = (str(places.state), str(places.cache), "/run/netns/stressor-", "/run/systemd/nspawn")
@@ -88,7 +85,7 @@ def traces() -> Traces:
 
 @dataclass(frozen=True, slots=True)
 class Lab:
-    """The lab's own command line, and what it knows about itself."""
+    """Runs the lab's commands and reads its state."""
 
     places: p.Places
 
@@ -135,7 +132,7 @@ class Lab:
 
 
 def wait_until(true: Callable[[], bool], limit_s: float, what: str) -> None:
-    """Poll every 100 ms; fails naming `what` after `limit_s`."""
+    """Poll every 100 ms, and fail with `description` after `limit_s`."""
     limit = time.monotonic() + limit_s
     while not true():
         assert time.monotonic() < limit, f"not within {limit_s:g} s: {what}"
@@ -144,7 +141,7 @@ def wait_until(true: Callable[[], bool], limit_s: float, what: str) -> None:
 
 @pytest.fixture(scope="session")
 def lab_as_found() -> Iterator[Lab]:
-    """The lab, up or down as it is; at the end it is up again if it was, else down."""
+    """The lab in whatever state it is. That state is restored at the end."""
     lab = Lab(p.places())
     was_up = lab.is_up()
     yield lab
@@ -153,7 +150,7 @@ def lab_as_found() -> Iterator[Lab]:
 
 @pytest.fixture
 def lab(lab_as_found: Lab) -> Iterator[Lab]:
-    """The lab, up and well before the test, healed after it."""
+    """The lab, healthy before the test and healed after it."""
     lab_as_found.verb("up")
     yield lab_as_found
     lab_as_found.verb("heal")

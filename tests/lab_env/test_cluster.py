@@ -1,4 +1,4 @@
-"""The cluster is a real one: nodes, members, pods that reach each other, hosts that answer."""
+"""The lab is a real cluster, with nodes, etcd members and pod networking."""
 
 from __future__ import annotations
 

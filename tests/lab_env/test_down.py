@@ -1,4 +1,4 @@
-"""`down` leaves nothing, however `up` ended; `up` copes with what a killed one left."""
+"""`down` leaves nothing however `up` ended, and `up` cleans up after a killed one."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: Lab) -> None:
 
 
 def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: Lab) -> None:
-    """A cut-off `up`, a whole `up` on its remains, faults that stop processes, then `down`."""
+    """An interrupted `up`, a full `up`, faults that suspend processes, then `down`."""
     lab_as_found.verb("down")
     clean = traces()
     _kill_up_after("hosts: usually", 1.0)

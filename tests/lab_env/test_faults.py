@@ -1,4 +1,4 @@
-"""Every fault shows where it should, and healing takes it away, once or twice."""
+"""Each fault has its effect, and healing removes it and is idempotent."""
 
 from __future__ import annotations
 
@@ -32,7 +32,6 @@ def _speaks(lab: Lab, name: str) -> bool:
 
 @pytest.mark.parametrize(("fault", "name"), [("sshd", "node2"), ("freeze", "node3")])
 def test_silent_but_listening(lab: Lab, fault: str, name: str) -> None:
-    """The kernel still accepts connections; nobody answers them."""
     lab.verb("break", fault, name)
     lab.verb("break", fault, name)
     assert not _speaks(lab, name)
@@ -113,7 +112,7 @@ def test_a_frozen_component_stands_still_and_goes_on(lab: Lab, component: str) -
     frozen = lab.ssh(node, states).split()
     assert {state[0] for state in frozen} == {"T"}, frozen
     said = lab.verb("status", check=False).stdout
-    assert f"broken on purpose: {component} node3 (frozen)" in said
+    assert f"injected fault: {component} node3 (frozen)" in said
     lab.verb("heal")
     thawed = lab.ssh(node, states).split()
     assert thawed, "gone"
@@ -140,4 +139,4 @@ def test_containers_go_on_without_containerd(lab: Lab) -> None:
 
 def test_only_components_can_be_frozen_alone(lab: Lab) -> None:
     cut = lab.verb("break", "cut", "node2", "--frozen", check=False)
-    assert (cut.returncode, "--frozen goes with" in cut.stderr) == (3, True)
+    assert (cut.returncode, "--frozen applies to" in cut.stderr) == (3, True)

@@ -1,4 +1,4 @@
-"""The lab's pure parts: no root, no lab."""
+"""Unit tests of the lab, which need neither root nor a running lab."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_the_hosts_launcher_repeats_one_path_in_another_hierarchy() -> None:
 
 
 def test_what_may_never_come_to_be_is_no_cgroup_of_a_host(tmp_path: Path) -> None:
-    """The lab's own commands enter one of them. `up` failed where a copy was taken for one."""
+    """Commands join a host cgroup, so `up` would fail on a mirror that does not exist."""
     ledger = Ledger(tmp_path / "lab.json", Record(boot_id="b", phase="starting", nodes=1))
     ledger.append("cgroups", "/own/lab-node1", "/own/lab-node2")
     ledger.append("cgroup_copies", "/other/lab-node1")
@@ -176,7 +176,7 @@ def test_a_pipe_that_nobody_reads_is_filled_and_one_that_is_read_is_not() -> Non
     assert harms.fill(writer) >= 1 << 15
     with open("/dev/null", "wb", buffering=0) as never_full:
         seconds = itertools.count(step=0.6)
-        with pytest.raises(LabError, match="somebody reads it"):
+        with pytest.raises(LabError, match="still reading it"):
             harms.fill(never_full.fileno(), lambda: next(seconds))
     os.close(reader)
     os.close(writer)

@@ -1,4 +1,4 @@
-"""What a lab is set up like: the files that say so, and which profile `lab up` settles on."""
+"""Tests for the files that profiles generate, and for the profile that `lab up` selects."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _written(name: str) -> dict[str, hostfiles.HostFile]:
 
 
 def test_the_network_plugin_of_the_report_is_there_and_takes_turns(tmp_path: Path) -> None:
-    """The script as written, with a bridge that says what it was given."""
+    """Runs the generated script with a fake bridge plugin that echoes its input."""
     files = _written("report-003")
     conflist = json.loads(files["etc/cni/net.d/10-stressor.conflist"].text)
     plugin = files[f"usr/lib/cni/{conflist['plugins'][0]['type']}"]
@@ -143,7 +143,7 @@ def test_healing_brings_back_the_slowness_of_the_profile(tmp_path: Path) -> None
     assert [entry.fault for entry in faults.heal(bench)] == [Fault.SPINDLE]
     assert spindle.read_delay_ms(places.spindle_delay) == REPORT.flush_ms
     faults.break_(bench, Fault.SPINDLE, None, spindle.DEFAULT_DELAY_MS)
-    assert faults.load(places.breaks), "a quick disk is a fault, too, where it is to be slow"
+    assert faults.load(places.breaks), "any delay other than the profile's is a fault"
     faults.break_(bench, Fault.SPINDLE, None, REPORT.flush_ms)
     assert not faults.load(places.breaks)
 

@@ -1,4 +1,4 @@
-"""The virtual machine's pure parts: no root, no machine."""
+"""Unit tests of the lab's VM support, which need neither root nor a VM."""
 
 from __future__ import annotations
 

@@ -1,12 +1,11 @@
-"""Whether an API server would know every field of a manifest: by the kubernetes client's models."""
+"""Validate manifests against the Kubernetes client's models."""
 
 from collections.abc import Mapping
 from typing import Any
 
 
 def understood(manifest: Mapping[str, Any]) -> dict[str, Any]:
-    """The manifest as the models have it: without the fields that they do not know. Raises
-    ValueError for a field that is missing or has another type."""
+    """Return the manifest without unknown fields. Raises ValueError for a missing or mistyped field."""
     from kubernetes.client import models
 
     version = manifest["apiVersion"].rpartition("/")[2]

@@ -1,4 +1,4 @@
-"""What `make dist` has made, away from the checkout: `make experiment NAME=package`."""
+"""Test the output of `make dist` outside the checkout: `make experiment NAME=package`."""
 
 import json
 import os
@@ -79,7 +79,7 @@ def test_the_older_kubernetes_client_keeps_the_contract(tmp_path: Path) -> None:
 
 
 def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None:
-    """On the Debian of the lab's nodes: no registry is asked."""
+    """Uses the lab's root filesystem as the base, so no registry is contacted."""
 
     def buildah(*words: str | Path) -> str:
         store = ("--root", tmp_path / "root", "--runroot", tmp_path / "run")
@@ -99,8 +99,7 @@ def test_both_images_are_built_without_an_engine_and_run(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("python", PYTHONS, ids=lambda name: Path(name).name)
 def test_a_later_python_runs_the_wheel(tmp_path: Path, python: str) -> None:
-    """Every verb's help, the demo, an abort over SSH, and the tests of what stands most on the
-    standard library: in a copy of them that has no other stressor beside it."""
+    """Runs every command's help, the demo, an SSH abort and the stdlib-heavy tests against only the wheel."""
     own, work = tmp_path / "venv/bin", tmp_path / "work"
     said(python, "-m", "venv", own.parent)
     pip = (own / "pip", "install", "-q", "--no-compile")

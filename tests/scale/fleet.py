@@ -1,5 +1,7 @@
-"""The real decider and journal under the events of many hosts, in virtual time. No host is there:
-what SSH costs is measured by bench/abort."""
+"""Measure the real controller and journal with events from many hosts, in virtual time.
+
+No hosts exist; bench/abort measures the cost of SSH.
+"""
 
 import pickle
 import time
@@ -19,8 +21,7 @@ from tests.report.journals import HEADER
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Of deciding and writing down. `cores` is CPU time by the run's time; `state_bytes` is the
-    decider's state at the end."""
+    """`cores` is CPU time per second of the run, and `state_bytes` the size of the controller's final state."""
 
     hosts: int
     length_s: int
@@ -30,7 +31,7 @@ class Cost:
 
 
 def plan_of(count: int, length_s: int) -> Plan:
-    """Load on all of them, three of which are the control plane."""
+    """Plan load on `count` hosts, three of which are the control plane."""
     plane, worker = frozenset({Role.CONTROL_PLANE}), frozenset({Role.WORKER})
     hosts = [Host(f"cp{n}", (), plane, etcd_metrics_url="u", apiserver_url="u") for n in range(3)]
     hosts += [Host(f"node{n}", (), worker) for n in range(count - 3)]
@@ -40,7 +41,7 @@ def plan_of(count: int, length_s: int) -> Plan:
 
 
 def second(plan: Plan, at_s: int) -> Iterator[ev.Event]:
-    """As in a real run: every signal once a second, but an API server's own once in ten."""
+    """Yield one second's events. As in a real run, API server metrics come every 10 s."""
     for host in plan.guarded:
         yield from (ev.GuardArmed(0, host, ()),) if at_s == 0 else ()
         yield ev.GuardAcknowledged(at_s, host, "beat", 0.012345678)

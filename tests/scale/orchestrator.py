@@ -1,5 +1,4 @@
-"""`stressor run` from its lock on, without preflight, which wants hosts that are nodes. Plan and
-inventory come pickled in a file."""
+"""`stressor run` without preflight, which requires hosts that are nodes. Reads a pickled plan and inventory."""
 
 import pickle
 import sys

@@ -1,5 +1,4 @@
-"""A real control plane of one member on loopback, without nodes: the lab's programs, at a third of
-the lab's cost."""
+"""A real single-member control plane on loopback, without nodes, at a third of the lab's cost."""
 
 import json
 import socket
@@ -17,7 +16,7 @@ from tests.certificates import certificate
 from tests.lab.bed import wait_for
 
 LIFE_S = 3600
-"""Its programs end by themselves after so long."""
+"""Its programs exit by themselves after this long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +39,7 @@ class Plane:
         self.ending.callback(child.terminate)
 
     def kubectl(self, *words: str, stdin: str | None = None) -> str | None:
-        """None: it failed."""
+        """Return stdout, or None on failure."""
         argv = (str(_program("kubectl")), f"--kubeconfig={self.kubeconfig}", *words)
         done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=300, check=False)
         return done.stdout if done.returncode == 0 else None
@@ -60,7 +59,7 @@ def plane(folder: Path) -> Iterator[Plane]:
         )
         _serve(made, certificate(folder / "own", "CN=ann,O=system:masters", LIFE_S))
         wait_for(lambda: made.kubectl("get", "--raw", "/readyz"), 120.0, lambda: str(folder))
-        # Their leases keep etcd writing, as in any cluster: without fsyncs a run is refused.
+        # Their leases keep etcd writing. A run is refused if etcd does no fsyncs.
         alone = {"kubeconfig": made.kubeconfig, "leader_elect_retry_period": "1s", "secure_port": 0}
         for name in ("kube-controller-manager", "kube-scheduler"):
             made.start(_program(name), **alone, kube_api_qps=200, kube_api_burst=200)
@@ -69,7 +68,7 @@ def plane(folder: Path) -> Iterator[Plane]:
 
 
 def _serve(made: Plane, own: Path) -> None:
-    """One certificate is authority, server and administrator."""
+    """One certificate serves as the CA, the server's and the administrator's."""
     files = ("tls_cert", "tls_private_key", "client_ca", "service_account_key")
     made.start(
         _program("kube-apiserver"),

@@ -1,4 +1,4 @@
-"""What a run costs its own machine, by hosts and by hours: `make experiment NAME=scale`."""
+"""The controller's resource use by host count and run length: `make experiment NAME=scale`."""
 
 import os
 import subprocess

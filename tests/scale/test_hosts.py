@@ -1,6 +1,7 @@
-"""Whole runs over real sshds and guards, a real etcd and a real API, ended by Ctrl-C:
-the `hosts` and `soak` experiments. No kubelet is there: marked processes on three hosts
-stand for the pods."""
+"""Full runs over real sshds, guards, etcd and API, ended by Ctrl-C: the `hosts` and `soak` experiments.
+
+There is no kubelet; marked processes on three hosts stand in for pods.
+"""
 
 import os
 import pickle
@@ -37,14 +38,14 @@ pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3000)]
 COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100,200").split(",")))
 LOADED = 3
 ASKERS = 2
-"""Threads that share the client while load runs: one looks at pods, one renews the Lease."""
+"""Threads that share the API client during load: the pod poller and the Lease renewer."""
 PROVABLE = 50
-"""A host has 2 s for its scan. More of them on two cores may not make it, and the run says so."""
+"""A host has 2 s for its scan. With more hosts on two cores, some may time out."""
 
 
 def test_evidence_hosts(record: Callable[[object], None], tmp_path: Path) -> None:
     with plane(tmp_path / "plane") as api:
-        # The most first: they are the likeliest to be too many for the machine.
+        # Largest first, as it is the most likely to overload the machine.
         seen = [trial(api, tmp_path / f"hosts{count}", count, 20) for count in reversed(COUNTS)]
     record(seen[::-1])
 
@@ -55,8 +56,7 @@ def test_evidence_soak(record: Callable[[object], None], tmp_path: Path) -> None
     # The first sixth fills the gates' windows of five minutes.
     early, late = seen["sixths"][1], seen["sixths"][-1]
     assert late["memory_bytes"] < early["memory_bytes"] + 4 * 2**20
-    # The client keeps one more connection to the API from the first time that two threads ask at
-    # once, which may be at any time.
+    # The client opens a second connection whenever two threads first overlap, which may be at any time.
     others = [one["descriptors"] - one["api_connections"] for one in (early, late)]
     assert others[1] <= others[0]
     assert late["api_connections"] <= early["api_connections"] + ASKERS - 1
@@ -100,7 +100,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
 
 
 def _planned(api: Plane, bed: Bed, state: Path, length_s: int) -> Plan:
-    """Without the guards' own limits: all of them would see the stalls of one machine."""
+    """Disable the guards' limits, because all guards would see this one machine's stalls."""
     first, *others = (one.host(Transport.PARAMIKO, bed.key_path) for one in bed.hosts)
     first = replace(first, etcd_metrics_url=f"{api.etcd_url}/metrics", apiserver_url=api.api_url)
     hosts = (
@@ -116,7 +116,7 @@ def _planned(api: Plane, bed: Bed, state: Path, length_s: int) -> Plan:
 
 
 def _held(run: subprocess.Popen[bytes], log: Path, span_s: float, api_url: str) -> dict[str, int]:
-    """What the process holds, as the medians of fifteen looks."""
+    """Return the medians of 15 samples of the process's resources."""
     own, looks = Path(f"/proc/{run.pid}"), defaultdict(list)
     for _ in range(15):
         time.sleep(span_s / 15)
@@ -130,7 +130,7 @@ def _held(run: subprocess.Popen[bytes], log: Path, span_s: float, api_url: str) 
 
 
 def _connections(own: Path, port: int) -> int:
-    """Its sockets to that port, by tcp and fd of proc(5)."""
+    """Count the process's sockets to `port`, from /proc."""
     rows = (line.split() for line in (own / "net/tcp").read_text().splitlines()[1:])
     sockets = {f"socket:[{row[9]}]" for row in rows if row[2].endswith(f":{port:04X}")}
     held = set()
@@ -153,7 +153,7 @@ def _times(journal: Journal) -> dict[str, float | None]:
 
 
 def _jitters_s(journal: Journal, from_s: float, to_s: float) -> Iterator[float]:
-    """By how much the time between two samples of a host is not a second."""
+    """Yield each sample interval's deviation from 1 s."""
     came_s = defaultdict(list)
     for record in journal.of(("event.SampleTaken",)):
         sample = part(record.data, "sample")
@@ -163,7 +163,7 @@ def _jitters_s(journal: Journal, from_s: float, to_s: float) -> Iterator[float]:
 
 
 def _p99(times_s: Iterable[float | None], since_s: float = 0.0) -> float | None:
-    """None: one of them never came."""
+    """Return None if any value is missing."""
     every = list(times_s)
     known = [one for one in every if one is not None]
     if known != every:

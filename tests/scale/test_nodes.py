@@ -1,5 +1,7 @@
-"""Thousands of kwok nodes and as many pods, through a real API and scheduler:
-the `nodes` experiment. Such a node has no sshd, so the parts of a run are called one by one."""
+"""Thousands of kwok nodes and pods on a real API server and scheduler: the `nodes` experiment.
+
+kwok nodes have no sshd, so the parts of a run are called directly.
+"""
 
 import json
 import os

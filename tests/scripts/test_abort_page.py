@@ -1,4 +1,4 @@
-"""The page of `make experiment NAME=abort`, from figures."""
+"""Tests for the page of `make experiment NAME=abort`."""
 
 import itertools
 

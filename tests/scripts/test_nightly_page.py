@@ -1,5 +1,4 @@
-"""The nights of `make experiment NAME=nightly`, played: with the product's own store, judgement and
-report, and a cluster made of chance."""
+"""The nightly experiment on a random simulated cluster, with the real store, evaluation and report."""
 
 import json
 from dataclasses import replace
@@ -22,11 +21,11 @@ from tests.lab.nights import CORES, LEAST_SLOW, QUIET, Night, Plan, figures, kep
 
 LEG = "density/kubelet_p50_s"
 CALM = ("cpu-ramp/back_to_quiet_within_s", "memory/available_bytes", "network/pod_tcp_bps")
-"""Others than the kubelet's, which scatter by 3 %."""
+"""Metrics unrelated to the kubelet, with 3 % noise."""
 
 
 def cluster(number: int, cores: float | None) -> PastRun:
-    """What a night measures. A pod waits for its kubelet, and the longer, the less that has."""
+    """Simulate one run. Pods wait longer for a kubelet that has less CPU."""
     chance = Random(number)
     leg_s = 3.0 if cores is None else 3.0 + round(0.1 / cores)
     leg_s += chance.choice((0.0, 0.0, 1.0))
@@ -43,8 +42,7 @@ def cluster(number: int, cores: float | None) -> PastRun:
 
 
 def played(store: Path, number: int, plan: Plan, *, vain: bool = False) -> Night:
-    """As `stressor nightly` does it after its run; `vain`: a gate has stopped that in its first
-    phase."""
+    """Store and evaluate a run as `stressor nightly` does. `aborted`: a gate stopped it in its first phase."""
     one = cluster(number, plan.cores)
     if vain:
         one = replace(one, phases=tuple(replace(p, doubt="load was stopped") for p in one.phases))
@@ -60,7 +58,7 @@ def played(store: Path, number: int, plan: Plan, *, vain: bool = False) -> Night
 
 @pytest.fixture(scope="module")
 def nights(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[Night], Path]:
-    """All of them, and the store that they are in; the fifth one was stopped."""
+    """All simulated runs and their store. The fifth was aborted."""
     store = tmp_path_factory.mktemp("nights") / "history.db"
     found: list[Night] = []
     while plan := planned(found):

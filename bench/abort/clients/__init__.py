@@ -1,2 +1,1 @@
-"""The ways to kill, one module each. `ready` prepares what may be prepared before an order
-(nothing, for a cold client) and yields the order itself."""
+"""The kill clients, one per module. `prepare_client` does the allowed setup and yields the kill function."""

@@ -1,4 +1,4 @@
-"""Ansible ad hoc: the module raw, and the module command."""
+"""Ansible ad hoc commands, with the raw and command modules."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -30,7 +30,7 @@ def named(line: str) -> str | None:
 
 @contextmanager
 def ready(task: Task, module: str) -> Iterator[Fire]:
-    """Cold, forks as many as hosts, pipelining, no facts, the interpreter named."""
+    """Cold, with one fork per host, pipelining, no facts and an explicit interpreter."""
     bed = task.bed
     (bed.folder / "ansible.cfg").write_text(_CONFIG.format(folder=bed.folder))
     (bed.folder / "inventory").write_text("".join(f"{host.name}\n" for host in bed.hosts))

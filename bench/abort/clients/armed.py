@@ -1,6 +1,6 @@
-"""stressor's guards, armed before the order: `engine.fleet` as a run uses it, over one transport.
+"""stressor's guards, armed before the kill as in a run, over one transport.
 
-Runs in a process of its own, as a run does, so that its CPU and memory are the fleet's alone.
+Runs in a separate process, so that its CPU and memory use are the guard pool's alone.
 """
 
 import os
@@ -32,11 +32,11 @@ LOOK_AT_ONCE, LOOKS, LOOK_S = 8, 10, 6.0
 ACK_S = 20.0
 PROOF_S = 40.0
 LEFT_S = 300.0
-"""Guards whose client was cut off stay until then."""
+"""Guards of an interrupted client exit after this long."""
 
 
 def job_of(task: Task, transport: Transport, *, beat_s: float = 600.0) -> Answer:
-    """What the process is told. `beat_s` is long, because a trial sends no beats."""
+    """Describe the job for the client process. `beat_s` is long, because a trial sends no heartbeats."""
     bed = task.bed
     return {
         "hosts": {host.name: [host.address, host.host_key] for host in bed.hosts},
@@ -51,7 +51,7 @@ def job_of(task: Task, transport: Transport, *, beat_s: float = 600.0) -> Answer
 
 @contextmanager
 def armed(job: Answer) -> Iterator[Callable[[str], Answer]]:
-    """The process, when every guard is armed and has seen its whole tree."""
+    """Start the client process, and wait until every guard is armed and has seen its whole tree."""
     argv = (sys.executable, "-m", "bench.abort.clients.armed")
     with resident(argv, job) as ask:
         yield ask
@@ -59,7 +59,6 @@ def armed(job: Answer) -> Iterator[Callable[[str], Answer]]:
 
 @contextmanager
 def ready(task: Task, transport: Transport) -> Iterator[Fire]:
-    """A client of the bench."""
     with armed(job_of(task, transport)) as ask:
         yield lambda: shot_of(ask("fire"))
 
@@ -77,7 +76,7 @@ class Monotonic:
 
 @dataclass(slots=True)
 class Armed:
-    """The fleet of the job, and what its guards said."""
+    """The job's guard pool and its events."""
 
     job: Answer
     fleet: Fleet
@@ -93,7 +92,7 @@ class Armed:
         return cls(job, fleet, events)
 
     def arm(self) -> None:
-        """Arm all, some at once, then have each look for its load."""
+        """Arm all guards in batches, then wait until each sees its load."""
         preload()
         self.unarmed_mib = round(pss_mib(os.getpid()), 1)
         self.fleet.start()
@@ -111,7 +110,7 @@ class Armed:
         for start in range(0, len(hosts), LOOK_AT_ONCE):
             names = {host.name for host in hosts[start : start + LOOK_AT_ONCE]}
             for _ in range(LOOKS):
-                # A guard whose scan takes longer than 2 s says so, and is asked again, as in a run.
+                # As in a run, a guard whose scan takes over 2 s reports that and is asked again.
                 self.fleet.order("watch", names)
                 names -= set(self._gather(names, LOOK_S, self._seen))
                 if not names:
@@ -120,7 +119,7 @@ class Armed:
                 raise RuntimeError(f"no load seen on {len(names)} hosts: {self.lost}")
 
     def fire(self) -> Answer:
-        """The order, and what came of it. CPU is counted until the last acknowledgement."""
+        """Kill the load and time the responses. CPU is counted until the last acknowledgement."""
         names = set(self.job["awaited"] or self.fleet.members)
         beaten_ms = self._beaten_ms(names)
         before_s, started_s = cpu_s(), time.monotonic()
@@ -145,7 +144,7 @@ class Armed:
         return {name: (at_s - started_s) * 1000 for name, at_s in moments.items()}
 
     def beat(self, seconds: float) -> Answer:
-        """Acknowledged beats at 1 Hz: what they cost this process, and how many were answered."""
+        """Send heartbeats at 1 Hz, and return their cost and how many were acknowledged."""
         before_s, started_s, answered, sent = _whole_cpu_s(), time.monotonic(), 0, 0
         slowest_s = 0.0
         while (at := started_s + sent) < started_s + seconds:
@@ -172,7 +171,6 @@ class Armed:
         }
 
     def end(self) -> Answer:
-        """Let the guards go."""
         members = tuple(self.fleet.members.values())
         self.fleet.order("quit")
         self.fleet.wait_quit(60)
@@ -182,7 +180,6 @@ class Armed:
         return {}
 
     def answer(self, word: str) -> Answer:
-        """One word of the driver."""
         if word == "fire":
             return self.fire()
         if word == "end":
@@ -195,7 +192,7 @@ class Armed:
         return None
 
     def _gather(self, names: set[str], within_s: float, word: Callable[[ev.Event], str | None]) -> dict[str, float]:
-        """When the word of each host arrived, for those whose word did in time."""
+        """Return the arrival time of each host's matching event, within the time limit."""
         until_s, found = time.monotonic() + within_s, dict[str, float]()
         while len(found) < len(names) and (left_s := until_s - time.monotonic()) > 0:
             try:

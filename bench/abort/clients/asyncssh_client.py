@@ -23,7 +23,6 @@ def ready(task: "Task") -> "Iterator[Fire]":
 
 
 def prepare(job: Answer) -> Callable[[str], Answer]:
-    """The client's side."""
     import asyncssh
 
     key = asyncssh.read_private_key(job["key"])

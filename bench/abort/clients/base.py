@@ -1,4 +1,4 @@
-"""What a client of the bench is, and running command-line peers under one clock."""
+"""The client interface, and timing of command-line clients."""
 
 import contextlib
 import os
@@ -17,11 +17,11 @@ from bench.abort.hosts import Bed
 from bench.abort.processes import on_its_own_machine
 
 LIMIT_S = 150.0
-"""A client that takes longer is cut off; hosts without a word count as missing."""
+"""A slower client is killed, and hosts that have not responded count as missing."""
 
 
 class Kind(StrEnum):
-    """What a client has at the moment of the order."""
+    """What a client has set up at the time of the kill."""
 
     FLOOR = "floor"
     ARMED = "armed"
@@ -31,8 +31,7 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """What is to be killed: the run whose mark each tree carries, and the processes of a tree.
-    `awaited`: the hosts whose word is worth waiting for; None: all."""
+    """The run to kill and the processes per tree. `awaited` limits the hosts to wait for (None: all)."""
 
     bed: Bed
     run: str
@@ -45,7 +44,7 @@ Fire = Callable[[], Shot]
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """One way to kill. `note`: how it was tuned, for the reader of the results."""
+    """A way to kill the load. `note` describes its tuning."""
 
     name: str
     kind: Kind
@@ -61,7 +60,7 @@ def children_cpu_s() -> float:
 
 @dataclass(slots=True)
 class _Line:
-    """One command: what it said so far, and the hosts whose word `named` finds in a line."""
+    """Splits one command's output into lines and extracts the hosts that are done."""
 
     named: Callable[[str], str | None]
     rest: bytes = b""
@@ -76,7 +75,7 @@ class _Line:
 
 
 def done_word(line: str) -> str | None:
-    """The host of a `done HOST`, wherever in a line it stands."""
+    """Return the host of a `done HOST` anywhere in the line."""
     _, mark, name = line.strip().rpartition("done ")
     return name if mark and name.startswith("h") else None
 
@@ -88,8 +87,7 @@ def run_commands(
     named: Callable[[str], str | None] = done_word,
     limit_s: float = LIMIT_S,
 ) -> Shot:
-    """Start all commands at once, and note when each host's word arrives. The clock starts before
-    the first of them is started."""
+    """Start all commands at once, and record when each host responds. The clock starts before the first."""
     before_s, started_s = children_cpu_s(), time.monotonic()
     running = [_start(argv, env) for argv in commands]
     acked: dict[str, float] = {}
@@ -125,7 +123,7 @@ def _start(argv: Sequence[str], env: Mapping[str, str] | None) -> subprocess.Pop
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """Wait a moment for a clean end, then kill its session's group."""
+    """Wait briefly for a clean exit, then kill the process group."""
     try:
         process.wait(timeout=5)
     except subprocess.TimeoutExpired:

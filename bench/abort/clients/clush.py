@@ -1,4 +1,4 @@
-"""ClusterShell's clush, flat, with as many at once as there are hosts."""
+"""ClusterShell's clush, flat, with a fanout of all hosts."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

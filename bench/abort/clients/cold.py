@@ -1,6 +1,6 @@
-"""`stressor abort`, cold: the real verb in a fresh process, hosts named on its command line.
+"""`stressor abort` in a new process, with the hosts on its command line.
 
-Its word on a host is a proof of death (two scans at least 250 ms apart), not the end of a command.
+It reports a proof of death (two scans at least 250 ms apart), not just the end of a command.
 """
 
 import re
@@ -19,14 +19,13 @@ BUDGET_S = 120
 
 
 def proven_address(line: str) -> str | None:
-    """The host of a line of `stressor abort` that says proven dead."""
+    """Return the host of a CLEAN or STOPPED line."""
     found = _PROVEN.match(line)
     return found[1] if found else None
 
 
 @contextmanager
 def ready(task: Task) -> Iterator[Fire]:
-    """Nothing is prepared but the words of the command."""
     bed = task.bed
     names = {host.address: host.name for host in bed.hosts}
     words = [

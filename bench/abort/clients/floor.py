@@ -1,4 +1,4 @@
-"""The floor: no network at all, the same trees killed by writes to their cgroup.kill."""
+"""The lower bound: kill the same trees locally through cgroup.kill, without a network."""
 
 import os
 import time

@@ -1,4 +1,4 @@
-"""What the clients that are libraries are told, and how their answers become shots."""
+"""Jobs for the library clients, and conversion of their responses."""
 
 from collections.abc import Callable
 
@@ -21,12 +21,10 @@ def job_of(task: Task) -> Answer:
 
 
 def fire_of(ask: Callable[[str], Answer]) -> Fire:
-    """The order, as a shot."""
     return lambda: shot_of(ask("fire"))
 
 
 def shot_of(answer: Answer) -> Shot:
-    """What a resident client said of its order."""
     return Shot(
         answer["started_s"],
         answer["acked"],

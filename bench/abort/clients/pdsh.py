@@ -1,4 +1,4 @@
-"""pdsh over ssh, with as many at once as there are hosts."""
+"""pdsh over ssh, with a fanout of all hosts."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

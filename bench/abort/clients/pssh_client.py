@@ -22,7 +22,7 @@ def ready(task: "Task") -> "Iterator[Fire]":
 
 
 def prepare(job: Answer) -> Callable[[str], Answer]:
-    """The client's side. The library cannot check host keys against a file: it does not."""
+    """The library cannot check host keys against a file, so they are not checked."""
     from gevent.pool import Pool
     from pssh.clients import ParallelSSHClient
 

@@ -1,7 +1,6 @@
-"""Clients that are libraries: each runs in a process of its own, imports first, then waits for the
-word, so that the clock never counts an interpreter's start.
+"""Run a library client in a separate, already started process, so that interpreter startup is not timed.
 
-Standard library only: peers run it with the Python of their own environment.
+Standard library only: other tools' clients run this in their own environment.
 """
 
 import json
@@ -28,8 +27,10 @@ Answer = dict[str, Any]
 
 @contextmanager
 def resident(argv: Sequence[str], job: Answer) -> Iterator[Callable[[str], Answer]]:
-    """Start a client process, give it its job and wait until it is ready; then ask it words, each
-    answered with one JSON object. It is asked to end in any case, and killed if it does not."""
+    """Start a client process with its job, and yield a function that sends a command and returns the response.
+
+    On exit the client is asked to end, and killed if it does not.
+    """
     pipe = subprocess.PIPE
     process = subprocess.Popen(argv, stdin=pipe, stdout=pipe, text=True, cwd=ROOT, start_new_session=True)
     on_its_own_machine(process.pid)
@@ -73,7 +74,7 @@ def cpu_s() -> float:
 
 
 def serve(prepare: Callable[[Answer], Callable[[str], Answer]]) -> None:
-    """The client's side: read the job, prepare, then answer words until `end`."""
+    """In the client: read the job, prepare, and respond to commands until `end`."""
     answer = prepare(json.loads(sys.stdin.readline()))
     say({"ready": True})
     for line in sys.stdin:
@@ -83,12 +84,10 @@ def serve(prepare: Callable[[Answer], Callable[[str], Answer]]) -> None:
 
 
 def say(answer: Answer) -> None:
-    """One answer."""
     print(json.dumps(answer), flush=True)
 
 
 def shot(started_s: float, acked: dict[str, float], before_cpu_s: float, **more: object) -> Answer:
-    """The answer to `fire`."""
     return {"started_s": started_s, "acked": acked, "cpu_s": cpu_s() - before_cpu_s, **more}
 
 

@@ -1,4 +1,4 @@
-"""OpenSSH: one `ssh` for each host, all at once; cold, and over masters that are up already."""
+"""OpenSSH, with one `ssh` per host: over new connections, or over running ControlMasters."""
 
 import contextlib
 import subprocess
