@@ -5,7 +5,7 @@ from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from typing import Any
 
-from stressor.core.drift import ClusterFooting, Footing, NodeFooting
+from stressor.core.drift import PlanInputs, PlannedCluster, PlannedNode
 from stressor.model import (
     Comparison,
     Gate,
@@ -67,7 +67,7 @@ PHASE = Phase(
     steps=({"workers": 2}, {"workers": 3}),
 )
 STEP = Step(0, "warm", "cpu", ("node4",), {"workers": 2}, 1.0, 10.0, 2.0, 60.0, (GATE,))
-NODE = NodeFooting(
+NODE = PlannedNode(
     name="cp3",
     uid="u-3",
     hostname="cp3.example",
@@ -81,7 +81,7 @@ NODE = NodeFooting(
     kernel_version="6.1.0",
     os_image="Debian 12",
 )
-FOOTING = Footing(
+PLAN_INPUTS = PlanInputs(
     stressor_version="0.1.0",
     election_timeout_s=1.0,
     image="image:1",
@@ -89,36 +89,36 @@ FOOTING = Footing(
     known_hosts={"node3": ("ssh-ed25519 AAAA",), "node4": ()},
     suite=Suite("s", 5.0, (PHASE,), "/phases.yaml", recover_s=600.0),
     steps=(STEP,),
-    cluster=ClusterFooting("uid-c", (NODE,)),
+    cluster=PlannedCluster("uid-c", (NODE,)),
 )
 
 
-def changes(value: Any, place: str = "") -> Iterator[tuple[str, Any]]:
+def generate_changes(value: Any, location: str = "") -> Iterator[tuple[str, Any]]:
     """Yield (location, changed copy) for every nested field and item that drift detection compares."""
     if is_dataclass(value) and not isinstance(value, type):
         for field in fields(value):
             if field.name != "source_path":
-                inner = changes(getattr(value, field.name), f"{place}.{field.name}")
+                inner = generate_changes(getattr(value, field.name), f"{location}.{field.name}")
                 yield from ((p, replace(value, **{field.name: new})) for p, new in inner)
     elif isinstance(value, Mapping):
-        yield f"{place}+", {**value, "added": "x"}
+        yield f"{location}+", {**value, "added": "x"}
         for key in value:
-            yield f"{place}-{key}", {k: v for k, v in value.items() if k != key}
-            yield from ((p, {**value, key: n}) for p, n in changes(value[key], f"{place}.{key}"))
+            yield f"{location}-{key}", {k: v for k, v in value.items() if k != key}
+            yield from ((p, {**value, key: n}) for p, n in generate_changes(value[key], f"{location}.{key}"))
     elif isinstance(value, tuple):
-        for at, item in enumerate(value):
-            yield f"{place}-{at}", (*value[:at], *value[at + 1 :])
-            inner = changes(item, f"{place}.{at}")
-            yield from ((p, (*value[:at], new, *value[at + 1 :])) for p, new in inner)
+        for index, item in enumerate(value):
+            yield f"{location}-{index}", (*value[:index], *value[index + 1 :])
+            inner = generate_changes(item, f"{location}.{index}")
+            yield from ((p, (*value[:index], new, *value[index + 1 :])) for p, new in inner)
         if not value:
-            yield f"{place}+", ("added",)
+            yield f"{location}+", ("added",)
     else:
-        yield place, _other(value)
+        yield location, _change_scalar(value)
 
 
-def _other(value: object) -> object:
+def _change_scalar(value: object) -> object:
     if isinstance(value, Enum):
-        return next(one for one in type(value) if one is not value)
+        return next(member for member in type(value) if member is not value)
     if isinstance(value, bool):
         return not value
     if isinstance(value, int | float):

@@ -18,9 +18,9 @@ from stressor.checks import (
     snapshot,
     tools,
 )
-from stressor.checks.base import Check
+from stressor.checks.base import HostCheck
 
-CHECKS: tuple[Check, ...] = (
+HOST_CHECKS: tuple[HostCheck, ...] = (
     leftovers,
     run_folder,
     privileges,
@@ -36,6 +36,6 @@ CHECKS: tuple[Check, ...] = (
 )
 
 
-def check(name: str) -> Check:
+def get_host_check(name: str) -> HostCheck:
     """Return the host check called `name`. Raises KeyError if there is none."""
-    return {found.NAME: found for found in CHECKS}[name]
+    return {host_check.NAME: host_check for host_check in HOST_CHECKS}[name]

@@ -8,16 +8,16 @@ namespace.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 
-NAME = "admission"
-LEVELS = ("privileged", "baseline", "restricted")
+ADMISSION_CHECK = "admission"
+SECURITY_LEVELS = ("privileged", "baseline", "restricted")
 """Pod Security Admission levels, from least to most strict."""
-_SHOWN_CHARACTERS = 400
+_MAX_MESSAGE_CHARS = 400
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class AdmissionDryRun:
     """A dry run. `accepted` is None if undecided; `message` gives the reason for that or for a rejection.
 
     `security_level` is a namespace's pod-security.kubernetes.io/enforce label after admission.
@@ -31,79 +31,108 @@ class Trial:
     message: str = ""
     warnings: tuple[str, ...] = ()
     security_level: str | None = None
-    stand_in: bool = False
+    in_substitute_namespace: bool = False
 
 
-def judge(security_level: str, trials: Sequence[Trial]) -> tuple[Finding, ...]:
+def check_admission(security_level: str, dry_runs: Sequence[AdmissionDryRun]) -> tuple[CheckFinding, ...]:
     """Evaluate dry runs. `security_level` is the level that the run's namespace requests.
 
     A rejection is FAIL. An undecided dry run is WARN: it cannot be fixed before the run, and load that is rejected
     later does not start.
     """
-    if not trials:
+    if not dry_runs:
         remedy = "stressor preflight --only admission"
-        return (unknown(NAME, "", Level.FAIL, "no dry run was made", remedy, code="admission-not-tested"),)
-    findings = (finding for trial in trials for finding in _trial(security_level, trial))
-    return (*_level(security_level), *findings)
-
-
-def _level(wanted: str) -> Iterator[Finding]:
-    text = f"the run's namespace enforces pod security level {wanted}"
-    if wanted == LEVELS[-1]:
-        yield Finding(NAME, "", Level.PASS, text)
-    else:
-        why = "because a phase uses hostPath or hostNetwork"
-        remedy = "use an emptyDir or storage_class instead of host_path, and `path: pod` for network load"
-        yield Finding(NAME, "", Level.WARN, f"{text}, {why}", remedy, code="privileged-namespace")
-
-
-def _trial(wanted: str, trial: Trial) -> Iterator[Finding]:
-    what = f"{trial.kind} {trial.name}" + (f" in {trial.namespace}" if trial.namespace else "")
-    said = _one_line(trial.message)
-    ask = f"run kubectl create --dry-run=server with a similar {trial.kind}"
-    if trial.accepted is None:
-        yield unknown(
-            NAME, "", Level.WARN, f"the dry run of {what} had no result: {said}", ask, code="dry-run-undecided"
+        return (
+            make_unknown_finding(
+                ADMISSION_CHECK, "", CheckLevel.FAIL, "no dry run was made", remedy, code="admission-not-tested"
+            ),
         )
-    elif not trial.accepted and trial.stand_in:
-        why = f"{what} was rejected in a substitute namespace, and the run's may reject it too: {said}"
-        yield unknown(NAME, "", Level.WARN, why, ask, code="dry-run-rejected-in-substitute")
-    elif not trial.accepted:
-        remedy = f"satisfy the policy or exempt stressor from it; to test, {ask}"
-        yield Finding(NAME, "", Level.FAIL, f"{what} is rejected: {said}", remedy, code="admission-rejected")
+    findings = (finding for dry_run in dry_runs for finding in _check_dry_run(security_level, dry_run))
+    return (*_check_security_level(security_level), *findings)
+
+
+def _check_security_level(requested: str) -> Iterator[CheckFinding]:
+    text = f"the run's namespace enforces pod security level {requested}"
+    if requested == SECURITY_LEVELS[-1]:
+        yield CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, text)
     else:
-        yield from _accepted(wanted, trial, what)
+        reason = "because a phase uses hostPath or hostNetwork"
+        remedy = "use an emptyDir or storage_class instead of host_path, and `path: pod` for network load"
+        yield CheckFinding(
+            ADMISSION_CHECK, "", CheckLevel.WARN, f"{text}, {reason}", remedy, code="privileged-namespace"
+        )
 
 
-def _accepted(wanted: str, trial: Trial, what: str) -> Iterator[Finding]:
-    stead = " (a substitute for the run's namespace)" if trial.stand_in else ""
-    found = (*_changed(wanted, trial), *_warned(trial, what))
-    yield from found or (Finding(NAME, "", Level.PASS, f"{what} is accepted{stead}"),)
+def _check_dry_run(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFinding]:
+    subject = f"{dry_run.kind} {dry_run.name}" + (f" in {dry_run.namespace}" if dry_run.namespace else "")
+    message = _shorten_message(dry_run.message)
+    test_hint = f"run kubectl create --dry-run=server with a similar {dry_run.kind}"
+    if dry_run.accepted is None:
+        yield make_unknown_finding(
+            ADMISSION_CHECK,
+            "",
+            CheckLevel.WARN,
+            f"the dry run of {subject} had no result: {message}",
+            test_hint,
+            code="dry-run-undecided",
+        )
+    elif not dry_run.accepted and dry_run.in_substitute_namespace:
+        reason = f"{subject} was rejected in a substitute namespace, and the run's may reject it too: {message}"
+        yield make_unknown_finding(
+            ADMISSION_CHECK, "", CheckLevel.WARN, reason, test_hint, code="dry-run-rejected-in-substitute"
+        )
+    elif not dry_run.accepted:
+        remedy = f"satisfy the policy or exempt stressor from it; to test, {test_hint}"
+        yield CheckFinding(
+            ADMISSION_CHECK, "", CheckLevel.FAIL, f"{subject} is rejected: {message}", remedy, code="admission-rejected"
+        )
+    else:
+        yield from _check_accepted(requested, dry_run, subject)
 
 
-def _changed(wanted: str, trial: Trial) -> Iterator[Finding]:
+def _check_accepted(requested: str, dry_run: AdmissionDryRun, subject: str) -> Iterator[CheckFinding]:
+    suffix = " (a substitute for the run's namespace)" if dry_run.in_substitute_namespace else ""
+    findings = (*_check_level_change(requested, dry_run), *_report_warnings(dry_run, subject))
+    yield from findings or (CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, f"{subject} is accepted{suffix}"),)
+
+
+def _check_level_change(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFinding]:
     """Check whether a webhook changes the namespace's Pod Security level."""
-    stored = trial.security_level
-    if trial.kind != "Namespace" or stored == wanted:
+    stored = dry_run.security_level
+    if dry_run.kind != "Namespace" or stored == requested:
         return
     remedy = "kubectl get mutatingwebhookconfigurations"
-    if stored not in LEVELS:
+    if stored not in SECURITY_LEVELS:
         text = f"admission leaves the namespace without a valid security level ({stored or 'label removed'})"
-        yield Finding(NAME, "", Level.WARN, text, remedy, code="security-level-removed")
+        yield CheckFinding(ADMISSION_CHECK, "", CheckLevel.WARN, text, remedy, code="security-level-removed")
         return
-    stricter = LEVELS.index(stored) > LEVELS.index(wanted)
-    text = f"admission changes the pod security level from {wanted} to {stored}"
+    stricter = SECURITY_LEVELS.index(stored) > SECURITY_LEVELS.index(requested)
+    text = f"admission changes the pod security level from {requested} to {stored}"
     text = f"{text}: load pods would be rejected" if stricter else text
-    yield Finding(NAME, "", Level.FAIL if stricter else Level.WARN, text, remedy, code="security-level-changed")
+    yield CheckFinding(
+        ADMISSION_CHECK,
+        "",
+        CheckLevel.FAIL if stricter else CheckLevel.WARN,
+        text,
+        remedy,
+        code="security-level-changed",
+    )
 
 
-def _warned(trial: Trial, what: str) -> Iterator[Finding]:
-    for warning in dict.fromkeys(trial.warnings):
-        remedy = f"review the cluster's admission policies and kubectl explain {trial.kind.lower()}"
-        yield Finding(NAME, "", Level.WARN, f"{what}: {_one_line(warning)}", remedy, code="admission-warning")
+def _report_warnings(dry_run: AdmissionDryRun, subject: str) -> Iterator[CheckFinding]:
+    for warning in dict.fromkeys(dry_run.warnings):
+        remedy = f"review the cluster's admission policies and kubectl explain {dry_run.kind.lower()}"
+        yield CheckFinding(
+            ADMISSION_CHECK,
+            "",
+            CheckLevel.WARN,
+            f"{subject}: {_shorten_message(warning)}",
+            remedy,
+            code="admission-warning",
+        )
 
 
-def _one_line(text: str) -> str:
+def _shorten_message(text: str) -> str:
     """Collapse and truncate a webhook's message."""
     line = " ".join(text.split())
-    return line if len(line) <= _SHOWN_CHARACTERS else f"{line[:_SHOWN_CHARACTERS]}..."
+    return line if len(line) <= _MAX_MESSAGE_CHARS else f"{line[:_MAX_MESSAGE_CHARS]}..."

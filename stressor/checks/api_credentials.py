@@ -5,7 +5,7 @@ Abort does not need them. Starting Jobs, watching the API servers and cleaning u
 
 from datetime import UTC, datetime
 
-from stressor.checks.base import Finding, Level
+from stressor.checks.base import CheckFinding, CheckLevel
 
 NAME = "api-credentials"
 CLEANUP_MARGIN_S = 600.0
@@ -15,24 +15,24 @@ _REMEDY = "renew the credential in the kubeconfig, or shorten the run"
 
 def check_expiry(
     kind: str, expires_unix_s: float | None, *, now_unix_s: float, run_s: float, is_final: bool
-) -> Finding:
+) -> CheckFinding:
     """Check one credential against a run of at most `run_s`.
 
     `expires_unix_s` is None if the credential does not state its expiry. `is_final` is false if the kubeconfig has
     another credential, or a token file that may be renewed.
     """
     if expires_unix_s is None:
-        return Finding(NAME, "", Level.SKIP, f"the {kind} credential does not state its expiry")
+        return CheckFinding(NAME, "", CheckLevel.SKIP, f"the {kind} credential does not state its expiry")
     when = datetime.fromtimestamp(max(expires_unix_s, 0.0), UTC).strftime("%Y-%m-%d %H:%M UTC")
-    left_s, level = expires_unix_s - now_unix_s, Level.FAIL if is_final else Level.WARN
-    if left_s <= 0.0:
+    remaining_s, level = expires_unix_s - now_unix_s, CheckLevel.FAIL if is_final else CheckLevel.WARN
+    if remaining_s <= 0.0:
         remedy = "renew the credential in the kubeconfig"
-        return Finding(NAME, "", level, f"the {kind} expired at {when}", remedy, code="credential-expired")
-    if left_s >= run_s + CLEANUP_MARGIN_S:
-        return Finding(NAME, "", Level.PASS, f"the {kind} is valid until {when}")
-    text = f"the {kind} expires in {left_s / 60:.0f} min, at {when}"
-    if left_s < run_s:
-        return Finding(
+        return CheckFinding(NAME, "", level, f"the {kind} expired at {when}", remedy, code="credential-expired")
+    if remaining_s >= run_s + CLEANUP_MARGIN_S:
+        return CheckFinding(NAME, "", CheckLevel.PASS, f"the {kind} is valid until {when}")
+    text = f"the {kind} expires in {remaining_s / 60:.0f} min, at {when}"
+    if remaining_s < run_s:
+        return CheckFinding(
             NAME,
             "",
             level,
@@ -40,10 +40,10 @@ def check_expiry(
             _REMEDY,
             code="credential-expires-during-run",
         )
-    return Finding(
+    return CheckFinding(
         NAME,
         "",
-        Level.WARN,
+        CheckLevel.WARN,
         f"{text}, possibly before clean-up has finished",
         _REMEDY,
         code="credential-expires-before-cleanup",

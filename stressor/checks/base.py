@@ -16,7 +16,7 @@ from stressor.framing import script_argv as script_argv
 from stressor.model import Host
 
 
-class Level(StrEnum):
+class CheckLevel(StrEnum):
     """Severity of a finding. FAIL blocks load; SKIP means that the check does not apply."""
 
     PASS = "pass"
@@ -25,12 +25,12 @@ class Level(StrEnum):
     SKIP = "skip"
 
 
-_SEVERITY = (Level.PASS, Level.SKIP, Level.WARN, Level.FAIL)
+_SEVERITY = (CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL)
 
 
 @wire.names("check host level text remedy unknown code?")
 @dataclass(frozen=True, slots=True)
-class Finding:
+class CheckFinding:
     """One preflight result. `host` is empty for cluster-wide findings; `code` is a stable condition name.
 
     Raises ValueError for a WARN or FAIL without a remedy, and if `unknown` is set but the level is not WARN or FAIL or
@@ -39,22 +39,22 @@ class Finding:
 
     check: str
     host: str
-    level: Level
+    level: CheckLevel
     text: str
     remedy: str = ""
     unknown: bool = False
     code: str = ""
 
     def __post_init__(self) -> None:
-        bad = self.level in (Level.WARN, Level.FAIL)
-        if bad and not self.remedy.strip():
+        is_problem = self.level in (CheckLevel.WARN, CheckLevel.FAIL)
+        if is_problem and not self.remedy.strip():
             raise ValueError(f"{self.check}: {self.level} without a remedy: {self.text}")
-        if self.unknown and not (bad and "unknown" in self.text):
+        if self.unknown and not (is_problem and "unknown" in self.text):
             raise ValueError(f"{self.check}: an unknown finding must say so and be WARN or FAIL: {self.text}")
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ScriptOutput:
     """A host's output for one check script. If `text` is None, `problem` gives the reason.
 
     The Unix times are taken on the caller's clock just before sending and just after receiving.
@@ -68,7 +68,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class HostReading:
     """The complete, parsed facts of one check on one host."""
 
     host: str
@@ -77,54 +77,60 @@ class Reading:
     received_unix_s: float
 
 
-class Check(Protocol):
+class HostCheck(Protocol):
     """Interface of a host check, implemented by a module in `preflight.checks`."""
 
     NAME: str
 
-    def argv(self, host: Host) -> tuple[str, ...]:
+    def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the command to run on `host` as root."""
         ...
 
-    def judge(self, reading: Reading) -> tuple[Finding, ...]:
+    def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """Return at least one finding."""
         ...
 
 
-def read(name: str, answer: Answer) -> Reading | str:
+def parse_reading(name: str, output: ScriptOutput) -> HostReading | str:
     """Parse the facts of check `name`, or return the reason why they are missing."""
-    facts = None if answer.text is None else parse_facts(name, answer.text)
+    facts = None if output.text is None else parse_facts(name, output.text)
     if facts is None:
-        return answer.problem or "the output was truncated"
-    return Reading(answer.host, facts, answer.sent_unix_s, answer.received_unix_s)
+        return output.problem or "the output was truncated"
+    return HostReading(output.host, facts, output.sent_unix_s, output.received_unix_s)
 
 
-def judge(check: Check, answer: Answer) -> tuple[Finding, ...]:
+def evaluate_check(check: HostCheck, output: ScriptOutput) -> tuple[CheckFinding, ...]:
     """Evaluate a script's output. Missing or truncated output gives an unknown FAIL."""
-    reading = read(check.NAME, answer)
+    reading = parse_reading(check.NAME, output)
     if isinstance(reading, str):
         remedy = f"stressor preflight --only {check.NAME}"
-        return (unknown(check.NAME, answer.host, Level.FAIL, reading, remedy, code="check-output-missing"),)
-    return check.judge(reading)
+        return (
+            make_unknown_finding(
+                check.NAME, output.host, CheckLevel.FAIL, reading, remedy, code="check-output-missing"
+            ),
+        )
+    return check.evaluate_reading(reading)
 
 
-def unknown(check: str, host: str, level: Level, why: str, remedy: str, code: str = "") -> Finding:
+def make_unknown_finding(
+    check: str, host: str, level: CheckLevel, reason: str, remedy: str, code: str = ""
+) -> CheckFinding:
     """Build a finding for a value that could not be read. `level` must be WARN or FAIL."""
-    return Finding(check, host, level, f"unknown: {why}", remedy, unknown=True, code=code)
+    return CheckFinding(check, host, level, f"unknown: {reason}", remedy, unknown=True, code=code)
 
 
-def worst(findings: Iterable[Finding]) -> Level:
+def get_worst_level(findings: Iterable[CheckFinding]) -> CheckLevel:
     """Return the worst level (FAIL, WARN, SKIP, PASS). No findings is FAIL, because nothing was checked."""
-    return max((f.level for f in findings), key=_SEVERITY.index, default=Level.FAIL)
+    return max((f.level for f in findings), key=_SEVERITY.index, default=CheckLevel.FAIL)
 
 
-def repeated(findings: Iterable[Finding]) -> tuple[Finding, ...]:
+def select_problems(findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:
     """Return warnings, then failures, so that the worst findings are last on the screen."""
-    bad = (f for f in findings if f.level in (Level.WARN, Level.FAIL))
-    return tuple(sorted(bad, key=lambda f: _SEVERITY.index(f.level)))
+    problems = (f for f in findings if f.level in (CheckLevel.WARN, CheckLevel.FAIL))
+    return tuple(sorted(problems, key=lambda f: _SEVERITY.index(f.level)))
 
 
-def by_host(findings: Iterable[Finding], hosts: Iterable[str]) -> tuple[Finding, ...]:
+def sort_by_host(findings: Iterable[CheckFinding], hosts: Iterable[str]) -> tuple[CheckFinding, ...]:
     """Sort findings into a stable order: cluster-wide and unlisted hosts first, then the order of `hosts`."""
-    place = {host: at for at, host in enumerate(hosts)}
-    return tuple(sorted(findings, key=lambda f: (place.get(f.host, -1), f.check)))
+    host_order = {host: index for index, host in enumerate(hosts)}
+    return tuple(sorted(findings, key=lambda f: (host_order.get(f.host, -1), f.check)))

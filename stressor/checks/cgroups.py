@@ -1,6 +1,6 @@
 """Check how the guard can kill a load cgroup on the host."""
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "cgroup"
@@ -16,12 +16,12 @@ for file in "${v2:-/nowhere}"/*/cgroup.freeze; do [ -e "$file" ] && echo "freeze
 """
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     """List the cgroup mounts and the files that a kill would write."""
     return script_argv(NAME, _SCRIPT)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """PASS if a process tree can be killed at once, and name the method.
 
     On hybrid hosts the guard prefers the v1 freezer. cgroup.kill needs Linux 5.14 and handles racing forks (runc
@@ -30,18 +30,26 @@ def judge(reading: Reading) -> tuple[Finding, ...]:
     facts = reading.facts
     if facts.one("mounts") is None:
         reason = "/proc/self/mounts could not be read"
-        return (unknown(NAME, reading.host, Level.FAIL, reason, "check that /proc is mounted", code="cgroups-unknown"),)
+        return (
+            make_unknown_finding(
+                NAME, reading.host, CheckLevel.FAIL, reason, "check that /proc is mounted", code="cgroups-unknown"
+            ),
+        )
     if facts.one("freezer_v1"):
-        return (Finding(NAME, reading.host, Level.PASS, "v1 freezer: freeze, kill, thaw"),)
+        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v1 freezer: freeze, kill, thaw"),)
     if facts.one("kill"):
-        return (Finding(NAME, reading.host, Level.PASS, "v2 with cgroup.kill"),)
+        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v2 with cgroup.kill"),)
     if facts.one("freeze"):
-        return (Finding(NAME, reading.host, Level.PASS, "v2 without cgroup.kill: freeze, kill"),)
+        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v2 without cgroup.kill: freeze, kill"),)
     text = "no freezer and no cgroup.kill: processes are killed individually"
-    return (Finding(NAME, reading.host, Level.WARN, text, _remedy(facts.one("v2")), code="cgroup-kill-unavailable"),)
+    return (
+        CheckFinding(
+            NAME, reading.host, CheckLevel.WARN, text, _suggest_remedy(facts.one("v2")), code="cgroup-kill-unavailable"
+        ),
+    )
 
 
-def _remedy(v2: str | None) -> str:
+def _suggest_remedy(v2: str | None) -> str:
     if v2 is None:
         return "mount cgroup v2, or the v1 freezer hierarchy"
     return "upgrade to Linux 5.14 (cgroup.kill) or 5.2 (v2 freezer)"

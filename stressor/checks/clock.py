@@ -6,7 +6,7 @@ node that is n seconds behind can start and end load n seconds late.
 
 import re
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "clock"
@@ -20,39 +20,39 @@ in four hours, which a soak can exceed."""
 _UNIX = re.compile(r"(\d{9,11})(?:\.(\d{1,9})?.*)?")
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     return script_argv(NAME, _SCRIPT)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """Estimate the offset, with half the round trip as its uncertainty.
 
     FAIL and PASS must hold despite the uncertainty. Otherwise WARN, as unknown if the round trip was too slow.
     """
-    found = _UNIX.fullmatch(reading.facts.one("unix") or "")
+    match = _UNIX.fullmatch(reading.facts.one("unix") or "")
     remedy = "synchronise the clock; check with chronyc tracking or timedatectl"
-    trip_s = reading.received_unix_s - reading.sent_unix_s
-    if found is None or trip_s < 0:
-        why = "`date` printed no time" if found is None else "the local clock was set back"
-        return (unknown(NAME, reading.host, Level.FAIL, why, remedy, code="clock-unreadable"),)
+    round_trip_s = reading.received_unix_s - reading.sent_unix_s
+    if match is None or round_trip_s < 0:
+        reason = "`date` printed no time" if match is None else "the local clock was set back"
+        return (make_unknown_finding(NAME, reading.host, CheckLevel.FAIL, reason, remedy, code="clock-unreadable"),)
     # busybox date has no nanoseconds, so the time is anywhere within that second.
-    blur_s = 0.0 if found[2] else 0.5
-    host_s = float(f"{found[1]}.{found[2] or '5'}")
+    rounding_s = 0.0 if match[2] else 0.5
+    host_s = float(f"{match[1]}.{match[2] or '5'}")
     offset_s = host_s - (reading.sent_unix_s + reading.received_unix_s) / 2
-    return (_judged(reading.host, offset_s, trip_s / 2 + blur_s, remedy),)
+    return (_classify_offset(reading.host, offset_s, round_trip_s / 2 + rounding_s, remedy),)
 
 
-def _judged(host: str, offset_s: float, error_s: float, remedy: str) -> Finding:
+def _classify_offset(host: str, offset_s: float, error_s: float, remedy: str) -> CheckFinding:
     text = f"offset {offset_s:+.2f} s +- {error_s:.2f} s from the local clock"
-    least_s, most_s = abs(offset_s) - error_s, abs(offset_s) + error_s
-    if least_s >= FAIL_OFFSET_S:
-        return Finding(
-            NAME, host, Level.FAIL, f"{text} (limit {FAIL_OFFSET_S:g} s)", remedy, code="clock-offset-too-large"
+    min_offset_s, max_offset_s = abs(offset_s) - error_s, abs(offset_s) + error_s
+    if min_offset_s >= FAIL_OFFSET_S:
+        return CheckFinding(
+            NAME, host, CheckLevel.FAIL, f"{text} (limit {FAIL_OFFSET_S:g} s)", remedy, code="clock-offset-too-large"
         )
-    if most_s <= WARN_OFFSET_S:
-        return Finding(NAME, host, Level.PASS, text)
-    if least_s <= WARN_OFFSET_S:
-        return unknown(NAME, host, Level.WARN, text, remedy, code="clock-offset-uncertain")
-    return Finding(
-        NAME, host, Level.WARN, f"{text} (expected below {WARN_OFFSET_S:g} s)", remedy, code="clock-offset-high"
+    if max_offset_s <= WARN_OFFSET_S:
+        return CheckFinding(NAME, host, CheckLevel.PASS, text)
+    if min_offset_s <= WARN_OFFSET_S:
+        return make_unknown_finding(NAME, host, CheckLevel.WARN, text, remedy, code="clock-offset-uncertain")
+    return CheckFinding(
+        NAME, host, CheckLevel.WARN, f"{text} (expected below {WARN_OFFSET_S:g} s)", remedy, code="clock-offset-high"
     )

@@ -6,7 +6,7 @@ The `etcd-baseline` check tests whether the URL responds.
 import re
 from collections.abc import Sequence
 
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.etcd_coverage import (
     EtcdProcess,
     find_coverage_gap,
@@ -27,33 +27,47 @@ def is_discovery_needed(host: Host) -> bool:
     return not is_watched(host) and bool(may_run_etcd or host.etcd_metrics_url)
 
 
-def evaluate_host(host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None) -> Finding:
+def check_etcd_metrics_url(host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None) -> CheckFinding:
     """Return the finding for one host. `processes` is None if they could not be listed."""
     if is_watched(host):
-        return Finding(NAME, host.name, Level.PASS, f"metrics URL {host.etcd_metrics_url}")
+        return CheckFinding(NAME, host.name, CheckLevel.PASS, f"metrics URL {host.etcd_metrics_url}")
     if not is_discovery_needed(host):
-        return Finding(NAME, host.name, Level.SKIP, "not a control-plane, etcd or bystander host")
+        return CheckFinding(NAME, host.name, CheckLevel.SKIP, "not a control-plane, etcd or bystander host")
     gap = find_coverage_gap(host, inventory)
     # An etcd in a pod's network on one of this cluster's nodes is a workload, not its datastore.
     servers = [p for p in processes or () if p.in_host_network or Role.BYSTANDER in host.roles]
     if servers:
         server = min(servers, key=lambda process: not process.in_host_network)
         text = gap or _describe_unexpected_etcd(host, server)
-        return Finding(NAME, host.name, Level.FAIL, text, _suggest_discovered(host, server), code="etcd-not-monitored")
+        return CheckFinding(
+            NAME,
+            host.name,
+            CheckLevel.FAIL,
+            text,
+            _suggest_discovered_variables(host, server),
+            code="etcd-not-monitored",
+        )
     if gap is not None:
         text = gap if processes is None else f"{gap}; no etcd process runs there now"
-        return Finding(NAME, host.name, Level.FAIL, text, suggest_variables(host), code="etcd-metrics-url-missing")
+        return CheckFinding(
+            NAME, host.name, CheckLevel.FAIL, text, suggest_variables(host), code="etcd-metrics-url-missing"
+        )
     if processes is None:
         reason = "whether an etcd runs there: not all processes are visible"
-        return unknown(
-            NAME, host.name, Level.FAIL, reason, "log in as root, or set ansible_become", code="etcd-processes-unknown"
+        return make_unknown_finding(
+            NAME,
+            host.name,
+            CheckLevel.FAIL,
+            reason,
+            "log in as root, or set ansible_become",
+            code="etcd-processes-unknown",
         )
     if is_assumed_member(host, inventory):
         text = "no etcd runs there, and the inventory names no member of this cluster's etcd"
         remedy = "list external etcd hosts in the group etcd, or set stressor_etcd_none"
-        return Finding(NAME, host.name, Level.WARN, text, remedy, code="etcd-members-not-listed")
+        return CheckFinding(NAME, host.name, CheckLevel.WARN, text, remedy, code="etcd-members-not-listed")
     suffix = f": {host.no_etcd_reason}" if host.no_etcd_reason else ""
-    return Finding(NAME, host.name, Level.PASS, f"no etcd runs there{suffix}")
+    return CheckFinding(NAME, host.name, CheckLevel.PASS, f"no etcd runs there{suffix}")
 
 
 def _describe_unexpected_etcd(host: Host, server: EtcdProcess) -> str:
@@ -62,7 +76,7 @@ def _describe_unexpected_etcd(host: Host, server: EtcdProcess) -> str:
     return f"etcd runs there (pid {server.pid}), but the host has no etcd_metrics_url"
 
 
-def _suggest_discovered(host: Host, server: EtcdProcess) -> str:
+def _suggest_discovered_variables(host: Host, server: EtcdProcess) -> str:
     """Return the inventory variables for `server`, and what must change before they work."""
     ports = [match[1] for url in server.metrics_urls if (match := _REACHABLE_LISTENER.fullmatch(url))]
     steps = []
@@ -71,8 +85,8 @@ def _suggest_discovered(host: Host, server: EtcdProcess) -> str:
         ports = []
     elif not ports:
         listeners = ", ".join(server.metrics_urls)
-        seen = f"etcd serves metrics on {listeners}" if listeners else "no metrics listener found"
-        steps.append(f"{seen}: {_ENABLE_METRICS}")
+        status = f"etcd serves metrics on {listeners}" if listeners else "no metrics listener found"
+        steps.append(f"{status}: {_ENABLE_METRICS}")
     if host.no_etcd_reason is not None:
         steps.append("remove stressor_etcd_none")
     variables = f"set etcd_metrics_url: http://127.0.0.1:{ports[0] if ports else 2381}/metrics"

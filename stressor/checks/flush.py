@@ -1,6 +1,6 @@
 """Check that /proc/diskstats counts flushes, which the guard's disk latency limit needs."""
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "flush-count"
@@ -10,29 +10,36 @@ while IFS= read -r line; do echo "disk=$line"; done </proc/diskstats
 FIELDS_WITH_FLUSH = 20
 """Flush requests and their time are fields 19 and 20 of a line, since Linux 5.5
 (Documentation/admin-guide/iostats.rst); 4.18 has 18, older kernels 14."""
-_NO_DISK = ("loop", "ram", "zram", "fd", "sr")
+_VIRTUAL_DEVICES = ("loop", "ram", "zram", "fd", "sr")
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     return script_argv(NAME, _SCRIPT)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """PASS if every real disk has the flush columns."""
     rows = [line.split() for line in reading.facts.all("disk")]
-    disks = [row for row in rows if len(row) >= 3 and not row[2].startswith(_NO_DISK)]
+    disks = [row for row in rows if len(row) >= 3 and not row[2].startswith(_VIRTUAL_DEVICES)]
     if not disks:
-        why = "no disk in /proc/diskstats"
+        reason = "no disk in /proc/diskstats"
         return (
-            unknown(NAME, reading.host, Level.WARN, why, "run cat /proc/diskstats as root", code="diskstats-unknown"),
+            make_unknown_finding(
+                NAME, reading.host, CheckLevel.WARN, reason, "run cat /proc/diskstats as root", code="diskstats-unknown"
+            ),
         )
-    short = [row[2] for row in disks if len(row) < FIELDS_WITH_FLUSH]
-    if short:
-        text = f"no flush columns for {short[0][:20]}: the guard cannot watch flush latency"
+    without_flush = [row[2] for row in disks if len(row) < FIELDS_WITH_FLUSH]
+    if without_flush:
+        text = f"no flush columns for {without_flush[0][:20]}: the guard cannot watch flush latency"
         return (
-            Finding(
-                NAME, reading.host, Level.WARN, text, "upgrade to Linux 5.5 or newer", code="flush-counters-missing"
+            CheckFinding(
+                NAME,
+                reading.host,
+                CheckLevel.WARN,
+                text,
+                "upgrade to Linux 5.5 or newer",
+                code="flush-counters-missing",
             ),
         )
     text = f"flushes are counted on {len(disks)} disks"
-    return (Finding(NAME, reading.host, Level.PASS, text),)
+    return (CheckFinding(NAME, reading.host, CheckLevel.PASS, text),)

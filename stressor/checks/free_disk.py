@@ -1,11 +1,11 @@
 """Check free space and inodes where the guard, kubelet, etcd and load write."""
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.framing import counted
 from stressor.model import Host
 
 NAME = "free-disk"
-_PLACES = ("/run", "/var/lib")
+_DEFAULT_PATHS = ("/run", "/var/lib")
 # A directory that does not exist yet is measured at its nearest existing parent.
 _SCRIPT = """\
 limit=''
@@ -32,72 +32,74 @@ FAIL_RUN_FREE_BYTES = 16 * 2**20
 """/run is a tmpfs, often below 256 MiB. A guard uses 0.1 MiB, and containerd a few KiB per container."""
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     """Run df for /run, /var/lib, the scratch directory and etcd's data directory."""
-    own = [place for place in (host.scratch_dir, host.etcd_data_dir) if place]
-    return script_argv(NAME, _SCRIPT, *dict.fromkeys((*_PLACES, *own)))
+    host_paths = [path for path in (host.scratch_dir, host.etcd_data_dir) if path]
+    return script_argv(NAME, _SCRIPT, *dict.fromkeys((*_DEFAULT_PATHS, *host_paths)))
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """Return one finding per path."""
-    places = reading.facts.all("place")
-    if not places:
+    paths = reading.facts.all("place")
+    if not paths:
         return (
-            unknown(
+            make_unknown_finding(
                 NAME,
                 reading.host,
-                Level.FAIL,
+                CheckLevel.FAIL,
                 "df printed nothing",
                 "run df -P /run on the host",
                 code="disk-usage-unknown",
             ),
         )
-    return tuple(_place(reading, place) for place in places)
+    return tuple(_check_path(reading, path) for path in paths)
 
 
-def _place(reading: Reading, place: str) -> Finding:
-    space = _row(reading.facts.all(f"k:{place}"))
-    inodes = _inodes(reading.facts.all(f"i:{place}"))
+def _check_path(reading: HostReading, path: str) -> CheckFinding:
+    space = _parse_df_row(reading.facts.all(f"k:{path}"))
+    inodes = _parse_inode_usage(reading.facts.all(f"i:{path}"))
     if space is None or inodes is None:
-        why = f"df printed nothing for {place[-30:]}"
-        return unknown(NAME, reading.host, Level.FAIL, why, "run df -P on that path as root", code="disk-usage-unknown")
+        reason = f"df printed nothing for {path[-30:]}"
+        return make_unknown_finding(
+            NAME, reading.host, CheckLevel.FAIL, reason, "run df -P on that path as root", code="disk-usage-unknown"
+        )
     used, free_bytes = space[0], space[1] * 1024
-    text = f"{place[-24:]}: {used} % used, {free_bytes / 2**20:.0f} MiB free"
+    text = f"{path[-24:]}: {used} % used, {free_bytes / 2**20:.0f} MiB free"
     if inodes >= WARN_INODES_PERCENT and inodes > used:
-        text = f"{place[-24:]}: {inodes} % of inodes used"
-    level = _level(used, inodes, free_bytes, place)
-    if level is Level.PASS:
-        return Finding(NAME, reading.host, level, text)
+        text = f"{path[-24:]}: {inodes} % of inodes used"
+    level = _classify_usage(used, inodes, free_bytes, path)
+    if level is CheckLevel.PASS:
+        return CheckFinding(NAME, reading.host, level, text)
     remedy = "free up space, for example with crictl rmi --prune or journalctl --vacuum-size"
-    return Finding(NAME, reading.host, level, text, remedy, code="disk-space-low")
+    return CheckFinding(NAME, reading.host, level, text, remedy, code="disk-space-low")
 
 
-def _level(used: int, inodes_used: int, free_bytes: int, place: str) -> Level:
-    least_bytes = FAIL_RUN_FREE_BYTES if place == "/run" else FAIL_FREE_BYTES
-    if max(used, inodes_used) >= FAIL_USED_PERCENT or free_bytes < least_bytes:
-        return Level.FAIL
+def _classify_usage(used: int, inodes_used: int, free_bytes: int, path: str) -> CheckLevel:
+    min_free_bytes = FAIL_RUN_FREE_BYTES if path == "/run" else FAIL_FREE_BYTES
+    if max(used, inodes_used) >= FAIL_USED_PERCENT or free_bytes < min_free_bytes:
+        return CheckLevel.FAIL
     if used >= WARN_USED_PERCENT or inodes_used >= WARN_INODES_PERCENT:
-        return Level.WARN
-    return Level.PASS
+        return CheckLevel.WARN
+    return CheckLevel.PASS
 
 
-def _inodes(lines: tuple[str, ...]) -> int | None:
+def _parse_inode_usage(lines: tuple[str, ...]) -> int | None:
     """Return the percentage of inodes used; 0 for filesystems such as btrfs, which print "-"."""
-    row = _row(lines)
+    row = _parse_df_row(lines)
     if row is None:
         return 0 if lines and "-" in lines[-1].split() else None
     return row[0]
 
 
-def _row(lines: tuple[str, ...]) -> tuple[int, int] | None:
+def _parse_df_row(lines: tuple[str, ...]) -> tuple[int, int] | None:
     """Parse percent used and units free from `df -P`.
 
     The first and last columns can contain spaces, so the numbers are located by the percent sign.
     """
-    words = lines[-1].split() if lines else []
-    for at, word in enumerate(words):
-        if at and word.endswith("%"):
-            used, free = counted(word[:-1]), counted(words[at - 1])
+    columns = lines[-1].split() if lines else []
+    for index, column in enumerate(columns):
+        if index and column.endswith("%"):
+            used, free = counted(column[:-1]), counted(columns[index - 1])
             if used is not None and free is not None:
                 return used, free
     return None

@@ -3,65 +3,67 @@ together."""
 
 from collections.abc import Iterator, Sequence
 
-from stressor.checks.base import Finding, Level
+from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.core.placement import FAILED_QUERY_HINT, Isolation, bystander_flaws
 from stressor.core.placement import Finding as Pair
 from stressor.model import Inventory
 
-NAME = "storage"
-_UNKNOWN = '`run --accept-unknown-storage "REASON"`, or place the load elsewhere'
-_SHARED = "place the load on storage that no etcd uses"
-_NAMES_SHOWN = 3
+ISOLATION_CHECK = "storage"
+_UNKNOWN_STORAGE_REMEDY = '`run --accept-unknown-storage "REASON"`, or place the load elsewhere'
+_SHARED_STORAGE_REMEDY = "place the load on storage that no etcd uses"
+_MAX_LISTED_HOSTS = 3
 
 
-def judge(
+def check_storage_isolation(
     pairs: Sequence[Pair], inventory: Inventory, *, needed: bool, unknown_reason: str | None
-) -> tuple[Finding, ...]:
+) -> tuple[CheckFinding, ...]:
     """Return one finding per cause: FAIL if the plan has storage load (`needed`), otherwise WARN.
 
     A risk that the inventory or `unknown_reason` accepts is also WARN.
     """
-    forbids = Level.FAIL if needed else Level.WARN
-    found = tuple(
-        Finding(
-            NAME,
+    level = CheckLevel.FAIL if needed else CheckLevel.WARN
+    findings = tuple(
+        CheckFinding(
+            ISOLATION_CHECK,
             "",
-            forbids,
-            flaw,
+            level,
+            problem,
             "add a bystanders group, or set stressor_bystanders_none",
             code="bystanders-not-configured",
         )
-        for flaw in bystander_flaws(inventory)
+        for problem in bystander_flaws(inventory)
     )
-    found = (*found, *_causes(pairs, inventory, forbids, unknown_reason))
-    return found or (Finding(NAME, "", Level.SKIP, "no etcd and no load in the inventory"),)
+    findings = (*findings, *_report_by_cause(pairs, inventory, level, unknown_reason))
+    return findings or (CheckFinding(ISOLATION_CHECK, "", CheckLevel.SKIP, "no etcd and no load in the inventory"),)
 
 
-def _causes(
-    pairs: Sequence[Pair], inventory: Inventory, forbids: Level, unknown_reason: str | None
-) -> Iterator[Finding]:
-    for isolation, why in dict.fromkeys((pair.isolation, pair.why) for pair in pairs):
-        own = [pair for pair in pairs if (pair.isolation, pair.why) == (isolation, why)]
-        load, etcd = _names(p.load_host for p in own), _names(p.etcd_host for p in own)
-        text = f"load on {load}, etcd on {etcd}: {isolation} ({why})"
+def _report_by_cause(
+    pairs: Sequence[Pair], inventory: Inventory, level: CheckLevel, unknown_reason: str | None
+) -> Iterator[CheckFinding]:
+    for isolation, reason in dict.fromkeys((pair.isolation, pair.why) for pair in pairs):
+        group = [pair for pair in pairs if (pair.isolation, pair.why) == (isolation, reason)]
+        load, etcd = _format_hosts(p.load_host for p in group), _format_hosts(p.etcd_host for p in group)
+        text = f"load on {load}, etcd on {etcd}: {isolation} ({reason})"
         if isolation is Isolation.DISJOINT:
-            yield Finding(NAME, "", Level.PASS, text)
+            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.PASS, text)
             continue
-        unknown = isolation is Isolation.UNKNOWN
-        remedy = _UNKNOWN if unknown else _SHARED
-        code = "storage-isolation-unknown" if unknown else "storage-shared-with-etcd"
+        is_unknown = isolation is Isolation.UNKNOWN
+        remedy = _UNKNOWN_STORAGE_REMEDY if is_unknown else _SHARED_STORAGE_REMEDY
+        code = "storage-isolation-unknown" if is_unknown else "storage-shared-with-etcd"
         if inventory.disposable:
             text = f"{text}; allowed: disposable: true"
-            yield Finding(NAME, "", Level.WARN, text, remedy, unknown, code)
-        elif any(pair.query_failed for pair in own):
-            yield Finding(NAME, "", forbids, text, FAILED_QUERY_HINT, unknown, "storage-query-failed")
-        elif unknown and unknown_reason:
-            yield Finding(NAME, "", Level.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code)
+            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.WARN, text, remedy, is_unknown, code)
+        elif any(pair.query_failed for pair in group):
+            yield CheckFinding(ISOLATION_CHECK, "", level, text, FAILED_QUERY_HINT, is_unknown, "storage-query-failed")
+        elif is_unknown and unknown_reason:
+            yield CheckFinding(
+                ISOLATION_CHECK, "", CheckLevel.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code
+            )
         else:
-            yield Finding(NAME, "", forbids, text, remedy, unknown, code)
+            yield CheckFinding(ISOLATION_CHECK, "", level, text, remedy, is_unknown, code)
 
 
-def _names(hosts: Iterator[str]) -> str:
+def _format_hosts(hosts: Iterator[str]) -> str:
     names = tuple(dict.fromkeys(hosts))
-    more = len(names) - _NAMES_SHOWN
-    return ", ".join(names[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _MAX_LISTED_HOSTS
+    return ", ".join(names[:_MAX_LISTED_HOSTS]) + (f" and {more} more" if more > 0 else "")

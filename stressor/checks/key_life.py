@@ -21,7 +21,7 @@ _KEY_FIELDS = {
     "sk-ssh-ed25519": 2,
     "sk-ecdsa-sha2-nistp256": 3,
 }
-_USER = 1
+_USER_CERTIFICATE = 1
 _PRESENCE, _PIN = 0x01, 0x04
 """Hardware key flags (PROTOCOL.u2f): each signature needs a touch or a PIN. Touch is the default."""
 _CERT = re.compile(r"(.+)-cert-v0\d@openssh\.com")
@@ -29,7 +29,7 @@ _PEM = re.compile(r"-----BEGIN ([A-Z ]*)PRIVATE KEY-----\s+(.*?)-----END", re.DO
 
 
 @dataclass(frozen=True, slots=True)
-class KeyLife:
+class KeyValidity:
     """A key's validity period; None means unbounded. `locked` means that it has a passphrase.
 
     If `known` is false, a file could not be parsed and the other fields are meaningless.
@@ -42,11 +42,11 @@ class KeyLife:
     locked: bool = False
 
 
-UNKNOWN = KeyLife(known=False)
+UNKNOWN_VALIDITY = KeyValidity(known=False)
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class PrivateKeyType:
     """A private key's type ("ssh-ed25519", or "pem" for older formats) and whether it needs interaction."""
 
     name: str
@@ -54,18 +54,18 @@ class Kind:
     locked: bool = False
 
 
-def judge(private: str | None, certificate: str | None) -> KeyLife:
+def parse_key_validity(private: str | None, certificate: str | None) -> KeyValidity:
     """Derive validity from the text of a private key and its `-cert.pub`; None for a missing file."""
-    kind = None if private is None else kind_of(private)
+    kind = None if private is None else parse_private_key_type(private)
     if kind is None:
-        return UNKNOWN
+        return UNKNOWN_VALIDITY
     if certificate is None:
-        return KeyLife(needs_touch=kind.needs_touch, locked=kind.locked)
+        return KeyValidity(needs_touch=kind.needs_touch, locked=kind.locked)
     try:
-        begins, ends = validity(certificate)
+        begins, ends = parse_certificate_validity(certificate)
     except ValueError:
-        return UNKNOWN
-    return KeyLife(
+        return UNKNOWN_VALIDITY
+    return KeyValidity(
         None if ends == FOREVER else float(ends),
         kind.needs_touch,
         begins_unix_s=float(begins) if begins else None,
@@ -73,72 +73,72 @@ def judge(private: str | None, certificate: str | None) -> KeyLife:
     )
 
 
-def kind_of(private: str) -> Kind | None:
+def parse_private_key_type(private: str) -> PrivateKeyType | None:
     """Return the type of a private key, or None if the text is not a key."""
     match = _PEM.search(private)
     if match is None:
         return None
     if match[1] != "OPENSSH ":
         # PKCS #8 marks encryption in its first line; older OpenSSL formats use a header (RFC 1421).
-        return Kind("pem", locked="ENCRYPTED" in match[1] or "4,ENCRYPTED" in match[2])
+        return PrivateKeyType("pem", locked="ENCRYPTED" in match[1] or "4,ENCRYPTED" in match[2])
     try:
         blob = base64.b64decode("".join(match[2].split()), validate=True)
-        return _kind(blob) if blob.startswith(_MAGIC) else None
+        return _parse_openssh_key(blob) if blob.startswith(_MAGIC) else None
     except (ValueError, binascii.Error, UnicodeDecodeError):
         return None
 
 
-def _kind(blob: bytes) -> Kind:
+def _parse_openssh_key(blob: bytes) -> PrivateKeyType:
     """Parse a decoded OpenSSH private key. Raises ValueError if it is truncated."""
-    cipher, rest = _string(blob[len(_MAGIC) :])
+    cipher, rest = _read_string(blob[len(_MAGIC) :])
     for _ in range(2):  # kdf, its options
-        _, rest = _string(rest)
-    public, rest = _string(rest[4:])
-    name = _string(public)[0].decode("ascii")
+        _, rest = _read_string(rest)
+    public, rest = _read_string(rest[4:])
+    name = _read_string(public)[0].decode("ascii")
     if not name.startswith("sk-"):
-        return Kind(name, locked=cipher != b"none")
+        return PrivateKeyType(name, locked=cipher != b"none")
     # The flags are in the encrypted part, so assume the default.
-    flags = _flags(rest, name) if cipher == b"none" else _PRESENCE
+    flags = _read_hardware_flags(rest, name) if cipher == b"none" else _PRESENCE
     touch = bool(flags & (_PRESENCE | _PIN))
-    return Kind(name, needs_touch=touch, locked=cipher != b"none")
+    return PrivateKeyType(name, needs_touch=touch, locked=cipher != b"none")
 
 
-def _flags(rest: bytes, name: str) -> int:
-    secret, _ = _string(rest)
+def _read_hardware_flags(rest: bytes, name: str) -> int:
+    secret, _ = _read_string(rest)
     secret = secret[8:]  # Skip the two check integers, which detect a wrong passphrase.
     fields = 1 + _KEY_FIELDS[name.removesuffix("@openssh.com")]  # type, public key, application
     for _ in range(fields):
-        _, secret = _string(secret)
+        _, secret = _read_string(secret)
     if not secret:
         raise ValueError("truncated")
     return secret[0]
 
 
-def validity(text: str) -> tuple[int, int]:
+def parse_certificate_validity(text: str) -> tuple[int, int]:
     """Return a user certificate's validity period in Unix seconds. Raises ValueError for other input."""
-    words = text.split()
-    match = _CERT.fullmatch(words[0]) if len(words) > 1 else None
+    parts = text.split()
+    match = _CERT.fullmatch(parts[0]) if len(parts) > 1 else None
     fields = None if match is None else _KEY_FIELDS.get(match[1].removesuffix("@openssh.com"))
     if fields is None:
         raise ValueError("not a certificate of a known type")
     try:
-        rest = base64.b64decode(words[1], validate=True)
+        rest = base64.b64decode(parts[1], validate=True)
     except binascii.Error as error:
         raise ValueError("not base64") from error
     for _ in range(2 + fields):  # Skip the type, nonce and public key fields.
-        _, rest = _string(rest)
+        _, rest = _read_string(rest)
     rest, kind = rest[8 + 4 :], rest[8 : 8 + 4]  # after the serial number
     for _ in range(2):  # key id, principals
-        _, rest = _string(rest)
+        _, rest = _read_string(rest)
     if len(rest) < 16:
         raise ValueError("truncated")
-    if int.from_bytes(kind, "big") != _USER:
+    if int.from_bytes(kind, "big") != _USER_CERTIFICATE:
         raise ValueError("a host certificate cannot be used to log in")
     after, before = struct.unpack(">QQ", rest[:16])
     return int(after), int(before)
 
 
-def _string(data: bytes) -> tuple[bytes, bytes]:
+def _read_string(data: bytes) -> tuple[bytes, bytes]:
     """Split a length-prefixed field (RFC 4251, section 5) from the remaining data."""
     if len(data) < 4:
         raise ValueError("truncated")

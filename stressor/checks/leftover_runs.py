@@ -5,14 +5,14 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 
-NAME = "leftover-runs"
+LEFTOVER_RUNS_CHECK = "leftover-runs"
 _RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
+class LeftoverNamespace:
     """A namespace of an earlier run. `live_jobs` counts Jobs that are neither finished nor suspended.
 
     `terminating_since` is the deletion timestamp, if any; `finalizers` and `conditions` show what blocks deletion.
@@ -26,34 +26,45 @@ class Left:
     conditions: tuple[str, ...] = ()
 
 
-def judge(left: Sequence[Left] | None, problem: str = "") -> tuple[Finding, ...]:
+def check_leftover_runs(leftovers: Sequence[LeftoverNamespace] | None, problem: str = "") -> tuple[CheckFinding, ...]:
     """FAIL for a namespace with live Jobs, WARN for one without. None means that listing failed with `problem`."""
-    if left is None:
+    if leftovers is None:
         remedy = "kubectl get namespaces --selector stressor.dev/run"
-        return (unknown(NAME, "", Level.FAIL, problem or "no response", remedy, code="run-namespaces-unknown"),)
-    found = tuple(_finding(one) for one in left)
-    return found or (Finding(NAME, "", Level.PASS, "no namespaces left from earlier runs"),)
+        return (
+            make_unknown_finding(
+                LEFTOVER_RUNS_CHECK,
+                "",
+                CheckLevel.FAIL,
+                problem or "no response",
+                remedy,
+                code="run-namespaces-unknown",
+            ),
+        )
+    findings = tuple(_make_leftover_finding(leftover) for leftover in leftovers)
+    return findings or (CheckFinding(LEFTOVER_RUNS_CHECK, "", CheckLevel.PASS, "no namespaces left from earlier runs"),)
 
 
-def _finding(left: Left) -> Finding:
-    level = Level.FAIL if left.live_jobs else Level.WARN
-    code = "leftover-live-jobs" if left.live_jobs else "leftover-namespace"
-    return Finding(NAME, "", level, "; ".join(_words(left)), _remedy(left), code=code)
+def _make_leftover_finding(leftover: LeftoverNamespace) -> CheckFinding:
+    level = CheckLevel.FAIL if leftover.live_jobs else CheckLevel.WARN
+    code = "leftover-live-jobs" if leftover.live_jobs else "leftover-namespace"
+    return CheckFinding(
+        LEFTOVER_RUNS_CHECK, "", level, "; ".join(_describe_leftover(leftover)), _suggest_cleanup(leftover), code=code
+    )
 
 
-def _words(left: Left) -> Iterator[str]:
-    jobs = f"{left.live_jobs} live Jobs" if left.live_jobs else "no live Jobs"
-    yield f"namespace {left.namespace} of run {left.run or '(unnamed)'}, {jobs}"
-    if not left.terminating_since:
+def _describe_leftover(leftover: LeftoverNamespace) -> Iterator[str]:
+    jobs = f"{leftover.live_jobs} live Jobs" if leftover.live_jobs else "no live Jobs"
+    yield f"namespace {leftover.namespace} of run {leftover.run or '(unnamed)'}, {jobs}"
+    if not leftover.terminating_since:
         return
-    yield f"Terminating since {left.terminating_since}"
-    if left.finalizers:
-        yield f"blocked by finalizer {', '.join(left.finalizers)}"
-    yield from left.conditions
+    yield f"Terminating since {leftover.terminating_since}"
+    if leftover.finalizers:
+        yield f"blocked by finalizer {', '.join(leftover.finalizers)}"
+    yield from leftover.conditions
 
 
-def _remedy(left: Left) -> str:
+def _suggest_cleanup(leftover: LeftoverNamespace) -> str:
     """The label is untrusted, so it goes into a command only if it is a valid run ID."""
-    if _RUN.fullmatch(left.run):
-        return f"stressor cleanup --run {left.run}"
-    return f"kubectl get namespace {left.namespace} --output yaml"
+    if _RUN.fullmatch(leftover.run):
+        return f"stressor cleanup --run {leftover.run}"
+    return f"kubectl get namespace {leftover.namespace} --output yaml"

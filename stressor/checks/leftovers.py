@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "leftovers"
@@ -61,19 +61,21 @@ class Hold(StrEnum):
     UNPROVEN = "unproven"
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     """List the run directories, their tombstones and their guard processes."""
     return script_argv(NAME, _SCRIPT)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """FAIL for a running guard. WARN for a dead guard without a tombstone, or a kill without proof."""
     facts, host = reading.facts, reading.host
     if facts.one("folder") == "none":
-        return (Finding(NAME, host, Level.PASS, "no state from earlier runs"),)
+        return (CheckFinding(NAME, host, CheckLevel.PASS, "no state from earlier runs"),)
     if facts.one("folder") is None:
         remedy = "run `ls -l /run/stressor` as root"
-        return (unknown(NAME, host, Level.FAIL, "/run/stressor", remedy, code="run-state-unreadable"),)
+        return (
+            make_unknown_finding(NAME, host, CheckLevel.FAIL, "/run/stressor", remedy, code="run-state-unreadable"),
+        )
     ended = set(facts.all("tombstone"))
     living = owners(reading)
     dead = sorted(set(facts.all("run")) - ended - {RECOVERIES} - {owner.run for owner in living})
@@ -84,10 +86,10 @@ def judge(reading: Reading) -> tuple[Finding, ...]:
         *_dead(host, unproven, "was killed without proof", "kill-not-proven"),
     )
     text = f"no guard running; {len(ended)} ended runs left tombstones"
-    return found or (Finding(NAME, host, Level.PASS, text),)
+    return found or (CheckFinding(NAME, host, CheckLevel.PASS, text),)
 
 
-def owners(reading: Reading) -> tuple[Owner, ...]:
+def owners(reading: HostReading) -> tuple[Owner, ...]:
     """Return the runs that have a running guard on the host."""
     facts = reading.facts
     who = dict(line.split(" ", 1) for line in facts.all("holder") if " " in line)
@@ -95,7 +97,7 @@ def owners(reading: Reading) -> tuple[Owner, ...]:
     return tuple(Owner(run, pid, who.get(run, "-")[:64]) for run, pid in living.items())
 
 
-def hold(reading: Reading, run: str) -> Hold | None:
+def hold(reading: HostReading, run: str) -> Hold | None:
     """Return whether `run` holds the host, or None if /run/stressor is unreadable."""
     facts = reading.facts
     if facts.one("folder") == "none":
@@ -122,12 +124,12 @@ def _living(line: str) -> tuple[str, str] | None:
     return run, pid
 
 
-def _held(host: str, living: tuple[Owner, ...]) -> tuple[Finding, ...]:
+def _held(host: str, living: tuple[Owner, ...]) -> tuple[CheckFinding, ...]:
     return tuple(
-        Finding(
+        CheckFinding(
             NAME,
             host,
-            Level.FAIL,
+            CheckLevel.FAIL,
             f"run {owner.run[:24]}{_of(owner)} has a running guard (pid {owner.pid[:10]})",
             f"wait for it to end, or {abort_command(owner.run)}",
             code="host-held-by-run",
@@ -140,12 +142,12 @@ def _of(owner: Owner) -> str:
     return "" if owner.who == "-" else f" by {owner.who}"
 
 
-def _dead(host: str, runs: list[str], why: str, code: str) -> tuple[Finding, ...]:
+def _dead(host: str, runs: list[str], why: str, code: str) -> tuple[CheckFinding, ...]:
     return tuple(
-        Finding(
+        CheckFinding(
             NAME,
             host,
-            Level.WARN,
+            CheckLevel.WARN,
             f"run {run[:24]} {why}: load may still be running",
             abort_command(run),
             code=code,

@@ -7,17 +7,17 @@ GSSAPIAuthentication and sudo's hostname lookup each add 5 to 60 s.
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 
-NAME = "login"
-FAIL_S = 7.0
+LOGIN_CHECK = "login"
+LOGIN_FAIL_S = 7.0
 """A kill over a new SSH connection has 8 s in total, of which process scans take about 1 s."""
-WARN_S = 2.0
+LOGIN_WARN_S = 2.0
 """A new login takes 0.13 s on a LAN and 0.9 s with a 100 ms round trip."""
-LOCKED = "locked"
+KEY_LOCKED = "locked"
 """Failure reason for a key with a passphrase, which was never offered to the host."""
-_UNREACHABLE = {
-    LOCKED: ("the key has a passphrase, and no agent is used", "use a key without a passphrase, or a hardware key"),
+_LOGIN_FAILURES = {
+    KEY_LOCKED: ("the key has a passphrase, and no agent is used", "use a key without a passphrase, or a hardware key"),
     "refused": ("nothing listens on the port", "check that sshd is running and that the port is correct"),
     "no_route": ("no route to the address", "check the address and VPN; for a jump host, set stressor_jumps"),
     "silent": ("no answer in time", "check whether the host is down, a firewall drops SSH, or sshd hangs"),
@@ -32,7 +32,7 @@ _UNREACHABLE = {
 
 
 @dataclass(frozen=True, slots=True)
-class LoginTrial:
+class LoginAttempt:
     """One login attempt on one route. Measurements are None if skipped or unanswered.
 
     `login_s` runs from connecting to the end of the first command. `command_s` times a no-op on that connection, and
@@ -50,61 +50,74 @@ class LoginTrial:
     become: bool = False
 
 
-def judge_login(trial: LoginTrial) -> tuple[Finding, ...]:
+def check_login(attempt: LoginAttempt) -> tuple[CheckFinding, ...]:
     """Return the route's failure, or else warnings about slowness and noise, or else PASS."""
-    if trial.reason is not None:
-        return (_failed(trial, trial.reason),)
-    times = (trial.login_s, trial.command_s, *((trial.sudo_s,) if trial.become else ()))
+    if attempt.reason is not None:
+        return (_report_failure(attempt, attempt.reason),)
+    times = (attempt.login_s, attempt.command_s, *((attempt.sudo_s,) if attempt.become else ()))
     missing = [time_s for time_s in times if time_s is None]
     if missing:
-        return (_unknown(trial, "a step timed out", "try the login with ssh -v"),)
-    return tuple(_found(trial)) or (_passed(trial),)
+        return (_report_unknown(attempt, "a step timed out", "try the login with ssh -v"),)
+    return tuple(_find_login_problems(attempt)) or (_report_success(attempt),)
 
 
-def _found(trial: LoginTrial) -> Iterator[Finding]:
-    login_s, command_s = trial.login_s or 0.0, trial.command_s or 0.0
-    yield from _slow(trial, "login", login_s - command_s, "set UseDNS no and GSSAPIAuthentication no; check PAM")
-    yield from _slow(trial, "shell", command_s, "slow .bashrc: return early if not interactive")
-    if trial.become:
-        sudo_s = (trial.sudo_s or 0.0) - command_s
-        yield from _slow(trial, "sudo -n", sudo_s, "add the hostname to /etc/hosts, because sudo looks it up")
-    if trial.noise_bytes is None:
-        yield _unknown(trial, "what the login prints", "ssh HOST true | wc -c")
-    elif trial.noise_bytes > 0:
-        text = f"{trial.route}: {trial.noise_bytes} bytes before our output"
+def _find_login_problems(attempt: LoginAttempt) -> Iterator[CheckFinding]:
+    login_s, command_s = attempt.login_s or 0.0, attempt.command_s or 0.0
+    yield from _check_duration(
+        attempt, "login", login_s - command_s, "set UseDNS no and GSSAPIAuthentication no; check PAM"
+    )
+    yield from _check_duration(attempt, "shell", command_s, "slow .bashrc: return early if not interactive")
+    if attempt.become:
+        sudo_s = (attempt.sudo_s or 0.0) - command_s
+        yield from _check_duration(
+            attempt, "sudo -n", sudo_s, "add the hostname to /etc/hosts, because sudo looks it up"
+        )
+    if attempt.noise_bytes is None:
+        yield _report_unknown(attempt, "what the login prints", "ssh HOST true | wc -c")
+    elif attempt.noise_bytes > 0:
+        text = f"{attempt.route}: {attempt.noise_bytes} bytes before our output"
         remedy = "noisy .bashrc: print only if [ -t 1 ]"
-        yield Finding(NAME, trial.host, Level.WARN, text, remedy, code="login-prints-output")
-    if _total_s(trial) >= FAIL_S:
-        text = f"{trial.route}: {_total_s(trial):.1f} s, too slow for an abort (limit {FAIL_S:.0f} s)"
-        yield Finding(NAME, trial.host, Level.FAIL, text, "fix this host's login warnings", code="login-too-slow")
+        yield CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.WARN, text, remedy, code="login-prints-output")
+    if _get_total_s(attempt) >= LOGIN_FAIL_S:
+        text = f"{attempt.route}: {_get_total_s(attempt):.1f} s, too slow for an abort (limit {LOGIN_FAIL_S:.0f} s)"
+        yield CheckFinding(
+            LOGIN_CHECK, attempt.host, CheckLevel.FAIL, text, "fix this host's login warnings", code="login-too-slow"
+        )
 
 
-def _total_s(trial: LoginTrial) -> float:
+def _get_total_s(attempt: LoginAttempt) -> float:
     """Return the time that a kill over a new connection needs for its login and sudo."""
-    extra_s = (trial.sudo_s or 0.0) - (trial.command_s or 0.0) if trial.become else 0.0
-    return (trial.login_s or 0.0) + max(extra_s, 0.0)
+    extra_s = (attempt.sudo_s or 0.0) - (attempt.command_s or 0.0) if attempt.become else 0.0
+    return (attempt.login_s or 0.0) + max(extra_s, 0.0)
 
 
-def _slow(trial: LoginTrial, part: str, took_s: float, remedy: str) -> Iterator[Finding]:
-    if took_s > WARN_S:
-        text = f"{trial.route}: {part} took {took_s:.1f} s (limit {WARN_S:g} s)"
-        yield Finding(NAME, trial.host, Level.WARN, text, remedy, code="login-slow")
+def _check_duration(attempt: LoginAttempt, part: str, took_s: float, remedy: str) -> Iterator[CheckFinding]:
+    if took_s > LOGIN_WARN_S:
+        text = f"{attempt.route}: {part} took {took_s:.1f} s (limit {LOGIN_WARN_S:g} s)"
+        yield CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.WARN, text, remedy, code="login-slow")
 
 
-def _passed(trial: LoginTrial) -> Finding:
-    sudo = f", sudo {trial.sudo_s:.2f} s" if trial.become else ""
-    text = f"{trial.route}: login {trial.login_s:.2f} s{sudo}"
-    return Finding(NAME, trial.host, Level.PASS, text)
+def _report_success(attempt: LoginAttempt) -> CheckFinding:
+    sudo = f", sudo {attempt.sudo_s:.2f} s" if attempt.become else ""
+    text = f"{attempt.route}: login {attempt.login_s:.2f} s{sudo}"
+    return CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.PASS, text)
 
 
-def _failed(trial: LoginTrial, reason: str) -> Finding:
-    if reason not in _UNREACHABLE:
-        return _unknown(trial, f"failed with {reason[:20]}", "try the login with ssh -v")
-    text, remedy = _UNREACHABLE[reason]
-    return Finding(
-        NAME, trial.host, Level.FAIL, f"{trial.route}: {text}", remedy, code=f"login-{reason.replace('_', '-')}"
+def _report_failure(attempt: LoginAttempt, reason: str) -> CheckFinding:
+    if reason not in _LOGIN_FAILURES:
+        return _report_unknown(attempt, f"failed with {reason[:20]}", "try the login with ssh -v")
+    text, remedy = _LOGIN_FAILURES[reason]
+    return CheckFinding(
+        LOGIN_CHECK,
+        attempt.host,
+        CheckLevel.FAIL,
+        f"{attempt.route}: {text}",
+        remedy,
+        code=f"login-{reason.replace('_', '-')}",
     )
 
 
-def _unknown(trial: LoginTrial, why: str, remedy: str) -> Finding:
-    return unknown(NAME, trial.host, Level.FAIL, f"{trial.route}: {why}", remedy, code="login-unknown")
+def _report_unknown(attempt: LoginAttempt, reason: str, remedy: str) -> CheckFinding:
+    return make_unknown_finding(
+        LOGIN_CHECK, attempt.host, CheckLevel.FAIL, f"{attempt.route}: {reason}", remedy, code="login-unknown"
+    )

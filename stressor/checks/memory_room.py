@@ -4,50 +4,57 @@ plan is refused regardless of the kubelet's eviction settings."""
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.framing import counted
 from stressor.model import Host
 
-NAME = "memory-room"
-_SCRIPT = "grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/: */=/'"
-SPARE_SHARE = 0.1
-SPARE_LEAST_BYTES = 512 * 2**20
+MEMORY_CHECK = "memory-room"
+_MEMINFO_SCRIPT = "grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/: */=/'"
+MEMORY_RESERVE_FRACTION = 0.1
+MIN_MEMORY_RESERVE_BYTES = 512 * 2**20
 """Memory that must stay free: 10 % of the node, and at least five times the kubelet's default 100Mi eviction threshold,
 because other pods, page tables and etcd's cache grow meanwhile. Chosen, not measured."""
 _MIB = 2**20
 
 
 @dataclass(frozen=True, slots=True)
-class MemoryRoom:
+class MemoryCheck:
     """Host check for available memory. `held_bytes` is the load's peak memory by host."""
 
     held_bytes: Mapping[str, int]
-    NAME = NAME
+    NAME = MEMORY_CHECK
 
-    def argv(self, host: Host) -> tuple[str, ...]:
-        return script_argv(NAME, _SCRIPT)
+    def build_command(self, host: Host) -> tuple[str, ...]:
+        return script_argv(MEMORY_CHECK, _MEMINFO_SCRIPT)
 
-    def judge(self, reading: Reading) -> tuple[Finding, ...]:
+    def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """FAIL if the load does not fit or available memory is unknown."""
-        wanted = self.held_bytes.get(reading.host, 0)
-        if not wanted:
-            return (Finding(NAME, reading.host, Level.SKIP, "no memory load on this host"),)
-        total, free = (_bytes(reading.facts.one(f"Mem{one}")) for one in ("Total", "Available"))
+        needed = self.held_bytes.get(reading.host, 0)
+        if not needed:
+            return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.SKIP, "no memory load on this host"),)
+        total, free = (_parse_meminfo_bytes(reading.facts.one(f"Mem{field}")) for field in ("Total", "Available"))
         if total is None or free is None:
-            why = "/proc/meminfo has no MemTotal or MemAvailable"
+            reason = "/proc/meminfo has no MemTotal or MemAvailable"
             return (
-                unknown(NAME, reading.host, Level.FAIL, why, "grep Mem /proc/meminfo", code="available-memory-unknown"),
+                make_unknown_finding(
+                    MEMORY_CHECK,
+                    reading.host,
+                    CheckLevel.FAIL,
+                    reason,
+                    "grep Mem /proc/meminfo",
+                    code="available-memory-unknown",
+                ),
             )
-        spare = max(SPARE_LEAST_BYTES, round(SPARE_SHARE * total))
-        text = f"the load needs {wanted // _MIB} MiB, {free // _MIB} MiB are available"
-        if wanted + spare <= free:
-            return (Finding(NAME, reading.host, Level.PASS, text),)
-        most = max(0, free - spare) // _MIB
-        remedy = f"set bytes: {most}MiB or less, so that {spare // _MIB} MiB stay free"
-        return (Finding(NAME, reading.host, Level.FAIL, text, remedy, code="memory-insufficient"),)
+        reserve = max(MIN_MEMORY_RESERVE_BYTES, round(MEMORY_RESERVE_FRACTION * total))
+        text = f"the load needs {needed // _MIB} MiB, {free // _MIB} MiB are available"
+        if needed + reserve <= free:
+            return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.PASS, text),)
+        max_mib = max(0, free - reserve) // _MIB
+        remedy = f"set bytes: {max_mib}MiB or less, so that {reserve // _MIB} MiB stay free"
+        return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.FAIL, text, remedy, code="memory-insufficient"),)
 
 
-def _bytes(text: str | None) -> int | None:
+def _parse_meminfo_bytes(text: str | None) -> int | None:
     """Parse `123 kB`, where the kernel's kB is 1024 bytes."""
     number, _, unit = (text or "").partition(" ")
     kib = counted(number)

@@ -2,7 +2,7 @@
 
 import re
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "psi"
@@ -17,25 +17,29 @@ done
 _SOME = re.compile(r"some avg10=\S+ avg60=\S+ avg300=\S+ total=\d+")
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     return script_argv(NAME, _SCRIPT)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN if a resource cannot be read, because its gates would have no value."""
-    lines = {what: reading.facts.all(what) for what in _RESOURCES}
+    lines = {resource: reading.facts.all(resource) for resource in _RESOURCES}
     if not any(lines.values()):
-        why = "no output from /proc/pressure"
-        return (unknown(NAME, reading.host, Level.WARN, why, "run cat /proc/pressure/io as root", code="psi-unknown"),)
-    unread = [what for what in _RESOURCES if not any(map(_SOME.fullmatch, lines[what]))]
-    if not unread:
-        return (Finding(NAME, reading.host, Level.PASS, "cpu, io, memory can be read"),)
-    why = _reason((*lines[unread[0]], "no total")[0])
-    text = f"{', '.join(unread)} cannot be read ({why})"
+        reason = "no output from /proc/pressure"
+        return (
+            make_unknown_finding(
+                NAME, reading.host, CheckLevel.WARN, reason, "run cat /proc/pressure/io as root", code="psi-unknown"
+            ),
+        )
+    unreadable = [resource for resource in _RESOURCES if not any(map(_SOME.fullmatch, lines[resource]))]
+    if not unreadable:
+        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "cpu, io, memory can be read"),)
+    reason = _extract_error((*lines[unreadable[0]], "no total")[0])
+    text = f"{', '.join(unreadable)} cannot be read ({reason})"
     remedy = "boot with psi=1 (kernel: CONFIG_PSI=y)"
-    return (Finding(NAME, reading.host, Level.WARN, text, remedy, code="psi-unavailable"),)
+    return (CheckFinding(NAME, reading.host, CheckLevel.WARN, text, remedy, code="psi-unavailable"),)
 
 
-def _reason(line: str) -> str:
+def _extract_error(line: str) -> str:
     """Return the message at the end of `cat: FILE: message`."""
     return line.rpartition(": ")[2][:30]

@@ -1,6 +1,6 @@
 """Check the guard's privileges: root, OOM killer exemption and a higher priority than the load."""
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "privileges"
@@ -17,43 +17,45 @@ echo "niceness=$(nice -n -20 nice 2>/dev/null </dev/null)"
 """
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     return script_argv(NAME, _SCRIPT)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """Return one finding each for the user, the OOM score and the priority."""
-    return (_user(reading), _oom(reading), _priority(reading))
+    return (_check_user(reading), _check_oom_score(reading), _check_priority(reading))
 
 
-def _user(reading: Reading) -> Finding:
+def _check_user(reading: HostReading) -> CheckFinding:
     uid = reading.facts.one("uid")
     if uid is None:
-        return unknown(
-            NAME, reading.host, Level.FAIL, "id -u printed nothing", "run id -u on the host", code="uid-unknown"
+        return make_unknown_finding(
+            NAME, reading.host, CheckLevel.FAIL, "id -u printed nothing", "run id -u on the host", code="uid-unknown"
         )
     if uid != "0":
         remedy = "log in as root, or set ansible_become: true"
-        return Finding(NAME, reading.host, Level.FAIL, f"uid {uid[:10]}, not root", remedy, code="not-root")
-    return Finding(NAME, reading.host, Level.PASS, "root")
+        return CheckFinding(NAME, reading.host, CheckLevel.FAIL, f"uid {uid[:10]}, not root", remedy, code="not-root")
+    return CheckFinding(NAME, reading.host, CheckLevel.PASS, "root")
 
 
-def _oom(reading: Reading) -> Finding:
+def _check_oom_score(reading: HostReading) -> CheckFinding:
     if reading.facts.one("oom") == "-1000":
-        return Finding(NAME, reading.host, Level.PASS, "the guard is exempt from the OOM killer")
+        return CheckFinding(NAME, reading.host, CheckLevel.PASS, "the guard is exempt from the OOM killer")
     text = "oom_score_adj -1000 was refused: the OOM killer may kill the guard"
-    return Finding(NAME, reading.host, Level.WARN, text, "grant CAP_SYS_RESOURCE", code="oom-protection-denied")
+    return CheckFinding(
+        NAME, reading.host, CheckLevel.WARN, text, "grant CAP_SYS_RESOURCE", code="oom-protection-denied"
+    )
 
 
-def _priority(reading: Reading) -> Finding:
+def _check_priority(reading: HostReading) -> CheckFinding:
     """Real-time priority is best effort: CONFIG_RT_GROUP_SCHED causes EPERM in a cgroup (systemd #329)."""
     facts = reading.facts
     if facts.one("fifo"):
-        return Finding(NAME, reading.host, Level.PASS, "real-time priority is granted")
-    why = "chrt is missing" if facts.one("chrt") == "missing" else "real-time priority is refused"
+        return CheckFinding(NAME, reading.host, CheckLevel.PASS, "real-time priority is granted")
+    reason = "chrt is missing" if facts.one("chrt") == "missing" else "real-time priority is refused"
     if facts.one("niceness") == "-20":
-        return Finding(NAME, reading.host, Level.PASS, f"nice -20 is granted ({why})")
-    text = f"the guard cannot raise its priority ({why}): a kill may be slow"
-    return Finding(
-        NAME, reading.host, Level.WARN, text, "grant CAP_SYS_NICE and install util-linux", code="priority-denied"
+        return CheckFinding(NAME, reading.host, CheckLevel.PASS, f"nice -20 is granted ({reason})")
+    text = f"the guard cannot raise its priority ({reason}): a kill may be slow"
+    return CheckFinding(
+        NAME, reading.host, CheckLevel.WARN, text, "grant CAP_SYS_NICE and install util-linux", code="priority-denied"
     )

@@ -9,14 +9,14 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import Finding, Level, unknown
-from stressor.core.ceilings import Free, ceiling
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.core.ceilings import FreeResources, compute_pod_capacity
 from stressor.formatting import format_number
 
-NAME = "quotas"
-TEMPLATE_FROM = 3
+QUOTA_CHECK = "quotas"
+DEFAULT_QUOTA_MIN_COPIES = 3
 """An identical quota in this many namespaces suggests automation. Two copies may be manual."""
-_OF_PODS: Mapping[str, bool] = {
+_SCOPE_COUNTS_LOAD: Mapping[str, bool] = {
     "Terminating": True,
     "NotBestEffort": True,
     "NotTerminating": False,
@@ -24,11 +24,11 @@ _OF_PODS: Mapping[str, bool] = {
     "CrossNamespacePodAffinity": False,
 }
 """Whether each quota scope counts load pods, which have a deadline and resource requests."""
-_OWN_NAME = "stressor"
+_RUN_QUOTA_NAME = "stressor"
 """Name of the quota in each run's namespace. Copies from earlier runs do not indicate automation."""
 _TOLERANCE = 1e-6
 """Tolerance for float sums. Kubernetes counts in millicores and bytes."""
-_SHOW = {"quota": "kubectl describe quota --all-namespaces", "range": "kubectl describe limits -A"}
+_DESCRIBE_COMMANDS = {"quota": "kubectl describe quota --all-namespaces", "range": "kubectl describe limits -A"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,13 +70,13 @@ class Quota:
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
+class LimitRangeItem:
     """One item of a limit range; `kind` is Container, Pod or PersistentVolumeClaim."""
 
     kind: str
-    most: Mapping[str, float | None]
-    least: Mapping[str, float | None]
-    most_ratio: Mapping[str, float | None]
+    maximum: Mapping[str, float | None]
+    minimum: Mapping[str, float | None]
+    max_ratio: Mapping[str, float | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,119 +85,139 @@ class LimitRange:
 
     namespace: str
     name: str
-    limits: tuple[Limit, ...]
+    limits: tuple[LimitRangeItem, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class NodeCapacity:
     """A load node's allocatable and requested resources; None if unknown. `free` is the difference."""
 
     host: str
     node: str
     cpu_cores: float | None
     memory_bytes: float | None
-    cpu_asked_cores: float | None
-    memory_asked_bytes: float | None
-    free: Free | None = None
+    cpu_requested_cores: float | None
+    memory_requested_bytes: float | None
+    free: FreeResources | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class _Objection:
+class _Violation:
     """A reason why a quota or limit range rejects the plan. `is_certain` is false if a value is unknown."""
 
     text: str
-    sure: bool = True
+    is_certain: bool = True
 
 
-def judge(
-    steps: Sequence[StepDemand], quotas: Sequence[Quota], ranges: Sequence[LimitRange], *, own: str
-) -> tuple[Finding, ...]:
+def check_quotas(
+    steps: Sequence[StepDemand], quotas: Sequence[Quota], ranges: Sequence[LimitRange], *, run_namespace: str
+) -> tuple[CheckFinding, ...]:
     """FAIL if a quota or limit range in the run's namespace would reject a pod, Job or claim.
 
     WARN if a value is unknown, or if the rule is only likely to be added there.
     """
     if not steps:
-        return (Finding(NAME, "", Level.SKIP, "no phase file given, so quotas were not checked"),)
-    found = (*_of_quotas(steps, quotas, own), *_of_ranges(steps, ranges, own))
+        return (CheckFinding(QUOTA_CHECK, "", CheckLevel.SKIP, "no phase file given, so quotas were not checked"),)
+    findings = (
+        *_check_resource_quotas(steps, quotas, run_namespace),
+        *_check_limit_ranges(steps, ranges, run_namespace),
+    )
     text = "no quota or limit range blocks the plan"
-    return found or (Finding(NAME, "", Level.PASS, text),)
+    return findings or (CheckFinding(QUOTA_CHECK, "", CheckLevel.PASS, text),)
 
 
-def unread(why: str) -> tuple[Finding, ...]:
+def report_unreadable_quotas(reason: str) -> tuple[CheckFinding, ...]:
     """WARN that quotas or limit ranges could not be listed. A pod that a quota rejects does no harm."""
-    why = f"quotas and limit ranges: {why}"
-    return (unknown(NAME, "", Level.WARN, why, "kubectl auth can-i list resourcequotas -A", code="quotas-unknown"),)
+    reason = f"quotas and limit ranges: {reason}"
+    return (
+        make_unknown_finding(
+            QUOTA_CHECK, "", CheckLevel.WARN, reason, "kubectl auth can-i list resourcequotas -A", code="quotas-unknown"
+        ),
+    )
 
 
-def _of_quotas(steps: Sequence[StepDemand], quotas: Sequence[Quota], own: str) -> Iterator[Finding]:
-    demand = _demand(steps)
-    alike: dict[object, list[Quota]] = defaultdict(list)
+def _check_resource_quotas(
+    steps: Sequence[StepDemand], quotas: Sequence[Quota], run_namespace: str
+) -> Iterator[CheckFinding]:
+    demand = _compute_peak_usage(steps)
+    identical: dict[object, list[Quota]] = defaultdict(list)
     for quota in quotas:
-        if quota.namespace in ("", own):
+        if quota.namespace in ("", run_namespace):
             name = f"quota {quota.name}" if quota.namespace else f"cluster quota {quota.name}"
-            objections = _refusals(quota.hard, quota.used, demand, quota.scopes)
-            yield from _said(name, objections, _SHOW["quota"])
-        elif quota.name != _OWN_NAME:
+            violations = _find_quota_violations(quota.hard, quota.used, demand, quota.scopes)
+            yield from _report_violations(name, violations, _DESCRIBE_COMMANDS["quota"])
+        elif quota.name != _RUN_QUOTA_NAME:
             key = (quota.name, tuple(sorted(quota.hard.items(), key=str)), quota.scopes)
-            alike[key].append(quota)
-    for group in alike.values():
-        if len(group) >= TEMPLATE_FROM:
+            identical[key].append(quota)
+    for group in identical.values():
+        if len(group) >= DEFAULT_QUOTA_MIN_COPIES:
             empty = dict.fromkeys(group[0].hard, 0.0)
-            objections = _refusals(group[0].hard, empty, demand, group[0].scopes)
-            yield from _template("quota", group[0].name, len(group), objections)
+            violations = _find_quota_violations(group[0].hard, empty, demand, group[0].scopes)
+            yield from _report_default_violations("quota", group[0].name, len(group), violations)
 
 
-def _of_ranges(steps: Sequence[StepDemand], ranges: Sequence[LimitRange], own: str) -> Iterator[Finding]:
-    alike: dict[object, list[LimitRange]] = defaultdict(list)
-    for one in ranges:
-        if one.namespace == own:
-            name = f"limit range {one.name}"
-            yield from _said(name, _out_of_range(steps, one), _SHOW["range"])
+def _check_limit_ranges(
+    steps: Sequence[StepDemand], ranges: Sequence[LimitRange], run_namespace: str
+) -> Iterator[CheckFinding]:
+    identical: dict[object, list[LimitRange]] = defaultdict(list)
+    for limit_range in ranges:
+        if limit_range.namespace == run_namespace:
+            name = f"limit range {limit_range.name}"
+            yield from _report_violations(name, _find_range_violations(steps, limit_range), _DESCRIBE_COMMANDS["range"])
         else:
-            alike[one.name, str(one.limits)].append(one)
-    for group in alike.values():
-        if len(group) >= TEMPLATE_FROM:
-            objections = _out_of_range(steps, group[0])
-            yield from _template("limit range", group[0].name, len(group), objections)
+            identical[limit_range.name, str(limit_range.limits)].append(limit_range)
+    for group in identical.values():
+        if len(group) >= DEFAULT_QUOTA_MIN_COPIES:
+            violations = _find_range_violations(steps, group[0])
+            yield from _report_default_violations("limit range", group[0].name, len(group), violations)
 
 
-def _said(name: str, objections: Iterator[_Objection], show: str) -> Iterator[Finding]:
-    for objection in objections:
-        text = f"{name}: {objection.text}"
-        if objection.sure:
-            yield Finding(
-                NAME, "", Level.FAIL, text, f"raise it, or lower the params; see {show}", code="quota-exceeded"
+def _report_violations(name: str, violations: Iterator[_Violation], describe_command: str) -> Iterator[CheckFinding]:
+    for violation in violations:
+        text = f"{name}: {violation.text}"
+        if violation.is_certain:
+            yield CheckFinding(
+                QUOTA_CHECK,
+                "",
+                CheckLevel.FAIL,
+                text,
+                f"raise it, or lower the params; see {describe_command}",
+                code="quota-exceeded",
             )
         else:
-            yield unknown(NAME, "", Level.WARN, text, show, code="quota-usage-unknown")
+            yield make_unknown_finding(
+                QUOTA_CHECK, "", CheckLevel.WARN, text, describe_command, code="quota-usage-unknown"
+            )
 
 
-def _template(kind: str, name: str, count: int, objections: Iterator[_Objection]) -> Iterator[Finding]:
-    for objection in objections:
+def _report_default_violations(
+    kind: str, name: str, count: int, violations: Iterator[_Violation]
+) -> Iterator[CheckFinding]:
+    for violation in violations:
         text = f"{kind} {name} is in {count} namespaces and may be added to the run's: "
-        text += objection.text
+        text += violation.text
         remedy = "exempt namespaces with the label stressor.dev/run from that rule"
-        if objection.sure:
-            yield Finding(NAME, "", Level.WARN, text, remedy, code="default-quota-exceeded")
+        if violation.is_certain:
+            yield CheckFinding(QUOTA_CHECK, "", CheckLevel.WARN, text, remedy, code="default-quota-exceeded")
         else:
-            yield unknown(NAME, "", Level.WARN, text, remedy, code="default-quota-unknown")
+            yield make_unknown_finding(QUOTA_CHECK, "", CheckLevel.WARN, text, remedy, code="default-quota-unknown")
 
 
-def _demand(steps: Sequence[StepDemand]) -> Mapping[str, float]:
+def _compute_peak_usage(steps: Sequence[StepDemand]) -> Mapping[str, float]:
     """Return the plan's peak usage by quota resource name. Finished pods count only as objects."""
-    most: dict[str, float] = defaultdict(float)
+    peak: dict[str, float] = defaultdict(float)
     total: dict[str, float] = defaultdict(float)
     for step in steps:
         pods = len(step.nodes) * step.pods
-        for name, figure in _compute(step.pod).items():
-            most[name] = max(most[name], pods * figure)
+        for name, value in _get_compute_usage(step.pod).items():
+            peak[name] = max(peak[name], pods * value)
         total["count/jobs.batch"] += len(step.nodes)
-        for name, figure in _objects(step.pod).items():
-            total[name] += pods * figure
-    return {**most, **total}
+        for name, value in _get_object_usage(step.pod).items():
+            total[name] += pods * value
+    return {**peak, **total}
 
 
-def _compute(pod: PodDemand) -> Mapping[str, float]:
+def _get_compute_usage(pod: PodDemand) -> Mapping[str, float]:
     return {
         "pods": 1.0,
         "cpu": pod.cpu_request_cores,
@@ -213,86 +233,86 @@ def _compute(pod: PodDemand) -> Mapping[str, float]:
     }
 
 
-def _objects(pod: PodDemand) -> Mapping[str, float]:
+def _get_object_usage(pod: PodDemand) -> Mapping[str, float]:
     pods = {"count/pods": 1.0}
     if not pod.claim_bytes:
         return pods
-    of_class = f"{pod.storage_class}.storageclass.storage.k8s.io/"
+    class_prefix = f"{pod.storage_class}.storageclass.storage.k8s.io/"
     count, size = 1.0, float(pod.claim_bytes)
     return pods | {
         "persistentvolumeclaims": count,
         "count/persistentvolumeclaims": count,
         "requests.storage": size,
-        f"{of_class}persistentvolumeclaims": count,
-        f"{of_class}requests.storage": size,
+        f"{class_prefix}persistentvolumeclaims": count,
+        f"{class_prefix}requests.storage": size,
     }
 
 
-def _refusals(
+def _find_quota_violations(
     hard: Mapping[str, float | None],
     used: Mapping[str, float | None],
     demand: Mapping[str, float],
     scopes: tuple[str, ...],
-) -> Iterator[_Objection]:
-    counted = [_OF_PODS.get(scope.removesuffix(" Exists")) for scope in scopes]
+) -> Iterator[_Violation]:
+    counted = [_SCOPE_COUNTS_LOAD.get(scope.removesuffix(" Exists")) for scope in scopes]
     if False in counted:
         return
     for name in sorted(hard.keys() & demand.keys()):
-        limit, taken, wanted = hard[name], used.get(name), demand[name]
-        if limit is None or taken is None:
-            yield _Objection(f"{name}: the remaining amount cannot be read", sure=False)
-        elif wanted - (limit - taken) > _TOLERANCE:
+        limit, in_use, needed = hard[name], used.get(name), demand[name]
+        if limit is None or in_use is None:
+            yield _Violation(f"{name}: the remaining amount cannot be read", is_certain=False)
+        elif needed - (limit - in_use) > _TOLERANCE:
             text = (
-                f"{name}: the plan needs {format_number(wanted)},"
-                f" but only {format_number(limit - taken)} of {format_number(limit)} remain"
+                f"{name}: the plan needs {format_number(needed)},"
+                f" but only {format_number(limit - in_use)} of {format_number(limit)} remain"
             )
-            yield _Objection(text, sure=None not in counted)
+            yield _Violation(text, is_certain=None not in counted)
 
 
-def _out_of_range(steps: Sequence[StepDemand], one: LimitRange) -> Iterator[_Objection]:
+def _find_range_violations(steps: Sequence[StepDemand], limit_range: LimitRange) -> Iterator[_Violation]:
     seen = set()
     for step in steps:
-        for limit in one.limits:
-            for objection in _beyond(limit, step):
-                if objection not in seen:
-                    seen.add(objection)
-                    yield objection
+        for limit in limit_range.limits:
+            for violation in _check_range_item(limit, step):
+                if violation not in seen:
+                    seen.add(violation)
+                    yield violation
 
 
-def _beyond(limit: Limit, step: StepDemand) -> Iterator[_Objection]:
-    for name, (request, bound) in _bounds(limit.kind, step.pod).items():
-        who = f"{name} of a {limit.kind} of step {step.index}"
+def _check_range_item(limit: LimitRangeItem, step: StepDemand) -> Iterator[_Violation]:
+    for name, (request, bound) in _get_requests_and_limits(limit.kind, step.pod).items():
+        subject = f"{name} of a {limit.kind} of step {step.index}"
         ratio = bound / request if request else 0.0
-        most, least = (
+        max_text, min_text = (
             f"its limit is {format_number(bound)}, the maximum is",
             f"it requests {format_number(request)}, the minimum is",
         )
-        times = f"its limit is {format_number(ratio)} times its request, the maximum is"
-        yield from _compared(f"{who}: {most}", bound, limit.most, name)
-        yield from _compared(f"{who}: {times}", ratio, limit.most_ratio, name)
-        yield from _compared(f"{who}: {least}", request, limit.least, name, lower=True)
+        ratio_text = f"its limit is {format_number(ratio)} times its request, the maximum is"
+        yield from _compare_with_bound(f"{subject}: {max_text}", bound, limit.maximum, name)
+        yield from _compare_with_bound(f"{subject}: {ratio_text}", ratio, limit.max_ratio, name)
+        yield from _compare_with_bound(f"{subject}: {min_text}", request, limit.minimum, name, lower=True)
 
 
-def _compared(
-    words: str,
-    figure: float,
+def _compare_with_bound(
+    prefix: str,
+    value: float,
     rule: Mapping[str, float | None],
     name: str,
     *,
     lower: bool = False,
-) -> Iterator[_Objection]:
+) -> Iterator[_Violation]:
     if name not in rule:
         return
     bound = rule[name]
     if bound is None:
-        yield _Objection(f"{words} unreadable", sure=False)
+        yield _Violation(f"{prefix} unreadable", is_certain=False)
         return
-    beyond = bound - figure if lower else figure - bound
-    if beyond > _TOLERANCE:
-        yield _Objection(f"{words} {format_number(bound)}")
+    excess = bound - value if lower else value - bound
+    if excess > _TOLERANCE:
+        yield _Violation(f"{prefix} {format_number(bound)}")
 
 
-def _bounds(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
+def _get_requests_and_limits(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
     """Return (request, limit) by resource. A load pod has one container."""
     if kind == "PersistentVolumeClaim":
         return {"storage": (pod.claim_bytes, pod.claim_bytes)} if pod.claim_bytes else {}
@@ -304,58 +324,71 @@ def _bounds(kind: str, pod: PodDemand) -> Mapping[str, tuple[float, float]]:
     }
 
 
-def judge_room(steps: Sequence[StepDemand], rooms: Sequence[Room]) -> tuple[Finding, ...]:
+def check_node_capacity(steps: Sequence[StepDemand], capacities: Sequence[NodeCapacity]) -> tuple[CheckFinding, ...]:
     """FAIL if a node lacks capacity for the load's requests, because the pod would miss its start time.
 
     WARN if a value is unknown.
     """
-    return tuple(finding for room in rooms for finding in _room(steps, room))
+    return tuple(finding for capacity in capacities for finding in _check_node(steps, capacity))
 
 
-def _room(steps: Sequence[StepDemand], room: Room) -> Iterator[Finding]:
-    pods = [step.pod for step in steps if room.host in step.nodes]
+def _check_node(steps: Sequence[StepDemand], capacity: NodeCapacity) -> Iterator[CheckFinding]:
+    pods = [step.pod for step in steps if capacity.host in step.nodes]
     if not pods:
         return
-    figures = (
-        ("CPU", max(p.cpu_request_cores for p in pods), room.cpu_cores, room.cpu_asked_cores),
+    resources = (
+        ("CPU", max(p.cpu_request_cores for p in pods), capacity.cpu_cores, capacity.cpu_requested_cores),
         (
             "bytes of memory",
             float(max(p.memory_request_bytes for p in pods)),
-            room.memory_bytes,
-            room.memory_asked_bytes,
+            capacity.memory_bytes,
+            capacity.memory_requested_bytes,
         ),
     )
-    found = tuple(finding for figure in figures for finding in _short(room, *figure))
-    found = found or tuple(f for s in steps if room.host in s.nodes for f in _crowded(room, s))
-    text = f"node {room.node} has capacity for the load's requests"
-    yield from found or (Finding(NAME, room.host, Level.PASS, text),)
+    findings = tuple(finding for resource in resources for finding in _check_resource(capacity, *resource))
+    findings = findings or tuple(f for s in steps if capacity.host in s.nodes for f in _check_pod_count(capacity, s))
+    text = f"node {capacity.node} has capacity for the load's requests"
+    yield from findings or (CheckFinding(QUOTA_CHECK, capacity.host, CheckLevel.PASS, text),)
 
 
-def _crowded(room: Room, step: StepDemand) -> Iterator[Finding]:
+def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[CheckFinding]:
     """Check that all pods of a multi-pod step fit on the node."""
-    if step.pods == 1 or room.free is None:
+    if step.pods == 1 or capacity.free is None:
         return
-    found = ceiling(room.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
-    if found is not None and found.pods < step.pods:
-        text = f"node {room.node} fits {found.pods} of the {step.pods} pods of step {step.index}"
-        level = Level.WARN if step.may_wait else Level.FAIL
-        remedy = f"set pods: {found.pods}, or beyond_ceiling: true"
-        yield Finding(NAME, room.host, level, f"{text}; bottleneck: {found.binds}", remedy, code="pods-do-not-fit")
-    elif found is None or found.unknown:
-        missing = " and ".join(found.unknown) if found else "any resource"
-        text = f"pod capacity of node {room.node}: could not read {missing}"
-        remedy = f"kubectl describe node {room.node}"
-        yield unknown(NAME, room.host, Level.WARN, text, remedy, code="pod-capacity-unknown")
-
-
-def _short(room: Room, what: str, wanted: float, there: float | None, asked: float | None) -> Iterator[Finding]:
-    remedy = f"kubectl describe node {room.node}"
-    if there is None or asked is None:
-        text = f"{what} available on node {room.node}"
-        yield unknown(NAME, room.host, Level.WARN, text, remedy, code="node-capacity-unknown")
-    elif wanted - (there - asked) > _TOLERANCE:
-        text = (
-            f"node {room.node} has {format_number(there - asked)} {what} available,"
-            f" but the load requests {format_number(wanted)}"
+    pod_capacity = compute_pod_capacity(capacity.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
+    if pod_capacity is not None and pod_capacity.pods < step.pods:
+        text = f"node {capacity.node} fits {pod_capacity.pods} of the {step.pods} pods of step {step.index}"
+        level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
+        remedy = f"set pods: {pod_capacity.pods}, or beyond_ceiling: true"
+        yield CheckFinding(
+            QUOTA_CHECK,
+            capacity.host,
+            level,
+            f"{text}; bottleneck: {pod_capacity.bottleneck}",
+            remedy,
+            code="pods-do-not-fit",
         )
-        yield Finding(NAME, room.host, Level.FAIL, text, remedy, code="node-capacity-insufficient")
+    elif pod_capacity is None or pod_capacity.unknown:
+        missing = " and ".join(pod_capacity.unknown) if pod_capacity else "any resource"
+        text = f"pod capacity of node {capacity.node}: could not read {missing}"
+        remedy = f"kubectl describe node {capacity.node}"
+        yield make_unknown_finding(
+            QUOTA_CHECK, capacity.host, CheckLevel.WARN, text, remedy, code="pod-capacity-unknown"
+        )
+
+
+def _check_resource(
+    capacity: NodeCapacity, label: str, needed: float, allocatable: float | None, requested: float | None
+) -> Iterator[CheckFinding]:
+    remedy = f"kubectl describe node {capacity.node}"
+    if allocatable is None or requested is None:
+        text = f"{label} available on node {capacity.node}"
+        yield make_unknown_finding(
+            QUOTA_CHECK, capacity.host, CheckLevel.WARN, text, remedy, code="node-capacity-unknown"
+        )
+    elif needed - (allocatable - requested) > _TOLERANCE:
+        text = (
+            f"node {capacity.node} has {format_number(allocatable - requested)} {label} available,"
+            f" but the load requests {format_number(needed)}"
+        )
+        yield CheckFinding(QUOTA_CHECK, capacity.host, CheckLevel.FAIL, text, remedy, code="node-capacity-insufficient")

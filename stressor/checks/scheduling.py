@@ -7,14 +7,14 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
-from stressor.checks.base import Finding, Level
+from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.core import taints
 from stressor.model import Host, Role, Step, Taint
 
-NAME = "placement"
+SCHEDULING_CHECK = "placement"
 
 
-class Node(Protocol):
+class SchedulableNode(Protocol):
     """The node attributes that this check reads. `hostname` is the kubernetes.io/hostname label."""
 
     @property
@@ -27,7 +27,7 @@ class Node(Protocol):
     def unschedulable(self) -> bool: ...
 
 
-def check_steps(host: Host, node: Node, steps: Sequence[Step]) -> tuple[Finding, ...]:
+def check_step_scheduling(host: Host, node: SchedulableNode, steps: Sequence[Step]) -> tuple[CheckFinding, ...]:
     """A FAIL for everything that keeps the pods of `steps` off the node; empty if nothing does."""
     phases_by_taints: dict[tuple[Taint, ...], list[str]] = {}
     for step in {step.phase: step for step in steps}.values():
@@ -40,19 +40,23 @@ def check_steps(host: Host, node: Node, steps: Sequence[Step]) -> tuple[Finding,
         for problem in _describe_problems(host, node, blocking, f"phase {', '.join(phases)}")
     )
     return tuple(
-        Finding(NAME, host.name, Level.FAIL, text, remedy, code=code) for text, remedy, code in dict.fromkeys(problems)
+        CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.FAIL, text, remedy, code=code)
+        for text, remedy, code in dict.fromkeys(problems)
     )
 
 
-def check_worker(host: Host, node: Node) -> tuple[Finding, ...]:
+def check_worker_scheduling(host: Host, node: SchedulableNode) -> tuple[CheckFinding, ...]:
     """Without a phase file: a WARN for everything that would keep a `role: worker` phase off."""
     blocking = taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     problems = _describe_problems(host, node, blocking, "a phase with `role: worker`")
-    return tuple(Finding(NAME, host.name, Level.WARN, text, remedy, code=code) for text, remedy, code in problems)
+    return tuple(
+        CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.WARN, text, remedy, code=code)
+        for text, remedy, code in problems
+    )
 
 
 def _describe_problems(
-    host: Host, node: Node, blocking: Sequence[Taint], subject: str
+    host: Host, node: SchedulableNode, blocking: Sequence[Taint], subject: str
 ) -> Iterator[tuple[str, str, str]]:
     """Yield the text, remedy and code of each problem."""
     for taint in blocking:

@@ -5,13 +5,13 @@ etcd's member/snap directory is part of the live data and does not count.
 
 from collections.abc import Iterable
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.framing import counted
 from stressor.model import Host, Role
 from stressor.server_config import PRINT_SERVER_SETTINGS
 
 NAME = "snapshot"
-FRESH_S = 24 * 3600.0
+MAX_SNAPSHOT_AGE_S = 24 * 3600.0
 """RKE2 and k3s save one every 12 h by default, so this allows for one missed snapshot."""
 _FOLDERS = (
     "/var/lib/rancher/rke2/server/db/snapshots",
@@ -49,57 +49,66 @@ echo looked=yes
 _REMEDY = "etcdctl snapshot save /var/backups/etcd/now.db"
 
 
-def argv(host: Host) -> tuple[str, ...]:
+def build_command(host: Host) -> tuple[str, ...]:
     """List snapshot times in the usual and configured directories.
 
     An empty database gives a 20 KiB snapshot, so smaller files are ignored.
     """
-    named = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
-    has_etcd = Role.ETCD in host.roles or (named and Role.CONTROL_PLANE in host.roles)
+    has_etcd_settings = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
+    has_etcd = Role.ETCD in host.roles or (has_etcd_settings and Role.CONTROL_PLANE in host.roles)
     folders = _FOLDERS if has_etcd else ()
     return script_argv(NAME, PRINT_SERVER_SETTINGS + _SCRIPT, *folders)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN at worst: a missing snapshot makes recovery harder, but the run no less safe."""
     host, facts = reading.host, reading.facts
     if facts.one("skip") is not None:
-        return (Finding(NAME, host, Level.SKIP, "no etcd member of this cluster on this host"),)
+        return (CheckFinding(NAME, host, CheckLevel.SKIP, "no etcd member of this cluster on this host"),)
     now = counted(facts.one("now") or "")
     if facts.one("looked") is None or now is None:
-        return (unknown(NAME, host, Level.WARN, "snapshots could not be listed", _REMEDY, code="snapshot-unknown"),)
-    times = [at for at in map(counted, facts.all("at")) if at is not None]
+        return (
+            make_unknown_finding(
+                NAME, host, CheckLevel.WARN, "snapshots could not be listed", _REMEDY, code="snapshot-unknown"
+            ),
+        )
+    times = [mtime for mtime in map(counted, facts.all("at")) if mtime is not None]
     if not times:
         text = "no etcd snapshot in the usual folders"
-        return (Finding(NAME, host, Level.WARN, text, _REMEDY, code="snapshot-missing"),)
+        return (CheckFinding(NAME, host, CheckLevel.WARN, text, _REMEDY, code="snapshot-missing"),)
     age_s = now - max(times)
     if age_s < 0:
-        why = "the newest snapshot is dated in the future"
+        reason = "the newest snapshot is dated in the future"
         return (
-            unknown(
-                NAME, host, Level.WARN, why, "check the host's clock and the file times", code="snapshot-in-future"
+            make_unknown_finding(
+                NAME,
+                host,
+                CheckLevel.WARN,
+                reason,
+                "check the host's clock and the file times",
+                code="snapshot-in-future",
             ),
         )
     text = f"the newest of {len(times)} snapshots is {age_s / 3600:.1f} h old"
-    if age_s > FRESH_S:
-        text = f"{text} (limit {FRESH_S / 3600:g} h)"
-        return (Finding(NAME, host, Level.WARN, text, _REMEDY, code="snapshot-too-old"),)
-    return (Finding(NAME, host, Level.PASS, text),)
+    if age_s > MAX_SNAPSHOT_AGE_S:
+        text = f"{text} (limit {MAX_SNAPSHOT_AGE_S / 3600:g} h)"
+        return (CheckFinding(NAME, host, CheckLevel.WARN, text, _REMEDY, code="snapshot-too-old"),)
+    return (CheckFinding(NAME, host, CheckLevel.PASS, text),)
 
 
-def judge_cluster(
-    found: Iterable[Finding], taken_unix_s: float | None, now_unix_s: float, *, needed: bool
-) -> tuple[Finding, ...]:
+def check_cluster_snapshot(
+    host_findings: Iterable[CheckFinding], taken_unix_s: float | None, now_unix_s: float, *, needed: bool
+) -> tuple[CheckFinding, ...]:
     """Check the whole cluster: one recent snapshot, on a host or taken by stressor, is enough.
 
     `needed` means that the load can endanger etcd's data, which makes a missing snapshot a FAIL.
     """
-    levels = {finding.level for finding in found if finding.check == NAME}
+    levels = {finding.level for finding in host_findings if finding.check == NAME}
     age_s = None if taken_unix_s is None else now_unix_s - taken_unix_s
-    if age_s is not None and 0.0 <= age_s <= FRESH_S:
+    if age_s is not None and 0.0 <= age_s <= MAX_SNAPSHOT_AGE_S:
         text = f"stressor took a verified snapshot {age_s / 3600:.1f} h ago"
-        return (Finding(NAME, "", Level.PASS, text),)
-    if not needed or Level.PASS in levels:
+        return (CheckFinding(NAME, "", CheckLevel.PASS, text),)
+    if not needed or CheckLevel.PASS in levels:
         return ()
     text = "storage load needs an etcd snapshot from the last 24 h, and none was found"
-    return (Finding(NAME, "", Level.FAIL, text, "stressor etcd snapshot", code="snapshot-required"),)
+    return (CheckFinding(NAME, "", CheckLevel.FAIL, text, "stressor etcd snapshot", code="snapshot-required"),)

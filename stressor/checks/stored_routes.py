@@ -1,38 +1,47 @@
 from collections.abc import Mapping, Sequence
 
-from stressor.checks.base import Finding, Level
+from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.core.stored_hosts import KeepReason
 
-NAME = "lifeline"
-PASSED = Finding(NAME, "", Level.PASS, "the lifeline file has the routes of the inventory")
+LIFELINE_CHECK = "lifeline"
+LIFELINE_UP_TO_DATE = CheckFinding(
+    LIFELINE_CHECK, "", CheckLevel.PASS, "the lifeline file has the routes of the inventory"
+)
 
 
-def check_stored_routes(kept: Mapping[str, KeepReason], script_blockers: Sequence[str]) -> tuple[Finding, ...]:
+def check_stored_routes(retained: Mapping[str, KeepReason], script_blockers: Sequence[str]) -> tuple[CheckFinding, ...]:
     """Return a finding for each host whose inventory routes are not in the lifeline file or abort script."""
     script_text = "the abort script was not rewritten: this host's keys in known_hosts have changed"
     script_remedy = "correct known_hosts so that the login works, then run stressor preflight"
     return (
-        *(_describe_kept_host(host, reason) for host, reason in kept.items()),
+        *(_describe_retained_host(host, reason) for host, reason in retained.items()),
         *(
-            Finding(NAME, host, Level.FAIL, script_text, script_remedy, code="abort-script-outdated")
+            CheckFinding(
+                LIFELINE_CHECK, host, CheckLevel.FAIL, script_text, script_remedy, code="abort-script-outdated"
+            )
             for host in script_blockers
         ),
     )
 
 
-def _describe_kept_host(host: str, reason: KeepReason) -> Finding:
+def _describe_retained_host(host: str, reason: KeepReason) -> CheckFinding:
     if reason is KeepReason.OPEN_RUN:
         text = "the inventory has new routes, but an open run still uses the stored ones"
         remedy = (
             "wait for the run to end, or close it with stressor abort; "
             "if the cluster was rebuilt, move its lifeline file aside"
         )
-        return Finding(NAME, host, Level.FAIL, text, remedy, code="routes-used-by-open-run")
+        return CheckFinding(LIFELINE_CHECK, host, CheckLevel.FAIL, text, remedy, code="routes-used-by-open-run")
     if reason is KeepReason.LOGIN_FAILED:
         text = "a changed route could not be verified, so abort keeps using the previous routes"
         remedy = "correct the inventory, then run stressor preflight"
-        return Finding(NAME, host, Level.FAIL, text, remedy, code="changed-route-unverified")
+        return CheckFinding(LIFELINE_CHECK, host, CheckLevel.FAIL, text, remedy, code="changed-route-unverified")
     text = "no longer in the inventory, but kept until every inventory host can be reached"
-    return Finding(
-        NAME, host, Level.WARN, text, "fix the failed logins, then run stressor preflight", code="removed-host-retained"
+    return CheckFinding(
+        LIFELINE_CHECK,
+        host,
+        CheckLevel.WARN,
+        text,
+        "fix the failed logins, then run stressor preflight",
+        code="removed-host-retained",
     )

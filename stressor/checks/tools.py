@@ -1,12 +1,12 @@
 """Check for the programs that the guard and scrapes need on the host."""
 
-from stressor.checks.base import Finding, Level, Reading, script_argv, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
 from stressor.model import Host
 
 NAME = "tools"
-_MUST = ("sh", "mkfifo", "mkdir", "chmod", "rm", "rmdir")
+_REQUIRED = ("sh", "mkfifo", "mkdir", "chmod", "rm", "rmdir")
 """Arming (guard/arm.sh) fails without any of these."""
-_SHOULD = {
+_OPTIONAL = {
     "grep": "the scan is slow and may block",
     "timeout": "a stuck scan is never stopped",
     "setsid": "load that starts late may not be killed",
@@ -18,51 +18,65 @@ for tool; do command -v "$tool" >/dev/null 2>&1 && echo "have=$tool" || echo "la
 """
 
 
-def argv(host: Host) -> tuple[str, ...]:
-    return script_argv(NAME, _SCRIPT, *_MUST, *_SHOULD, *_SCRAPERS)
+def build_command(host: Host) -> tuple[str, ...]:
+    return script_argv(NAME, _SCRIPT, *_REQUIRED, *_OPTIONAL, *_SCRAPERS)
 
 
-def judge(reading: Reading) -> tuple[Finding, ...]:
+def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """FAIL for missing programs that arming needs, and WARN for missing optional ones."""
-    have = set(reading.facts.all("have"))
-    asked = have | set(reading.facts.all("lack"))
-    unread = [tool for tool in (*_MUST, *_SHOULD, *_SCRAPERS) if tool not in asked]
-    if unread:
-        why = f"{', '.join(unread)[:40]}"
+    installed = set(reading.facts.all("have"))
+    reported = installed | set(reading.facts.all("lack"))
+    unreported = [tool for tool in (*_REQUIRED, *_OPTIONAL, *_SCRAPERS) if tool not in reported]
+    if unreported:
+        reason = f"{', '.join(unreported)[:40]}"
         return (
-            unknown(NAME, reading.host, Level.FAIL, why, "run `command -v` for them on the host", code="tools-unknown"),
+            make_unknown_finding(
+                NAME,
+                reading.host,
+                CheckLevel.FAIL,
+                reason,
+                "run `command -v` for them on the host",
+                code="tools-unknown",
+            ),
         )
-    found = (*_needed(reading.host, have), *_useful(reading.host, have))
-    return found or (Finding(NAME, reading.host, Level.PASS, "all programs found"),)
+    findings = (*_check_required(reading.host, installed), *_check_optional(reading.host, installed))
+    return findings or (CheckFinding(NAME, reading.host, CheckLevel.PASS, "all programs found"),)
 
 
-def _needed(host: str, have: set[str]) -> tuple[Finding, ...]:
-    lacking = ", ".join(tool for tool in _MUST if tool not in have)
-    if not lacking:
+def _check_required(host: str, installed: set[str]) -> tuple[CheckFinding, ...]:
+    missing = ", ".join(tool for tool in _REQUIRED if tool not in installed)
+    if not missing:
         return ()
     return (
-        Finding(
+        CheckFinding(
             NAME,
             host,
-            Level.FAIL,
-            f"no {lacking}: the guard cannot be armed",
+            CheckLevel.FAIL,
+            f"no {missing}: the guard cannot be armed",
             "install coreutils",
             code="required-tool-missing",
         ),
     )
 
 
-def _useful(host: str, have: set[str]) -> tuple[Finding, ...]:
-    found = [
-        Finding(NAME, host, Level.WARN, f"no {tool}: {cost}", f"install {_package(tool)}", code="optional-tool-missing")
-        for tool, cost in _SHOULD.items()
-        if tool not in have
+def _check_optional(host: str, installed: set[str]) -> tuple[CheckFinding, ...]:
+    findings = [
+        CheckFinding(
+            NAME,
+            host,
+            CheckLevel.WARN,
+            f"no {tool}: {consequence}",
+            f"install {_get_package(tool)}",
+            code="optional-tool-missing",
+        )
+        for tool, consequence in _OPTIONAL.items()
+        if tool not in installed
     ]
-    if not have & set(_SCRAPERS):
+    if not installed & set(_SCRAPERS):
         text = "no curl, wget or bash: scrapes need SSH port forwarding"
-        found.append(Finding(NAME, host, Level.WARN, text, "install curl", code="http-client-missing"))
-    return tuple(found)
+        findings.append(CheckFinding(NAME, host, CheckLevel.WARN, text, "install curl", code="http-client-missing"))
+    return tuple(findings)
 
 
-def _package(tool: str) -> str:
+def _get_package(tool: str) -> str:
     return {"grep": "grep", "setsid": "util-linux"}.get(tool, "coreutils")

@@ -74,7 +74,7 @@ def require_usable_keys(asked: Asked, hosts: tuple[Host, ...]) -> None:
 
 def _find_key_problem(path: str) -> str | None:
     # Imported late to keep `abort --help` fast.
-    from stressor.checks.key_life import kind_of
+    from stressor.checks.key_life import parse_private_key_type
 
     try:
         with open(path, "rb") as file:
@@ -85,7 +85,7 @@ def _find_key_problem(path: str) -> str | None:
         return f"cannot use the key {path}: it is not a private key in OpenSSH or PEM format"
     if "-----END" not in text:
         return f"cannot use the key {path}: it has no END line; copy the whole file again"
-    kind = kind_of(text)
+    kind = parse_private_key_type(text)
     if kind is not None and kind.locked:
         return f"{path} has a passphrase, and stressor never prompts for one"
     return None

@@ -5,39 +5,45 @@ from typing import NoReturn
 import click
 
 from stressor.checks import sshd
-from stressor.checks.audit import commands, findings
-from stressor.checks.base import Finding, Level, repeated, worst
+from stressor.checks.audit import build_audit_commands, evaluate_audit_outputs
+from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems
 from stressor.cli.answers import read
 from stressor.engine.node_config import NodeCheck
 from stressor.engine.played import told
-from stressor.engine.preflight import HANDSHAKES, SESSIONS
+from stressor.engine.preflight import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS
 from stressor.errors import ExitCode
 from stressor.model import Transport
 from stressor.remote.base import Completed, Unreachable
-from stressor.report.preflight import finding_lines
+from stressor.report.preflight import render_finding
 
-LOAD = sshd.Load(HANDSHAKES, SESSIONS[Transport.PARAMIKO])
-MORE = (NodeCheck(),)
-_NOT_ASKED = "Not checked: logins, the guard, the clock, the API. Run stressor preflight for those."
+AUDIT_SSHD_DEMAND = sshd.SshdDemand(CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS[Transport.PARAMIKO])
+AUDIT_EXTRA_CHECKS = (NodeCheck(),)
+_NOT_CHECKED_NOTE = "Not checked: logins, the guard, the clock, the API. Run stressor preflight for those."
 
 
-def print_scripts() -> NoReturn:
+def print_audit_commands() -> NoReturn:
     """Print the commands for playbooks/host-audit.yml as JSON and exit."""
-    click.echo(json.dumps(commands(MORE), indent=1))
+    click.echo(json.dumps(build_audit_commands(AUDIT_EXTRA_CHECKS), indent=1))
     sys.exit(0)
 
 
-def judge(path: str) -> NoReturn:
+def report_audit(path: str) -> NoReturn:
     """Print the problems in the playbook's output at `path` (-: stdin). Exits 3 on any FAIL; raises ConfigError."""
-    answers = read(path, told)
-    found = list[Finding]()
-    for host, own in answers.items():
-        texts = {name: one.stdout.decode("utf-8", "replace") for name, one in own.items() if isinstance(one, Completed)}
-        lost = [one.detail for one in own.values() if isinstance(one, Unreachable)]
-        found += findings(host, texts, "; ".join(dict.fromkeys(lost))[:200], LOAD, MORE)
-    for finding in repeated(found):
-        click.echo("\n".join(finding_lines(finding)))
-    verdict = worst(found)
-    click.echo(f"VERDICT  {verdict.upper()}: {len(answers)} hosts, {len(found)} findings")
-    click.echo(f"         {_NOT_ASKED}")
-    sys.exit(int(ExitCode.REFUSED if verdict is Level.FAIL else ExitCode.PASS))
+    outputs = read(path, told)
+    all_findings = list[CheckFinding]()
+    for host, outcomes in outputs.items():
+        texts = {
+            name: outcome.stdout.decode("utf-8", "replace")
+            for name, outcome in outcomes.items()
+            if isinstance(outcome, Completed)
+        }
+        errors = [outcome.detail for outcome in outcomes.values() if isinstance(outcome, Unreachable)]
+        all_findings += evaluate_audit_outputs(
+            host, texts, "; ".join(dict.fromkeys(errors))[:200], AUDIT_SSHD_DEMAND, AUDIT_EXTRA_CHECKS
+        )
+    for finding in select_problems(all_findings):
+        click.echo("\n".join(render_finding(finding)))
+    verdict = get_worst_level(all_findings)
+    click.echo(f"VERDICT  {verdict.upper()}: {len(outputs)} hosts, {len(all_findings)} findings")
+    click.echo(f"         {_NOT_CHECKED_NOTE}")
+    sys.exit(int(ExitCode.REFUSED if verdict is CheckLevel.FAIL else ExitCode.PASS))

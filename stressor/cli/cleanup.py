@@ -91,7 +91,7 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
 
 def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
     """List what would be removed. API errors propagate, because an empty list would read as clean."""
-    found = open_cluster_of(entry).leftovers(entry.run, deadline_s=timeout)
+    found = open_cluster_of(entry).list_leftovers(entry.run, deadline_s=timeout)
     objects = [f"{one.kind} {one.namespace}/{one.name}".replace(" /", " ") for one in found]
     next_command = f"stressor cleanup --run {entry.run}"
     if output == "json":
@@ -139,9 +139,9 @@ def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: b
     log.info("api cleaned", deleted=deleted, left=left)
     hosts = read(path_of(state_dir(os.environ), cluster)).hosts
     # Imported late to keep `cleanup --suspend`, which abort calls, fast.
-    from stressor.cli.hosted import remove_keys
+    from stressor.cli.hosted import remove_leftover_keys
 
-    keys = remove_keys(entry.run, Path(entry.journal_path), hosts)
+    keys = remove_leftover_keys(entry.run, Path(entry.journal_path), hosts)
     return Outcome(cluster, entry.run, troubles, deleted, (*left, *keys))
 
 
@@ -176,7 +176,7 @@ def _require_same(cluster: str, kube: Kube) -> None:
     state = state_dir(os.environ)
     if (known := known_uid(state, cluster)) is None:
         return
-    if (uid := kube.cluster_uid(deadline_s=API_DEADLINE_S)) != known:
+    if (uid := kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) != known:
         gone = f"if that cluster no longer exists, remove {file_of(state, cluster)}"
         raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {known}; {gone}")
 
@@ -193,14 +193,14 @@ def _delete(cluster: str, entry: RunEntry, timeout: float, keep_lock: bool) -> t
     try:
         kube = open_cluster_of(entry)
         deletion = kube.delete_run(entry.run, deadline_s=timeout)
-        if not deletion.found:
+        if not deletion.object_count:
             _require_same(cluster, kube)
         if not keep_lock:
             _unlock(kube, entry.run)
     except (ConfigError, KubeError) as error:
         return None, (f"API objects: {error}",)
-    left = tuple(f"{o.kind} {o.namespace}/{o.name} {o.detail}" for o in deletion.left)
-    return deletion.found, left
+    left = tuple(f"{o.kind} {o.namespace}/{o.name} {o.detail}" for o in deletion.remaining)
+    return deletion.object_count, left
 
 
 def as_text(outcome: Outcome) -> str:

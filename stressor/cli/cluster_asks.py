@@ -22,48 +22,48 @@ from stressor.checks import (
     scheduling,
     storage_class,
 )
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.cli import demand
 from stressor.cli.clusters import login_for
 from stressor.cli.server_checks import list_pod_placements
 from stressor.cli.setups import Notebook
 from stressor.core.api_load import asks_api_servers
-from stressor.core.nodes import nodes_of
+from stressor.core.nodes import match_nodes
 from stressor.core.quorum import etcd_hosts
 from stressor.engine.startups import free
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import calico
-from stressor.kube.base import AccessQuestion, DryRun, Kube, KubeRefused, NodeFacts
-from stressor.kube.client import connect
+from stressor.kube.base import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
+from stressor.kube.client import connect_cluster
 from stressor.model import Inventory, Plan, Role
 from stressor.workloads import network
 from stressor.workloads.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
 
 API_DEADLINE_S = 5.0
-AT_ONCE = 12
-STAND_IN = "default"
+MAX_CONCURRENT_CHECKS = 12
+DRY_RUN_NAMESPACE = "default"
 """Namespace for Job dry runs, because the run's namespace does not exist yet."""
-ROOM = f"{quotas.NAME}: room"
+NODE_CAPACITY_QUERY = f"{quotas.QUOTA_CHECK}: room"
 """A separate query of the quota check, which works even if quotas cannot be listed."""
 OPENSHIFT_QUOTAS = "quota.openshift.io"
-NAMES = (
-    access_path.NAME,
+API_CHECK_NAMES = (
+    access_path.ACCESS_PATH_CHECK,
     pin.NAME,
     cluster.NODES,
-    scheduling.NAME,
-    rbac.NAME,
-    failure_domain.NAME,
-    images.NAME,
-    leftover_runs.NAME,
-    storage_class.NAME,
-    quotas.NAME,
-    admission.NAME,
+    scheduling.SCHEDULING_CHECK,
+    rbac.RBAC_CHECK,
+    failure_domain.FAILURE_DOMAIN_CHECK,
+    images.IMAGES_CHECK,
+    leftover_runs.LEFTOVER_RUNS_CHECK,
+    storage_class.STORAGE_CLASS_CHECK,
+    quotas.QUOTA_CHECK,
+    admission.ADMISSION_CHECK,
 )
-_REMEDY = "check stressor_kubeconfig, the context and the server"
+_KUBECONFIG_REMEDY = "check stressor_kubeconfig, the context and the server"
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterAsks:
+class ClusterChecker:
     """Runs the API checks for which `is_selected` is true.
 
     `notebook` records the images of system pods. `known_uid` is the cluster UID from the first contact.
@@ -71,272 +71,289 @@ class ClusterAsks:
 
     inventory: Inventory
     plan: Plan | None
-    wants: Callable[[str], bool]
+    is_selected: Callable[[str], bool]
     notebook: Notebook | None = None
     known_uid: str | None = None
 
-    def findings(self) -> tuple[Finding, ...]:
+    def run(self) -> tuple[CheckFinding, ...]:
         """Connect and run the selected checks. API errors become findings."""
         try:
             login = login_for(self.inventory)
             server = str(login.cluster.get("server", ""))
-            kube = connect(login)
+            kube = connect_cluster(login)
         except (ConfigError, KubeError) as error:
-            return (unknown(pin.NAME, "", Level.FAIL, str(error), _REMEDY, code="kubeconfig-unusable"),)
-        return (*self._by_name(access_path.NAME, server), *self.of(kube))
+            return (
+                make_unknown_finding(
+                    pin.NAME, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="kubeconfig-unusable"
+                ),
+            )
+        return (*self._check_access_path(access_path.ACCESS_PATH_CHECK, server), *self.check_cluster(kube))
 
-    def of(self, kube: Kube) -> tuple[Finding, ...]:
+    def check_cluster(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the selected checks against `kube`."""
         try:
-            uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
+            uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
         except KubeError as error:
-            return (_no_answer(error), *self._unasked())
+            return (_report_unreadable_uid(error), *self._report_skipped())
         pinned = pin.judge(uid, self.inventory.cluster_uid, known=self.known_uid)
-        if pinned[0].level is Level.FAIL:
-            return (*pinned, *self._unasked())
-        return (*(pinned if self.wants(pin.NAME) else ()), *self._rest(kube))
+        if pinned[0].level is CheckLevel.FAIL:
+            return (*pinned, *self._report_skipped())
+        return (*(pinned if self.is_selected(pin.NAME) else ()), *self._run_remaining_checks(kube))
 
-    def _by_name(self, name: str, server: str) -> tuple[Finding, ...]:
-        return access_path.judge(server) if self.wants(name) else ()
+    def _check_access_path(self, name: str, server: str) -> tuple[CheckFinding, ...]:
+        return access_path.check_api_access_path(server) if self.is_selected(name) else ()
 
-    def _unasked(self) -> tuple[Finding, ...]:
+    def _report_skipped(self) -> tuple[CheckFinding, ...]:
         text = f"the other API checks were skipped: see {pin.NAME}"
-        return (Finding("api", "", Level.SKIP, text),)
+        return (CheckFinding("api", "", CheckLevel.SKIP, text),)
 
-    def _rest(self, kube: Kube) -> tuple[Finding, ...]:
+    def _run_remaining_checks(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the remaining checks concurrently."""
-        asks: Mapping[str, Callable[[Kube], tuple[Finding, ...]]] = {
-            cluster.NODES: self._nodes,
-            scheduling.NAME: self._check_scheduling,
-            rbac.NAME: self._access,
-            failure_domain.NAME: self._domains,
-            images.NAME: self._images,
-            leftover_runs.NAME: self._leftovers,
-            storage_class.NAME: self._classes,
-            quotas.NAME: self._quotas,
-            ROOM: self._room,
-            admission.NAME: self._admission,
+        checks: Mapping[str, Callable[[Kube], tuple[CheckFinding, ...]]] = {
+            cluster.NODES: self._check_nodes,
+            scheduling.SCHEDULING_CHECK: self._check_scheduling,
+            rbac.RBAC_CHECK: self._check_rbac,
+            failure_domain.FAILURE_DOMAIN_CHECK: self._check_failure_domains,
+            images.IMAGES_CHECK: self._check_images,
+            leftover_runs.LEFTOVER_RUNS_CHECK: self._check_leftovers,
+            storage_class.STORAGE_CLASS_CHECK: self._check_storage_classes,
+            quotas.QUOTA_CHECK: self._check_quotas,
+            NODE_CAPACITY_QUERY: self._check_node_capacity,
+            admission.ADMISSION_CHECK: self._check_admission,
         }
-        wanted = [name for name in asks if self.wants(quotas.NAME if name == ROOM else name)]
-        with ThreadPoolExecutor(max_workers=AT_ONCE, thread_name_prefix="api") as pool:
-            found = pool.map(lambda name: _guarded(name, asks[name], kube), wanted)
-            return tuple(finding for findings in found for finding in findings)
+        selected = [
+            name for name in checks if self.is_selected(quotas.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name)
+        ]
+        with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="api") as pool:
+            results = pool.map(lambda name: _run_check(name, checks[name], kube), selected)
+            return tuple(finding for findings in results for finding in findings)
 
-    def _nodes(self, kube: Kube) -> tuple[Finding, ...]:
-        nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+    def _check_nodes(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         members = (cluster.Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
         return cluster.judge_nodes(self.inventory, tuple(members))
 
-    def _check_scheduling(self, kube: Kube) -> tuple[Finding, ...]:
+    def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check the plan's nodes or, without a plan, the workers."""
-        nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         if self.plan is None:
-            workers = nodes_of(self.inventory.with_role(Role.WORKER), nodes).items()
-            results = [scheduling.check_worker(self.inventory.host(h), n) for h, n in workers]
+            workers = match_nodes(self.inventory.with_role(Role.WORKER), nodes).items()
+            results = [scheduling.check_worker_scheduling(self.inventory.host(h), n) for h, n in workers]
         else:
             placements = list_pod_placements(self.plan, self.inventory, nodes)
-            results = [scheduling.check_steps(*placement) for placement in placements]
+            results = [scheduling.check_step_scheduling(*placement) for placement in placements]
         if not results:
-            return (Finding(scheduling.NAME, "", Level.SKIP, "no node would run load pods"),)
-        passed = Finding(scheduling.NAME, "", Level.PASS, "no taint or cordon blocks the load pods")
+            return (CheckFinding(scheduling.SCHEDULING_CHECK, "", CheckLevel.SKIP, "no node would run load pods"),)
+        passed = CheckFinding(
+            scheduling.SCHEDULING_CHECK, "", CheckLevel.PASS, "no taint or cordon blocks the load pods"
+        )
         return tuple(finding for findings in results for finding in findings) or (passed,)
 
-    def _access(self, kube: Kube) -> tuple[Finding, ...]:
-        plan, groups = self.plan, kube.api_groups(deadline_s=API_DEADLINE_S)
+    def _check_rbac(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        plan, groups = self.plan, kube.list_api_groups(deadline_s=API_DEADLINE_S)
         kinds = () if plan is None else [step.kind for step in plan.steps]
-        wanted = rbac.needed(
+        permissions = rbac.list_run_permissions(
             "" if plan is None else plan.namespace,
-            storage_class=plan is not None and bool(demand.storage_classes(plan)),
+            storage_class=plan is not None and bool(demand.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTAS in groups,
-            calico=calico.GROUP in groups and network.KIND in kinds,
+            calico=calico.CALICO_GROUP in groups and network.KIND in kinds,
             api_load=plan is not None and any(map(asks_api_servers, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
         )
-        answers = kube.may(tuple(map(_question, wanted)), deadline_s=API_DEADLINE_S)
-        return rbac.judge(
+        results = kube.review_access(tuple(map(_to_access_query, permissions)), deadline_s=API_DEADLINE_S)
+        return rbac.check_permissions(
             tuple(
-                rbac.Answered(need, answer.allowed, answer.reason) for need, answer in zip(wanted, answers, strict=True)
+                rbac.PermissionResult(permission, result.allowed, result.reason)
+                for permission, result in zip(permissions, results, strict=True)
             )
         )
 
-    def _domains(self, kube: Kube) -> tuple[Finding, ...]:
-        all_nodes = kube.nodes(deadline_s=API_DEADLINE_S)
-        workers = nodes_of(self.inventory.with_role(Role.WORKER), all_nodes)
+    def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        all_nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+        workers = match_nodes(self.inventory.with_role(Role.WORKER), all_nodes)
         names = {node.name: host for host, node in workers.items()}
         nodes = tuple(
-            failure_domain.Node(node.name, node.taints, node.unschedulable, names.get(node.name, ""))
+            failure_domain.ControlPlaneNode(node.name, node.taints, node.unschedulable, names.get(node.name, ""))
             for node in all_nodes
             if node.control_plane
         )
         is_external = bool(self.inventory.with_role(Role.ETCD))
         control_plane = self.inventory.with_role(Role.CONTROL_PLANE)
         voters = etcd_hosts(self.inventory.hosts) if is_external else control_plane
-        return failure_domain.judge(voters, nodes)
+        return failure_domain.check_failure_domains(voters, nodes)
 
-    def _images(self, kube: Kube) -> tuple[Finding, ...]:
+    def _check_images(self, kube: Kube) -> tuple[CheckFinding, ...]:
         image = self.inventory.load_image if self.plan is None else self.plan.image
         if image is None:
-            return (Finding(images.NAME, "", Level.SKIP, "no load image is configured"),)
-        if self.plan is not None and not demand.steps_of(self.plan):
-            return (Finding(images.NAME, "", Level.SKIP, "the plan creates no pods"),)
-        hosts = {node.name: host for host, node in self._load_nodes(kube)}
+            return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "no load image is configured"),)
+        if self.plan is not None and not demand.list_step_demands(self.plan):
+            return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "the plan creates no pods"),)
+        hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
         listed = tuple(
-            images.NodeImages(hosts[one.node], one.node, one.names, one.listed)
-            for one in kube.node_images(deadline_s=API_DEADLINE_S)
-            if one.node in hosts
+            images.LoadNodeImages(hosts[node_images.node], node_images.node, node_images.names, node_images.listed)
+            for node_images in kube.list_node_images(deadline_s=API_DEADLINE_S)
+            if node_images.node in hosts
         )
-        findings = images.judge(image, IMAGE_PULL_POLICY, listed)
+        findings = images.check_images(image, IMAGE_PULL_POLICY, listed)
         workers = {host.name for host in self.inventory.with_role(Role.WORKER)}
         if self.plan is not None or not workers:
             return findings
         # Only some suites place pods on the control plane, so a missing image there is a warning.
         return tuple(
-            replace(finding, level=Level.WARN)
-            if finding.level is Level.FAIL and finding.host and finding.host not in workers
+            replace(finding, level=CheckLevel.WARN)
+            if finding.level is CheckLevel.FAIL and finding.host and finding.host not in workers
             else finding
             for finding in findings
         )
 
-    def _leftovers(self, kube: Kube) -> tuple[Finding, ...]:
-        return leftover_runs.judge(
+    def _check_leftovers(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        return leftover_runs.check_leftover_runs(
             tuple(
-                leftover_runs.Left(
-                    one.name,
-                    one.run,
-                    one.live_jobs,
-                    one.terminating_since,
-                    one.finalizers,
-                    one.conditions,
+                leftover_runs.LeftoverNamespace(
+                    namespace.name,
+                    namespace.run,
+                    namespace.live_jobs,
+                    namespace.terminating_since,
+                    namespace.finalizers,
+                    namespace.conditions,
                 )
-                for one in kube.run_namespaces(deadline_s=API_DEADLINE_S)
+                for namespace in kube.list_run_namespaces(deadline_s=API_DEADLINE_S)
             )
         )
 
-    def _classes(self, kube: Kube) -> tuple[Finding, ...]:
+    def _check_storage_classes(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Permission to list StorageClasses is required only if a phase uses one."""
-        wanted = () if self.plan is None else demand.storage_classes(self.plan)
+        requested = () if self.plan is None else demand.list_required_storage_classes(self.plan)
         try:
-            found = kube.storage_classes(deadline_s=API_DEADLINE_S)
+            listed = kube.list_storage_classes(deadline_s=API_DEADLINE_S)
         except KubeRefused:
-            if wanted:
+            if requested:
                 raise
-            return storage_class.judge((), None)
+            return storage_class.check_storage_classes((), None)
         classes = tuple(
-            storage_class.StorageClass(one.name, one.provisioner, one.binding, one.reclaim, one.default)
-            for one in found
+            storage_class.StorageClass(item.name, item.provisioner, item.binding, item.reclaim, item.default)
+            for item in listed
         )
-        return storage_class.judge(wanted, classes)
+        return storage_class.check_storage_classes(requested, classes)
 
-    def _quotas(self, kube: Kube) -> tuple[Finding, ...]:
+    def _check_quotas(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check quotas and limit ranges. Missing permission to list them is a warning."""
         if self.plan is None:
-            return quotas.judge((), (), (), own="")
+            return quotas.check_quotas((), (), (), run_namespace="")
         try:
-            return self._quotas_of(self.plan, kube)
+            return self._check_plan_quotas(self.plan, kube)
         except KubeRefused as error:
-            return quotas.unread(str(error))
+            return quotas.report_unreadable_quotas(str(error))
 
-    def _quotas_of(self, plan: Plan, kube: Kube) -> tuple[Finding, ...]:
-        labels = _labels(demand.manifests(plan, STAND_IN, {})[0])
-        found = (
-            *kube.quotas(deadline_s=API_DEADLINE_S),
-            *kube.cluster_quotas(labels, deadline_s=API_DEADLINE_S),
+    def _check_plan_quotas(self, plan: Plan, kube: Kube) -> tuple[CheckFinding, ...]:
+        labels = _get_manifest_labels(demand.build_dry_run_manifests(plan, DRY_RUN_NAMESPACE, {})[0])
+        all_quotas = (
+            *kube.list_quotas(deadline_s=API_DEADLINE_S),
+            *kube.list_cluster_quotas(labels, deadline_s=API_DEADLINE_S),
         )
         ranges = tuple(
             quotas.LimitRange(
-                one.namespace,
-                one.name,
-                tuple(quotas.Limit(i.kind, i.most, i.least, i.most_ratio) for i in one.limits),
+                limit_range.namespace,
+                limit_range.name,
+                tuple(quotas.LimitRangeItem(i.kind, i.maximum, i.minimum, i.max_ratio) for i in limit_range.limits),
             )
-            for one in kube.limit_ranges(deadline_s=API_DEADLINE_S)
+            for limit_range in kube.list_limit_ranges(deadline_s=API_DEADLINE_S)
         )
-        limits = tuple(quotas.Quota(q.namespace, q.name, q.hard, q.used, q.scopes) for q in found)
-        return quotas.judge(demand.steps_of(plan), limits, ranges, own=plan.namespace)
+        limits = tuple(quotas.Quota(q.namespace, q.name, q.hard, q.used, q.scopes) for q in all_quotas)
+        return quotas.check_quotas(demand.list_step_demands(plan), limits, ranges, run_namespace=plan.namespace)
 
-    def _room(self, kube: Kube) -> tuple[Finding, ...]:
+    def _check_node_capacity(self, kube: Kube) -> tuple[CheckFinding, ...]:
         if self.plan is None:
             return ()
-        return quotas.judge_room(demand.steps_of(self.plan), self._rooms(kube))
+        return quotas.check_node_capacity(demand.list_step_demands(self.plan), self._read_node_capacities(kube))
 
-    def _rooms(self, kube: Kube) -> tuple[quotas.Room, ...]:
-        asked = {one.node: one for one in kube.node_requests(deadline_s=API_DEADLINE_S)}
+    def _read_node_capacities(self, kube: Kube) -> tuple[quotas.NodeCapacity, ...]:
+        requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
         if self.notebook is not None:
-            self.notebook.note_images(asked.values())
+            self.notebook.note_images(requests.values())
         return tuple(
-            quotas.Room(
+            quotas.NodeCapacity(
                 host,
                 node.name,
                 node.cpu_cores,
                 node.memory_bytes,
                 # A node without unfinished pods has no entry, and no requests.
-                asked[node.name].cpu_cores if node.name in asked else 0.0,
-                asked[node.name].memory_bytes if node.name in asked else 0.0,
-                free(node, asked.get(node.name)),
+                requests[node.name].cpu_cores if node.name in requests else 0.0,
+                requests[node.name].memory_bytes if node.name in requests else 0.0,
+                free(node, requests.get(node.name)),
             )
-            for host, node in self._load_nodes(kube)
+            for host, node in self._list_load_nodes(kube)
         )
 
-    def _admission(self, kube: Kube) -> tuple[Finding, ...]:
+    def _check_admission(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Dry-run the run's namespace and one Job per step."""
         if self.plan is None:
             text = "no phase file given, so no dry run was made"
-            return (Finding(admission.NAME, "", Level.SKIP, text),)
-        taints = {host: node.taints for host, node in self._load_nodes(kube)}
-        tried = demand.manifests(self.plan, STAND_IN, taints)
-        answers = kube.dry_run(tried, deadline_s=API_DEADLINE_S)
-        return admission.judge(_labels(tried[0])[ENFORCE_LABEL], tuple(map(_trial, answers)))
+            return (CheckFinding(admission.ADMISSION_CHECK, "", CheckLevel.SKIP, text),)
+        taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
+        manifests = demand.build_dry_run_manifests(self.plan, DRY_RUN_NAMESPACE, taints)
+        results = kube.dry_run(manifests, deadline_s=API_DEADLINE_S)
+        return admission.check_admission(
+            _get_manifest_labels(manifests[0])[ENFORCE_LABEL], tuple(map(_to_admission_dry_run, results))
+        )
 
-    def _load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
+    def _list_load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
         """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""
         hosts = self.inventory.hosts
         if self.plan is not None:
-            names = {name for step in demand.steps_of(self.plan) for name in step.nodes}
+            names = {name for step in demand.list_step_demands(self.plan) for name in step.nodes}
             hosts = tuple(host for host in self.inventory.hosts if host.name in names)
-        return tuple(nodes_of(hosts, kube.nodes(deadline_s=API_DEADLINE_S)).items())
+        return tuple(match_nodes(hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)).items())
 
 
-def _no_answer(error: KubeError) -> Finding:
+def _report_unreadable_uid(error: KubeError) -> CheckFinding:
     """Report that the cluster UID could not be read."""
     refused = isinstance(error, KubeRefused) and error.status == HTTPStatus.UNAUTHORIZED
-    remedy = "the token or certificate is expired or invalid: log in again" if refused else _REMEDY
+    remedy = "the token or certificate is expired or invalid: log in again" if refused else _KUBECONFIG_REMEDY
     code = "api-unauthorized" if refused else "api-unreachable"
-    return unknown(pin.NAME, "", Level.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code)
-
-
-def _guarded(name: str, ask: Callable[[Kube], tuple[Finding, ...]], kube: Kube) -> tuple[Finding, ...]:
-    try:
-        return ask(kube)
-    except KubeError as error:
-        check = quotas.NAME if name == ROOM else name
-        return (unknown(check, "", Level.FAIL, str(error), _REMEDY, code="api-request-failed"),)
-
-
-def _question(wanted: rbac.Need) -> AccessQuestion:
-    return AccessQuestion(
-        verb=wanted.verb,
-        resource=wanted.resource,
-        group=wanted.group,
-        subresource=wanted.subresource,
-        namespace=wanted.namespace,
-        name=wanted.name,
+    return make_unknown_finding(
+        pin.NAME, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
     )
 
 
-def _labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
+def _run_check(
+    name: str, run_check: Callable[[Kube], tuple[CheckFinding, ...]], kube: Kube
+) -> tuple[CheckFinding, ...]:
+    try:
+        return run_check(kube)
+    except KubeError as error:
+        check = quotas.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name
+        return (
+            make_unknown_finding(check, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="api-request-failed"),
+        )
+
+
+def _to_access_query(permission: rbac.Permission) -> AccessQuery:
+    return AccessQuery(
+        verb=permission.verb,
+        resource=permission.resource,
+        group=permission.group,
+        subresource=permission.subresource,
+        namespace=permission.namespace,
+        name=permission.name,
+    )
+
+
+def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
     metadata = manifest["metadata"]
     assert isinstance(metadata, Mapping)
     labels: Mapping[str, str] = metadata["labels"]
     return labels
 
 
-def _trial(answer: DryRun) -> admission.Trial:
-    return admission.Trial(
-        kind=answer.kind,
-        namespace=answer.namespace,
-        name=answer.name,
-        accepted=answer.accepted,
-        message=answer.message,
-        warnings=answer.warnings,
-        security_level=answer.labels.get(ENFORCE_LABEL),
-        stand_in=answer.namespace == STAND_IN,
+def _to_admission_dry_run(result: DryRunResult) -> admission.AdmissionDryRun:
+    return admission.AdmissionDryRun(
+        kind=result.kind,
+        namespace=result.namespace,
+        name=result.name,
+        accepted=result.accepted,
+        message=result.message,
+        warnings=result.warnings,
+        security_level=result.labels.get(ENFORCE_LABEL),
+        in_substitute_namespace=result.namespace == DRY_RUN_NAMESPACE,
     )

@@ -3,10 +3,10 @@
 import os
 
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.kube.base import Kube
-from stressor.kube.client import connect
-from stressor.kube.login import Login
+from stressor.kube.client import connect_cluster
+from stressor.kube.login import KubeLogin
 from stressor.lifeline import RunEntry
 from stressor.model import Inventory
 
@@ -16,17 +16,17 @@ def kubeconfig_for(inventory: Inventory) -> Kubeconfig:
     return load_kubeconfig(inventory.kubeconfig_path, os.environ, context=inventory.context)
 
 
-def login_for(inventory: Inventory) -> Login:
+def login_for(inventory: Inventory) -> KubeLogin:
     """Raises ConfigError."""
-    return login_of(kubeconfig_for(inventory))
+    return build_login(kubeconfig_for(inventory))
 
 
 def open_cluster(inventory: Inventory) -> Kube:
     """Create an API client without sending a request. Raises ConfigError or KubeError."""
-    return connect(login_for(inventory))
+    return connect_cluster(login_for(inventory))
 
 
 def open_cluster_of(entry: RunEntry) -> Kube:
     """Create a client for the cluster that a run used, whatever the current context. Raises as `open_cluster`."""
     env = {**os.environ, "KUBECONFIG": entry.kubeconfig_path or os.environ.get("KUBECONFIG", "")}
-    return connect(login_of(load_kubeconfig(None, env, context=entry.context)))
+    return connect_cluster(build_login(load_kubeconfig(None, env, context=entry.context)))

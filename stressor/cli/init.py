@@ -42,7 +42,7 @@ from stressor.config.draft_trust import describe_authorities, with_trust
 from stressor.config.draft_values import absolute, cluster_name, readable
 from stressor.errors import ConfigError, ExitCode
 from stressor.kube.base import Kube
-from stressor.kube.login import Login
+from stressor.kube.login import KubeLogin
 from stressor.playbooks import find_ansible
 from stressor.report.lines import ascii_only
 
@@ -174,11 +174,11 @@ def publish(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
     return tuple(made)
 
 
-def _connect(login: Login) -> Kube:
+def _connect(login: KubeLogin) -> Kube:
     # Imported lazily: importing urllib3 opens a socket, and --offline must open none.
-    from stressor.kube.client import connect
+    from stressor.kube.client import connect_cluster
 
-    return connect(login)
+    return connect_cluster(login)
 
 
 def _login(asked: Asked, env: Mapping[str, str]) -> Mapping[str, object]:

@@ -18,12 +18,12 @@ from stressor.config.draft_trust import KnownHosts
 from stressor.config.draft_values import readable
 from stressor.config.hostlist import Described, describe_ambiguous_users, parse_hosts
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.config.values import cluster_uid
 from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube, NodeFacts
-from stressor.kube.login import Login
+from stressor.kube.login import KubeLogin
 from stressor.lifeline import state_dir
 
 API_DEADLINE_S = 10.0
@@ -31,7 +31,7 @@ API_DEADLINE_S = 10.0
 
 _GLOBAL_KNOWN_HOSTS = "/etc/ssh/ssh_known_hosts"
 
-OpenApi = Callable[[Login], Kube]
+OpenApi = Callable[[KubeLogin], Kube]
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,15 +226,15 @@ def _answers(kubeconfig: Kubeconfig, open_api: OpenApi) -> Api:
     uid: str | None = None
     nodes: tuple[NodeFacts, ...] | None = None
     try:
-        kube = open_api(login_of(kubeconfig))
+        kube = open_api(build_login(kubeconfig))
     except (ConfigError, KubeError) as error:
         return Api(kubeconfig, problem=f"the API request failed ({error})")
     try:
-        nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
     except KubeError as error:
         problems.append(f"the API request failed ({error})")
     try:
-        uid = cluster_uid(kube.cluster_uid(deadline_s=API_DEADLINE_S))
+        uid = cluster_uid(kube.get_cluster_uid(deadline_s=API_DEADLINE_S))
     except (KubeError, ValueError) as error:
         problems.append(f"the API request failed ({error})")
     return Api(kubeconfig, nodes, uid, "; ".join(dict.fromkeys(problems)))

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from stressor.checks.storage_class import NO_PROVISIONER
 from stressor.cli.clusters import open_cluster
-from stressor.cli.planning import storage_kinds
+from stressor.cli.planning import list_storage_kinds
 from stressor.core import backing, placement
 from stressor.engine import backing as storage
 from stressor.engine.storage import read_etcd_mounts, read_load_mounts
@@ -17,21 +17,21 @@ from stressor.probes.csi import CsiVolume, made_volume, rbd_volume
 from stressor.remote.connect import connect_any as connect
 from stressor.workloads import workload
 
-KUBELET_PODS = "/var/lib/kubelet"
-API_DEADLINE_S = 5.0
+KUBELET_DIR = "/var/lib/kubelet"
+STORAGE_API_DEADLINE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Isolation:
+class IsolationResult:
     """The comparison of each load location with each etcd, and the resulting decision."""
 
     pairs: tuple[placement.Finding, ...]
-    judgement: placement.Judgement
+    decision: placement.Judgement
 
 
-def storage_load(suite: Suite) -> tuple[placement.Place, ...]:
+def list_load_locations(suite: Suite) -> tuple[placement.Place, ...]:
     """List the locations that the suite's storage load writes to."""
-    kinds = storage_kinds()
+    kinds = list_storage_kinds()
     return tuple(
         placement.Place(node, needs.host_path, needs.storage_class)
         for phase in suite.phases
@@ -42,59 +42,64 @@ def storage_load(suite: Suite) -> tuple[placement.Place, ...]:
     )
 
 
-def possible_load(inventory: Inventory) -> tuple[placement.Place, ...]:
+def list_possible_load_locations(inventory: Inventory) -> tuple[placement.Place, ...]:
     """List where storage load could write: each load node's scratch directory, or else the kubelet's."""
     nodes = (h for h in inventory.hosts if h.roles & {Role.WORKER, Role.CONTROL_PLANE})
     return tuple(placement.Place(host.name, host.scratch_dir) for host in nodes)
 
 
-def ask(load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason: str | None) -> Isolation:
+def query_storage_isolation(
+    load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason: str | None
+) -> IsolationResult:
     """Compare load and etcd storage, using SSH and any configured storage backend. Unreadable facts are unknown."""
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
-        behind = pool.submit(_storage, load, inventory)
+        backends = pool.submit(_query_backends, load, inventory)
         pairs = backing.compare(
-            read_load_mounts(_kubelet(load), inventory.hosts, connect),
+            read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect),
             read_etcd_mounts(placement.etcd_places(inventory), inventory.hosts, connect),
-            behind.result(),
+            backends.result(),
         )
-    judgement = placement.judge(pairs, inventory, unknown_reason=unknown_reason)
-    return Isolation(pairs, judgement)
+    decision = placement.judge(pairs, inventory, unknown_reason=unknown_reason)
+    return IsolationResult(pairs, decision)
 
 
-def volumes(names: Iterable[str], kube: Kube) -> storage.Volumes:
+def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage.Volumes:
     """Locate the new and unclaimed volumes that a claim of each StorageClass could get. Raises KubeError."""
-    classes = {one.name: one for one in kube.storage_classes(deadline_s=API_DEADLINE_S)}
-    free = kube.free_volumes(deadline_s=API_DEADLINE_S)
-    found = dict[str, tuple[CsiVolume | None, ...]]()
+    classes = {item.name: item for item in kube.list_storage_classes(deadline_s=STORAGE_API_DEADLINE_S)}
+    free = kube.list_free_volumes(deadline_s=STORAGE_API_DEADLINE_S)
+    volumes_by_class = dict[str, tuple[CsiVolume | None, ...]]()
     for name in names:
-        known = classes.get(name)
-        own = (volume for volume in free if volume.storage_class == name)
-        kept = tuple(made_volume(v.driver, v.attributes, v.handle) for v in own)
-        if known is None:
-            found[name] = (None,)
-        elif known.provisioner == NO_PROVISIONER:
-            found[name] = kept
+        class_facts = classes.get(name)
+        unclaimed = (volume for volume in free if volume.storage_class == name)
+        existing = tuple(made_volume(v.driver, v.attributes, v.handle) for v in unclaimed)
+        if class_facts is None:
+            volumes_by_class[name] = (None,)
+        elif class_facts.provisioner == NO_PROVISIONER:
+            volumes_by_class[name] = existing
         else:
-            found[name] = (rbd_volume(known.provisioner, known.parameters), *kept)
-    return found
+            volumes_by_class[name] = (rbd_volume(class_facts.provisioner, class_facts.parameters), *existing)
+    return volumes_by_class
 
 
-def _storage(load: tuple[placement.Place, ...], inventory: Inventory) -> backing.Storage:
+def _query_backends(load: tuple[placement.Place, ...], inventory: Inventory) -> backing.Storage:
     """Query the storage backends, only for hosts that run this load or etcd."""
-    classes = dict.fromkeys(place.storage_class for place in load if place.storage_class)
-    places = (*(one for one in load if not one.storage_class), *placement.etcd_places(inventory))
-    concerned = {place.host for place in places}
-    hosts = tuple(host for host in inventory.hosts if host.name in concerned)
-    asked = replace(inventory, hosts=hosts)
+    classes = dict.fromkeys(location.storage_class for location in load if location.storage_class)
+    locations = (
+        *(load_location for load_location in load if not load_location.storage_class),
+        *placement.etcd_places(inventory),
+    )
+    host_names = {location.host for location in locations}
+    hosts = tuple(host for host in inventory.hosts if host.name in host_names)
+    relevant = replace(inventory, hosts=hosts)
     if not classes or inventory.ceph_conf_path is None:
-        return storage.ask(asked, {})
+        return storage.ask(relevant, {})
     try:
-        return storage.ask(asked, volumes(classes, open_cluster(inventory)))
+        return storage.ask(relevant, locate_class_volumes(classes, open_cluster(inventory)))
     except (ConfigError, KubeError) as error:
         gap = f"the Kubernetes API did not list StorageClasses and PersistentVolumes: {error}"
         failed = backing.Backing(gap=gap, query_failed=True)
-        return replace(storage.ask(asked, {}), classes=dict.fromkeys(classes, failed))
+        return replace(storage.ask(relevant, {}), classes=dict.fromkeys(classes, failed))
 
 
-def _kubelet(places: tuple[placement.Place, ...]) -> Iterator[placement.Place]:
-    return (replace(place, path=place.path or KUBELET_PODS) for place in places)
+def _default_to_kubelet_dir(locations: tuple[placement.Place, ...]) -> Iterator[placement.Place]:
+    return (replace(location, path=location.path or KUBELET_DIR) for location in locations)

@@ -14,26 +14,26 @@ from stressor.report.scorecard import all_phases
 from stressor.workloads import SOAKS
 
 
-def levels_from(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
+def apply_levels_from_runs(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
     """Set soak levels from the journals of `runs` (--levels-from). Without runs, return the suite unchanged."""
     reports = [fold(read(journal_of(run))) for run in runs]
-    return taken(reports, suite, cluster) if reports else suite
+    return apply_levels_from_reports(reports, suite, cluster) if reports else suite
 
 
-def taken(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
+def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
     """Set each soak to the levels sustained in `reports`. For a repeated phase, use the last verdict and lowest level.
 
     Raises ConfigError for a run on another cluster, and Refused if a phase in a soak's `stands_on` failed or a phase in
     its `needs` did not pass.
     """
-    other = [f"run {r.run} used cluster {r.cluster}" for r in reports if r.cluster != cluster]
-    if other:
-        raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in other))
-    known = tuple(dict.fromkeys(one for report in reports for one in borne(report)))
-    came_to = {one.phase: one.verdict for report in reports for one in all_phases(report)}
+    errors = [f"run {r.run} used cluster {r.cluster}" for r in reports if r.cluster != cluster]
+    if errors:
+        raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in errors))
+    sustained = tuple(dict.fromkeys(entry for report in reports for entry in borne(report)))
+    verdicts = {entry.phase: entry.verdict for report in reports for entry in all_phases(report)}
     for soak in (phase for phase in suite.phases if phase.kind in SOAKS):
-        names = soak.stands_on or tuple(dict.fromkeys(o.phase for o in sources(soak, known)))
-        if why := held_back(replace(soak, stands_on=names), came_to):
-            raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {why}. Nothing was started.")
-    phases = (levelled(one, known) if one.kind in SOAKS else one for one in suite.phases)
+        phase_names = soak.stands_on or tuple(dict.fromkeys(o.phase for o in sources(soak, sustained)))
+        if reason := held_back(replace(soak, stands_on=phase_names), verdicts):
+            raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {reason}. Nothing was started.")
+    phases = (levelled(entry, sustained) if entry.kind in SOAKS else entry for entry in suite.phases)
     return replace(suite, phases=tuple(phases))

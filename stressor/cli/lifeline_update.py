@@ -2,14 +2,14 @@ import time
 from collections.abc import Collection
 from pathlib import Path
 
-from stressor.checks.base import Finding, Level
+from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.stored_routes import check_stored_routes
 from stressor.cli.wiring_ssh import cold_killer
 from stressor.core.stored_hosts import SshLogin
 from stressor.engine.lifeline_update import LifelineUpdate, verify_and_publish
 from stressor.errors import Refused
 from stressor.model import Inventory
-from stressor.report.preflight import finding_lines
+from stressor.report.preflight import render_finding
 
 
 def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()) -> LifelineUpdate:
@@ -18,14 +18,14 @@ def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLog
     return verify_and_publish(state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed)
 
 
-def list_findings(update: LifelineUpdate) -> tuple[Finding, ...]:
+def list_findings(update: LifelineUpdate) -> tuple[CheckFinding, ...]:
     """Report the hosts whose stored routes were not updated, as preflight findings."""
     return check_stored_routes(update.kept, update.script_blockers)
 
 
-def refuse_outdated_routes(findings: Collection[Finding]) -> None:
+def refuse_outdated_routes(findings: Collection[CheckFinding]) -> None:
     """Raise Refused if an abort would use other routes than the inventory's (I1)."""
-    lines = [line for f in findings if f.level is Level.FAIL for line in finding_lines(f)]
+    lines = [line for f in findings if f.level is CheckLevel.FAIL for line in render_finding(f)]
     if lines:
         head = "REFUSED: the lifeline file lacks the inventory's routes. Nothing was started."
         raise Refused("\n".join((head, *lines)))

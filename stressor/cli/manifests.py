@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import click
 import yaml
 
-from stressor.cli.planning import limit_s
+from stressor.cli.planning import parse_max_duration
 from stressor.config.builtin_suites import resolve_phase_file
 from stressor.config.units import duration_s
 from stressor.errors import ConfigError
@@ -221,7 +221,7 @@ def _more(words: tuple[str, ...]) -> More:
 
 
 def _seconds(max_duration: str) -> float:
-    found = limit_s(max_duration)
+    found = parse_max_duration(max_duration)
     assert found is not None
     return found
 

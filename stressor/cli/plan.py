@@ -8,17 +8,17 @@ from pathlib import Path
 
 import click
 
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.cli import server_checks
 from stressor.cli.output import output_option
 from stressor.cli.phase_file_argument import PHASE_FILE
-from stressor.cli.plan_source import Asked, Source, open_source
-from stressor.cli.planning import soaks, storage_kinds
+from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source
+from stressor.cli.planning import has_soak_phase, list_storage_kinds
 from stressor.cli.protection import describe_protection
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.planfile import PlanFile, write_plan
 from stressor.core import placement, schedule
-from stressor.core.drift import ClusterFooting, cluster_drift
+from stressor.core.drift import PlannedCluster, detect_cluster_drift
 from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
@@ -65,75 +65,79 @@ def plan(
     Example:
       stressor plan cpu --dry-run=server --out cpu.plan
     """
-    asked = Asked(inventory, image, election_timeout, phases, max_duration, levels_from)
-    source = open_source(phasefile, asked, os.environ)
-    found: tuple[Finding, ...] = ()
-    cluster = source.agreed
+    options = PlanOptions(inventory, image, election_timeout, phases, max_duration, levels_from)
+    source = load_plan_source(phasefile, options, os.environ)
+    findings: tuple[CheckFinding, ...] = ()
+    cluster = source.planned_cluster
     if dry_run is not None:
-        found, cluster = _server(source)
-    outlook = _outlook(source, asked, found, cluster)
-    if out is not None and not outlook.refused:
-        write_plan(out, _plan_file(source, cluster), force=force)
-        outlook = replace(outlook, written_to=str(out))
-    render = planned.as_json if output == "json" else planned.as_text
-    click.echo(render(outlook), nl=False)
-    sys.exit(int(outlook.exit_code))
+        findings, cluster = _check_against_server(source)
+    preview = _build_preview(source, options, findings, cluster)
+    if out is not None and not preview.is_refused:
+        write_plan(out, _build_plan_file(source, cluster), force=force)
+        preview = replace(preview, written_to=str(out))
+    render = planned.render_plan_json if output == "json" else planned.render_plan_text
+    click.echo(render(preview), nl=False)
+    sys.exit(int(preview.exit_code))
 
 
-def _server(source: Source) -> tuple[tuple[Finding, ...], ClusterFooting | None]:
+def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...], PlannedCluster | None]:
     """Check the plan against the API. An unreachable API gives a single FAIL."""
     # Imported here because urllib3 opens a socket on import, and an offline plan must open none.
     from stressor.cli.clusters import open_cluster
 
     try:
         kube = open_cluster(source.inventory)
-        cluster = server_checks.cluster_footing(kube)
+        cluster = server_checks.fetch_cluster_state(kube)
     except (ConfigError, KubeError) as error:
         remedy = "check stressor_kubeconfig, the context and the server"
-        return (unknown(server_checks.CLUSTER, "", Level.FAIL, str(error), remedy, code="api-unreachable"),), None
-    known = first_uid(state_dir(os.environ), source.inventory)
-    return server_checks.server_findings(source.plan, source.inventory, kube, known), cluster
+        return (
+            make_unknown_finding(
+                server_checks.CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), remedy, code="api-unreachable"
+            ),
+        ), None
+    known_uid = first_uid(state_dir(os.environ), source.inventory)
+    return server_checks.check_plan_on_server(source.plan, source.inventory, kube, known_uid), cluster
 
 
-def _outlook(
-    source: Source, asked: Asked, found: tuple[Finding, ...], cluster: ClusterFooting | None
-) -> planned.Outlook:
-    storage = placement.touches_storage(source.suite, storage_kinds())
-    asked_for = storage or soaks(source.suite)
-    unanswered = placement.bystander_flaws(source.inventory) if asked_for else ()
-    moved = cluster_drift(source.agreed, cluster) if cluster is not None else ()
+def _build_preview(
+    source: PlanSource, options: PlanOptions, findings: tuple[CheckFinding, ...], cluster: PlannedCluster | None
+) -> planned.PlanPreview:
+    storage = placement.touches_storage(source.suite, list_storage_kinds())
+    needs_bystanders = storage or has_soak_phase(source.suite)
+    bystander_errors = placement.bystander_flaws(source.inventory) if needs_bystanders else ()
+    cluster_changes = detect_cluster_drift(source.planned_cluster, cluster) if cluster is not None else ()
     planned_load = (source.plan, source.inventory)
-    hosted = (*host_load.flaws(*planned_load), *api_load.flaws(*planned_load))
+    podless_errors = (*host_load.flaws(*planned_load), *api_load.flaws(*planned_load))
     gaps = list_coverage_gaps(source.inventory)
-    flaws = (
+    errors = (
         *describe_protection(source.inventory.cluster, source.inventory.hosts),
         *schedule.flaws(source.plan),
         *gaps,
-        *hosted,
-        *source.late,
-        *unanswered,
-        *map(str, moved),
+        *podless_errors,
+        *source.duration_errors,
+        *bystander_errors,
+        *map(str, cluster_changes),
     )
-    return planned.Outlook(
+    return planned.PlanPreview(
         plan=source.plan,
         inventory=source.inventory,
         source=source.path,
-        flaws=tuple(dict.fromkeys(flaws)),
+        errors=tuple(dict.fromkeys(errors)),
         storage=storage,
-        words=asked.words(),
-        findings=found,
+        args=options.to_args(),
+        findings=findings,
         cluster=cluster,
         notes=source.notes,
     )
 
 
-def _plan_file(source: Source, cluster: ClusterFooting | None) -> PlanFile:
+def _build_plan_file(source: PlanSource, cluster: PlannedCluster | None) -> PlanFile:
     return PlanFile(
         written_unix_s=time.time(),
         phasefile=source.phasefile,
         inventory_path=source.inventory_path,
         phases=source.phases,
         max_duration_s=source.max_duration_s,
-        footing=replace(source.footing, cluster=cluster),
+        inputs=replace(source.inputs, cluster=cluster),
         levels_from=source.levels_from,
     )

@@ -10,7 +10,7 @@ from stressor import __version__
 from stressor.config.units import duration_s
 from stressor.config.yamlfile import did_you_mean
 from stressor.core import schedule
-from stressor.core.drift import ClusterFooting, Footing
+from stressor.core.drift import PlanInputs, PlannedCluster
 from stressor.core.needs import parted
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Plan, Route, Suite
@@ -34,28 +34,28 @@ def make_plan(
 
     Raises ConfigError if no load image is set, or if client-server load does not have exactly two nodes.
     """
-    chosen = image or inventory.load_image
-    if chosen is None:
+    load_image = image or inventory.load_image
+    if load_image is None:
         raise ConfigError(("no load image: use --image, or set stressor_load_image in the inventory",))
-    now, later = parted(suite.phases, SOAKS)
+    immediate, deferred = parted(suite.phases, SOAKS)
     plan = schedule.plan(
-        replace(suite, phases=now),
+        replace(suite, phases=immediate),
         inventory,
         run=run,
-        image=chosen,
+        image=load_image,
         signals=SIGNALS,
         safety_gates=safety_gates(election_timeout_s),
         kind_gates={kind.KIND: kind.default_gates() for kind in WORKLOADS},
         storage_notes=tuple(storage_notes),
         slow_fsync_s=slow_fsync_s(election_timeout_s),
     )
-    if lonely := tuple(dict.fromkeys(_lonely(plan))):
-        raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in lonely))
-    levels = {one.name: tuple(level.said for level in one.levels) for one in now if one.levels}
-    return replace(plan, later=later, levels=levels)
+    if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
+        raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
+    levels = {phase.name: tuple(level.said for level in phase.levels) for phase in immediate if phase.levels}
+    return replace(plan, later=deferred, levels=levels)
 
 
-def _lonely(plan: Plan) -> Iterator[str]:
+def _validate_node_pairs(plan: Plan) -> Iterator[str]:
     """Yield an error for each client-server step that does not have exactly two nodes."""
     for step in plan.steps:
         if workload(step.kind).needs(step.params).server and len(step.nodes) != 2:
@@ -65,43 +65,43 @@ def _lonely(plan: Plan) -> Iterator[str]:
             )
 
 
-def storage_kinds() -> frozenset[str]:
+def list_storage_kinds() -> frozenset[str]:
     """Return the workload kinds that write to a disk."""
     return frozenset(kind.KIND for kind in WORKLOADS if kind.touches_storage)
 
 
-def soaks(suite: Suite | None) -> bool:
+def has_soak_phase(suite: Suite | None) -> bool:
     return suite is not None and any(phase.kind in SOAKS for phase in suite.phases)
 
 
-def names(text: str | None) -> tuple[str, ...]:
+def parse_phase_names(text: str | None) -> tuple[str, ...]:
     """Split the value of --phases; empty if not given. Raises ConfigError if it has no names."""
     if text is None:
         return ()
-    found = tuple(name.strip() for name in text.split(",") if name.strip())
-    if not found:
+    phase_names = tuple(name.strip() for name in text.split(",") if name.strip())
+    if not phase_names:
         raise ConfigError(("--phases is empty: list phase names, as in --phases warm,soak",))
-    return found
+    return phase_names
 
 
-def choose_phases(suite: Suite, wanted: tuple[str, ...]) -> Suite:
+def select_phases(suite: Suite, requested: tuple[str, ...]) -> Suite:
     """Keep only the named phases (all if none), in file order. Raises ConfigError for unknown names."""
-    if not wanted:
+    if not requested:
         return suite
-    known = [phase.name for phase in suite.phases]
-    unknown = [name for name in dict.fromkeys(wanted) if name not in known]
-    if unknown:
-        mistakes = (_unknown(name, known) for name in unknown)
-        raise ConfigError(tuple(f"{suite.source_path}: --phases: {text}" for text in mistakes))
-    return replace(suite, phases=tuple(p for p in suite.phases if p.name in wanted))
+    available = [phase.name for phase in suite.phases]
+    missing = [name for name in dict.fromkeys(requested) if name not in available]
+    if missing:
+        errors = (_describe_unknown_phase(name, available) for name in missing)
+        raise ConfigError(tuple(f"{suite.source_path}: --phases: {text}" for text in errors))
+    return replace(suite, phases=tuple(p for p in suite.phases if p.name in requested))
 
 
-def _unknown(name: str, known: list[str]) -> str:
-    hint = did_you_mean(name, known) or f": choose from {', '.join(known)}"
+def _describe_unknown_phase(name: str, available: list[str]) -> str:
+    hint = did_you_mean(name, available) or f": choose from {', '.join(available)}"
     return f"unknown phase `{name}`{hint}"
 
 
-def limit_s(text: str | None) -> float | None:
+def parse_max_duration(text: str | None) -> float | None:
     """Parse --max-duration into seconds; None if not given. Raises ConfigError."""
     if text is None:
         return None
@@ -111,36 +111,36 @@ def limit_s(text: str | None) -> float | None:
         raise ConfigError((f"--max-duration: {error}",)) from error
 
 
-def footing(
+def collect_plan_inputs(
     suite: Suite,
     inventory: Inventory,
     plan: Plan,
     *,
     election_timeout_s: float,
-    cluster: ClusterFooting | None = None,
-) -> Footing:
+    cluster: PlannedCluster | None = None,
+) -> PlanInputs:
     """Collect everything that `plan` depends on. Reads known_hosts files."""
-    return Footing(
+    return PlanInputs(
         stressor_version=__version__,
         election_timeout_s=election_timeout_s,
         image=plan.image,
         inventory=inventory,
-        known_hosts=_known_hosts(inventory),
+        known_hosts=_read_known_hosts(inventory),
         suite=suite,
         steps=plan.steps,
         cluster=cluster,
     )
 
 
-def _known_hosts(inventory: Inventory) -> Mapping[str, tuple[str, ...]]:
+def _read_known_hosts(inventory: Inventory) -> Mapping[str, tuple[str, ...]]:
     return {
-        host.name: tuple(key for hop in ways for key in _keys(hop))
+        host.name: tuple(key for hop in unpinned_hops for key in _read_host_keys(hop))
         for host in inventory.hosts
-        if (ways := [h for r in host.routes for h in hops(r) if h.host_key is None])
+        if (unpinned_hops := [h for r in host.routes for h in hops(r) if h.host_key is None])
     }
 
 
-def _keys(route: Route) -> tuple[str, ...]:
+def _read_host_keys(route: Route) -> tuple[str, ...]:
     """Return the route's known_hosts keys; empty if the file is unreadable."""
     try:
         trust = trust_of(route)

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import click
 
-from stressor.checks.base import Finding
+from stressor.checks.base import CheckFinding
 from stressor.cli import audit
-from stressor.cli.inspection import NAMES, Inspection, inspect
+from stressor.cli.inspection import ALL_CHECK_NAMES, PreflightRequest, run_preflight
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import outputs
 from stressor.cli.phase_file_argument import PHASE_FILE
-from stressor.cli.plan_source import Asked, open_source
+from stressor.cli.plan_source import PlanOptions, load_plan_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.settings import settings
 from stressor.engine.abort_script import by_hand
@@ -63,46 +63,50 @@ def preflight(
       stressor preflight --only login --only clock
     """
     if script:
-        audit.print_scripts()
+        audit.print_audit_commands()
     if answers is not None:
-        audit.judge(answers)
-    unknown_names = sorted(set(only) - set(NAMES))
+        audit.report_audit(answers)
+    unknown_names = sorted(set(only) - set(ALL_CHECK_NAMES))
     if unknown_names:
-        known = ", ".join(sorted(NAMES))
-        raise ConfigError((f"unknown check {', '.join(unknown_names)}; choose from: {known}",))
-    site = _site(phasefile, inventory, phases, election_timeout)
-    hosts = site.hosts
-    for text in site.notes:
+        available = ", ".join(sorted(ALL_CHECK_NAMES))
+        raise ConfigError((f"unknown check {', '.join(unknown_names)}; choose from: {available}",))
+    target = _load_target(phasefile, inventory, phases, election_timeout)
+    hosts = target.hosts
+    for text in target.notes:
         click.echo(f"NOTE  {text}", err=True)
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes
     # are replaced only after the checks.
     lifeline = publish(state_dir(os.environ), hosts.cluster, hosts.hosts, time.time()).lifeline
-    slow_s = slow_fsync_s(site.election_timeout_s)
-    inspection = Inspection(hosts, lifeline, slow_s, frozenset(only), site.suite, site.plan, updates_lifeline=True)
-    began_s = time.monotonic()
-    findings: list[Finding] = []
-    for name, found in inspect(inspection):
-        findings += found
-        if found:
-            line = preflight_report.host_line(name, found, time.monotonic() - began_s)
+    slow_s = slow_fsync_s(target.election_timeout_s)
+    inspection = PreflightRequest(
+        hosts, lifeline, slow_s, frozenset(only), target.suite, target.plan, updates_lifeline=True
+    )
+    started_s = time.monotonic()
+    findings: list[CheckFinding] = []
+    for name, host_findings in run_preflight(inspection):
+        findings += host_findings
+        if host_findings:
+            line = preflight_report.format_host_line(name, host_findings, time.monotonic() - started_s)
             click.echo(line, err=output != "text")
-    took_s = time.monotonic() - began_s
+    took_s = time.monotonic() - started_s
     named = (*(host.name for host in hosts.hosts), *(f.host for f in findings if f.host))
     names = tuple(dict.fromkeys(named))
     commands = tuple(line for host in hosts.hosts for line in by_hand(host))
-    selection = Asked(phases=phases).words()
+    selection = PlanOptions(phases=phases).to_args()
     load = "PHASEFILE" if phasefile is None else shlex.join((str(phasefile), *selection))
-    recover = "" if site.plan is None else rule(site.plan.recover_s)
-    result = preflight_report.Preflight(hosts.cluster, names, tuple(findings), took_s, load, commands, recover)
-    render = {"text": preflight_report.ending, "json": preflight_report.as_json, "junit": preflight_report.as_junit}[
-        output
-    ]
+    recover = "" if target.plan is None else rule(target.plan.recover_s)
+    result = preflight_report.PreflightResult(hosts.cluster, names, tuple(findings), took_s, load, commands, recover)
+    render = {
+        "text": preflight_report.render_preflight_text,
+        "json": preflight_report.render_preflight_json,
+        "junit": preflight_report.render_preflight_junit,
+    }[output]
     click.echo(render(result), nl=False)
     sys.exit(int(result.exit_code))
 
 
 @dataclass(frozen=True, slots=True)
-class _Site:
+class _PreflightTarget:
     """The inventory to check, and the suite and plan if a phase file was given."""
 
     hosts: Inventory
@@ -112,14 +116,16 @@ class _Site:
     notes: tuple[str, ...] = ()
 
 
-def _site(path: Path | None, inventory: str | None, phases: str | None, election_timeout: float | None) -> _Site:
+def _load_target(
+    path: Path | None, inventory: str | None, phases: str | None, election_timeout: float | None
+) -> _PreflightTarget:
     if path is None:
         if phases is not None:
             raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
         given = {"election_timeout": election_timeout}
-        chosen = settings(os.environ, inventory_flag=inventory, flags=given)
-        hosts = open_inventory(chosen.inventory_path)
-        return _Site(hosts, chosen.election_timeout_s, notes=chosen.notes)
-    asked = Asked(inventory, election_timeout_s=election_timeout, phases=phases)
-    found = open_source(path, asked, os.environ)
-    return _Site(found.inventory, found.election_timeout_s, found.suite, found.plan, found.notes)
+        config = settings(os.environ, inventory_flag=inventory, flags=given)
+        hosts = open_inventory(config.inventory_path)
+        return _PreflightTarget(hosts, config.election_timeout_s, notes=config.notes)
+    options = PlanOptions(inventory, election_timeout_s=election_timeout, phases=phases)
+    source = load_plan_source(path, options, os.environ)
+    return _PreflightTarget(source.inventory, source.election_timeout_s, source.suite, source.plan, source.notes)

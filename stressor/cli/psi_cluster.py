@@ -5,7 +5,7 @@ from pathlib import Path
 from stressor.cli.clusters import open_cluster
 from stressor.cli.inventories import open_inventory
 from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.config.settings import resolve, settings
 from stressor.core.psi_cost import Reported
 from stressor.core.psi_status import Status
@@ -13,7 +13,7 @@ from stressor.engine.cadvisor import reported
 from stressor.engine.psi import statuses
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
-from stressor.kube.client import connect
+from stressor.kube.client import connect_cluster
 from stressor.model import Inventory, Role
 from stressor.remote.connect import connect_any
 
@@ -54,7 +54,7 @@ def _cluster(asked: Asked) -> Kube:
     path = resolve(os.environ, flags={"inventory": asked.inventory}).given("inventory").value
     if asked.kubeconfig or asked.context or path is None:
         found = load_kubeconfig(asked.kubeconfig, os.environ, context=asked.context)
-        return connect(login_of(found))
+        return connect_cluster(build_login(found))
     return pinned(open_inventory(Path(str(path))))
 
 
@@ -62,7 +62,7 @@ def pinned(hosts: Inventory) -> Kube:
     """Connect to the inventory's API. Raises ConfigError if the cluster UID differs from the pinned one."""
     kube = open_cluster(hosts)
     if hosts.cluster_uid is not None:
-        uid = kube.cluster_uid(deadline_s=_API_DEADLINE_S)
+        uid = kube.get_cluster_uid(deadline_s=_API_DEADLINE_S)
         if uid != hosts.cluster_uid:
             told = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
             raise ConfigError((f"{hosts.source_path}: {told}",))

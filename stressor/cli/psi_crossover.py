@@ -13,7 +13,7 @@ from pathlib import Path
 
 from stressor import userfile
 from stressor.checks import drill
-from stressor.checks.base import Level
+from stressor.checks.base import CheckLevel
 from stressor.cli.holder import holder
 from stressor.cli.maintenance import Ground, Maintenance, ground_of, has_psi, maintain
 from stressor.cli.night_run import warn
@@ -98,12 +98,12 @@ def _refuse_undrilled(ground: Ground) -> None:
     """Allow no load on hosts without an abort drill (I1)."""
     path = path_of(ground.state, ground.inventory.cluster)
     drills = read(path).drills if path.exists() else ()
-    found = drill.judge(
-        [drill.Now(host.name, access_of(host)) for host in _guarded(ground)],
-        [drill.Drilled(one.host, one.at_unix_s, one.ways, one.access) for one in drills],
+    found = drill.check_drills(
+        [drill.CurrentAccess(host.name, access_of(host)) for host in _guarded(ground)],
+        [drill.LastDrill(one.host, one.at_unix_s, one.ways, one.access) for one in drills],
         now_unix_s=time.time(),
     )
-    if whys := [f"{f.host}: {f.text}: {f.remedy}" for f in found if f.level is not Level.PASS]:
+    if whys := [f"{f.host}: {f.text}: {f.remedy}" for f in found if f.level is not CheckLevel.PASS]:
         raise Refused("\n".join(whys))
 
 

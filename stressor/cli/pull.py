@@ -15,7 +15,7 @@ from stressor.cli.inventories import open_inventory
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
 from stressor.config.settings import settings
-from stressor.core.nodes import nodes_of
+from stressor.core.nodes import match_nodes
 from stressor.core.pulls import Image
 from stressor.engine.clock import BootClock
 from stressor.engine.lock import ClusterLock
@@ -72,7 +72,7 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
 def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
     """Return the hostname label of each selected host. Raises Refused for a host that is not a node."""
     wanted = names or [host.name for host in site.with_role(Role.WORKER)]
-    nodes = nodes_of(site.hosts, kube.nodes(deadline_s=API_DEADLINE_S))
+    nodes = match_nodes(site.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
     if not wanted:
         raise Refused("REFUSED: the inventory has no worker; name nodes with --host")
     if missing := [name for name in wanted if name not in nodes]:

@@ -7,8 +7,8 @@ from functools import partial
 from stressor.engine.accounts import Accounts
 from stressor.engine.sampler import ApiMetricsReader, ApiReader, EtcdReader, Sampler, Turns
 from stressor.errors import RemoteError
-from stressor.kube.metrics import metrics
-from stressor.kube.readyz import Credentials, readyz
+from stressor.kube.metrics import stream_metrics
+from stressor.kube.readyz import ApiServerCredentials, fetch_readyz
 from stressor.metrics_url import find_url_problem
 from stressor.model import Host
 from stressor.probes import api_requests, apiserver_metrics
@@ -18,7 +18,7 @@ from stressor.remote.connect import connect_any
 
 def start_readers(
     hosts: Iterable[Host],
-    login: Credentials,
+    login: ApiServerCredentials,
     slow_fsync_s: float,
     sampler: Sampler,
     kept: Accounts,
@@ -58,20 +58,20 @@ def scrape_of(host: Host) -> Callable[[float], bytes]:
     return fetch
 
 
-def _ask(url: str, login: Credentials) -> Callable[[float], tuple[int, bytes, float]]:
+def _ask(url: str, login: ApiServerCredentials) -> Callable[[float], tuple[int, bytes, float]]:
     def ask(deadline_s: float) -> tuple[int, bytes, float]:
-        answer = readyz(url, login, deadline_s)
+        answer = fetch_readyz(url, login, deadline_s)
         return answer.status, answer.body, answer.took_s
 
     return ask
 
 
 def _scrape_api(
-    url: str, login: Credentials, see: Callable[[Mapping[str, int]], None]
+    url: str, login: ApiServerCredentials, see: Callable[[Mapping[str, int]], None]
 ) -> Callable[[float], apiserver_metrics.ApiScrape | str]:
     def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
         queues = list[bytes]()
-        with closing(metrics(url, login, deadline_s)) as lines:
+        with closing(stream_metrics(url, login, deadline_s)) as lines:
             found = apiserver_metrics.parse(api_requests.passing(lines, queues))
         see(api_requests.waiting(queues))
         return found

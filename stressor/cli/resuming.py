@@ -7,7 +7,7 @@ provides the planned phases and their results.
 import shlex
 from dataclasses import replace
 
-from stressor.cli.plan_source import Source, narrowed, options_of
+from stressor.cli.plan_source import PlanSource, build_plan_args, restrict_to_phases
 from stressor.cli.runs import journal_of
 from stressor.core.levels import Borne, levelled
 from stressor.core.needs import Continued, go_on, left
@@ -20,73 +20,78 @@ from stressor.report.scorecard import all_phases
 from stressor.workloads import SOAKS
 
 
-def resumed(run: str | None, source: Source) -> tuple[Source, Continued | None]:
+def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Continued | None]:
     """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
     if run is None:
         return source, None
-    return gone_on(fold(read(journal_of(run))), source)
+    return resume_from_report(fold(read(journal_of(run))), source)
 
 
-def gone_on(report: RunReport, source: Source) -> tuple[Source, Continued]:
+def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, Continued]:
     """Restrict `source` to the phases after the last one started, and carry over the earlier results.
 
     Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
     cluster or phase file, and Refused if no phases remain.
     """
     names = left(report.phases, {step.phase for step in report.steps})
-    _refuse_other(report, source, names)
-    known = tuple(phase for phase in all_phases(report) if phase.phase not in names)
+    _require_same_suite(report, source, names)
+    results = tuple(phase for phase in all_phases(report) if phase.phase not in names)
     phases = (phase for phase in source.suite.phases if phase.name in names)
-    wanted, skipped = go_on(phases, {phase.phase: phase.verdict for phase in known})
-    if not wanted:
-        why = "; ".join(f"{one.phase} is skipped: {one.why}" for one in skipped)
-        told = why or "its last phase already started"
-        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {told}")
-    continued = Continued(report.run, known, skipped, borne(report))
-    if source.fixed:
-        return _as_agreed(report.run, source, wanted), continued
-    return narrowed(_levelled(source, continued.borne), wanted), continued
+    remaining, skipped = go_on(phases, {phase.phase: phase.verdict for phase in results})
+    if not remaining:
+        skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.why}" for skip in skipped)
+        reason = skip_reasons or "its last phase already started"
+        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}")
+    continued = Continued(report.run, results, skipped, borne(report))
+    if source.is_saved_plan:
+        return _restrict_to_saved_steps(report.run, source, remaining), continued
+    return restrict_to_phases(_apply_soak_levels(source, continued.borne), remaining), continued
 
 
-def onward(run: str, source: Source) -> str:
+def build_resume_command(run: str, source: PlanSource) -> str:
     """Return the command that runs the phases deferred by `run`, or ""."""
     if not source.plan.later:
         return ""
-    if not source.fixed:
+    if not source.is_saved_plan:
         # --phases stays: the cluster may lack the hosts for the phases that it left out.
-        words = options_of(source)
-        return shlex.join(("stressor", "run", source.path, *words, "--resume", run))
-    later = tuple(one.name for one in source.plan.later)
-    words = options_of(replace(source, phases=later, levels_from=(run,)))
-    return shlex.join(("stressor", "plan", source.phasefile, *words))
+        args = build_plan_args(source)
+        return shlex.join(("stressor", "run", source.path, *args, "--resume", run))
+    deferred = tuple(phase.name for phase in source.plan.later)
+    args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))
+    return shlex.join(("stressor", "plan", source.phasefile, *args))
 
 
-def _levelled(source: Source, known: tuple[Borne, ...]) -> Source:
-    phases = (levelled(one, known) if one.kind in SOAKS and one.stands_on else one for one in source.suite.phases)
+def _apply_soak_levels(source: PlanSource, sustained: tuple[Borne, ...]) -> PlanSource:
+    phases = (
+        levelled(phase, sustained) if phase.kind in SOAKS and phase.stands_on else phase
+        for phase in source.suite.phases
+    )
     return replace(source, suite=replace(source.suite, phases=tuple(phases)))
 
 
-def _as_agreed(run: str, source: Source, wanted: tuple[str, ...]) -> Source:
+def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str, ...]) -> PlanSource:
     """Keep only phases with steps in the plan file. Deferred phases were never reviewed."""
-    agreed = tuple(name for name in wanted if any(s.phase == name for s in source.plan.steps))
-    if agreed == wanted:
-        return narrowed(source, wanted)
-    text = f"{source.path} has no steps for {', '.join(one for one in wanted if one not in agreed)}"
-    if not agreed:
-        raise Refused(f"REFUSED: {text}. Nothing was started.\n  -> {onward(run, source)}")
+    saved = tuple(name for name in remaining if any(s.phase == name for s in source.plan.steps))
+    if saved == remaining:
+        return restrict_to_phases(source, remaining)
+    text = (
+        f"{source.path} has no steps for {', '.join(phase_name for phase_name in remaining if phase_name not in saved)}"
+    )
+    if not saved:
+        raise Refused(f"REFUSED: {text}. Nothing was started.\n  -> {build_resume_command(run, source)}")
     note = f"{text}: plan them afterwards with --phases and --levels-from"
-    return narrowed(replace(source, notes=(*source.notes, note)), agreed)
+    return restrict_to_phases(replace(source, notes=(*source.notes, note)), saved)
 
 
-def _refuse_other(report: RunReport, source: Source, names: tuple[str, ...]) -> None:
-    there = {phase.name for phase in source.suite.phases}
+def _require_same_suite(report: RunReport, source: PlanSource, names: tuple[str, ...]) -> None:
+    available = {phase.name for phase in source.suite.phases}
     pairs = (
         ("cluster", report.cluster, source.inventory.cluster),
         ("suite", report.suite, source.suite.name),
     )
-    wrong = [f"used {what} {then}, not {now}" for what, then, now in pairs if then != now]
+    errors = [f"used {field} {previous}, not {current}" for field, previous, current in pairs if previous != current]
     if not source.phases:  # With --phases, the user chose which phases to keep.
-        missing = (name for name in names if name not in there)
-        wrong += [f"has phase `{name}`, which is not in this file" for name in missing]
-    if wrong:
-        raise ConfigError(tuple(f"{source.path}: --resume: run {report.run} {w}" for w in wrong))
+        missing = (name for name in names if name not in available)
+        errors += [f"has phase `{name}`, which is not in this file" for name in missing]
+    if errors:
+        raise ConfigError(tuple(f"{source.path}: --resume: run {report.run} {error}" for error in errors))

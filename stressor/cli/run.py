@@ -12,14 +12,14 @@ import click
 
 from stressor.cli import isolation, logs, wiring
 from stressor.cli.clusters import kubeconfig_for
-from stressor.cli.hosted import etcdctls_for, gateways_for
+from stressor.cli.hosted import require_etcdctls, require_gateways
 from stressor.cli.identity import refuse_stranger
 from stressor.cli.inspection import (
-    ASKED_BY_RUN,
-    NAMES,
-    Inspection,
-    accepted,
-    refuse_unfit,
+    ALL_CHECK_NAMES,
+    CHECKED_BY_RUN,
+    PreflightRequest,
+    parse_accept_options,
+    require_preflight,
 )
 from stressor.cli.judging import judged, record_verdict, reported
 from stressor.cli.live.detach import run_detached
@@ -28,13 +28,19 @@ from stressor.cli.live.terminal import takes_frames
 from stressor.cli.narrate import Unwaited
 from stressor.cli.output import output_option
 from stressor.cli.phase_file_argument import PHASE_FILE
-from stressor.cli.plan_source import Asked, Source, open_source, refuse_late, refuse_moved_cluster
-from stressor.cli.planning import make_plan, storage_kinds
+from stressor.cli.plan_source import (
+    PlanOptions,
+    PlanSource,
+    enforce_max_duration,
+    load_plan_source,
+    refuse_cluster_drift,
+)
+from stressor.cli.planning import list_storage_kinds, make_plan
 from stressor.cli.protection import refuse_protected
-from stressor.cli.resuming import onward, resumed
+from stressor.cli.resuming import build_resume_command, resume_run
 from stressor.cli.setups import Notebook
 from stressor.config.layers import ELECTION_TIMEOUT_S
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.config.settings import resolve
 from stressor.core import placement
 from stressor.core.effects import Finish
@@ -44,13 +50,13 @@ from stressor.engine.lifeline_update import publish
 from stressor.engine.lock import refuse_held_hosts
 from stressor.errors import Refused
 from stressor.kube.base import Kube, NodeFacts
-from stressor.kube.client import connect as connect_kube
+from stressor.kube.client import connect_cluster as connect_kube
 from stressor.lifeline import journal_path, path_of, permission_warning, state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.remote.connect import connect_any as connect
 from stressor.report.ending import ending
 from stressor.report.facts import RecoveryFact
-from stressor.report.later import later, levels
+from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.lines import row
 from stressor.report.quorum import rule
 from stressor.workloads.gates import slow_fsync_s
@@ -131,7 +137,7 @@ def run(detach: bool, **words: Any) -> None:
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(reported(name, finish, length_s=length_s), nl=False)
-    screen.write("\n".join([*ending(name, finish, recovery, found, onward(name, source)), ""]))
+    screen.write("\n".join([*ending(name, finish, recovery, found, build_resume_command(name, source)), ""]))
     screen.drain()
     sys.exit(finish.exit_code)
 
@@ -146,15 +152,17 @@ def _execute(request: wiring.Request, screen: Unwaited, *, plain: bool) -> tuple
         return wiring.execute(replace(request, screen=screen, log=log))
 
 
-def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source]:
+def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSource]:
     """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
-    reasons = accepted(options.accept)
+    reasons = parse_accept_options(options.accept)
     limits = (options.election_timeout, options.phases, options.max_duration)
-    asked = Asked(options.inventory, options.image, *limits, options.levels_from)
+    asked = PlanOptions(options.inventory, options.image, *limits, options.levels_from)
     state = state_dir(os.environ)
-    source = open_source(options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster)))
-    source, continued = resumed(options.resume, source)
-    refuse_late(source)
+    source = load_plan_source(
+        options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster))
+    )
+    source, continued = resume_run(options.resume, source)
+    enforce_max_duration(source)
     for text in source.notes:
         _say(f"NOTE  {text}")
     hosts, suite = source.inventory, source.suite
@@ -163,15 +171,15 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
     refuse_protected(hosts.cluster, hosts.hosts)
     refuse_held_hosts(hosts.hosts, connect)
     slow_s = slow_fsync_s(source.election_timeout_s)
-    checks = frozenset(NAMES) - ASKED_BY_RUN
+    checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
     notebook = Notebook()
-    inspection = Inspection(hosts, lifeline, slow_s, checks, suite, source.plan, notebook, updates_lifeline=True)
-    kept = refuse_unfit(inspection, reasons, _say)
+    inspection = PreflightRequest(hosts, lifeline, slow_s, checks, suite, source.plan, notebook, updates_lifeline=True)
+    kept = require_preflight(inspection, reasons, _say)
     storage = _storage(suite, hosts, options.accept_unknown_storage)
     kubeconfig = kubeconfig_for(hosts)
-    login = login_of(kubeconfig)
+    login = build_login(kubeconfig)
     kube = connect_kube(login)
-    refuse_moved_cluster(source, kube, API_DEADLINE_S)
+    refuse_cluster_drift(source, kube, API_DEADLINE_S)
     names, nodes = _nodes(suite, hosts, kube)
     refuse_stranger(state, hosts, kube)
     plan = make_plan(
@@ -180,10 +188,10 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, Source
         run=wiring.new_run(),
         image=source.image,
         election_timeout_s=source.election_timeout_s,
-        storage_notes=storage.judgement.notes,
+        storage_notes=storage.decision.notes,
     )
     plan = replace(plan, accepted=kept, storage_apart=placement.apart(storage.pairs))
-    etcdctls, gateways = etcdctls_for(plan, hosts), gateways_for(plan, hosts)
+    etcdctls, gateways = require_etcdctls(plan, hosts), require_gateways(plan, hosts)
     _announce(plan, continued)
     api = wiring.Api(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = wiring.Request(
@@ -213,16 +221,16 @@ def _warn_of_lifeline(path: Path) -> None:
         _say(f"WARNING  {path} {warning}")
 
 
-def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isolation.Isolation:
+def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isolation.IsolationResult:
     """Raise Refused if the suite has storage load that may share a device with etcd."""
-    kinds = storage_kinds()
+    kinds = list_storage_kinds()
     if not placement.touches_storage(suite, kinds):
-        return isolation.Isolation((), placement.Judgement((), ()))
-    found = isolation.ask(isolation.storage_load(suite), hosts, unknown_reason)
-    for note in found.judgement.notes:
+        return isolation.IsolationResult((), placement.Judgement((), ()))
+    found = isolation.query_storage_isolation(isolation.list_load_locations(suite), hosts, unknown_reason)
+    for note in found.decision.notes:
         _say("\n".join(row("STORAGE", note)))
-    if found.judgement.refusals:
-        lines = "\n".join(f"  {refusal}" for refusal in found.judgement.refusals)
+    if found.decision.refusals:
+        lines = "\n".join(f"  {refusal}" for refusal in found.decision.refusals)
         raise Refused(f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}")
     return found
 
@@ -234,7 +242,7 @@ def _nodes(suite: Suite, hosts: Inventory, kube: Kube) -> tuple[dict[str, str], 
     missing = sorted(wanted - names.keys())
     if missing:
         raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}. Check the inventory.")
-    nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+    nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
     ready = {node.hostname: node.ready for node in nodes}
     unready = sorted(node for node in wanted if ready.get(names[node]) is not True)
     if unready:
@@ -253,7 +261,7 @@ def _announce(plan: Plan, continued: Continued | None) -> None:
             f"  step {step.index}: {step.phase} ({step.kind}) on {', '.join(step.nodes)}, "
             f"{step.hold_s:g} s, deadline {step.deadline_s:g} s, {len(step.gates)} gates"
         )
-    for text in (*levels(plan), *later(plan)):
+    for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
         _say(f"  {text}")
     _say(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
     if plan.recover_s is not None:

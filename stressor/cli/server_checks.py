@@ -2,33 +2,35 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.checks import pin, scheduling
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.checks.cluster import Member, judge_nodes
-from stressor.core.drift import ClusterFooting, NodeFooting
-from stressor.core.nodes import nodes_of
+from stressor.core.drift import PlannedCluster, PlannedNode
+from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host, Inventory, Plan, Role, Step
 from stressor.workloads import on_host, workload
 
 API_DEADLINE_S = 5.0
-CLUSTER = "cluster"
-PLACEMENT = scheduling.NAME
+CLUSTER_CHECK = "cluster"
+PLACEMENT_CHECK = scheduling.SCHEDULING_CHECK
 
 
-def server_findings(plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None) -> tuple[Finding, ...]:
+def check_plan_on_server(
+    plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None
+) -> tuple[CheckFinding, ...]:
     """Check `plan` against the API. A failed request gives an unknown FAIL."""
-    return (*_identity(inventory, kube, known_uid), *_nodes(plan, inventory, kube))
+    return (*_check_cluster_uid(inventory, kube, known_uid), *_check_nodes(plan, inventory, kube))
 
 
-def cluster_footing(kube: Kube, deadline_s: float = API_DEADLINE_S) -> ClusterFooting:
+def fetch_cluster_state(kube: Kube, deadline_s: float = API_DEADLINE_S) -> PlannedCluster:
     """Read the current cluster state. Raises KubeError."""
-    uid = kube.cluster_uid(deadline_s=deadline_s)
-    return ClusterFooting(uid, tuple(map(_node, kube.nodes(deadline_s=deadline_s))))
+    uid = kube.get_cluster_uid(deadline_s=deadline_s)
+    return PlannedCluster(uid, tuple(map(_to_planned_node, kube.list_nodes(deadline_s=deadline_s))))
 
 
-def _node(node: NodeFacts) -> NodeFooting:
-    return NodeFooting(
+def _to_planned_node(node: NodeFacts) -> PlannedNode:
+    return PlannedNode(
         name=node.name,
         uid=node.uid,
         hostname=node.hostname,
@@ -45,33 +47,37 @@ def _node(node: NodeFacts) -> NodeFooting:
     )
 
 
-def _identity(inventory: Inventory, kube: Kube, known: str | None) -> Iterator[Finding]:
+def _check_cluster_uid(inventory: Inventory, kube: Kube, known_uid: str | None) -> Iterator[CheckFinding]:
     """Check by UID that this is the inventory's cluster."""
     try:
-        uid = kube.cluster_uid(deadline_s=API_DEADLINE_S)
+        uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield unknown(CLUSTER, "", Level.FAIL, str(error), pin.REMEDY, code="cluster-uid-unknown")
+        yield make_unknown_finding(
+            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), pin.REMEDY, code="cluster-uid-unknown"
+        )
         return
-    yield replace(pin.judge(uid, inventory.cluster_uid, known=known)[0], check=CLUSTER)
+    yield replace(pin.judge(uid, inventory.cluster_uid, known=known_uid)[0], check=CLUSTER_CHECK)
 
 
-def _nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Finding]:
+def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[CheckFinding]:
     try:
-        nodes = kube.nodes(deadline_s=API_DEADLINE_S)
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield unknown(PLACEMENT, "", Level.FAIL, str(error), "kubectl get nodes", code="nodes-unknown")
+        yield make_unknown_finding(
+            PLACEMENT_CHECK, "", CheckLevel.FAIL, str(error), "kubectl get nodes", code="nodes-unknown"
+        )
         return
     members = (Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
     yield from judge_nodes(inventory, tuple(members))
     for host, node, steps in list_pod_placements(plan, inventory, nodes):
-        yield from _placed(host, node, steps)
+        yield from _check_placement(host, node, steps)
 
 
 def list_pod_placements(
     plan: Plan, inventory: Inventory, nodes: Sequence[NodeFacts]
 ) -> Iterator[tuple[Host, NodeFacts, tuple[Step, ...]]]:
     """Each host that runs load pods, with its node and the steps that create them."""
-    node_by_host = node_of(inventory, nodes)
+    node_by_host = map_hosts_to_nodes(inventory, nodes)
     pod_steps = tuple(step for step in plan.steps if not on_host(step))
     for name in dict.fromkeys(name for step in pod_steps for name in step.nodes):
         if name in node_by_host:
@@ -79,25 +85,25 @@ def list_pod_placements(
             yield inventory.host(name), node_by_host[name], steps
 
 
-def node_of(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:
+def map_hosts_to_nodes(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:
     """Map inventory host names to nodes, omitting hosts that are not nodes."""
     hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
-    return nodes_of(hosts, nodes)
+    return match_nodes(hosts, nodes)
 
 
-def _placed(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[Finding]:
+def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[CheckFinding]:
     """Check that the load can be scheduled on the node and that the node is large enough."""
-    against = scheduling.check_steps(host, node, steps)
-    yield from against
-    small = tuple(_too_small(node, steps))
-    for text in small:
+    scheduling_findings = scheduling.check_step_scheduling(host, node, steps)
+    yield from scheduling_findings
+    size_warnings = tuple(_check_node_size(node, steps))
+    for text in size_warnings:
         remedy = "lower the phase's params, or expect the load to be throttled"
-        yield Finding(PLACEMENT, host.name, Level.WARN, text, remedy, code="node-smaller-than-load")
-    if not against and not small:
-        yield Finding(PLACEMENT, host.name, Level.PASS, f"node {node.name} can run the load")
+        yield CheckFinding(PLACEMENT_CHECK, host.name, CheckLevel.WARN, text, remedy, code="node-smaller-than-load")
+    if not scheduling_findings and not size_warnings:
+        yield CheckFinding(PLACEMENT_CHECK, host.name, CheckLevel.PASS, f"node {node.name} can run the load")
 
 
-def _too_small(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
+def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
     """Yield warnings for limits above the node's size. An unknown size is fine, because requests are small."""
     for step in steps:
         needs = workload(step.kind).needs(step.params)

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from stressor.cli.clusters import login_for
-from stressor.core.nodes import nodes_of
+from stressor.core.nodes import match_nodes
 from stressor.core.setups import CLUSTER, Group, Settings, Setup, Topic, bounded, settings_of
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import NodeFacts
-from stressor.kube.metrics import metrics
+from stressor.kube.metrics import stream_metrics
 from stressor.kube.pods import NodeRequests
-from stressor.kube.readyz import Credentials, answering, credentials
+from stressor.kube.readyz import ApiServerCredentials, load_credentials, open_response
 from stressor.model import Inventory
 from stressor.probes import setups as probe
 from stressor.remote.deadline import Deadline
@@ -59,7 +59,7 @@ class Notebook:
     def ask_api_servers(self, inventory: Inventory) -> None:
         """Query the API servers in background threads, which finish within API_DEADLINE_S."""
         try:
-            login = credentials(login_for(inventory))
+            login = load_credentials(login_for(inventory))
         except (ConfigError, KubeError):
             return
         for host in inventory.hosts:
@@ -76,7 +76,7 @@ class Notebook:
         for thread in self._asking:
             thread.join(end.remaining_s())
         self._closed.set()
-        names = {host: node.name for host, node in nodes_of(inventory.hosts, nodes).items()}
+        names = {host: node.name for host, node in match_nodes(inventory.hosts, nodes).items()}
         for host in inventory.hosts:
             self.note(Topic.HYPERVISOR, host.name, {"": host.hypervisor} if host.hypervisor else None)
         self.note(Topic.CLUSTER, CLUSTER, {"nodes": str(len(nodes))})
@@ -88,15 +88,15 @@ class Notebook:
                 for (topic, settings), hosts in self._heard.items()
             )
 
-    def _ask(self, host: str, url: str, login: Credentials) -> None:
+    def _ask(self, host: str, url: str, login: ApiServerCredentials) -> None:
         """Read /version, which needs no permissions, and /metrics, which the run reads anyway."""
         end = Deadline.after(API_DEADLINE_S)
         with suppress(KubeError):
-            with answering(url, "/version", login, end.remaining_s(), "application/json") as answer:
+            with open_response(url, "/version", login, end.remaining_s(), "application/json") as answer:
                 body = answer.read(_VERSION_BYTES) if answer.status == HTTPStatus.OK else b""
             self.note(Topic.API_SERVER, host, probe.of_api_server(body))
             if not self._closed.is_set():
-                with closing(metrics(url, login, end.remaining_s())) as lines:
+                with closing(stream_metrics(url, login, end.remaining_s())) as lines:
                     self.note(Topic.API_GATES, host, probe.gates(self._while_open(lines)))
 
     def _while_open(self, lines: Iterable[bytes]) -> Iterator[bytes]:

@@ -25,7 +25,7 @@ from stressor.cli.signals import on_signals
 from stressor.cli.wiring_ssh import cold_killer, whence
 from stressor.core.effects import Finish
 from stressor.core.needs import Continued
-from stressor.core.nodes import nodes_of
+from stressor.core.nodes import match_nodes
 from stressor.core.quorum import etcd_hosts
 from stressor.core.setups import Setup, written
 from stressor.engine.abort_script import by_hand
@@ -52,8 +52,8 @@ from stressor.errors import ExitCode, StressorError
 from stressor.guard.script import guard_argv
 from stressor.journal import Header, JournalWriter
 from stressor.kube.base import Kube
-from stressor.kube.login import Login
-from stressor.kube.readyz import credentials
+from stressor.kube.login import KubeLogin
+from stressor.kube.readyz import load_credentials
 from stressor.lifeline import RunEntry, journal_path, record_run, state_dir
 from stressor.log import Log, Screen, Silent
 from stressor.model import Inventory, Plan, Role, Taint
@@ -70,7 +70,7 @@ class Api:
     """The API client, its credentials, and the kubeconfig files and context that they came from."""
 
     kube: Kube
-    login: Login
+    login: KubeLogin
     kubeconfig_paths: str
     context: str
 
@@ -291,7 +291,7 @@ def _drive(
     on_signals(clock, events, narrator.leave)
     fleet.start()
     asked = (host for host in hosts.values() if host.name in plan.guarded)
-    login = credentials(request.api.login)
+    login = load_credentials(request.api.login)
     start_readers(asked, login, request.slow_fsync_s, sampler, accounts, requesting.see)
     results.start()
     try:
@@ -370,5 +370,5 @@ def _cleanup_argv(run: str, suspend_only: bool) -> tuple[str, ...]:
 def hostnames(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
     """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
     hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
-    found = nodes_of(hosts, kube.nodes(deadline_s=deadline_s))
+    found = match_nodes(hosts, kube.list_nodes(deadline_s=deadline_s))
     return {name: node.hostname for name, node in found.items()}

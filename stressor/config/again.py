@@ -3,7 +3,7 @@ from pathlib import Path
 
 import yaml
 
-from stressor.config.taken import expanded
+from stressor.config.taken import expand_includes
 from stressor.config.yamlfile import read_yaml
 from stressor.core.again import suite_again
 from stressor.errors import ConfigError
@@ -21,7 +21,7 @@ def only(path: Path, wanted: Collection[str]) -> str:
 
     Dependencies are dropped: the first run met them. Raises ConfigError if none of the phases exists.
     """
-    data = expanded(read_yaml(path)).data
+    data = expand_includes(read_yaml(path)).data
     items = data.get("phases") if isinstance(data, dict) else None
     phases = [
         {key: value for key, value in item.items() if key not in ("needs", "stands_on")}

@@ -12,12 +12,12 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from stressor.config.kubeconfig_file import (
-    Cluster,
-    Context,
     ExecPlugin,
+    KubeconfigCluster,
+    KubeconfigContext,
     KubeconfigFile,
-    User,
-    read_file,
+    KubeconfigUser,
+    read_kubeconfig_file,
 )
 from stressor.config.yamlfile import did_you_mean
 from stressor.errors import ConfigError
@@ -36,11 +36,11 @@ class Kubeconfig:
     `missing_paths` are KUBECONFIG entries that do not exist, which kubectl ignores.
     """
 
-    context: Context
-    cluster: Cluster
-    user: User
+    context: KubeconfigContext
+    cluster: KubeconfigCluster
+    user: KubeconfigUser
     namespace: str
-    contexts: tuple[Context, ...]
+    contexts: tuple[KubeconfigContext, ...]
     paths: tuple[str, ...]
     missing_paths: tuple[str, ...] = ()
 
@@ -57,20 +57,20 @@ def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, contex
     ~/.kube/config is read. "" is treated as None. Raises ConfigError (`file:line: message`) for anything that kubectl
     would reject, and for a missing server, where kubectl would try localhost:8080.
     """
-    wanted = _wanted_paths(explicit_path, env)
-    files, missing = _read_all(wanted, must_exist=bool(explicit_path))
+    paths = _list_kubeconfig_paths(explicit_path, env)
+    files, missing = _read_all(paths, must_exist=bool(explicit_path))
     if not files:
-        shown = ", ".join(missing) or "$KUBECONFIG lists no files"
-        raise ConfigError((f"no kubeconfig: {shown}: specify one with --kubeconfig or $KUBECONFIG",))
-    contexts = _merged([file.contexts for file in files])
-    chosen = _chosen_context(contexts, context, files)
-    cluster = _merged([file.clusters for file in files]).get(chosen.cluster)
-    user = _user(chosen, _merged([file.users for file in files]))
+        tried = ", ".join(missing) or "$KUBECONFIG lists no files"
+        raise ConfigError((f"no kubeconfig: {tried}: specify one with --kubeconfig or $KUBECONFIG",))
+    contexts = _merge_entries([file.contexts for file in files])
+    chosen = _select_context(contexts, context, files)
+    cluster = _merge_entries([file.clusters for file in files]).get(chosen.cluster)
+    user = _resolve_user(chosen, _merge_entries([file.users for file in files]))
     if cluster is None:
-        raise ConfigError((_dangling(chosen, "cluster", chosen.cluster),))
-    mistakes = (*_cluster_mistakes(cluster), *_user_mistakes(user, _is_https(cluster.server)))
-    if mistakes:
-        raise ConfigError(mistakes)
+        raise ConfigError((_describe_bad_reference(chosen, "cluster", chosen.cluster),))
+    errors = (*_validate_cluster(cluster), *_validate_user(user, _is_https(cluster.server)))
+    if errors:
+        raise ConfigError(errors)
     return Kubeconfig(
         context=chosen,
         cluster=cluster,
@@ -82,7 +82,7 @@ def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, contex
     )
 
 
-def management_proxy(server: str) -> bool:
+def is_management_proxy(server: str) -> bool:
     """Return whether `server` is a Rancher-style proxy URL (`https://rancher.example/k8s/clusters/ID`).
 
     Such a URL depends on the management server's availability and credentials.
@@ -90,74 +90,76 @@ def management_proxy(server: str) -> bool:
     return bool(_MANAGEMENT_PROXY.search(urlsplit(server).path))
 
 
-def _wanted_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[str, ...]:
+def _list_kubeconfig_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[str, ...]:
     """List the files to read. As in kubectl, `~` is not expanded, and a KUBECONFIG of only separators means none."""
     if explicit_path:
-        return (_absolute(explicit_path),)
+        return (_make_absolute(explicit_path),)
     listed = env.get("KUBECONFIG", "")
     if listed:
-        return tuple(_absolute(path) for path in dict.fromkeys(listed.split(os.pathsep)) if path)
-    return (_home_path(env.get("HOME", "")),)
+        return tuple(_make_absolute(path) for path in dict.fromkeys(listed.split(os.pathsep)) if path)
+    return (_find_default_path(env.get("HOME", "")),)
 
 
-def _absolute(path: str) -> str:
+def _make_absolute(path: str) -> str:
     """Make a path absolute without normalizing it, so that `..` after a symbolic link keeps its meaning."""
     return os.path.join(os.getcwd(), path)
 
 
-def _home_path(home: str) -> str:
+def _find_default_path(home: str) -> str:
     """Return ~/.kube/config, or the legacy ~/.kube/.kubeconfig, which kubectl would copy there."""
-    now, of_old = (_absolute(os.path.join(home, ".kube", name)) for name in ("config", ".kubeconfig"))
-    return of_old if not os.path.exists(now) and os.path.isfile(of_old) else now
+    current, legacy = (_make_absolute(os.path.join(home, ".kube", name)) for name in ("config", ".kubeconfig"))
+    return legacy if not os.path.exists(current) and os.path.isfile(legacy) else current
 
 
-def _read_all(wanted: tuple[str, ...], *, must_exist: bool) -> tuple[list[KubeconfigFile], tuple[str, ...]]:
+def _read_all(paths: tuple[str, ...], *, must_exist: bool) -> tuple[list[KubeconfigFile], tuple[str, ...]]:
     """Return the parsed files and the missing paths. Raises one ConfigError with all errors."""
     files: list[KubeconfigFile] = []
     missing: list[str] = []
-    mistakes: list[str] = []
-    for path in wanted:
+    errors: list[str] = []
+    for path in paths:
         try:
-            files.append(read_file(path))
+            files.append(read_kubeconfig_file(path))
         except FileNotFoundError:
             missing.append(path)
         except ConfigError as error:
-            mistakes += error.mistakes
+            errors += error.mistakes
     if must_exist:
-        mistakes += [f"{path}:1: kubeconfig not found" for path in missing]
-    if mistakes:
-        raise ConfigError(tuple(mistakes))
+        errors += [f"{path}:1: kubeconfig not found" for path in missing]
+    if errors:
+        raise ConfigError(tuple(errors))
     return files, tuple(missing)
 
 
-def _merged(parts: list[Mapping[str, T]]) -> dict[str, T]:
+def _merge_entries(parts: list[Mapping[str, T]]) -> dict[str, T]:
     """Merge entries by name. The first definition wins as a whole."""
     return {name: entry for part in reversed(parts) for name, entry in part.items()}
 
 
-def _chosen_context(contexts: Mapping[str, Context], flag: str | None, files: list[KubeconfigFile]) -> Context:
+def _select_context(
+    contexts: Mapping[str, KubeconfigContext], flag: str | None, files: list[KubeconfigFile]
+) -> KubeconfigContext:
     current = next((file for file in files if file.current_context), None)
     name = flag or (current.current_context if current else "")
-    known = f"contexts: {', '.join(sorted(contexts)) or 'none'}"
+    available = f"contexts: {', '.join(sorted(contexts)) or 'none'}"
     if not name:
         paths = ", ".join(file.path for file in files)
-        raise ConfigError((f"{paths}: no current-context: choose one with --context ({known})",))
+        raise ConfigError((f"{paths}: no current-context: choose one with --context ({available})",))
     if name not in contexts:
         origin = "--context" if flag or not current else f"{current.path}: current-context"
-        raise ConfigError((f"{origin}: context `{name}` not found{did_you_mean(name, contexts)} ({known})",))
+        raise ConfigError((f"{origin}: context `{name}` not found{did_you_mean(name, contexts)} ({available})",))
     return contexts[name]
 
 
-def _user(context: Context, users: Mapping[str, User]) -> User:
+def _resolve_user(context: KubeconfigContext, users: Mapping[str, KubeconfigUser]) -> KubeconfigUser:
     """Return the context's user. No user means anonymous; an undefined user is an error."""
     if context.user and context.user not in users:
-        raise ConfigError((_dangling(context, "user", context.user),))
-    return users.get(context.user, User("", context.defined_at))
+        raise ConfigError((_describe_bad_reference(context, "user", context.user),))
+    return users.get(context.user, KubeconfigUser("", context.defined_at))
 
 
-def _dangling(context: Context, kind: str, name: str) -> str:
-    what = f"refers to the undefined {kind} `{name}`" if name else f"has no {kind}"
-    return f"{context.defined_at}: context `{context.name}` {what}"
+def _describe_bad_reference(context: KubeconfigContext, kind: str, name: str) -> str:
+    problem = f"refers to the undefined {kind} `{name}`" if name else f"has no {kind}"
+    return f"{context.defined_at}: context `{context.name}` {problem}"
 
 
 def _is_https(server: str) -> bool:
@@ -165,71 +167,71 @@ def _is_https(server: str) -> bool:
     return server.lower().startswith("https://")
 
 
-def _cluster_mistakes(cluster: Cluster) -> Iterator[str]:
-    say = f"{cluster.defined_at}: cluster `{cluster.name}`"
+def _validate_cluster(cluster: KubeconfigCluster) -> Iterator[str]:
+    prefix = f"{cluster.defined_at}: cluster `{cluster.name}`"
     if not cluster.server:
-        yield f"{say} has no server"
-    if cluster.proxy_url and _scheme(cluster.proxy_url) not in _PROXY_SCHEMES:
-        yield f"{say}: proxy-url must begin with http://, https:// or socks5://"
+        yield f"{prefix} has no server"
+    if cluster.proxy_url and _parse_scheme(cluster.proxy_url) not in _PROXY_SCHEMES:
+        yield f"{prefix}: proxy-url must begin with http://, https:// or socks5://"
     if cluster.ca_path and cluster.ca_data:
-        yield f"{say}: certificate-authority and certificate-authority-data are both set: remove one"
+        yield f"{prefix}: certificate-authority and certificate-authority-data are both set: remove one"
     if (cluster.ca_path or cluster.ca_data) and cluster.insecure and _is_https(cluster.server):
-        yield f"{say}: insecure-skip-tls-verify and a certificate authority are both set: remove one"
-    yield from _unreadable(say, "certificate-authority", cluster.ca_path)
+        yield f"{prefix}: insecure-skip-tls-verify and a certificate authority are both set: remove one"
+    yield from _check_readable(prefix, "certificate-authority", cluster.ca_path)
 
 
-def _user_mistakes(user: User, https: bool) -> Iterator[str]:
-    say = f"{user.defined_at}: user `{user.name}`"
-    yield from _certificate_mistakes(say, user)
+def _validate_user(user: KubeconfigUser, https: bool) -> Iterator[str]:
+    prefix = f"{user.defined_at}: user `{user.name}`"
+    yield from _validate_certificate(prefix, user)
     if user.token and (user.username or user.password):
-        yield f"{say}: token and username are both set: remove one"
+        yield f"{prefix}: token and username are both set: remove one"
     if https and not user.token:
-        yield from _unreadable(say, "tokenFile", user.token_path)
+        yield from _check_readable(prefix, "tokenFile", user.token_path)
     if user.exec:
-        yield from _exec_mistakes(say, user.exec)
+        yield from _validate_exec_plugin(prefix, user.exec)
         if user.auth_provider is not None:
-            yield f"{say}: exec and auth-provider are both set: remove one"
-    asked = user.impersonation
-    if (asked.uid or asked.groups or asked.extra) and not asked.user:
-        yield f"{say}: as-uid, as-groups and as-user-extra need `as`"
+            yield f"{prefix}: exec and auth-provider are both set: remove one"
+    impersonation = user.impersonation
+    if (impersonation.uid or impersonation.groups or impersonation.extra) and not impersonation.user:
+        yield f"{prefix}: as-uid, as-groups and as-user-extra need `as`"
 
 
-def _certificate_mistakes(say: str, user: User) -> Iterator[str]:
+def _validate_certificate(prefix: str, user: KubeconfigUser) -> Iterator[str]:
     """A key without a certificate is ignored, even if it is unreadable."""
     if not (user.certificate_path or user.certificate_data):
         return
     if user.certificate_path and user.certificate_data:
-        yield f"{say}: client-certificate and client-certificate-data are both set: remove one"
+        yield f"{prefix}: client-certificate and client-certificate-data are both set: remove one"
     if user.key_path and user.key_data:
-        yield f"{say}: client-key and client-key-data are both set: remove one"
+        yield f"{prefix}: client-key and client-key-data are both set: remove one"
     if not (user.key_path or user.key_data):
-        yield f"{say}: a client certificate needs client-key or client-key-data"
-    yield from _unreadable(say, "client-certificate", user.certificate_path)
-    yield from _unreadable(say, "client-key", user.key_path)
+        yield f"{prefix}: a client certificate needs client-key or client-key-data"
+    yield from _check_readable(prefix, "client-certificate", user.certificate_path)
+    yield from _check_readable(prefix, "client-key", user.key_path)
 
 
-def _exec_mistakes(say: str, plugin: ExecPlugin) -> Iterator[str]:
+def _validate_exec_plugin(prefix: str, plugin: ExecPlugin) -> Iterator[str]:
     if not plugin.command:
-        yield f"{say}: exec needs a command"
+        yield f"{prefix}: exec needs a command"
     if not plugin.api_version:
-        yield f"{say}: exec needs apiVersion"
+        yield f"{prefix}: exec needs apiVersion"
     if any(not name for name, _ in plugin.env):
-        yield f"{say}: a variable in env of exec needs a name"
+        yield f"{prefix}: a variable in env of exec needs a name"
     if plugin.interactive_mode not in _INTERACTIVE_MODES:
-        yield f"{say}: interactiveMode of exec must be one of {', '.join(_INTERACTIVE_MODES)}"
+        yield f"{prefix}: interactiveMode of exec must be one of {', '.join(_INTERACTIVE_MODES)}"
 
 
-def _unreadable(say: str, key: str, path: str) -> Iterator[str]:
+def _check_readable(prefix: str, key: str, path: str) -> Iterator[str]:
     if not path:
         return
     try:
         # O_NONBLOCK avoids hanging on a FIFO without a writer.
         os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as error:
-        yield f"{say}: {key} {path} cannot be read: {error.strerror}"
+        yield f"{prefix}: {key} {path} cannot be read: {error.strerror}"
 
 
-def _scheme(url: str) -> str:
+def _parse_scheme(url: str) -> str:
     try:
         return urlsplit(url).scheme
     except ValueError:

@@ -13,17 +13,17 @@ import yaml
 
 from stressor.config.kubeconfig_yaml import (
     Fields,
-    WrongNode,
-    bytes_of,
+    InvalidNodeError,
     convert_to_json,
-    fields,
-    first_document,
-    flag_of,
     is_null,
-    items,
+    parse_bool,
+    parse_bytes,
+    parse_first_document,
+    parse_list,
+    parse_mapping,
+    parse_string,
+    parse_strings,
     read_text,
-    text_of,
-    texts_of,
 )
 from stressor.errors import ConfigError
 
@@ -60,7 +60,7 @@ class Impersonation:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class KubeconfigCluster:
     """A cluster entry. `defined_at` is `file:line`. Only `load_kubeconfig` validates it, if it is selected."""
 
     name: str
@@ -77,7 +77,7 @@ class Cluster:
 
 
 @dataclass(frozen=True, slots=True)
-class User:
+class KubeconfigUser:
     """A user entry. Secrets are omitted from the repr."""
 
     name: str
@@ -96,7 +96,7 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
-class Context:
+class KubeconfigContext:
     """A context entry. Unset fields are ""."""
 
     name: str
@@ -112,109 +112,109 @@ class KubeconfigFile:
 
     path: str
     current_context: str
-    clusters: Mapping[str, Cluster]
-    users: Mapping[str, User]
-    contexts: Mapping[str, Context]
+    clusters: Mapping[str, KubeconfigCluster]
+    users: Mapping[str, KubeconfigUser]
+    contexts: Mapping[str, KubeconfigContext]
 
 
-def read_file(path: str) -> KubeconfigFile:
+def read_kubeconfig_file(path: str) -> KubeconfigFile:
     """Parse a kubeconfig, which may be empty. Raises FileNotFoundError, or ConfigError if it is invalid."""
     try:
-        return _decoded(path, first_document(path, read_text(path)))
-    except WrongNode as error:
+        return _decode_file(path, parse_first_document(path, read_text(path)))
+    except InvalidNodeError as error:
         raise ConfigError((f"{path}:{error.line}: {error}",)) from error
     except RecursionError as error:
         raise ConfigError((f"{path}:1: nested too deeply to be read",)) from error
 
 
-def _decoded(path: str, root: yaml.Node | None) -> KubeconfigFile:
-    found = fields(root)
-    for key, known in (("kind", "Config"), ("apiVersion", "v1")):
-        if text_of(found.get(key)) not in ("", known):
-            raise WrongNode(found[key], f"`{key}` must be {known}: this file is not a kubeconfig")
-    entry = _Entries(path)
+def _decode_file(path: str, root: yaml.Node | None) -> KubeconfigFile:
+    mapping = parse_mapping(root)
+    for key, expected in (("kind", "Config"), ("apiVersion", "v1")):
+        if parse_string(mapping.get(key)) not in ("", expected):
+            raise InvalidNodeError(mapping[key], f"`{key}` must be {expected}: this file is not a kubeconfig")
+    parser = _EntryParser(path)
     return KubeconfigFile(
         path,
-        text_of(found.get("current-context")),
-        entry.named(found.get("clusters"), "cluster", entry.cluster),
-        entry.named(found.get("users"), "user", entry.user),
-        entry.named(found.get("contexts"), "context", entry.context),
+        parse_string(mapping.get("current-context")),
+        parser.parse_entries(mapping.get("clusters"), "cluster", parser.parse_cluster),
+        parser.parse_entries(mapping.get("users"), "user", parser.parse_user),
+        parser.parse_entries(mapping.get("contexts"), "context", parser.parse_context),
     )
 
 
 @dataclass(frozen=True, slots=True)
-class _Entries:
+class _EntryParser:
     """Parses the named entries of the file at `path`."""
 
     path: str
 
-    def named(self, node: yaml.Node | None, key: str, read: Callable[[str, str, Fields], T]) -> dict[str, T]:
+    def parse_entries(self, node: yaml.Node | None, key: str, read: Callable[[str, str, Fields], T]) -> dict[str, T]:
         entries: dict[str, T] = {}
-        for item in items(node):
-            found = fields(item)
-            name = text_of(found.get("name"))
+        for item in parse_list(node):
+            mapping = parse_mapping(item)
+            name = parse_string(mapping.get("name"))
             if name in entries:
-                raise WrongNode(item, f"{key} `{name}` is defined twice in this file")
-            place = f"{self.path}:{item.start_mark.line + 1}"
-            entries[name] = read(name, place, fields(found.get(key)))
+                raise InvalidNodeError(item, f"{key} `{name}` is defined twice in this file")
+            defined_at = f"{self.path}:{item.start_mark.line + 1}"
+            entries[name] = read(name, defined_at, parse_mapping(mapping.get(key)))
         return entries
 
-    def cluster(self, name: str, place: str, found: Fields) -> Cluster:
-        return Cluster(
+    def parse_cluster(self, name: str, defined_at: str, mapping: Fields) -> KubeconfigCluster:
+        return KubeconfigCluster(
             name,
-            place,
-            server=text_of(found.get("server")),
-            ca_path=self._beside(found.get("certificate-authority")),
-            ca_data=bytes_of(found.get("certificate-authority-data")),
-            tls_server_name=text_of(found.get("tls-server-name")),
-            insecure=flag_of(found.get("insecure-skip-tls-verify")),
-            proxy_url=text_of(found.get("proxy-url")),
-            disable_compression=flag_of(found.get("disable-compression")),
-            exec_config=_read_exec_config(found.get("extensions")),
+            defined_at,
+            server=parse_string(mapping.get("server")),
+            ca_path=self._resolve_path(mapping.get("certificate-authority")),
+            ca_data=parse_bytes(mapping.get("certificate-authority-data")),
+            tls_server_name=parse_string(mapping.get("tls-server-name")),
+            insecure=parse_bool(mapping.get("insecure-skip-tls-verify")),
+            proxy_url=parse_string(mapping.get("proxy-url")),
+            disable_compression=parse_bool(mapping.get("disable-compression")),
+            exec_config=_read_exec_config(mapping.get("extensions")),
         )
 
-    def user(self, name: str, place: str, found: Fields) -> User:
-        return User(
+    def parse_user(self, name: str, defined_at: str, mapping: Fields) -> KubeconfigUser:
+        return KubeconfigUser(
             name,
-            place,
-            certificate_path=self._beside(found.get("client-certificate")),
-            certificate_data=bytes_of(found.get("client-certificate-data")),
-            key_path=self._beside(found.get("client-key")),
-            key_data=bytes_of(found.get("client-key-data")),
-            token=text_of(found.get("token")),
-            token_path=self._beside(found.get("tokenFile")),
-            username=text_of(found.get("username")),
-            password=text_of(found.get("password")),
-            auth_provider=_provider(found.get("auth-provider")),
-            exec=self._exec(found.get("exec")),
-            impersonation=_impersonation(found),
+            defined_at,
+            certificate_path=self._resolve_path(mapping.get("client-certificate")),
+            certificate_data=parse_bytes(mapping.get("client-certificate-data")),
+            key_path=self._resolve_path(mapping.get("client-key")),
+            key_data=parse_bytes(mapping.get("client-key-data")),
+            token=parse_string(mapping.get("token")),
+            token_path=self._resolve_path(mapping.get("tokenFile")),
+            username=parse_string(mapping.get("username")),
+            password=parse_string(mapping.get("password")),
+            auth_provider=_parse_auth_provider(mapping.get("auth-provider")),
+            exec=self._parse_exec(mapping.get("exec")),
+            impersonation=_parse_impersonation(mapping),
         )
 
-    def context(self, name: str, place: str, found: Fields) -> Context:
-        names = (text_of(found.get(key)) for key in ("cluster", "user", "namespace"))
-        return Context(name, place, *names)
+    def parse_context(self, name: str, defined_at: str, mapping: Fields) -> KubeconfigContext:
+        names = (parse_string(mapping.get(key)) for key in ("cluster", "user", "namespace"))
+        return KubeconfigContext(name, defined_at, *names)
 
-    def _exec(self, node: yaml.Node | None) -> ExecPlugin | None:
+    def _parse_exec(self, node: yaml.Node | None) -> ExecPlugin | None:
         if is_null(node):
             return None
-        found = fields(node)
-        version = text_of(found.get("apiVersion"))
-        mode = text_of(found.get("interactiveMode"))
-        command = found.get("command")
+        mapping = parse_mapping(node)
+        version = parse_string(mapping.get("apiVersion"))
+        mode = parse_string(mapping.get("interactiveMode"))
+        command = mapping.get("command")
         return ExecPlugin(
             # A name without a slash is looked up in PATH.
-            command=self._beside(command) if "/" in text_of(command) else text_of(command),
+            command=self._resolve_path(command) if "/" in parse_string(command) else parse_string(command),
             api_version=version,
             interactive_mode=mode or ("IfAvailable" if version in _OLD_EXEC_VERSIONS else ""),
-            args=texts_of(found.get("args")),
-            env=tuple(_variable(item) for item in items(found.get("env"))),
-            install_hint=text_of(found.get("installHint")),
-            provide_cluster_info=flag_of(found.get("provideClusterInfo")),
+            args=parse_strings(mapping.get("args")),
+            env=tuple(_parse_env_variable(item) for item in parse_list(mapping.get("env"))),
+            install_hint=parse_string(mapping.get("installHint")),
+            provide_cluster_info=parse_bool(mapping.get("provideClusterInfo")),
         )
 
-    def _beside(self, node: yaml.Node | None) -> str:
+    def _resolve_path(self, node: yaml.Node | None) -> str:
         """Resolve a relative path against the file's directory."""
-        written = text_of(node)
+        written = parse_string(node)
         if not written or written.startswith("/"):
             return written
         folder = os.path.dirname(os.path.abspath(self.path))
@@ -222,26 +222,26 @@ class _Entries:
 
 
 def _read_exec_config(extensions: yaml.Node | None) -> object:
-    for extension in map(fields, items(extensions)):
-        if text_of(extension.get("name")) == EXEC_EXTENSION:
+    for extension in map(parse_mapping, parse_list(extensions)):
+        if parse_string(extension.get("name")) == EXEC_EXTENSION:
             return convert_to_json(extension.get("extension"))
     return None
 
 
-def _provider(node: yaml.Node | None) -> str | None:
-    return None if is_null(node) else text_of(fields(node).get("name"))
+def _parse_auth_provider(node: yaml.Node | None) -> str | None:
+    return None if is_null(node) else parse_string(parse_mapping(node).get("name"))
 
 
-def _variable(node: yaml.Node) -> tuple[str, str]:
-    found = fields(node)
-    return text_of(found.get("name")), text_of(found.get("value"))
+def _parse_env_variable(node: yaml.Node) -> tuple[str, str]:
+    mapping = parse_mapping(node)
+    return parse_string(mapping.get("name")), parse_string(mapping.get("value"))
 
 
-def _impersonation(found: Fields) -> Impersonation:
-    extra = fields(found.get("as-user-extra"))
+def _parse_impersonation(mapping: Fields) -> Impersonation:
+    extra = parse_mapping(mapping.get("as-user-extra"))
     return Impersonation(
-        user=text_of(found.get("as")),
-        uid=text_of(found.get("as-uid")),
-        groups=texts_of(found.get("as-groups")),
-        extra=tuple((key, texts_of(extra[key])) for key in sorted(extra)),
+        user=parse_string(mapping.get("as")),
+        uid=parse_string(mapping.get("as-uid")),
+        groups=parse_strings(mapping.get("as-groups")),
+        extra=tuple((key, parse_strings(extra[key])) for key in sorted(extra)),
     )

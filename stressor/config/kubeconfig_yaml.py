@@ -18,7 +18,7 @@ from stressor.errors import ConfigError
 Fields = Mapping[str, yaml.Node]
 
 _CORE = "tag:yaml.org,2002:"
-_NO_TEXT = frozenset(f"{_CORE}{kind}" for kind in ("bool", "int", "float"))
+_NON_STRING_TAGS = frozenset(f"{_CORE}{kind}" for kind in ("bool", "int", "float"))
 _TRUE = frozenset("y Y yes Yes YES true True TRUE on On ON".split())
 _FALSE = frozenset("n N no No NO false False FALSE off Off OFF".split())
 _NULL = frozenset(("", "~", "null", "Null", "NULL"))
@@ -31,7 +31,7 @@ _INT = re.compile(r"[-+]?(0[xX][0-9a-fA-F]+|0[oO]?[0-7]+|0[bB][01]+|0|[1-9][0-9]
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 
 
-class WrongNode(Exception):
+class InvalidNodeError(Exception):
     """A YAML node that kubectl would reject."""
 
     def __init__(self, node: yaml.Node, message: str) -> None:
@@ -44,11 +44,11 @@ class _GoLoader(yaml.SafeLoader):
 
     def resolve(self, kind: type[yaml.Node], value: str, implicit: tuple[bool, bool]) -> str:
         if kind is yaml.ScalarNode and implicit[0]:
-            return _CORE + _plain_type(value)
+            return _CORE + _infer_scalar_type(value)
         return super().resolve(kind, value, implicit)  # type: ignore[no-any-return,no-untyped-call]
 
 
-def _plain_type(value: str) -> str:
+def _infer_scalar_type(value: str) -> str:
     """Return the type of a plain scalar. Dates stay strings, as in Go."""
     if value in _TRUE | _FALSE:
         return "bool"
@@ -56,10 +56,10 @@ def _plain_type(value: str) -> str:
         return "null"
     if value == "<<":
         return "merge"
-    return "float" if value in _NOT_FINITE or _number(value) else "str"
+    return "float" if value in _NOT_FINITE or _is_number(value) else "str"
 
 
-def _number(value: str) -> bool:
+def _is_number(value: str) -> bool:
     """Integers beyond 64 bits and floats beyond a double are strings."""
     if value[0] not in "+-.0123456789":
         return False
@@ -81,23 +81,23 @@ def read_text(path: str) -> str:
         raise ConfigError((userfile.describe_error(path, error),)) from error
 
 
-def first_document(path: str, text: str) -> yaml.Node | None:
+def parse_first_document(path: str, text: str) -> yaml.Node | None:
     """Return the first document's node, or None. Raises ConfigError."""
-    text = _without_tabs(text)
+    text = _normalize_json_tabs(text)
     userfile.check_yaml(path, text)
     try:
         return next(yaml.compose_all(text, Loader=_GoLoader), None)
     except yaml.YAMLError as error:
-        hint = suggest_syntax_fix(text, _line(error))
-        raise ConfigError((f"{path}:{_line(error)}: is not valid YAML{hint}",)) from error
+        hint = suggest_syntax_fix(text, _get_error_line(error))
+        raise ConfigError((f"{path}:{_get_error_line(error)}: is not valid YAML{hint}",)) from error
 
 
-def _line(error: yaml.YAMLError) -> int:
+def _get_error_line(error: yaml.YAMLError) -> int:
     mark = getattr(error, "problem_mark", None) or getattr(error, "context_mark", None)
     return mark.line + 1 if isinstance(mark, yaml.Mark) else 1
 
 
-def _without_tabs(text: str) -> str:
+def _normalize_json_tabs(text: str) -> str:
     """Re-serialize tab-indented JSON, which Go accepts and PyYAML does not. All errors then refer to line 1."""
     if "\t" in text and text.lstrip().startswith("{"):
         try:
@@ -111,56 +111,56 @@ def is_null(node: yaml.Node | None) -> bool:
     return node is None or node.tag == f"{_CORE}null"
 
 
-def fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
+def parse_mapping(node: yaml.Node | None) -> dict[str, yaml.Node]:
     """Return a mapping's values by key. Later keys win, also over an earlier merge key."""
-    found: dict[str, yaml.Node] = {}
+    mapping: dict[str, yaml.Node] = {}
     if node is None or is_null(node):
-        return found
+        return mapping
     if not isinstance(node, yaml.MappingNode):
-        raise WrongNode(node, "must be a mapping")
+        raise InvalidNodeError(node, "must be a mapping")
     for key, value in node.value:
         if not isinstance(key, yaml.ScalarNode):
-            raise WrongNode(key, "a key must be text")
+            raise InvalidNodeError(key, "a key must be text")
         if key.tag == f"{_CORE}merge":
-            for one in reversed(value.value) if isinstance(value, yaml.SequenceNode) else (value,):
-                found.update(fields(one))
+            for merged in reversed(value.value) if isinstance(value, yaml.SequenceNode) else (value,):
+                mapping.update(parse_mapping(merged))
         else:
-            found[key.value] = value
-    return found
+            mapping[key.value] = value
+    return mapping
 
 
-def items(node: yaml.Node | None) -> list[yaml.Node]:
+def parse_list(node: yaml.Node | None) -> list[yaml.Node]:
     """Return a list's items; empty for a missing or null node."""
     if node is None or is_null(node):
         return []
     if not isinstance(node, yaml.SequenceNode):
-        raise WrongNode(node, "must be a list")
+        raise InvalidNodeError(node, "must be a list")
     return list(node.value)
 
 
-def text_of(node: yaml.Node | None) -> str:
+def parse_string(node: yaml.Node | None) -> str:
     """Return a string; "" for a missing or null node. Unquoted numbers and booleans are rejected."""
     if node is None or is_null(node):
         return ""
     if not isinstance(node, yaml.ScalarNode):
-        raise WrongNode(node, "must be text")
+        raise InvalidNodeError(node, "must be text")
     if node.tag == f"{_CORE}binary":
-        return _decoded(node, node.value).decode("utf-8", "replace")
-    if node.tag in _NO_TEXT:
-        raise WrongNode(node, "must be text: put it in quotes, because YAML reads it as a number or boolean")
+        return _decode_base64(node, node.value).decode("utf-8", "replace")
+    if node.tag in _NON_STRING_TAGS:
+        raise InvalidNodeError(node, "must be text: put it in quotes, because YAML reads it as a number or boolean")
     return str(node.value)
 
 
-def texts_of(node: yaml.Node | None) -> tuple[str, ...]:
-    return tuple(text_of(item) for item in items(node))
+def parse_strings(node: yaml.Node | None) -> tuple[str, ...]:
+    return tuple(parse_string(item) for item in parse_list(node))
 
 
-def flag_of(node: yaml.Node | None) -> bool:
+def parse_bool(node: yaml.Node | None) -> bool:
     """Return a boolean; false for a missing or null node."""
     if node is None or is_null(node):
         return False
     if not isinstance(node, yaml.ScalarNode) or node.tag != f"{_CORE}bool":
-        raise WrongNode(node, "must be true or false, without quotes")
+        raise InvalidNodeError(node, "must be true or false, without quotes")
     return node.value in _TRUE
 
 
@@ -169,31 +169,31 @@ def convert_to_json(node: yaml.Node | None) -> object:
     if node is None or is_null(node):
         return None
     if isinstance(node, yaml.MappingNode):
-        return {key: convert_to_json(value) for key, value in fields(node).items()}
+        return {key: convert_to_json(value) for key, value in parse_mapping(node).items()}
     if isinstance(node, yaml.SequenceNode):
         return [convert_to_json(item) for item in node.value]
     if node.tag == f"{_CORE}bool":
-        return flag_of(node)
-    return _convert_number(node) if node.tag in _NO_TEXT else text_of(node)
+        return parse_bool(node)
+    return _convert_number(node) if node.tag in _NON_STRING_TAGS else parse_string(node)
 
 
 def _convert_number(node: yaml.Node) -> float:
     digits = node.value.replace("_", "")
-    if not digits or not _number(digits):
-        raise WrongNode(node, "must be a finite number")
+    if not digits or not _is_number(digits):
+        raise InvalidNodeError(node, "must be a finite number")
     if not _INT.fullmatch(digits):
         return float(digits)
     return int(digits, 8 if re.fullmatch(r"[-+]?0[0-7]+", digits) else 0)
 
 
-def bytes_of(node: yaml.Node | None) -> bytes:
+def parse_bytes(node: yaml.Node | None) -> bytes:
     """Decode a base64 string."""
-    return b"" if node is None else _decoded(node, text_of(node))
+    return b"" if node is None else _decode_base64(node, parse_string(node))
 
 
-def _decoded(node: yaml.Node, text: str) -> bytes:
+def _decode_base64(node: yaml.Node, text: str) -> bytes:
     """Decode base64 as Go does: line breaks are ignored, spaces are not."""
     try:
         return base64.b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
     except (binascii.Error, ValueError) as error:
-        raise WrongNode(node, "is not base64") from error
+        raise InvalidNodeError(node, "is not base64") from error

@@ -9,42 +9,42 @@ from typing import Any
 
 from stressor import userfile
 from stressor.config.kubeconfig import Kubeconfig
-from stressor.config.kubeconfig_file import EXEC_EXTENSION, Cluster, ExecPlugin, Impersonation, User
+from stressor.config.kubeconfig_file import EXEC_EXTENSION, ExecPlugin, Impersonation, KubeconfigCluster, KubeconfigUser
 from stressor.errors import ConfigError
-from stressor.kube.login import Login
+from stressor.kube.login import KubeLogin
 
-_ONE = "stressor"
+_ENTRY_NAME = "stressor"
 
 
-def login_of(kubeconfig: Kubeconfig) -> Login:
+def build_login(kubeconfig: Kubeconfig) -> KubeLogin:
     """Build the login for the selected context.
 
     Raises ConfigError for an `auth-provider` (kubectl removed the last cloud provider in 1.26), and for a plugin that
     always prompts, because a run cannot answer.
     """
     user = kubeconfig.user
-    say = f"{user.defined_at}: user `{user.name}`"
+    prefix = f"{user.defined_at}: user `{user.name}`"
     if user.auth_provider is not None:
-        raise ConfigError((f"{say}: auth-provider is not supported: use an exec plugin",))
+        raise ConfigError((f"{prefix}: auth-provider is not supported: use an exec plugin",))
     if user.exec is not None and user.exec.interactive_mode == "Always":
-        raise ConfigError((f"{say}: interactiveMode Always is not supported: use a token",))
-    sent = kubeconfig.sends_credentials
+        raise ConfigError((f"{prefix}: interactiveMode Always is not supported: use a token",))
+    sends_credentials = kubeconfig.sends_credentials
     _check_proxy(kubeconfig.cluster)
     _check_files(kubeconfig)
-    context = {"cluster": _ONE, "user": _ONE}
-    return Login(
+    context = {"cluster": _ENTRY_NAME, "user": _ENTRY_NAME}
+    return KubeLogin(
         document={
-            "current-context": _ONE,
-            "contexts": [{"name": _ONE, "context": context}],
-            "clusters": [{"name": _ONE, "cluster": _cluster(kubeconfig.cluster)}],
-            "users": [{"name": _ONE, "user": _user(user) if sent else {}}],
+            "current-context": _ENTRY_NAME,
+            "contexts": [{"name": _ENTRY_NAME, "context": context}],
+            "clusters": [{"name": _ENTRY_NAME, "cluster": _render_cluster(kubeconfig.cluster)}],
+            "users": [{"name": _ENTRY_NAME, "user": _render_user(user) if sends_credentials else {}}],
         },
-        shown=f"context {kubeconfig.context.name} of {', '.join(kubeconfig.paths)}",
-        headers=tuple(_impersonated(user.impersonation)) if sent else (),
+        description=f"context {kubeconfig.context.name} of {', '.join(kubeconfig.paths)}",
+        headers=tuple(_iter_impersonation_headers(user.impersonation)) if sends_credentials else (),
     )
 
 
-def _check_proxy(cluster: Cluster) -> None:
+def _check_proxy(cluster: KubeconfigCluster) -> None:
     if cluster.proxy_url.lower().startswith("socks") and find_spec("socks") is None:
         problem = "proxy-url is a SOCKS proxy, and PySocks is not installed"
         remedy = "pip install PySocks, or use an http:// proxy"
@@ -53,7 +53,7 @@ def _check_proxy(cluster: Cluster) -> None:
 
 def _check_files(kubeconfig: Kubeconfig) -> None:
     """The Kubernetes client reads these files itself, without a limit on size or time."""
-    user = _user(kubeconfig.user) if kubeconfig.sends_credentials else {}
+    user = _render_user(kubeconfig.user) if kubeconfig.sends_credentials else {}
     paths = (user.get(key, "") for key in ("client-certificate", "client-key", "tokenFile"))
     for path in (kubeconfig.cluster.ca_path, *paths):
         try:
@@ -63,21 +63,21 @@ def _check_files(kubeconfig: Kubeconfig) -> None:
             raise ConfigError((userfile.describe_error(path, error),)) from error
 
 
-def _given(entries: dict[str, Any]) -> dict[str, Any]:
+def _drop_empty(entries: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in entries.items() if value}
 
 
-def _data(content: bytes) -> str:
+def _encode_base64(content: bytes) -> str:
     return b64encode(content).decode("ascii")
 
 
-def _cluster(cluster: Cluster) -> dict[str, Any]:
+def _render_cluster(cluster: KubeconfigCluster) -> dict[str, Any]:
     extensions = [{"name": EXEC_EXTENSION, "extension": cluster.exec_config}]
-    return _given(
+    return _drop_empty(
         {
             "server": cluster.server,
             "certificate-authority": cluster.ca_path,
-            "certificate-authority-data": _data(cluster.ca_data),
+            "certificate-authority-data": _encode_base64(cluster.ca_data),
             "tls-server-name": cluster.tls_server_name,
             "insecure-skip-tls-verify": cluster.insecure,
             "proxy-url": cluster.proxy_url,
@@ -86,24 +86,24 @@ def _cluster(cluster: Cluster) -> dict[str, Any]:
     )
 
 
-def _user(user: User) -> dict[str, Any]:
+def _render_user(user: KubeconfigUser) -> dict[str, Any]:
     has_certificate = bool(user.certificate_path or user.certificate_data)
-    return _given(
+    return _drop_empty(
         {
             "client-certificate": user.certificate_path,
-            "client-certificate-data": _data(user.certificate_data),
+            "client-certificate-data": _encode_base64(user.certificate_data),
             "client-key": user.key_path if has_certificate else "",
-            "client-key-data": _data(user.key_data) if has_certificate else "",
+            "client-key-data": _encode_base64(user.key_data) if has_certificate else "",
             "token": "" if user.token_path else user.token,
             "tokenFile": user.token_path,
             "username": user.username,
             "password": user.password,
-            "exec": None if user.exec is None else _exec(user.exec),
+            "exec": None if user.exec is None else _render_exec_plugin(user.exec),
         }
     )
 
 
-def _exec(plugin: ExecPlugin) -> dict[str, Any]:
+def _render_exec_plugin(plugin: ExecPlugin) -> dict[str, Any]:
     return {
         "apiVersion": plugin.api_version,
         "command": plugin.command,
@@ -114,13 +114,13 @@ def _exec(plugin: ExecPlugin) -> dict[str, Any]:
     }
 
 
-def _impersonated(asked: Impersonation) -> Iterator[tuple[str, str]]:
+def _iter_impersonation_headers(impersonation: Impersonation) -> Iterator[tuple[str, str]]:
     """Yield the headers for Kubernetes user impersonation."""
-    if not asked.user:
+    if not impersonation.user:
         return
-    yield "Impersonate-User", asked.user
-    if asked.uid:
-        yield "Impersonate-Uid", asked.uid
-    yield from (("Impersonate-Group", group) for group in asked.groups)
-    for key, values in asked.extra:
+    yield "Impersonate-User", impersonation.user
+    if impersonation.uid:
+        yield "Impersonate-Uid", impersonation.uid
+    yield from (("Impersonate-Group", group) for group in impersonation.groups)
+    for key, values in impersonation.extra:
         yield from ((f"Impersonate-Extra-{key}", value) for value in values)

@@ -38,13 +38,13 @@ def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory |
 
 def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tuple[Host, ...]:
     """etcd hosts are used only to reach an exact `count`, or when there is no other host."""
-    preferred = tuple(host for host in hosts if not _may_run_etcd(host))
+    preferred = tuple(host for host in hosts if not _is_possible_etcd_host(host))
     if preferred and count is None:
         return preferred
-    return (*preferred, *filter(_may_run_etcd, hosts))
+    return (*preferred, *filter(_is_possible_etcd_host, hosts))
 
 
-def _may_run_etcd(host: Host) -> bool:
+def _is_possible_etcd_host(host: Host) -> bool:
     """Broader than the quorum's list of etcd hosts: if unsure, keep load away from the host."""
     roles = host.roles & {Role.CONTROL_PLANE, Role.ETCD}
     return bool(roles or host.etcd_data_dir or host.etcd_metrics_url)

@@ -29,7 +29,7 @@ from stressor.config.schema import (
     TolerationEntry,
     complaint,
 )
-from stressor.config.taken import expanded
+from stressor.config.taken import expand_includes
 from stressor.config.toleration_rules import validate_toleration
 from stressor.config.units import duration_s, in_unit_of
 from stressor.config.yamlfile import (
@@ -62,7 +62,7 @@ from stressor.probes import SIGNALS
 from stressor.workloads import COMING_S, WORKLOADS
 
 
-class Workload(Protocol):
+class WorkloadValidator(Protocol):
     """The part of a workload module that phase file validation uses."""
 
     @property
@@ -70,7 +70,7 @@ class Workload(Protocol):
         """The value of `kind` that selects this workload."""
         ...
 
-    def mistakes(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    def validate_params(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
         """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
         ...
 
@@ -81,7 +81,7 @@ def load_suite(
     inventory: Inventory | None,
     selected: Collection[str] = (),
     signals: Iterable[SignalSpec] = SIGNALS,
-    workloads: Iterable[Workload] = WORKLOADS,
+    workloads: Iterable[WorkloadValidator] = WORKLOADS,
 ) -> Suite:
     """Load the suite at `path` and select its nodes from `inventory`. Raises ConfigError with all errors.
 
@@ -89,39 +89,43 @@ def load_suite(
     `selected` names the phases that will run (empty: all). The others are loaded without the inventory, and the caller
     must drop them before planning.
     """
-    document = expanded(read_yaml(path))
-    check = _Check(
+    document = expand_includes(read_yaml(path))
+    validator = _SuiteValidator(
         document,
         inventory,
         selected,
         {signal.name for signal in signals},
         {workload.KIND: workload for workload in workloads},
     )
-    mistakes = [*document.mistakes, *check.mistakes()]
+    errors = [*document.mistakes, *validator.find_errors()]
     entry: SuiteEntry | None = None
     try:
         entry = SuiteEntry.model_validate(document.data)
     except ValidationError as error:
-        told = error.errors(include_url=False)
-        places = [complaint(one) for one in told if not isinstance(one["input"], Opaque)]
-        mistakes += [document.mistake(place, text) for place, text in places]
-    refuse(document.path, mistakes)
+        schema_errors = error.errors(include_url=False)
+        located_errors = [
+            complaint(schema_error) for schema_error in schema_errors if not isinstance(schema_error["input"], Opaque)
+        ]
+        errors += [document.mistake(location, text) for location, text in located_errors]
+    refuse(document.path, errors)
     if entry is None:
         raise ConfigError((f"{document.path}:1: cannot be read",))
-    return _suite(entry, inventory, selected, document.path)
+    return _build_suite(entry, inventory, selected, document.path)
 
 
 def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
     return not selected or str(phase_name) in selected
 
 
-def _suite(entry: SuiteEntry, inventory: Inventory | None, selected: Collection[str], path: str) -> Suite:
-    phases = tuple(_phase(phase, inventory if _is_selected(phase.name, selected) else None) for phase in entry.phases)
+def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Collection[str], path: str) -> Suite:
+    phases = tuple(
+        _build_phase(phase, inventory if _is_selected(phase.name, selected) else None) for phase in entry.phases
+    )
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     return Suite(entry.suite, entry.baseline, phases, path, guard, entry.recover)
 
 
-def _phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
+def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     nodes = select_nodes(entry.placement, inventory)
     return Phase(
         name=entry.name,
@@ -133,10 +137,10 @@ def _phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         cool_down_s=entry.cool_down,
         needs=tuple(entry.needs),
         stands_on=tuple(entry.stands_on),
-        gates=tuple(_gate(gate) for gate in entry.gates),
+        gates=tuple(_build_gate(gate) for gate in entry.gates),
         params=MappingProxyType(entry.params),
         steps=tuple(MappingProxyType(step) for step in entry.steps),
-        turns=_turns(entry, len(nodes)),
+        turns=_build_phase_turns(entry, len(nodes)),
         tolerations=tuple(map(_build_toleration, entry.tolerations)),
         control_plane_nodes=select_control_plane_nodes(entry.placement, inventory),
     )
@@ -146,15 +150,15 @@ def _build_toleration(entry: TolerationEntry) -> Toleration:
     return Toleration(entry.key, entry.operator or "Equal", entry.value, entry.effect)
 
 
-def _turns(entry: PhaseEntry, nodes: int) -> Turns | None:
+def _build_phase_turns(entry: PhaseEntry, nodes: int) -> Turns | None:
     blocks, seed = entry.placement.turns, entry.placement.seed or 0
     if blocks is None:
         return None
     move = entry.placement.move_leader
-    return turn_rules.turns(entry.kind, entry.params, nodes, blocks, seed, move)
+    return turn_rules.build_turns(entry.kind, entry.params, nodes, blocks, seed, move)
 
 
-def _gate(entry: GateEntry) -> Gate:
+def _build_gate(entry: GateEntry) -> Gate:
     comparison = Comparison.BELOW if entry.above is None else Comparison.ABOVE
     limit = entry.below if entry.above is None else entry.above
     return Gate(
@@ -168,7 +172,7 @@ def _gate(entry: GateEntry) -> Gate:
 
 
 @dataclass(frozen=True, slots=True)
-class _Check:
+class _SuiteValidator:
     """Validates what pydantic cannot: references to other files, and constraints between fields.
 
     It skips data of the wrong shape, which the schema reports, so that one error does not hide others.
@@ -178,75 +182,77 @@ class _Check:
     inventory: Inventory | None
     selected: Collection[str]
     signals: set[str]
-    workloads: Mapping[str, Workload]
+    workloads: Mapping[str, WorkloadValidator]
 
-    def mistakes(self) -> Iterator[Mistake]:
-        for place, value in self.document.opaque():
-            yield self._at(place, f"a value tagged `{value.tag}` is not supported here")
-        yield from self._recover()
+    def find_errors(self) -> Iterator[Mistake]:
+        for location, value in self.document.opaque():
+            yield self._make_error(location, f"a value tagged `{value.tag}` is not supported here")
+        yield from self._validate_recover()
         seen: dict[str, str] = {}
-        for place, phase in self._items(self.document.data, ("phases",)):
+        for location, phase in self._iter_items(self.document.data, ("phases",)):
             for key in ("needs", "stands_on"):
-                yield from self._needs((*place, key), phase.get(key), seen)
-            yield from self._name(place, phase, seen)
-            yield from self._kind(place, phase)
+                yield from self._validate_needs((*location, key), phase.get(key), seen)
+            yield from self._validate_name(location, phase, seen)
+            yield from self._validate_kind(location, phase)
             is_selected = _is_selected(phase.get("name"), self.selected)
-            hosts_check = self if is_selected else replace(self, inventory=None)
-            yield from hosts_check._placement((*place, "placement"), phase)
-            yield from self._validate_tolerations(place, phase)
-            yield from self._deadline(place, phase)
-            yield from hosts_check._turns(place, phase)
-            for gate_place, gate in self._items(phase, (*place, "gates")):
-                yield from self._gate(gate_place, gate)
+            host_validator = self if is_selected else replace(self, inventory=None)
+            yield from host_validator._validate_placement((*location, "placement"), phase)
+            yield from self._validate_tolerations(location, phase)
+            yield from self._validate_deadline(location, phase)
+            yield from host_validator._validate_turns(location, phase)
+            for gate_location, gate in self._iter_items(phase, (*location, "gates")):
+                yield from self._validate_gate(gate_location, gate)
 
-    def _at(self, place: Place, message: str) -> Mistake:
-        return self.document.mistake(place, message)
+    def _make_error(self, location: Place, message: str) -> Mistake:
+        return self.document.mistake(location, message)
 
-    def _recover(self) -> Iterator[Mistake]:
+    def _validate_recover(self) -> Iterator[Mistake]:
         data = self.document.data
         value = data.get("recover", False) if isinstance(data, dict) else False
         try:
-            wanted = recover_s(value) is not None
+            is_enabled = recover_s(value) is not None
         except ValueError:
             return  # Reported by the schema.
-        if wanted and self.inventory is not None and not may_recover(self.inventory):
-            yield self._at(("recover",), not_allowed(self.inventory.cluster))
+        if is_enabled and self.inventory is not None and not may_recover(self.inventory):
+            yield self._make_error(("recover",), not_allowed(self.inventory.cluster))
 
-    def _items(self, data: object, place: Place) -> Iterator[tuple[Place, dict[str, object]]]:
+    def _iter_items(self, data: object, location: Place) -> Iterator[tuple[Place, dict[str, object]]]:
         """Yield the mappings in the list under the last key of `location`."""
-        items = data.get(place[-1]) if isinstance(data, dict) else None
+        items = data.get(location[-1]) if isinstance(data, dict) else None
         for index, item in enumerate(items if isinstance(items, list) else ()):
             if isinstance(item, dict):
-                yield (*place, index), item
+                yield (*location, index), item
 
-    def _needs(self, place: Place, needs: object, earlier: Mapping[str, str]) -> Iterator[Mistake]:
+    def _validate_needs(self, location: Place, needs: object, earlier: Mapping[str, str]) -> Iterator[Mistake]:
         """A phase can depend only on earlier phases."""
         for index, name in enumerate(needs if isinstance(needs, list) else ()):
             if isinstance(name, str) and name not in earlier:
                 hint = did_you_mean(name, earlier)
-                yield self._at((*place, index), f"no earlier phase is named `{name}`{hint}")
+                yield self._make_error((*location, index), f"no earlier phase is named `{name}`{hint}")
 
-    def _name(self, place: Place, phase: dict[str, object], seen: dict[str, str]) -> Iterator[Mistake]:
+    def _validate_name(self, location: Place, phase: dict[str, object], seen: dict[str, str]) -> Iterator[Mistake]:
         """`seen` maps the names so far to their positions."""
         name = phase.get("name")
         if not isinstance(name, str):
             return
-        at = (*place, "name")
+        field_location = (*location, "name")
         if name in seen:
-            yield self._at(at, f"duplicate phase name `{name}` (first {seen[name]})")
-        seen.setdefault(name, self.document.where(at))
+            yield self._make_error(field_location, f"duplicate phase name `{name}` (first {seen[name]})")
+        seen.setdefault(name, self.document.where(field_location))
 
-    def _kind(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_kind(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
         kind = phase.get("kind")
         if not isinstance(kind, str):
             return
         if kind not in self.workloads:
             hint = did_you_mean(kind, self.workloads)
-            yield self._at((*place, "kind"), f"unknown kind `{kind}`{hint}")
+            yield self._make_error((*location, "kind"), f"unknown kind `{kind}`{hint}")
             return
-        yield from self._params(place, phase, self.workloads[kind])
+        yield from self._validate_params(location, phase, self.workloads[kind])
 
-    def _params(self, place: Place, phase: dict[str, object], workload: Workload) -> Iterator[Mistake]:
+    def _validate_params(
+        self, location: Place, phase: dict[str, object], workload: WorkloadValidator
+    ) -> Iterator[Mistake]:
         """Validate each step's merged parameters. Errors in inherited parameters point to the phase."""
         params, steps = phase.get("params", {}), phase.get("steps", [{}])
         if not isinstance(params, dict) or not isinstance(steps, list):
@@ -254,51 +260,53 @@ class _Check:
         for index, step in enumerate(steps):
             if not isinstance(step, dict):
                 continue
-            for text in workload.mistakes(_scalars({**params, **step})):
-                said = text.split(" (", 1)[0]
-                named = next((key for key in step if f"`{key}`" in said), None)
+            for text in workload.validate_params(_filter_scalars({**params, **step})):
+                summary = text.split(" (", 1)[0]
+                named = next((key for key in step if f"`{key}`" in summary), None)
                 if named is not None:
-                    yield self._at((*place, "steps", index, named), text)
+                    yield self._make_error((*location, "steps", index, named), text)
                     continue
-                named = next((key for key in params if f"`{key}`" in said), "")
-                yield self._at((*place, "params", named), text)
+                named = next((key for key in params if f"`{key}`" in summary), "")
+                yield self._make_error((*location, "params", named), text)
 
-    def _placement(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_placement(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
         placement = phase.get("placement")
         if not isinstance(placement, dict):
             return
         nodes, role = placement.get("nodes"), placement.get("role")
         if (nodes is None) == (role is None):
-            yield self._at(place, "`placement` needs either `nodes` or `role`")
+            yield self._make_error(location, "`placement` needs either `nodes` or `role`")
         for key in ("count", "max_count", "avoid_etcd"):
             if nodes is not None and placement.get(key) is not None:
-                yield self._at((*place, key), f"`{key}` requires `role` and cannot be used with `nodes`")
+                yield self._make_error((*location, key), f"`{key}` requires `role` and cannot be used with `nodes`")
         if placement.get("count") is not None and placement.get("max_count") is not None:
             message = "use `count` (exactly N hosts) or `max_count` (up to N hosts), not both"
-            yield self._at((*place, "max_count"), message)
+            yield self._make_error((*location, "max_count"), message)
         if isinstance(nodes, list):
-            yield from self._named_nodes((*place, "nodes"), nodes)
+            yield from self._validate_nodes((*location, "nodes"), nodes)
         if isinstance(role, str):
-            yield from self._role(place, role, placement.get("count"), phase.get("name"))
+            yield from self._validate_role(location, role, placement.get("count"), phase.get("name"))
 
-    def _named_nodes(self, place: Place, nodes: list[object]) -> Iterator[Mistake]:
+    def _validate_nodes(self, location: Place, nodes: list[object]) -> Iterator[Mistake]:
         hosts = {h.name: h for h in self.inventory.hosts} if self.inventory else None
         for index, name in enumerate(nodes):
             if not isinstance(name, str):
                 continue
             if name in nodes[:index]:
-                yield self._at((*place, index), f"node `{name}` is listed twice")
+                yield self._make_error((*location, index), f"node `{name}` is listed twice")
             elif hosts is not None and name not in hosts:
                 hint = did_you_mean(name, hosts)
-                yield self._at((*place, index), f"unknown node `{name}`{hint}")
-            elif hosts is not None and not _may_carry_load(hosts[name]):
-                yield self._at((*place, index), f"cannot place load on `{name}`: not a control-plane or worker host")
+                yield self._make_error((*location, index), f"unknown node `{name}`{hint}")
+            elif hosts is not None and not _can_run_load(hosts[name]):
+                yield self._make_error(
+                    (*location, index), f"cannot place load on `{name}`: not a control-plane or worker host"
+                )
 
-    def _role(self, place: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
+    def _validate_role(self, location: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
         if role not in PLACEMENT_ROLES:
-            known = ", ".join(PLACEMENT_ROLES)
-            hint = did_you_mean(role, PLACEMENT_ROLES) or f": use one of {known}"
-            yield self._at((*place, "role"), f"cannot place load on role `{role}`{hint}")
+            valid_roles = ", ".join(PLACEMENT_ROLES)
+            hint = did_you_mean(role, PLACEMENT_ROLES) or f": use one of {valid_roles}"
+            yield self._make_error((*location, "role"), f"cannot place load on role `{role}`{hint}")
         elif self.inventory is not None:
             available = len(list_hosts(role, self.inventory))
             needed = count if isinstance(count, int) else 1
@@ -308,13 +316,13 @@ class _Check:
                 remedies = [f"add hosts to the inventory's `{group}` group"]
                 if others := self._list_other_phases(name):
                     remedies.append(f"leave the phase out with --phases {','.join(others)}")
-                yield self._at((*place, "count"), f"{message}: {', or '.join(remedies)}")
+                yield self._make_error((*location, "count"), f"{message}: {', or '.join(remedies)}")
 
     def _list_other_phases(self, name: object) -> list[str]:
         """The selected phases, other than `name`, for whose role the inventory has enough hosts."""
         return [
             str(phase["name"])
-            for _, phase in self._items(self.document.data, ("phases",))
+            for _, phase in self._iter_items(self.document.data, ("phases",))
             if phase.get("name", name) != name
             and _is_selected(phase["name"], self.selected)
             and self._has_enough_hosts(phase.get("placement"))
@@ -324,69 +332,69 @@ class _Check:
         if not isinstance(placement, dict):
             return False
         count = placement.get("count")
-        return len(self._chosen(placement)) >= (count if isinstance(count, int) else 1)
+        return len(self._select_node_names(placement)) >= (count if isinstance(count, int) else 1)
 
-    def _validate_tolerations(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
-        for item_place, item in self._items(phase, (*place, "tolerations")):
+    def _validate_tolerations(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+        for item_location, item in self._iter_items(phase, (*location, "tolerations")):
             try:
                 toleration = _build_toleration(TolerationEntry.model_validate(item))
             except ValidationError:
                 continue  # Reported when the whole file is validated.
             for key, message in validate_toleration(toleration):
-                yield self._at((*item_place, key), message)
+                yield self._make_error((*item_location, key), message)
 
-    def _deadline(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
-        deadline, hold = _duration(phase.get("deadline")), _duration(phase.get("hold"))
-        warm_up = _duration(phase.get("warm_up", 0))
-        at = (*place, "deadline")
+    def _validate_deadline(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+        deadline, hold = _parse_duration_or_none(phase.get("deadline")), _parse_duration_or_none(phase.get("hold"))
+        warm_up = _parse_duration_or_none(phase.get("warm_up", 0))
+        field_location = (*location, "deadline")
         if deadline is not None and deadline > DEADLINE_LIMIT_S:
-            yield self._at(at, "`deadline` exceeds the 24h limit for a step")
+            yield self._make_error(field_location, "`deadline` exceeds the 24h limit for a step")
         if hold == 0:
-            yield self._at((*place, "hold"), "`hold` must be above 0")
+            yield self._make_error((*location, "hold"), "`hold` must be above 0")
         if deadline is None or hold is None or warm_up is None:
             return
-        coming_s = COMING_S.get(str(phase.get("kind")), 0.0)
-        if deadline < warm_up + hold + coming_s:
-            late = f" + {format_number(coming_s)}s for late pods" if coming_s else ""
-            need = f"warm_up + hold{late} = {format_number(warm_up + hold + coming_s)}s"
-            yield self._at(at, f"`deadline` of {format_number(deadline)}s is shorter than {need}")
+        startup_s = COMING_S.get(str(phase.get("kind")), 0.0)
+        if deadline < warm_up + hold + startup_s:
+            late = f" + {format_number(startup_s)}s for late pods" if startup_s else ""
+            need = f"warm_up + hold{late} = {format_number(warm_up + hold + startup_s)}s"
+            yield self._make_error(field_location, f"`deadline` of {format_number(deadline)}s is shorter than {need}")
 
-    def _turns(self, place: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_turns(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
         placement = phase.get("placement")
         if not isinstance(placement, dict):
             return
-        blocks, at = placement.get("turns"), (*place, "placement", "turns")
+        blocks, field_location = placement.get("turns"), (*location, "placement", "turns")
         move = placement.get("move_leader", False) is not False
         for key in ("seed", "move_leader") if blocks is None else ():
             if placement.get(key) is not None:
-                yield self._at((*place, "placement", key), f"`{key}` requires `turns`")
+                yield self._make_error((*location, "placement", key), f"`{key}` requires `turns`")
         if not isinstance(blocks, int) or blocks < 1:
             return  # Reported by the schema.
         if "steps" in phase:
-            yield self._at((*place, "steps"), "`steps` cannot be used with `turns`")
-        nodes = self._chosen(placement)
-        load_s, rest_s = (_duration(phase.get(key, 0)) or 0.0 for key in ("deadline", "cool_down"))
+            yield self._make_error((*location, "steps"), "`steps` cannot be used with `turns`")
+        nodes = self._select_node_names(placement)
+        load_s, cool_down_s = (_parse_duration_or_none(phase.get(key, 0)) or 0.0 for key in ("deadline", "cool_down"))
         if nodes:
-            told = tuple(turn_rules.limits(blocks, len(nodes), load_s, rest_s, move))
-            if move and not told and self.inventory is not None:
-                told = tuple(turn_rules.led(nodes, self.inventory.hosts))
-            yield from (self._at(at, text) for text in told)
-        yield from self._share(place, phase, 0 if move else len(nodes))
+            errors = tuple(turn_rules.validate_turn_limits(blocks, len(nodes), load_s, cool_down_s, move))
+            if move and not errors and self.inventory is not None:
+                errors = tuple(turn_rules.validate_leader_nodes(nodes, self.inventory.hosts))
+            yield from (self._make_error(field_location, text) for text in errors)
+        yield from self._validate_load_split(location, phase, 0 if move else len(nodes))
 
-    def _share(self, place: Place, phase: dict[str, object], nodes: int) -> Iterator[Mistake]:
+    def _validate_load_split(self, location: Place, phase: dict[str, object], nodes: int) -> Iterator[Mistake]:
         """Check that the load can be split across nodes, if its parameters are valid."""
         kind, params = str(phase.get("kind")), phase.get("params", {})
-        known = self.workloads.get(kind)
-        if known is None or not isinstance(params, dict) or known.mistakes(_scalars(params)):
+        workload = self.workloads.get(kind)
+        if workload is None or not isinstance(params, dict) or workload.validate_params(_filter_scalars(params)):
             return
         try:
-            turn_rules.turns(kind, _scalars(params), nodes, 1, 0)
+            turn_rules.build_turns(kind, _filter_scalars(params), nodes, 1, 0)
         except ValueError as error:
             named = next((key for key in params if f"`{key}`" in str(error)), None)
-            at = ("placement", "turns") if named is None else ("params", named)
-            yield self._at((*place, *at), str(error))
+            field_location = ("placement", "turns") if named is None else ("params", named)
+            yield self._make_error((*location, *field_location), str(error))
 
-    def _chosen(self, placement: dict[str, object]) -> tuple[str, ...]:
+    def _select_node_names(self, placement: dict[str, object]) -> tuple[str, ...]:
         """Return the selected node names; empty for a role without an inventory."""
         nodes = placement.get("nodes")
         if isinstance(nodes, list):
@@ -398,31 +406,31 @@ class _Check:
             return ()  # Reported when the whole file is validated.
         return select_nodes(entry, self.inventory) if entry.role in PLACEMENT_ROLES else ()
 
-    def _gate(self, place: Place, gate: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_gate(self, location: Place, gate: dict[str, object]) -> Iterator[Mistake]:
         signal = gate.get("signal")
-        known = isinstance(signal, str) and signal in self.signals
-        if isinstance(signal, str) and not known:
+        is_known = isinstance(signal, str) and signal in self.signals
+        if isinstance(signal, str) and not is_known:
             hint = did_you_mean(signal, self.signals)
-            yield self._at((*place, "signal"), f"unknown signal `{signal}`{hint}")
+            yield self._make_error((*location, "signal"), f"unknown signal `{signal}`{hint}")
         sides = [side for side in ("above", "below") if gate.get(side) is not None]
         if len(sides) != 1:
-            yield self._at(place, "a gate needs either `above` or `below`")
-        for side in sides if known else ():
+            yield self._make_error(location, "a gate needs either `above` or `below`")
+        for side in sides if is_known else ():
             try:
                 in_unit_of(str(signal), gate[side])
             except ValueError as error:
-                yield self._at((*place, side), f"`{side}` of `{signal}`: {error}")
+                yield self._make_error((*location, side), f"`{side}` of `{signal}`: {error}")
 
 
-def _scalars(params: Mapping[str, object]) -> dict[str, ParamValue]:
+def _filter_scalars(params: Mapping[str, object]) -> dict[str, ParamValue]:
     return {k: v for k, v in params.items() if isinstance(v, str | int | float | bool)}
 
 
-def _may_carry_load(host: Host) -> bool:
+def _can_run_load(host: Host) -> bool:
     return any(role in host.roles for role in LOAD_ROLES)
 
 
-def _duration(value: object) -> float | None:
+def _parse_duration_or_none(value: object) -> float | None:
     try:
         return duration_s(value)
     except ValueError:

@@ -23,8 +23,8 @@ from stressor.config.node_selection import LOAD_ROLES
 from stressor.config.recover_rules import LEAST_S, MOST_S, not_allowed
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.toleration_rules import validate_toleration
-from stressor.config.turn_rules import flaws as turn_flaws
-from stressor.core.drift import Footing
+from stressor.config.turn_rules import validate_phase_turns as turn_flaws
+from stressor.core.drift import PlanInputs
 from stressor.core.quorum import may_recover
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
@@ -37,7 +37,7 @@ SCHEMAS = (1, 2, 3)
 `ceph_secondary_pools`. A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
-_BEGINNING = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
+_PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
 
 
@@ -55,7 +55,7 @@ class PlanFile:
     inventory_path: str
     phases: tuple[str, ...]
     max_duration_s: float | None
-    footing: Footing
+    inputs: PlanInputs
     levels_from: tuple[str, ...] = ()
 
 
@@ -64,10 +64,10 @@ def is_plan_file(path: Path) -> bool:
 
     Raises ConfigError if it is unreadable or is the output of `stressor plan -o json`.
     """
-    raw = _bytes(path)
-    if _BEGINNING.match(raw):
+    raw = _read_bytes(path)
+    if _PLAN_PREFIX.match(raw):
         return True
-    document = _object(raw)
+    document = _parse_json_object(raw)
     if document is not None and "plan" in document and "schema_version" in document:
         message = f"{path}: is the output of `stressor plan -o json`, not a plan file: {_REMEDY}"
         raise ConfigError((message,))
@@ -76,18 +76,18 @@ def is_plan_file(path: Path) -> bool:
 
 def read_plan(path: Path) -> PlanFile:
     """Read a plan. Raises ConfigError if it is damaged, was edited or has an unknown format."""
-    document = _object(_bytes(path))
+    document = _parse_json_object(_read_bytes(path))
     if document is None:
-        raise _damaged(path, "not JSON, or truncated")
+        raise _make_damaged_error(path, "not JSON, or truncated")
     schema = document.pop(MARKER, None)
     if schema not in SCHEMAS or isinstance(schema, bool):
-        known = f"{SCHEMAS[0]} to {SCHEMAS[-1]}"
-        message = f"{path}: unsupported plan format {schema!r} (supported: {known}): {_REMEDY}"
+        supported = f"{SCHEMAS[0]} to {SCHEMAS[-1]}"
+        message = f"{path}: unsupported plan format {schema!r} (supported: {supported}): {_REMEDY}"
         raise ConfigError((message,))
     digest = document.pop(_DIGEST, None)
-    if digest != _digest(document):
-        raise _damaged(path, f"its content does not match its {_DIGEST}")
-    return _plan(path, document)
+    if digest != _compute_digest(document):
+        raise _make_damaged_error(path, f"its content does not match its {_DIGEST}")
+    return _parse_plan(path, document)
 
 
 def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
@@ -98,12 +98,12 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
     if force and exists(path) and not is_plan_file(path):
         # Do not overwrite a phase file given by accident.
         raise ConfigError((f"{path}: is not a plan file and will not be replaced: choose another path",))
-    document = _data(plan)
+    document = _to_json_value(plan)
     assert isinstance(document, dict)
-    whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _digest(document)}
+    whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _compute_digest(document)}
     text = json.dumps(whole, indent=1, allow_nan=False) + "\n"
     try:
-        _put(path, text.encode("ascii"), force)
+        _write_atomically(path, text.encode("ascii"), force)
     except FileExistsError as error:
         raise ConfigError((f"{path}: already exists: choose another path, or use --force",)) from error
     except OSError as error:
@@ -113,73 +113,73 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 def _choose_schema(plan: PlanFile) -> int:
     if any(
         Role.ETCD in host.roles or host.no_etcd_reason or host.ceph_secondary_pools
-        for host in plan.footing.inventory.hosts
+        for host in plan.inputs.inventory.hosts
     ):
         return 3
-    phases = plan.footing.suite.phases
+    phases = plan.inputs.suite.phases
     return 2 if any(phase.tolerations or phase.control_plane_nodes for phase in phases) else 1
 
 
-def _plan(path: Path, document: dict[str, object]) -> PlanFile:
+def _parse_plan(path: Path, document: dict[str, object]) -> PlanFile:
     text = json.dumps(document, allow_nan=False)
     try:
         plan = TypeAdapter(PlanFile).validate_json(text, strict=True)
     except ValidationError as error:
         first = error.errors(include_url=False)[0]
-        place = ".".join(str(part) for part in first["loc"])
-        raise _damaged(path, f"{place}: {first['msg']}") from error
+        location = ".".join(str(part) for part in first["loc"])
+        raise _make_damaged_error(path, f"{location}: {first['msg']}") from error
     # pydantic ignores unknown keys and fills in defaults, so compare the round trip.
-    if json.loads(json.dumps(_data(plan))) != document:
-        raise _damaged(path, "it has unknown or missing keys")
-    wrong = tuple(_mistakes(plan.footing))
-    if wrong:
-        raise _damaged(path, "; ".join(wrong))
+    if json.loads(json.dumps(_to_json_value(plan))) != document:
+        raise _make_damaged_error(path, "it has unknown or missing keys")
+    errors = tuple(_validate_inputs(plan.inputs))
+    if errors:
+        raise _make_damaged_error(path, "; ".join(errors))
     return plan
 
 
-def _mistakes(footing: Footing) -> Iterator[str]:
+def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
     """Repeat the phase file rules, because the plan file may have been produced by other means."""
-    if not BEAT_MIN_S <= footing.suite.guard.beat_timeout_s <= BEAT_MAX_S:
+    if not BEAT_MIN_S <= inputs.suite.guard.beat_timeout_s <= BEAT_MAX_S:
         yield f"the heartbeat timeout is not between {BEAT_MIN_S:g}s and {BEAT_MAX_S:g}s"
-    yield from _recover(footing.suite.recover_s, footing.inventory)
-    hosts = {host.name: host for host in footing.inventory.hosts}
-    for phase in footing.suite.phases:
-        told = (
-            *_bounds(phase),
-            *_load(phase),
-            *_places(phase, hosts),
+    yield from _validate_recover(inputs.suite.recover_s, inputs.inventory)
+    hosts = {host.name: host for host in inputs.inventory.hosts}
+    for phase in inputs.suite.phases:
+        errors = (
+            *_validate_durations(phase),
+            *_validate_workload(phase),
+            *_validate_nodes(phase, hosts),
             *_validate_tolerations(phase),
             *turn_flaws(phase, hosts.values()),
         )
-        yield from (f"phase {phase.name}: {text}" for text in told)
+        yield from (f"phase {phase.name}: {text}" for text in errors)
 
 
-def _recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
+def _validate_recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
     if budget_s is not None and not LEAST_S <= budget_s <= MOST_S:
         yield f"the `recover` time limit is not between {LEAST_S:g}s and {MOST_S:g}s"
     if budget_s is not None and not may_recover(inventory):
         yield not_allowed(inventory.cluster)
 
 
-def _bounds(phase: Phase) -> Iterator[str]:
+def _validate_durations(phase: Phase) -> Iterator[str]:
     if min(phase.warm_up_s, phase.cool_down_s) < 0 or phase.hold_s <= 0:
         yield "a duration is below 0, or `hold` is 0"
     if not phase.warm_up_s + phase.hold_s <= phase.deadline_s <= DEADLINE_LIMIT_S:
         yield "`deadline` is shorter than warm_up + hold, or above 24h"
 
 
-def _load(phase: Phase) -> Iterator[str]:
-    kind = next((one for one in WORKLOADS if phase.kind == one.KIND), None)
+def _validate_workload(phase: Phase) -> Iterator[str]:
+    kind = next((workload for workload in WORKLOADS if phase.kind == workload.KIND), None)
     if kind is None:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        yield from kind.mistakes({**phase.params, **step})
-    known = {signal.name for signal in SIGNALS}
-    yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in known)
+        yield from kind.validate_params({**phase.params, **step})
+    signal_names = {signal.name for signal in SIGNALS}
+    yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in signal_names)
 
 
-def _places(phase: Phase, hosts: Mapping[str, Host]) -> Iterator[str]:
+def _validate_nodes(phase: Phase, hosts: Mapping[str, Host]) -> Iterator[str]:
     if not phase.nodes or len(set(phase.nodes)) < len(phase.nodes):
         yield "its node list is empty or has duplicates"
     for node in phase.nodes:
@@ -192,31 +192,31 @@ def _validate_tolerations(phase: Phase) -> Iterator[str]:
         yield from (message for _, message in validate_toleration(toleration))
 
 
-def _digest(document: Mapping[str, object]) -> str:
+def _compute_digest(document: Mapping[str, object]) -> str:
     canonical = json.dumps(document, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(canonical.encode("ascii")).hexdigest()
 
 
-def _data(value: object) -> object:
+def _to_json_value(value: object) -> object:
     """Convert records to JSON values, keeping floats exact. Raises ValueError for other types."""
     if isinstance(value, Enum):
-        return _data(value.value)
+        return _to_json_value(value.value)
     if value is None or isinstance(value, bool | int | str):
         return value
     if isinstance(value, float) and math.isfinite(value):
         return value
     if is_dataclass(value) and not isinstance(value, type):
-        return {key: _data(inner) for key, inner in wire.to_shallow_dict(value).items()}
+        return {key: _to_json_value(inner) for key, inner in wire.to_shallow_dict(value).items()}
     if isinstance(value, Mapping):
-        return {str(key): _data(inner) for key, inner in value.items()}
+        return {str(key): _to_json_value(inner) for key, inner in value.items()}
     if isinstance(value, tuple):
-        return [_data(item) for item in value]
+        return [_to_json_value(item) for item in value]
     if isinstance(value, frozenset):
-        return sorted((_data(item) for item in value), key=str)
+        return sorted((_to_json_value(item) for item in value), key=str)
     raise ValueError(f"{value!r} cannot be stored in a plan file")
 
 
-def _put(path: Path, data: bytes, force: bool) -> None:
+def _write_atomically(path: Path, data: bytes, force: bool) -> None:
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with open(os.open(temporary, flags, 0o600), "wb") as file:
@@ -233,32 +233,32 @@ def _put(path: Path, data: bytes, force: bool) -> None:
             temporary.unlink(missing_ok=True)
 
 
-def _bytes(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     try:
         return userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
 
 
-def _object(raw: bytes) -> dict[str, object] | None:
+def _parse_json_object(raw: bytes) -> dict[str, object] | None:
     """Return the JSON object in `raw`, or None if it is invalid or has NaN or duplicate keys."""
     try:
-        value = userfile.parse_json(raw, object_pairs_hook=_once, parse_constant=_no_constant)
+        value = userfile.parse_json(raw, object_pairs_hook=_reject_duplicate_keys, parse_constant=_reject_constant)
     except ValueError:
         return None
     return value if isinstance(value, dict) else None
 
 
-def _once(pairs: list[tuple[str, object]]) -> dict[str, object]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
+def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    mapping = dict(pairs)
+    if len(mapping) < len(pairs):
         raise ValueError("duplicate key")
-    return found
+    return mapping
 
 
-def _no_constant(name: str) -> object:
+def _reject_constant(name: str) -> object:
     raise ValueError(f"{name} is not allowed in a plan")
 
 
-def _damaged(path: Path, what: str) -> ConfigError:
-    return ConfigError((f"{path}: damaged plan file ({what}): {_REMEDY}",))
+def _make_damaged_error(path: Path, problem: str) -> ConfigError:
+    return ConfigError((f"{path}: damaged plan file ({problem}): {_REMEDY}",))

@@ -16,118 +16,130 @@ from stressor.config.yamlfile import (
     refuse,
 )
 
-FROM, ONLY = "from", "phases"
+INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
 """Keys of an include: the file, and the names of the phases to include."""
-_ITEMS = "phases"
+_PHASES_KEY = "phases"
 
 
-def expanded(document: Document) -> Document:
+def expand_includes(document: Document) -> Document:
     """Expand includes, keeping each value's source file and line. Raises ConfigError for invalid YAML."""
     data = document.data
-    items = data.get(_ITEMS) if isinstance(data, dict) else None
-    if not isinstance(data, dict) or not isinstance(items, list) or not any(map(_takes, items)):
+    items = data.get(_PHASES_KEY) if isinstance(data, dict) else None
+    if not isinstance(data, dict) or not isinstance(items, list) or not any(map(_is_include, items)):
         return document
-    suite = _Suite(document)
-    for place in document.lines:
-        if place[:1] != (_ITEMS,) or len(place) == 1:
-            suite.lines[place] = document.lines[place]
+    expander = _IncludeExpander(document)
+    for location in document.lines:
+        if location[:1] != (_PHASES_KEY,) or len(location) == 1:
+            expander.lines[location] = document.lines[location]
     for index, item in enumerate(items):
-        place = (_ITEMS, index)
+        location = (_PHASES_KEY, index)
         if not isinstance(item, dict):
-            suite.wrong(place, "a phase must be a mapping of names to values")
-        elif _takes(item):
-            suite.take(place, item)
+            expander.add_error(location, "a phase must be a mapping of names to values")
+        elif _is_include(item):
+            expander.include_phases(location, item)
         else:
-            suite.put(item, _below(document, place), {})
-    if not suite.phases:
-        refuse(document.path, suite.mistakes)
+            expander.add_phase(item, _get_lines_below(document, location), {})
+    if not expander.phases:
+        refuse(document.path, expander.errors)
     return Document(
         document.path,
-        {**data, _ITEMS: suite.phases},
-        suite.lines,
-        (*document.mistakes, *suite.mistakes),
-        suite.origins,
+        {**data, _PHASES_KEY: expander.phases},
+        expander.lines,
+        (*document.mistakes, *expander.errors),
+        expander.origins,
     )
 
 
-def _takes(item: object) -> bool:
-    return isinstance(item, dict) and FROM in item
+def _is_include(item: object) -> bool:
+    return isinstance(item, dict) and INCLUDE_KEY in item
 
 
-def _below(document: Document, place: Place) -> dict[Place, int]:
+def _get_lines_below(document: Document, location: Place) -> dict[Place, int]:
     """Return the line numbers at and below `location`, keyed by relative location."""
-    depth = len(place)
-    return {at[depth:]: line for at, line in document.lines.items() if at[:depth] == place}
+    depth = len(location)
+    return {subpath[depth:]: line for subpath, line in document.lines.items() if subpath[:depth] == location}
 
 
 @dataclass(slots=True)
-class _Suite:
+class _IncludeExpander:
     """Builds the expanded document phase by phase."""
 
     document: Document
     phases: list[object] = field(default_factory=list)
     lines: dict[Place, int] = field(default_factory=dict)
     origins: dict[Place, Origin] = field(default_factory=dict)
-    mistakes: list[Mistake] = field(default_factory=list)
+    errors: list[Mistake] = field(default_factory=list)
 
-    def put(self, phase: object, lines: Mapping[Place, int], origins: Mapping[Place, Origin]) -> None:
+    def add_phase(self, phase: object, lines: Mapping[Place, int], origins: Mapping[Place, Origin]) -> None:
         """Append a phase. Locations are relative to it."""
-        place = (_ITEMS, len(self.phases))
+        location = (_PHASES_KEY, len(self.phases))
         self.phases.append(phase)
-        self.lines.update({(*place, *at): line for at, line in lines.items()})
-        self.origins.update({(*place, *at): origin for at, origin in origins.items()})
+        self.lines.update({(*location, *subpath): line for subpath, line in lines.items()})
+        self.origins.update({(*location, *subpath): origin for subpath, origin in origins.items()})
 
-    def take(self, place: Place, item: Mapping[str, object]) -> None:
+    def include_phases(self, location: Place, item: Mapping[str, object]) -> None:
         """Append the phases that `item` includes, with its overrides applied."""
-        other = self._open((*place, FROM), item[FROM])
-        if other is None:
+        included = self._read_included_file((*location, INCLUDE_KEY), item[INCLUDE_KEY])
+        if included is None:
             return
-        self.mistakes += [Mistake(one.line, one.message, other.path) for one in other.mistakes]
-        own = {key: value for key, value in item.items() if key not in (FROM, ONLY)}
-        own_lines = {at: n for at, n in _below(self.document, place).items() if at[:1] and at[0] in own}
-        origin = Origin(other.path, f"{self.document.path}:{self.document.line((*place, FROM))}")
-        for there, phase in self._chosen(place, item.get(ONLY), other):
-            theirs = {at: n for at, n in _below(other, there).items() if not at or at[0] not in own}
-            self.put({**phase, **own}, {**theirs, **own_lines}, dict.fromkeys(theirs, origin))
+        self.errors += [Mistake(error.line, error.message, included.path) for error in included.mistakes]
+        overrides = {key: value for key, value in item.items() if key not in (INCLUDE_KEY, INCLUDE_FILTER_KEY)}
+        override_lines = {
+            subpath: n
+            for subpath, n in _get_lines_below(self.document, location).items()
+            if subpath[:1] and subpath[0] in overrides
+        }
+        origin = Origin(included.path, f"{self.document.path}:{self.document.line((*location, INCLUDE_KEY))}")
+        for source_location, phase in self._select_phases(location, item.get(INCLUDE_FILTER_KEY), included):
+            included_lines = {
+                subpath: n
+                for subpath, n in _get_lines_below(included, source_location).items()
+                if not subpath or subpath[0] not in overrides
+            }
+            self.add_phase(
+                {**phase, **overrides}, {**included_lines, **override_lines}, dict.fromkeys(included_lines, origin)
+            )
 
-    def _open(self, place: Place, name: object) -> Document | None:
+    def _read_included_file(self, location: Place, name: object) -> Document | None:
         if not isinstance(name, str):
-            self.wrong(place, f"`{FROM}` must be the name of a phase file")
+            self.add_error(location, f"`{INCLUDE_KEY}` must be the name of a phase file")
             return None
         path = resolve_phase_file(name, Path(self.document.path).parent)
         if not path.is_file():
-            hint = did_you_mean(name, (one.name for one in path.parent.glob("*.yaml")))
-            self.wrong(place, f"`{FROM}`: file {path} not found{hint}")
+            hint = did_you_mean(name, (candidate.name for candidate in path.parent.glob("*.yaml")))
+            self.add_error(location, f"`{INCLUDE_KEY}`: file {path} not found{hint}")
             return None
         return read_yaml(path)
 
-    def _chosen(self, place: Place, wanted: object, other: Document) -> Iterator[tuple[Place, dict[str, object]]]:
+    def _select_phases(
+        self, location: Place, requested: object, included: Document
+    ) -> Iterator[tuple[Place, dict[str, object]]]:
         """Yield the requested phases of the included file, or all of them by default."""
-        there = dict(self._phases(other))
-        names = {str(phase.get("name")): at for at, phase in there.items()}
-        if wanted is None:
-            yield from there.items()
+        phases = dict(self._iter_phases(included))
+        names = {str(phase.get("name")): subpath for subpath, phase in phases.items()}
+        if requested is None:
+            yield from phases.items()
             return
-        for index, name in enumerate(wanted if isinstance(wanted, list) else [wanted]):
+        for index, name in enumerate(requested if isinstance(requested, list) else [requested]):
             if str(name) in names:
-                yield names[str(name)], there[names[str(name)]]
+                yield names[str(name)], phases[names[str(name)]]
             else:
                 hint = did_you_mean(str(name), names)
-                self.wrong((*place, ONLY, index), f"{other.path} has no phase `{name}`{hint}")
+                self.add_error((*location, INCLUDE_FILTER_KEY, index), f"{included.path} has no phase `{name}`{hint}")
 
-    def _phases(self, other: Document) -> Iterator[tuple[Place, dict[str, object]]]:
+    def _iter_phases(self, included: Document) -> Iterator[tuple[Place, dict[str, object]]]:
         """Yield the phases defined in the included file. Nested includes are errors."""
-        items = other.data.get(_ITEMS) if isinstance(other.data, dict) else None
+        items = included.data.get(_PHASES_KEY) if isinstance(included.data, dict) else None
         if not isinstance(items, list) or not items:
-            self.mistakes.append(Mistake(1, "has no `phases` to include", other.path))
+            self.errors.append(Mistake(1, "has no `phases` to include", included.path))
             return
         for index, phase in enumerate(items):
-            place = (_ITEMS, index)
-            if isinstance(phase, dict) and not _takes(phase):
-                yield place, phase
+            location = (_PHASES_KEY, index)
+            if isinstance(phase, dict) and not _is_include(phase):
+                yield location, phase
             else:
                 text = "nested includes are not supported: an included file must define its phases directly"
-                self.mistakes.append(Mistake(other.line(place), text, other.path))
+                self.errors.append(Mistake(included.line(location), text, included.path))
 
-    def wrong(self, place: Place, message: str) -> None:
-        self.mistakes.append(self.document.mistake(place, message))
+    def add_error(self, location: Place, message: str) -> None:
+        self.errors.append(self.document.mistake(location, message))

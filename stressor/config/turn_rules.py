@@ -9,13 +9,13 @@ from stressor.core.schedule import SETTLING_S
 from stressor.model import Host, ParamValue, Phase, Turns
 from stressor.workloads import SHARED
 
-MOST_BLOCKS = 12
+MAX_TURN_BLOCKS = 12
 """Twelve blocks give p = 0.0005; the sign-flip test gains nothing from more."""
-MOST_STEPS = 200
+MAX_TURN_STEPS = 200
 """Every step's Jobs and pods remain until the run ends, and all are listed once per second."""
 
 
-def turns(
+def build_turns(
     kind: str,
     params: Mapping[str, ParamValue],
     nodes: int,
@@ -28,14 +28,16 @@ def turns(
     Nothing is split with `move_leader` or without nodes (a role without an inventory).
     """
     if kind not in SHARED:
-        known = ", ".join(f"`{one}`" for one in SHARED)
-        raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {known})")
+        supported = ", ".join(f"`{name}`" for name in SHARED)
+        raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")
     if move_leader or not nodes:
         return Turns(blocks, seed, {}, move_leader)
     return Turns(blocks, seed, SHARED[kind](params, nodes))
 
 
-def limits(blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False) -> Iterator[str]:
+def validate_turn_limits(
+    blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False
+) -> Iterator[str]:
     """Yield errors for too many turns, or too few nodes to compare."""
     if move_leader and nodes != 1:
         yield f"`move_leader` needs exactly 1 node, but the phase has {nodes}"
@@ -43,19 +45,19 @@ def limits(blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_
     if nodes < 2 and not move_leader:
         yield f"`turns` compares nodes: it needs at least 2, but the phase has {nodes}"
         return
-    if blocks > MOST_BLOCKS:
-        yield f"`turns` is {blocks} (limit {MOST_BLOCKS}): more blocks add no precision"
+    if blocks > MAX_TURN_BLOCKS:
+        yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): more blocks add no precision"
     steps = 2 * blocks * (nodes + 1)
-    what = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
-    moving_s = leadership.MOST_S if move_leader else 0.0
-    worst_s = steps * (SETTLING_S + moving_s + deadline_s + cool_down_s)
-    if steps > MOST_STEPS:
-        yield f"{what} (limit {MOST_STEPS}): choose fewer nodes or blocks"
+    summary = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
+    transfer_s = leadership.MOST_S if move_leader else 0.0
+    worst_s = steps * (SETTLING_S + transfer_s + deadline_s + cool_down_s)
+    if steps > MAX_TURN_STEPS:
+        yield f"{summary} (limit {MAX_TURN_STEPS}): choose fewer nodes or blocks"
     elif worst_s > DEADLINE_LIMIT_S:
-        yield f"{what}, which may take {worst_s / 3600:.0f}h (limit 24h): shorten `deadline`"
+        yield f"{summary}, which may take {worst_s / 3600:.0f}h (limit 24h): shorten `deadline`"
 
 
-def led(nodes: Iterable[str], hosts: Iterable[Host]) -> Iterator[str]:
+def validate_leader_nodes(nodes: Iterable[str], hosts: Iterable[Host]) -> Iterator[str]:
     """Yield errors for nodes to which etcd leadership cannot be moved."""
     members = {host.name for host in etcd_hosts(hosts)}
     for node in nodes:
@@ -65,21 +67,21 @@ def led(nodes: Iterable[str], hosts: Iterable[Host]) -> Iterator[str]:
             yield f"`move_leader`: {node} has the only etcd member"
 
 
-def flaws(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
+def validate_phase_turns(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
     """Yield errors for `turns` that no valid phase file could produce with these hosts."""
-    asked = phase.turns
-    if asked is None:
+    configured = phase.turns
+    if configured is None:
         return
     if phase.steps != ({},):
         yield "it has both `turns` and `steps`"
-    nodes, move = len(phase.nodes), asked.move_leader
-    yield from limits(asked.blocks, nodes, phase.deadline_s, phase.cool_down_s, move)
+    nodes, move = len(phase.nodes), configured.move_leader
+    yield from validate_turn_limits(configured.blocks, nodes, phase.deadline_s, phase.cool_down_s, move)
     try:
-        made = turns(phase.kind, phase.params, nodes, asked.blocks, asked.seed, move)
+        expected = build_turns(phase.kind, phase.params, nodes, configured.blocks, configured.seed, move)
     except ValueError as error:
         yield str(error)
         return
     if move:
-        yield from led(phase.nodes, hosts)
-    if made != asked:
+        yield from validate_leader_nodes(phase.nodes, hosts)
+    if expected != configured:
         yield "its nodes do not share the load equally"

@@ -9,7 +9,7 @@ _ROUNDING = 1e-6
 
 
 @dataclass(frozen=True, slots=True)
-class Free:
+class FreeResources:
     """A node's unrequested resources; None if unknown. `addresses` is also None if the node has no pod CIDR."""
 
     cpu_cores: float | None
@@ -19,31 +19,33 @@ class Free:
 
 
 @dataclass(frozen=True, slots=True)
-class Ceiling:
+class PodCapacity:
     """`pods` more fit before `bottleneck` is exhausted. Resources in `unknown` may run out earlier."""
 
     pods: int
-    binds: str
+    bottleneck: str
     unknown: tuple[str, ...] = ()
 
 
-def ceiling(free: Free, cpu_cores: float, memory_bytes: float) -> Ceiling | None:
+def compute_pod_capacity(free: FreeResources, cpu_cores: float, memory_bytes: float) -> PodCapacity | None:
     """Return the capacity for pods with these requests, or None if nothing is known about the node."""
-    found = dict(_each(free, cpu_cores, memory_bytes))
-    known = {name: pods for name, pods in found.items() if pods is not None}
+    pods_by_resource = dict(_count_pods_by_resource(free, cpu_cores, memory_bytes))
+    known = {name: pods for name, pods in pods_by_resource.items() if pods is not None}
     if not known:
         return None
-    binds = min(known, key=known.__getitem__)
-    return Ceiling(known[binds], binds, tuple(name for name in found if name not in known))
+    bottleneck = min(known, key=known.__getitem__)
+    return PodCapacity(known[bottleneck], bottleneck, tuple(name for name in pods_by_resource if name not in known))
 
 
-def _each(free: Free, cpu_cores: float, memory_bytes: float) -> Iterator[tuple[str, int | None]]:
-    yield "CPU requests", _fit(free.cpu_cores, cpu_cores)
-    yield "memory requests", _fit(free.memory_bytes, memory_bytes)
-    yield "the kubelet's pod limit", _fit(free.pods, 1)
+def _count_pods_by_resource(
+    free: FreeResources, cpu_cores: float, memory_bytes: float
+) -> Iterator[tuple[str, int | None]]:
+    yield "CPU requests", _count_fitting(free.cpu_cores, cpu_cores)
+    yield "memory requests", _count_fitting(free.memory_bytes, memory_bytes)
+    yield "the kubelet's pod limit", _count_fitting(free.pods, 1)
     if free.addresses is not None:
-        yield "the node's pod addresses", _fit(free.addresses, 1)
+        yield "the node's pod addresses", _count_fitting(free.addresses, 1)
 
 
-def _fit(left: float | None, each: float) -> int | None:
-    return None if left is None else max(0, math.floor(left / each + _ROUNDING))
+def _count_fitting(available: float | None, per_pod: float) -> int | None:
+    return None if available is None else max(0, math.floor(available / per_pod + _ROUNDING))

@@ -11,11 +11,11 @@ from enum import Enum
 from stressor import wire
 from stressor.model import Inventory, Step, Suite
 
-PASSED_OVER = frozenset({"source_path"})
+IGNORED_FIELDS = frozenset({"source_path"})
 """Fields that are not compared: a file's location is not part of its content."""
 ABSENT = "(none)"
 EMPTY = "(empty)"
-_NAMED = {"inventory hosts": "", "suite phases": "phase ", "cluster nodes": "cluster node "}
+_ITEM_PREFIXES = {"inventory hosts": "", "suite phases": "phase ", "cluster nodes": "cluster node "}
 """Label prefix for the named items of a list."""
 _UNORDERED = frozenset({"inventory hosts"})
 """Lists whose order is irrelevant, because the plan selected nodes by name."""
@@ -26,7 +26,7 @@ _UNORDERED = frozenset({"inventory hosts"})
     "kubelet_version kernel_version os_image",
 )
 @dataclass(frozen=True, slots=True)
-class NodeFooting:
+class PlannedNode:
     """A node as recorded in a plan. Sizes are allocatable, or None if unknown.
 
     `hostname` is the kubernetes.io/hostname label. Readiness is omitted: it changes, and every run checks it.
@@ -48,16 +48,16 @@ class NodeFooting:
 
 @wire.names("uid nodes")
 @dataclass(frozen=True, slots=True)
-class ClusterFooting:
+class PlannedCluster:
     """The cluster as recorded in a plan. `uid` is that of the kube-system namespace."""
 
     uid: str
-    nodes: tuple[NodeFooting, ...]
+    nodes: tuple[PlannedNode, ...]
 
 
 @wire.names("stressor_version election_timeout_s image inventory known_hosts suite steps cluster")
 @dataclass(frozen=True, slots=True)
-class Footing:
+class PlanInputs:
     """The suite, inventory, host keys and cluster state from which a plan was built.
 
     `steps` are derived from `suite` and include the built-in gates. `known_hosts` has the known_hosts keys
@@ -71,111 +71,115 @@ class Footing:
     known_hosts: Mapping[str, tuple[str, ...]]
     suite: Suite
     steps: tuple[Step, ...]
-    cluster: ClusterFooting | None = None
+    cluster: PlannedCluster | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Difference:
+class PlanDifference:
     """One changed value. `location` is a label such as "node3 address"."""
 
-    place: str
-    then: str
-    now: str
+    location: str
+    planned: str
+    current: str
 
     def __str__(self) -> str:
-        return f"{self.place} {self.then} -> {self.now}"
+        return f"{self.location} {self.planned} -> {self.current}"
 
 
-def drift(then: Footing, now: Footing) -> tuple[Difference, ...]:
+def detect_drift(planned: PlanInputs, current: PlanInputs) -> tuple[PlanDifference, ...]:
     """Return the differences in field order.
 
     The cluster is compared only if the plan recorded it. If it is unknown now, that is a difference (I4).
     """
     return tuple(
         difference
-        for field in wire.get_fields(Footing)
+        for field in wire.get_fields(PlanInputs)
         if field.key != "cluster"
-        for difference in _different(field.key, *_both(field.attribute, then, now))
-    ) + cluster_drift(then.cluster, now.cluster)
+        for difference in _diff_values(field.key, *_get_attribute_pair(field.attribute, planned, current))
+    ) + detect_cluster_drift(planned.cluster, current.cluster)
 
 
-def cluster_drift(then: ClusterFooting | None, now: ClusterFooting | None) -> tuple[Difference, ...]:
+def detect_cluster_drift(planned: PlannedCluster | None, current: PlannedCluster | None) -> tuple[PlanDifference, ...]:
     """Return the differences in the cluster state."""
-    if then is None:
+    if planned is None:
         return ()
-    if now is None:
-        return (Difference("cluster uid", then.uid, "unknown"),)
-    return tuple(_different("cluster", then, now))
+    if current is None:
+        return (PlanDifference("cluster uid", planned.uid, "unknown"),)
+    return tuple(_diff_values("cluster", planned, current))
 
 
-def suite_drift(then: Suite, now: Suite) -> tuple[Difference, ...]:
+def detect_suite_drift(planned: Suite, current: Suite) -> tuple[PlanDifference, ...]:
     """Return the differences between a plan's suite and the current phase file."""
-    return tuple(_different("suite", then, now))
+    return tuple(_diff_values("suite", planned, current))
 
 
-def _different(place: str, then: object, now: object) -> Iterator[Difference]:
-    if is_dataclass(then) and type(then) is type(now):
-        yield from _records(place, then, now)
-    elif isinstance(then, Mapping) and isinstance(now, Mapping):
-        yield from _mappings(place, then, now)
-    elif isinstance(then, tuple) and isinstance(now, tuple) and _many(then, now):
-        yield from _sequences(place, then, now)
-    elif then != now or isinstance(then, bool) != isinstance(now, bool):
+def _diff_values(location: str, planned: object, current: object) -> Iterator[PlanDifference]:
+    if is_dataclass(planned) and type(planned) is type(current):
+        yield from _diff_records(location, planned, current)
+    elif isinstance(planned, Mapping) and isinstance(current, Mapping):
+        yield from _diff_mappings(location, planned, current)
+    elif isinstance(planned, tuple) and isinstance(current, tuple) and _has_structured_items(planned, current):
+        yield from _diff_sequences(location, planned, current)
+    elif planned != current or isinstance(planned, bool) != isinstance(current, bool):
         # True == 1 in Python, but they are different parameter values.
-        yield Difference(place, _shown(then), _shown(now))
+        yield PlanDifference(location, _format_value(planned), _format_value(current))
 
 
-def _both(name: str, then: object, now: object) -> tuple[object, object]:
-    return getattr(then, name), getattr(now, name)
+def _get_attribute_pair(name: str, planned: object, current: object) -> tuple[object, object]:
+    return getattr(planned, name), getattr(current, name)
 
 
-def _records(place: str, then: object, now: object) -> Iterator[Difference]:
-    for field in wire.get_fields(type(then)):
-        if field.key not in PASSED_OVER:
-            yield from _different(f"{place} {field.key}", *_both(field.attribute, then, now))
+def _diff_records(location: str, planned: object, current: object) -> Iterator[PlanDifference]:
+    for field in wire.get_fields(type(planned)):
+        if field.key not in IGNORED_FIELDS:
+            yield from _diff_values(f"{location} {field.key}", *_get_attribute_pair(field.attribute, planned, current))
 
 
-def _mappings(place: str, then: Mapping[str, object], now: Mapping[str, object]) -> Iterator[Difference]:
-    for key in dict.fromkeys((*then, *now)):
-        if key in then and key in now:
-            yield from _different(f"{place} {key}", then[key], now[key])
+def _diff_mappings(
+    location: str, planned: Mapping[str, object], current: Mapping[str, object]
+) -> Iterator[PlanDifference]:
+    for key in dict.fromkeys((*planned, *current)):
+        if key in planned and key in current:
+            yield from _diff_values(f"{location} {key}", planned[key], current[key])
         else:
-            yield Difference(f"{place} {key}", _shown(then.get(key)), _shown(now.get(key)))
+            yield PlanDifference(f"{location} {key}", _format_value(planned.get(key)), _format_value(current.get(key)))
 
 
-def _many(then: Sequence[object], now: Sequence[object]) -> bool:
+def _has_structured_items(planned: Sequence[object], current: Sequence[object]) -> bool:
     """Return whether the items are compared one by one. Plain values are shown as one list."""
-    return any(is_dataclass(item) or isinstance(item, Mapping) for item in (*then, *now))
+    return any(is_dataclass(item) or isinstance(item, Mapping) for item in (*planned, *current))
 
 
-def _sequences(place: str, then: tuple[object, ...], now: tuple[object, ...]) -> Iterator[Difference]:
+def _diff_sequences(
+    location: str, planned: tuple[object, ...], current: tuple[object, ...]
+) -> Iterator[PlanDifference]:
     """Match named items by name and others by position."""
     # Omit the index for a host with a single route.
-    alone = place.endswith(" routes") and len(then) == len(now) == 1
-    base = place.removesuffix(" routes") if alone else place
-    old, new = _keyed(base, then, alone), _keyed(base, now, alone)
+    is_single_route = location.endswith(" routes") and len(planned) == len(current) == 1
+    base = location.removesuffix(" routes") if is_single_route else location
+    old, new = _label_items(base, planned, is_single_route), _label_items(base, current, is_single_route)
     for key in dict.fromkeys((*old, *new)):
         if key in old and key in new:
-            yield from _different(key, old[key], new[key])
+            yield from _diff_values(key, old[key], new[key])
         else:
-            yield Difference(key, *("present" if key in one else "absent" for one in (old, new)))
-    if place not in _UNORDERED:
-        yield from _order(place, [k for k in old if k in new], [k for k in new if k in old])
+            yield PlanDifference(key, *("present" if key in items else "absent" for items in (old, new)))
+    if location not in _UNORDERED:
+        yield from _diff_order(location, [k for k in old if k in new], [k for k in new if k in old])
 
 
-def _order(place: str, then: list[str], now: list[str]) -> Iterator[Difference]:
-    if then != now:
-        yield Difference(f"{place} order", ", ".join(then), ", ".join(now))
+def _diff_order(location: str, planned: list[str], current: list[str]) -> Iterator[PlanDifference]:
+    if planned != current:
+        yield PlanDifference(f"{location} order", ", ".join(planned), ", ".join(current))
 
 
-def _keyed(place: str, items: tuple[object, ...], alone: bool) -> dict[str, object]:
+def _label_items(location: str, items: tuple[object, ...], is_single_route: bool) -> dict[str, object]:
     names = [wire.to_shallow_dict(item).get("name") if is_dataclass(item) else None for item in items]
     if None in names or len(set(names)) < len(names):
-        return {place if alone else f"{place} {index}": item for index, item in enumerate(items)}
-    return {f"{_NAMED.get(place, f'{place} ')}{n}": i for n, i in zip(names, items, strict=True)}
+        return {location if is_single_route else f"{location} {index}": item for index, item in enumerate(items)}
+    return {f"{_ITEM_PREFIXES.get(location, f'{location} ')}{n}": i for n, i in zip(names, items, strict=True)}
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     if value is None:
         return ABSENT
     if isinstance(value, bool):
@@ -185,7 +189,7 @@ def _shown(value: object) -> str:
     if isinstance(value, Enum):
         return str(value.value)
     if isinstance(value, frozenset | tuple):
-        parts = map(_shown, value)
+        parts = map(_format_value, value)
         ordered = sorted(parts) if isinstance(value, frozenset) else parts
         return ", ".join(ordered) or EMPTY
     return str(value) or '""'

@@ -6,7 +6,7 @@ from typing import Protocol, TypeVar
 from stressor.model import Host
 
 
-class Node(Protocol):
+class NodeIdentity(Protocol):
     """The attributes that identify a node."""
 
     @property
@@ -15,26 +15,26 @@ class Node(Protocol):
     def addresses(self) -> tuple[str, ...]: ...
 
 
-N = TypeVar("N", bound=Node)
+N = TypeVar("N", bound=NodeIdentity)
 
 
-def is_node(host: Host, name: str, addresses: Iterable[str]) -> bool:
+def is_same_node(host: Host, name: str, addresses: Iterable[str]) -> bool:
     """Return whether `host` matches the node by name or by any route address. Either can differ."""
-    own = {route.address for route in host.routes}
-    return host.name == name or not own.isdisjoint(addresses)
+    route_addresses = {route.address for route in host.routes}
+    return host.name == name or not route_addresses.isdisjoint(addresses)
 
 
-def nodes_of(hosts: Iterable[Host], nodes: Iterable[N]) -> dict[str, N]:
+def match_nodes(hosts: Iterable[Host], nodes: Iterable[N]) -> dict[str, N]:
     """Map host names to nodes in linear time. Names take precedence over addresses; unmatched hosts are omitted."""
     by_name, by_address = dict[str, N](), dict[str, N]()
     for node in nodes:
         by_name[node.name] = node
         by_address.update(dict.fromkeys(node.addresses, node))
-    found = dict[str, N]()
+    matches = dict[str, N]()
     for host in hosts:
-        ways = (by_address.get(route.address) for route in host.routes)
-        for one in (by_name.get(host.name), *ways):
-            if one is not None:
-                found[host.name] = one
+        address_matches = (by_address.get(route.address) for route in host.routes)
+        for candidate in (by_name.get(host.name), *address_matches):
+            if candidate is not None:
+                matches[host.name] = candidate
                 break
-    return found
+    return matches

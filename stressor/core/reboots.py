@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.core.member import ClusterState, Diagnosis
-from stressor.core.nodes import is_node, nodes_of
+from stressor.core.nodes import is_same_node, match_nodes
 from stressor.core.quorum import etcd_hosts
 from stressor.model import Host, Role
 
@@ -93,7 +93,7 @@ def ills(cluster: Cluster) -> Iterator[str]:
     """
     if isinstance(cluster.nodes, str):
         yield f"cannot list nodes: {cluster.nodes}"
-    listed = {node.name for node in nodes_of(cluster.hosts, cluster.known).values()}
+    listed = {node.name for node in match_nodes(cluster.hosts, cluster.known).values()}
     for node in cluster.known:
         if not node.ready and (node.control_plane or node.name in listed):
             yield f"node {node.name} is not Ready"
@@ -149,7 +149,7 @@ def _unfit(boot: Boot, loader: Loader) -> Iterator[str]:
 def _as_node(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
     node = cluster.node_of(boot)
     if node is None:
-        if boot.kubelet or any(is_node(host, one.name, one.addresses) for one in cluster.known):
+        if boot.kubelet or any(is_same_node(host, one.name, one.addresses) for one in cluster.known):
             yield "it seems to be a node, but its boot ID does not match exactly one, so it cannot be drained"
         return
     if not node.ready:

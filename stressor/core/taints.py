@@ -43,7 +43,7 @@ def find_blocking_taints(
     return tuple(
         taint
         for taint in dict.fromkeys((*taints, CORDON) if cordoned else taints)
-        if taint.effect in BLOCKING_EFFECTS and not any(_tolerates(toleration, taint) for toleration in tolerations)
+        if taint.effect in BLOCKING_EFFECTS and not any(_is_tolerated(toleration, taint) for toleration in tolerations)
     )
 
 
@@ -73,7 +73,7 @@ def format_toleration(toleration: Toleration) -> str:
     return format_taint(Taint(toleration.key, toleration.effect or "*", value))
 
 
-def _tolerates(toleration: Toleration, taint: Taint) -> bool:
+def _is_tolerated(toleration: Toleration, taint: Taint) -> bool:
     return (
         toleration.key == taint.key
         and toleration.effect in ("", taint.effect)

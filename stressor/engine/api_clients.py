@@ -16,7 +16,7 @@ from typing import Protocol
 from stressor.core import effects as fx
 from stressor.errors import KubeError
 from stressor.kube.load import Reply, request_of
-from stressor.kube.transport import Request
+from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
 from stressor.workloads.api import REQUEST_S
 
@@ -29,7 +29,7 @@ _DENIED = (401, 403)
 class Line(Protocol):
     """A client's connection to one API server."""
 
-    def send(self, request: Request, deadline_s: float) -> Reply: ...
+    def send(self, request: KubeRequest, deadline_s: float) -> Reply: ...
 
     def close(self) -> None: ...
 

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from stressor.core.nodes import nodes_of
+from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError, RemoteError
 from stressor.kube.base import Kube, NodeFacts
-from stressor.kube.client import headers
-from stressor.kube.login import Login
-from stressor.kube.readyz import Credentials, credentials, dial
+from stressor.kube.client import get_auth_headers
+from stressor.kube.login import KubeLogin
+from stressor.kube.readyz import ApiServerCredentials, connect_tls, load_credentials
 from stressor.model import Host
 from stressor.remote.deadline import Deadline
 from stressor.remote.http import Headers, HttpAnswer, get
@@ -30,7 +30,7 @@ class Api:
     """
 
     url: str
-    credentials: Credentials = field(repr=False)
+    credentials: ApiServerCredentials = field(repr=False)
     unproven: ssl.SSLContext
     headers: Headers = field(repr=False)
     nodes: Mapping[str, NodeFacts] | str
@@ -45,18 +45,18 @@ class Api:
         return None if isinstance(self.nodes, str) else self.nodes.get(host.name)
 
 
-def api_of(login: Login, kube: Kube, hosts: Sequence[Host]) -> Api:
+def api_of(login: KubeLogin, kube: Kube, hosts: Sequence[Host]) -> Api:
     """Build the access for `login`. Raises KubeError if the credentials cannot be used."""
-    unproven = credentials(login).context
+    unproven = load_credentials(login).context
     unproven.check_hostname = False
     unproven.verify_mode = ssl.CERT_NONE
     nodes: Mapping[str, NodeFacts] | str
     try:
-        nodes = nodes_of(hosts, kube.nodes(deadline_s=NODES_S))
+        nodes = match_nodes(hosts, kube.list_nodes(deadline_s=NODES_S))
     except KubeError as error:
         nodes = str(error)
     url = str(login.cluster.get("server", ""))
-    return Api(url, credentials(login), unproven, headers(login), nodes)
+    return Api(url, load_credentials(login), unproven, get_auth_headers(login), nodes)
 
 
 def page(api: Api, url: str, path: str, *, deadline_s: float, limit_bytes: int) -> HttpAnswer:
@@ -67,7 +67,7 @@ def page(api: Api, url: str, path: str, *, deadline_s: float, limit_bytes: int) 
         if place.scheme != "https" or place.hostname is None:
             raise ValueError("not an https:// address")
         end_s = time.monotonic() + deadline_s
-        dialled = dial(place.hostname, place.port or 443, api.credentials, end_s)
+        dialled = connect_tls(place.hostname, place.port or 443, api.credentials, end_s)
         stream = SocketStream(dialled, lambda: None)
         try:
             return get(

@@ -5,21 +5,21 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from stressor.checks.baseline import calm
+from stressor.checks.baseline import is_window_healthy
 from stressor.engine.sampler import EtcdReader
 from stressor.model import Sample
 
 WINDOW_S = 2.0
 """An idle cluster writes about once per second (leases)."""
-TRIES = 3
+MAX_WINDOWS = 3
 """Retries keep an idle member from looking hung, and one slow fsync from looking like a slow disk."""
-AT_ONCE = 32
+MAX_CONCURRENT_SCRAPES = 32
 
 Scrape = Callable[[float], bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class Baseline:
+class BaselineSampler:
     """Samples etcd members. `sleep` and `now_s` are the caller's clock."""
 
     slow_above_s: float
@@ -31,15 +31,15 @@ class Baseline:
 
         If a scrape raises StressorError, that window's samples have no value and carry the reason.
         """
-        with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
-            found = pool.map(lambda item: self._member(*item), scrapes.items())
-            return dict(zip(scrapes, found, strict=True))
+        with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_SCRAPES) as pool:
+            windows = pool.map(lambda item: self._sample_member(*item), scrapes.items())
+            return dict(zip(scrapes, windows, strict=True))
 
-    def _member(self, name: str, scrape: Scrape) -> tuple[tuple[Sample, ...], ...]:
+    def _sample_member(self, name: str, scrape: Scrape) -> tuple[tuple[Sample, ...], ...]:
         reader = EtcdReader(name, scrape, self.slow_above_s)
         reader.read(self.now_s())
         windows: list[tuple[Sample, ...]] = []
-        while len(windows) < TRIES and not (windows and calm(windows[-1])):
+        while len(windows) < MAX_WINDOWS and not (windows and is_window_healthy(windows[-1])):
             self.sleep(WINDOW_S)
             windows.append(reader.read(self.now_s()))
         return tuple(windows)

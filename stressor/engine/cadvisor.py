@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from stressor.core.psi_cost import Reported, reckoned
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuestion, Kube, NodeFacts
+from stressor.kube.base import AccessQuery, Kube, NodeFacts
 from stressor.kube.pods import NodeRequests
 from stressor.probes.cadvisor import CadvisorPage, parse
 from stressor.remote.deadline import Deadline
@@ -14,7 +14,7 @@ AT_ONCE = 4
 """A cAdvisor page may be tens of MB, and all of them pass through the API server."""
 PAGE_S = 15.0
 """The API server would wait longer for a node that is down, which would block the other requests."""
-PROXY = AccessQuestion("get", "nodes", subresource="proxy")
+PROXY = AccessQuery("get", "nodes", subresource="proxy")
 NO_TIME = "not queried: the time limit was reached (--timeout)"
 _NOT_ALLOWED = "these credentials may not get nodes/proxy"
 
@@ -30,7 +30,7 @@ def each(
     """
     end = Deadline.after(deadline_s)
     names = [node.name for node in sorted(nodes, key=lambda node: node.ready is not True)]
-    (access,) = kube.may((PROXY,), deadline_s=end.remaining_s())
+    (access,) = kube.review_access((PROXY,), deadline_s=end.remaining_s())
     if not access.allowed:
         return dict.fromkeys(names, access.reason if access.allowed is None else _NOT_ALLOWED)
     with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="kubelet") as pool:
@@ -42,7 +42,7 @@ def page(kube: Kube, node: str, end: Deadline) -> CadvisorPage | str:
     if end.passed():
         return NO_TIME
     try:
-        return parse(kube.cadvisor(node, deadline_s=min(end.remaining_s(), PAGE_S)))
+        return parse(kube.read_cadvisor(node, deadline_s=min(end.remaining_s(), PAGE_S)))
     except KubeError as error:
         return str(error)
 
@@ -53,11 +53,11 @@ def reported(kube: Kube, deadline_s: float) -> tuple[Reported, ...]:
     `deadline_s` applies to all kubelets together, and again to each list request. Raises KubeError if nodes or pods
     cannot be listed.
     """
-    nodes = kube.nodes(deadline_s=deadline_s)
+    nodes = kube.list_nodes(deadline_s=deadline_s)
     found = each(kube, nodes, partial(page, kube), deadline_s)
     pods: Mapping[str, NodeRequests] = {}
     if any(isinstance(one, str) for one in found.values()):
-        pods = {one.node: one for one in kube.node_requests(deadline_s=deadline_s)}
+        pods = {one.node: one for one in kube.list_node_requests(deadline_s=deadline_s)}
     return tuple(_reported(node.name, found[node.name], pods.get(node.name)) for node in nodes)
 
 

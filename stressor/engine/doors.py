@@ -6,34 +6,34 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 
-from stressor.checks.routes import Door, hops
+from stressor.checks.routes import SshEndpoint, iter_route_hops
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
 
-Knock = Callable[[Route, float], UnreachableReason | None]
+SshProbe = Callable[[Route, float], UnreachableReason | None]
 
 
-class Doors:
+class SshProbeCache:
     """Probes each first-hop address and port once, and shares the result."""
 
-    def __init__(self, knock: Knock) -> None:
-        self._knock = knock
+    def __init__(self, probe: SshProbe) -> None:
+        self._probe = probe
         self._lock = threading.Lock()
-        self._answers: dict[Door, Future[UnreachableReason | None]] = {}
+        self._results: dict[SshEndpoint, Future[UnreachableReason | None]] = {}
 
-    def knock(self, route: Route, deadline_s: float) -> UnreachableReason | None:
+    def probe(self, route: Route, deadline_s: float) -> UnreachableReason | None:
         """Probe the route's first hop. A caller that waits `deadline_s` for another's probe gets SILENT."""
-        first = next(hops(route))
+        first = next(iter_route_hops(route))
         with self._lock:
-            known = self._answers.get((first.address, first.port))
-            answer = known or self._answers.setdefault((first.address, first.port), Future())
-        if known is None:
+            existing = self._results.get((first.address, first.port))
+            result = existing or self._results.setdefault((first.address, first.port), Future())
+        if existing is None:
             try:
-                answer.set_result(self._knock(route, deadline_s))
+                result.set_result(self._probe(route, deadline_s))
             except BaseException as error:
-                answer.set_exception(error)
+                result.set_exception(error)
                 raise
         try:
-            return answer.result(deadline_s)
+            return result.result(deadline_s)
         except TimeoutError:
             return UnreachableReason.SILENT

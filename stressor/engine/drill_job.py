@@ -24,8 +24,8 @@ from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import PROVEN, Host, HostState, Step, Toleration
 from stressor.remote.base import Remote
-from stressor.workloads.job import job_manifest, job_name, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 
 KILLED, ENDING = 0, 1
 """Step indexes of the Job that is killed and of the Job that its entry point ends."""
@@ -91,7 +91,7 @@ class JobDrill:
             lock.release()
 
     def _require_cluster(self) -> None:
-        uid = self.kube.cluster_uid(deadline_s=self.bounds.api_s)
+        uid = self.kube.get_cluster_uid(deadline_s=self.bounds.api_s)
         if self.cluster_uid not in (None, uid):
             raise KubeError(f"wrong cluster: UID is {uid}, but the inventory pins {self.cluster_uid}")
 
@@ -148,7 +148,9 @@ class JobDrill:
         """Create both Jobs on each host. Return the Unix time at which the expiring ones end."""
         run, bounds = self._run, self.bounds
         tolerations = fetch_node_tolerations(self.kube, bounds.api_s)
-        manifests = namespace_manifests(run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False)
+        manifests = build_namespace_manifests(
+            run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False
+        )
         self.kube.apply_namespace(manifests, deadline_s=bounds.api_s)
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED: now_unix_s + int(bounds.load_s), ENDING: now_unix_s + int(bounds.entry_s)}
@@ -169,7 +171,7 @@ class JobDrill:
         node = self.hostname[host.name]
         load_s = self.bounds.load_s
         step = Step(index, "drill", "drill", (host.name,), {}, 0.0, load_s, 0.0, load_s, ())
-        manifest = job_manifest(
+        manifest = build_job_manifest(
             run=self._run,
             namespace=f"stressor-{self._run}",
             image=self.image,
@@ -179,19 +181,19 @@ class JobDrill:
             start_by_unix_s=min(now_unix_s + int(self.bounds.pod_s), end_by_unix_s - 1),
             end_by_unix_s=end_by_unix_s,
             deadline_s=load_s,
-            needs=Needs(),
+            needs=LoadRequirements(),
             tolerations=tolerations,
         )
         self.kube.create_job(manifest, deadline_s=self.bounds.api_s)
 
     def _ended(self, hosts: Sequence[Host], end_by_unix_s: int) -> Iterator[Rehearsal]:
         """Wait for the Jobs that their entry point must end, and yield their results."""
-        jobs = {job_name(self._run, ENDING, self.hostname[host.name]): host for host in hosts}
+        jobs = {build_job_name(self._run, ENDING, self.hostname[host.name]): host for host in hosts}
         took_s: dict[str, float] = {}
         pods: dict[str, PodFacts] = {}
         give_up_unix_s = end_by_unix_s + self.bounds.proof_s
         while len(took_s) < len(jobs) and self.clock.unix_s() < give_up_unix_s:
-            for pod in self.kube.pods(self._run, deadline_s=self.bounds.api_s):
+            for pod in self.kube.list_pods(self._run, deadline_s=self.bounds.api_s):
                 if pod.job in jobs and pod.job not in took_s:
                     pods[pod.job] = pod
                     if pod.exit_code is not None:
@@ -225,9 +227,9 @@ class JobDrill:
         return replace(found, evidence=evidence, took_s=took_s, detail=why)
 
     def _why_not_seen(self, host: Host) -> str:
-        job = job_name(self._run, KILLED, self.hostname[host.name])
+        job = build_job_name(self._run, KILLED, self.hostname[host.name])
         try:
-            pods = self.kube.pods(self._run, deadline_s=self.bounds.api_s)
+            pods = self.kube.list_pods(self._run, deadline_s=self.bounds.api_s)
         except KubeError as error:
             return f"the guard saw no pod; API: {_first_line(error)}"
         states = [f"{pod.phase} {pod.reason}".strip() for pod in pods if pod.job == job]
@@ -238,7 +240,7 @@ class JobDrill:
     def _delete(self, deadline_s: float) -> str | None:
         """Delete the drill's API objects. Return a description of what remains, or None."""
         try:
-            left = self.kube.delete_run(self._run, deadline_s=deadline_s).left
+            left = self.kube.delete_run(self._run, deadline_s=deadline_s).remaining
         except KubeError as error:
             return f"API: {_first_line(error)}"
         return ", ".join(f"{one.kind} {one.name}" for one in left) or None

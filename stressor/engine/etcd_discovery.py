@@ -1,7 +1,7 @@
 from dataclasses import dataclass
 
 from stressor.checks import etcd_metrics
-from stressor.checks.base import Finding, Reading, script_argv
+from stressor.checks.base import CheckFinding, HostReading, script_argv
 from stressor.checks.etcd_metrics import NAME
 from stressor.model import Host, Inventory
 from stressor.probes.etcd_discovery import parse_processes
@@ -15,12 +15,12 @@ class EtcdMetricsCheck:
     inventory: Inventory
     NAME: str = NAME
 
-    def argv(self, host: Host) -> tuple[str, ...]:
+    def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
         if etcd_metrics.is_discovery_needed(host):
             return script_argv(NAME, shipped("processes", "etcd_discovery"))
         return script_argv(NAME, ":")
 
-    def judge(self, reading: Reading) -> tuple[Finding, ...]:
+    def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         host = self.inventory.host(reading.host)
-        return (etcd_metrics.evaluate_host(host, self.inventory, parse_processes(reading.facts)),)
+        return (etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_processes(reading.facts)),)

@@ -33,7 +33,7 @@ from stressor.remote.base import (
     UnreachableReason,
 )
 from stressor.workloads import control_plane, workload
-from stressor.workloads.job import checked_run
+from stressor.workloads.job import validate_run_id
 
 SLACK_S = 5.0
 """Added to the load's deadline, for the SSH login and the final output."""
@@ -68,7 +68,7 @@ exec timeout -s KILL "$left" "$@" </dev/null
 def prefix(run: str) -> str:
     """Return the only prefix under which a run writes. Raise ValueError for an invalid run id, because everything under
     the prefix is deleted."""
-    return f"/stressor/{checked_run(run)}/"
+    return f"/stressor/{validate_run_id(run)}/"
 
 
 def on_hosts(plan: Plan) -> tuple[Step, ...]:

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.checks.images import has
+from stressor.checks.images import has_image
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.pulls import PULLED, PULLING, TOPIC, Image, image_by
@@ -17,7 +17,7 @@ from stressor.errors import KubeError
 from stressor.kube.base import Kube
 from stressor.model import Plan, Step
 from stressor.workloads import density
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 
 API_DEADLINE_S = 5.0
 _STAGES = (Stage.STARTING, Stage.LOADING, Stage.PROVING)
@@ -55,9 +55,9 @@ class ImageLooks:
         with self._turn:
             self._note(step, dict.fromkeys(step.nodes, Image.UNKNOWN))
             with suppress(KubeError):
-                labels = {n.name: n.hostname for n in self.kube.nodes(deadline_s=API_DEADLINE_S)}
-                listed = self.kube.node_images(deadline_s=API_DEADLINE_S)
-                own = {labels.get(n.node) for n in listed if has(self.plan.image, n.names)}
+                labels = {n.name: n.hostname for n in self.kube.list_nodes(deadline_s=API_DEADLINE_S)}
+                listed = self.kube.list_node_images(deadline_s=API_DEADLINE_S)
+                own = {labels.get(n.node) for n in listed if has_image(self.plan.image, n.names)}
                 there = [node for node in step.nodes if self.hostname(node) in own]
                 self._there[step.index] = set(there)
                 self._note(step, dict.fromkeys(there, Image.THERE))
@@ -79,8 +79,8 @@ class ImageLooks:
 
     def _said(self, step: Step, reason: str) -> Mapping[str, list[str]]:
         """Return the event messages of the step's pods, by node."""
-        events = self.kube.events_in(self.plan.namespace, reason, deadline_s=API_DEADLINE_S)
-        jobs = {n: job_name(self.plan.run, step.index, self.hostname(n)) for n in step.nodes}
+        events = self.kube.list_events(self.plan.namespace, reason, deadline_s=API_DEADLINE_S)
+        jobs = {n: build_job_name(self.plan.run, step.index, self.hostname(n)) for n in step.nodes}
         found = {n: [e.message for e in events if e.name.startswith(job)] for n, job in jobs.items()}
         return {node: texts for node, texts in found.items() if texts}
 

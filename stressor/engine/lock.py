@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from stressor.checks import leftovers
-from stressor.checks.base import Answer, Reading, read
+from stressor.checks.base import HostReading, ScriptOutput, parse_reading
 from stressor.errors import LockHeld, StressorError
 from stressor.kube.base import Kube, Lease
 from stressor.model import Host
@@ -55,19 +55,19 @@ def _owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[l
     return name, () if reading is None else leftovers.owners(reading)
 
 
-def _reading(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, Reading | None]:
+def _reading(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, HostReading | None]:
     try:
         remote = connect(host)
     except IndexError:  # no route
         return host.name, None
     try:
-        outcome = remote.run(leftovers.argv(host), deadline_s=HOST_DEADLINE_S)
+        outcome = remote.run(leftovers.build_command(host), deadline_s=HOST_DEADLINE_S)
     finally:
         remote.close()
     if not isinstance(outcome, Completed):
         return host.name, None
     text = outcome.stdout.decode("utf-8", "replace")
-    reading = read(leftovers.NAME, Answer(host.name, text, 0.0, 0.0))
+    reading = parse_reading(leftovers.NAME, ScriptOutput(host.name, text, 0.0, 0.0))
     return host.name, None if isinstance(reading, str) else reading
 
 

@@ -77,7 +77,7 @@ class Looks:
             self.fact(step.index, LOAD, {"held_bytes": held_bytes})
         names = {self.hostname(name): name for name in step.nodes}
         try:
-            for node in self.kube.nodes(deadline_s=API_DEADLINE_S):
+            for node in self.kube.list_nodes(deadline_s=API_DEADLINE_S):
                 said = {"ready": node.ready, "memory_pressure": node.memory_pressure}
                 name = names.get(node.hostname, node.name)
                 self.fact(step.index, NODE, {"when": when, "node": name, **said})
@@ -88,7 +88,7 @@ class Looks:
 
     def _ask_events(self, step: Step, when: When) -> None:
         """Events last an hour, so only those since the start of the step count."""
-        found = self.kube.events(deadline_s=API_DEADLINE_S)
+        found = self.kube.list_node_events(deadline_s=API_DEADLINE_S)
         if when is When.BEFORE:
             self._events[step.index] = {one.uid: one.count for one in found}
         elif step.index in self._events:

@@ -23,7 +23,7 @@ from stressor.probes import network as probe
 from stressor.probes.network import Look
 from stressor.remote.base import Completed, Remote
 from stressor.workloads import network
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 
 TOPIC = "network"
 LOOK_LIMIT_S = 5.0
@@ -104,7 +104,7 @@ class NetworkLooks:
         if self._felix is not None:
             return
         try:
-            self._felix = self.kube.felix(deadline_s=API_LIMIT_S)
+            self._felix = self.kube.list_felix_configs(deadline_s=API_LIMIT_S)
         except KubeError as error:
             if isinstance(error, KubeRefused) and error.status in _NOT_TO_BE_HAD:
                 self._felix = ()
@@ -113,12 +113,12 @@ class NetworkLooks:
         """Look up each node's peer addresses. Whatever the API does not return stays unknown."""
         hosts = [self.hosts[name] for name in step.nodes]
         try:
-            nodes = {n.hostname: n for n in self.kube.nodes(deadline_s=API_LIMIT_S)}
-            pods = {p.job: p.ip for p in self.kube.pods(self.plan.run, deadline_s=API_LIMIT_S)}
+            nodes = {n.hostname: n for n in self.kube.list_nodes(deadline_s=API_LIMIT_S)}
+            pods = {p.job: p.ip for p in self.kube.list_pods(self.plan.run, deadline_s=API_LIMIT_S)}
         except KubeError:
             return [Asked(host) for host in hosts]
         names = [self.hostname(name) for name in step.nodes]
-        jobs = [job_name(self.plan.run, step.index, name) for name in names]
+        jobs = [build_job_name(self.plan.run, step.index, name) for name in names]
         return [
             Asked(host, _address(nodes.get(other)), pods.get(job, ""), *_own(nodes.get(name)))
             for host, name, other, job in zip(hosts, names, reversed(names), reversed(jobs), strict=True)
@@ -135,7 +135,7 @@ def _own(node: NodeFacts | None) -> tuple[Mapping[str, str], str]:
 
 def _felix_of(node: str, found: tuple[calico.FelixFacts, ...]) -> Felix | None:
     """Without the node's name, per-node overrides cannot be resolved."""
-    own = calico.of_node(node, found) if node else None
+    own = calico.resolve_felix_config(node, found) if node else None
     return None if own is None else Felix(own.offload_broken, own.vxlan_mtu)
 
 

@@ -8,5 +8,5 @@ from stressor.model import Toleration
 
 def fetch_node_tolerations(kube: Kube, deadline_s: float) -> dict[str, tuple[Toleration, ...]]:
     """The tolerations for each node, by its kubernetes.io/hostname label. Raises KubeError."""
-    nodes = kube.nodes(deadline_s=deadline_s)
+    nodes = kube.list_nodes(deadline_s=deadline_s)
     return {node.hostname: build_tolerations(node.taints) for node in nodes}

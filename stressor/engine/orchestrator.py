@@ -3,29 +3,29 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from stressor.checks.blast_radius import Own, mount_of
+from stressor.checks.blast_radius import LocalMachine, find_mount
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _MOUNTS = Path("/proc/self/mountinfo")
 _SYS = Path("/sys")
-_LAYERS = 8
+_MAX_DEVICE_DEPTH = 8
 """Maximum depth of stacked block devices to follow."""
 
 
-def own(state: Path, env: Mapping[str, str], sys: Path = _SYS) -> Own:
+def read_local_machine(state: Path, env: Mapping[str, str], sys: Path = _SYS) -> LocalMachine:
     """Read facts about the local machine; None where unreadable, as on macOS. `sys` is the sysfs mount point."""
-    mounts = _text(_MOUNTS)
-    found = None if mounts is None else mount_of(os.path.realpath(state), mounts)
-    return Own(
-        boot_id=(_text(_BOOT_ID) or "").strip() or None,
-        filesystem=None if found is None else found.filesystem,
-        source=None if found is None else found.source,
+    mounts = _read_text_or_none(_MOUNTS)
+    mount = None if mounts is None else find_mount(os.path.realpath(state), mounts)
+    return LocalMachine(
+        boot_id=(_read_text_or_none(_BOOT_ID) or "").strip() or None,
+        filesystem=None if mount is None else mount.filesystem,
+        source=None if mount is None else mount.source,
         in_pod="KUBERNETES_SERVICE_HOST" in env,
-        disks=() if found is None else disks(found.device, sys),
+        disks=() if mount is None else list_backing_disks(mount.device, sys),
     )
 
 
-def free_bytes(state: Path) -> int | None:
+def read_free_bytes(state: Path) -> int | None:
     """Return the free space in `state`, or None if it cannot be read."""
     try:
         return shutil.disk_usage(state).free
@@ -33,15 +33,15 @@ def free_bytes(state: Path) -> int | None:
         return None
 
 
-def disks(device: str, sys: Path = _SYS) -> tuple[str, ...]:
+def list_backing_disks(device: str, sys: Path = _SYS) -> tuple[str, ...]:
     """Return the sorted sysfs paths of block device MAJOR:MINOR and the devices below it (LVM, LUKS, multipath, md).
 
     Empty if it is not a block device, as for tmpfs.
     """
-    return tuple(sorted(set(_below(os.path.realpath(sys / "dev/block" / device), _LAYERS))))
+    return tuple(sorted(set(_walk_block_devices(os.path.realpath(sys / "dev/block" / device), _MAX_DEVICE_DEPTH))))
 
 
-def _below(path: str, layers: int) -> Iterator[str]:
+def _walk_block_devices(path: str, layers: int) -> Iterator[str]:
     if layers and os.path.isdir(path):
         yield path
         try:
@@ -49,10 +49,10 @@ def _below(path: str, layers: int) -> Iterator[str]:
         except OSError:
             return
         for name in under:
-            yield from _below(os.path.realpath(os.path.join(path, "slaves", name)), layers - 1)
+            yield from _walk_block_devices(os.path.realpath(os.path.join(path, "slaves", name)), layers - 1)
 
 
-def _text(path: Path) -> str | None:
+def _read_text_or_none(path: Path) -> str | None:
     try:
         return path.read_text(errors="replace")
     except OSError:

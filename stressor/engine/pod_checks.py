@@ -17,7 +17,7 @@ from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid
 from stressor.kube.base import Kube, PodFacts
-from stressor.workloads.job import RUN_LABEL, job_name
+from stressor.workloads.job import RUN_LABEL, build_job_name
 
 DEADLINE_S = 2.0
 INVISIBLE_AFTER_S = 10.0
@@ -59,7 +59,7 @@ class PodChecker:
             if pod.is_owned_by_job:
                 by_job.setdefault(pod.job, []).append(pod)
         run, index = state.plan.run, state.step.index
-        nodes = {job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
+        nodes = {build_job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
         for job, node in nodes.items():
             if job in by_job:
                 self._check_job(state, job, node, by_job[job])
@@ -113,7 +113,7 @@ class PodChecker:
         if not is_due or not candidates or self._gap_ended_s > ordered_s:
             return []
         try:
-            jobs = self.kube.jobs(state.plan.run, deadline_s=DEADLINE_S)
+            jobs = self.kube.list_jobs(state.plan.run, deadline_s=DEADLINE_S)
         except KubeError:
             return []
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)

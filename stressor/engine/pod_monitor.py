@@ -22,7 +22,7 @@ from stressor.kube.base import JobFacts, Kube, KubeRefused, PodFacts
 from stressor.kube.events import EventFacts
 from stressor.model import Plan, Step
 from stressor.workloads import on_host, workload
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 
 DEADLINE_S = 2.0
 LOOKUP_PERIOD_S = 1.9
@@ -97,7 +97,7 @@ class JobInspector:
             self._looked_up = {}
 
     def _look_up(self, podless: Mapping[str, str]) -> dict[str, ev.PendingPod]:
-        jobs = [j for j in self.kube.jobs(self.run, deadline_s=DEADLINE_S) if j.name in podless]
+        jobs = [j for j in self.kube.list_jobs(self.run, deadline_s=DEADLINE_S) if j.name in podless]
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
         lost = [job for job in jobs if job.name in self._had_pods or job.failed]
         evictions = self._list_events(lost, pod_causes.TAINT_EVICTION)
@@ -120,7 +120,7 @@ class JobInspector:
         if not jobs or self._events_forbidden:
             return ()
         try:
-            return self.kube.events_in(jobs[0].namespace, reason, deadline_s=DEADLINE_S)
+            return self.kube.list_events(jobs[0].namespace, reason, deadline_s=DEADLINE_S)
         except KubeRefused as error:
             if error.status != HTTPStatus.FORBIDDEN:
                 raise
@@ -172,7 +172,7 @@ class PodMonitor:
         if awaited is None or on_host(awaited[0]):
             return
         step, nodes, ordered_s = awaited
-        jobs = {job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
+        jobs = {build_job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
         causes = [self._allow_capacity_wait(c, step, pods) for c in self.inspector.diagnose(jobs, pods).values()]
         now_s = self.clock.now_s()
         pending = tuple(c for c in causes if c.blocked or now_s - ordered_s >= SLOW_START_S)
@@ -186,7 +186,7 @@ class PodMonitor:
         if not pod_causes.is_capacity_shortage(cause):
             return cause
         hostname = self.hostname(cause.node)
-        earlier = {job_name(self.plan.run, index, hostname) for index in range(step.index)}
+        earlier = {build_job_name(self.plan.run, index, hostname) for index in range(step.index)}
         releasing = any(pod.job in earlier and not pod.finished for pod in pods)
         if releasing or workload(step.kind).needs(step.params).may_wait:
             return replace(cause, blocked=False)

@@ -11,24 +11,24 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import TypeGuard, TypeVar
 
-from stressor.checks import CHECKS, blast_radius, clock, guard_trip, login, sshd
+from stressor.checks import HOST_CHECKS, blast_radius, clock, guard_trip, login, sshd
 from stressor.checks.base import (
-    Answer,
-    Check,
-    Finding,
-    Level,
-    Reading,
+    CheckFinding,
+    CheckLevel,
+    HostCheck,
+    HostReading,
+    ScriptOutput,
+    evaluate_check,
     joined,
-    judge,
-    read,
-    unknown,
+    make_unknown_finding,
+    parse_reading,
 )
-from stressor.checks.blast_radius import Own
-from stressor.checks.routes import Door, judge_caught, standing_at
+from stressor.checks.blast_radius import LocalMachine
+from stressor.checks.routes import SshEndpoint, check_routes_through_cluster, find_inventory_host
 from stressor.core.stored_hosts import SshLogin, list_logins
 from stressor.engine.abort import KILL_DEADLINE_S
-from stressor.engine.doors import Doors, Knock
-from stressor.engine.keys import locked
+from stressor.engine.doors import SshProbe, SshProbeCache
+from stressor.engine.keys import has_locked_key
 from stressor.engine.turns import Turns
 from stressor.guard import protocol
 from stressor.guard.limits import limit_words
@@ -49,21 +49,21 @@ SCRIPT_DEADLINE_S = 8.0
 """Deadline for one script."""
 SCRIPTS_DEADLINE_S = 20.0
 """Deadline for all scripts in one session. Each limits its own blocking calls to a few seconds."""
-HANDSHAKES = 4
+CONCURRENT_HANDSHAKES = 4
 """Concurrent logins that a host may get: its guard, the drill, a scrape and a kill."""
-SESSIONS = {Transport.OPENSSH: 8, Transport.PARAMIKO: 4, Transport.LOCAL: 1}
+CONCURRENT_SESSIONS = {Transport.OPENSSH: 8, Transport.PARAMIKO: 4, Transport.LOCAL: 1}
 """Concurrent sessions on one connection: scrapes plus a kill."""
 HOST_DEADLINE_S = 60.0
 """Total time per host. It covers two unresponsive routes and a slow third one."""
-AT_ONCE = 256
+MAX_HOST_THREADS = 256
 """One thread per host. With fewer, dead hosts would hold up live ones until their deadline."""
-WORKING = 6
+MAX_CONCURRENT_LOGINS = 6
 """Concurrent logins to hosts that answered the probe. A handshake costs tens of milliseconds of local CPU: on two busy
 cores, 50 at once exceeded the login limit and 8 caused slow-login warnings. Six was as fast overall."""
-PATIENCE_S = login.WARN_S
+LOGIN_SLOT_TIMEOUT_S = login.LOGIN_WARN_S
 """After this time a login is not waiting for local CPU, so another one is admitted. Otherwise a few dead hosts behind a
 jump host, or hung sshds, would block all live ones."""
-NO_SHELL = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN})
+NO_SHELL_REASONS = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN})
 """Responses of a correctly restricted jump host, which forwards connections but runs no commands."""
 SUDO = ("sudo", "-n", "--")
 
@@ -73,42 +73,42 @@ Clock = Callable[[], float]
 
 
 @dataclass(slots=True)
-class Budget:
+class HostBudget:
     """The time remaining for one host. Waiting for a login slot is not charged."""
 
     now_s: Clock
-    left_s: float = HOST_DEADLINE_S
+    remaining_s: float = HOST_DEADLINE_S
 
-    def charge(self, call: Callable[[float], T], most_s: float) -> tuple[T, float]:
+    def run_timed(self, call: Callable[[float], T], max_s: float) -> tuple[T, float]:
         """Run `call` with its allowed seconds, and return its result and duration."""
-        began_s = self.now_s()
-        outcome = call(max(min(most_s, self.left_s), 0.001))
-        took_s = self.now_s() - began_s
-        self.left_s -= took_s
+        started_s = self.now_s()
+        outcome = call(max(min(max_s, self.remaining_s), 0.001))
+        took_s = self.now_s() - started_s
+        self.remaining_s -= took_s
         return outcome, took_s
 
-    def run(self, remote: Remote, argv: tuple[str, ...], most_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
+    def run(self, remote: Remote, argv: tuple[str, ...], max_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
         """Run `argv` on the host and return the outcome and duration. Nothing is sent once the time is used up."""
-        if self.left_s <= 0.0:
+        if self.remaining_s <= 0.0:
             return TimedOut(remote.host.name, 0.0), 0.0
-        return self.charge(lambda left_s: remote.run(argv, deadline_s=left_s, stdin=stdin), most_s)
+        return self.run_timed(lambda remaining_s: remote.run(argv, deadline_s=remaining_s, stdin=stdin), max_s)
 
 
 @dataclass(frozen=True, slots=True)
-class Visit:
+class RouteResult:
     """A login on one route, and the findings collected over it."""
 
-    trial: login.LoginTrial
-    found: tuple[Finding, ...] = ()
+    attempt: login.LoginAttempt
+    findings: tuple[CheckFinding, ...] = ()
 
     @property
-    def reached(self) -> bool:
+    def is_reached(self) -> bool:
         """Whether the login succeeded, including sudo if required."""
-        return self.trial.reason is None
+        return self.attempt.reason is None
 
 
 @dataclass(frozen=True, slots=True)
-class Inspector:
+class HostInspector:
     """Runs the host checks. Single use: it caches what it learns.
 
     `only` selects checks (empty: all). `machine` is the local machine (None: not compared), which may be one of the
@@ -118,274 +118,295 @@ class Inspector:
 
     connect: Connect
     only: frozenset[str] = frozenset()
-    own: Own | None = None
+    machine: LocalMachine | None = None
     disposable: bool = False
     limits: tuple[TripLimit, ...] = ()
-    more: tuple[Check, ...] = ()
-    knock: Knock = knock
+    extra_checks: tuple[HostCheck, ...] = ()
+    probe: SshProbe = knock
     unix_s: Clock = time.time
     now_s: Clock = time.monotonic
-    turns: Turns = field(default_factory=lambda: Turns(WORKING, PATIENCE_S))
+    login_slots: Turns = field(default_factory=lambda: Turns(MAX_CONCURRENT_LOGINS, LOGIN_SLOT_TIMEOUT_S))
     failed_logins: set[SshLogin] = field(default_factory=set, init=False)
-    _kernels: dict[Host, str] = field(default_factory=dict, init=False)
-    _doors: Doors = field(init=False)
+    _boot_ids: dict[Host, str] = field(default_factory=dict, init=False)
+    _probe_cache: SshProbeCache = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "_doors", Doors(self.knock))
+        object.__setattr__(self, "_probe_cache", SshProbeCache(self.probe))
 
-    def inspect(self, hosts: Sequence[Host]) -> Iterator[tuple[Host, tuple[Finding, ...]]]:
+    def inspect_hosts(self, hosts: Sequence[Host]) -> Iterator[tuple[Host, tuple[CheckFinding, ...]]]:
         """Yield each host and jump host with its findings as they complete, then findings that need all results."""
-        gates = jump_hosts(hosts)
-        with ThreadPoolExecutor(max_workers=AT_ONCE, thread_name_prefix="preflight") as pool:
-            asked = {pool.submit(self.host, host): host for host in hosts}
-            asked |= {pool.submit(self.jump, gate, n): gate for gate, n in gates.items()}
-            for done in as_completed(asked):
-                yield asked[done], done.result()
-        yield from self._disguised(gates, hosts)
+        jumps = count_hosts_behind_jumps(hosts)
+        with ThreadPoolExecutor(max_workers=MAX_HOST_THREADS, thread_name_prefix="preflight") as pool:
+            futures = {pool.submit(self.inspect_host, host): host for host in hosts}
+            futures |= {pool.submit(self.inspect_jump_host, jump_host, n): jump_host for jump_host, n in jumps.items()}
+            for done in as_completed(futures):
+                yield futures[done], done.result()
+        yield from self._check_jump_host_aliases(jumps, hosts)
 
-    def _disguised(self, gates: Iterable[Host], hosts: Sequence[Host]) -> Iterator[tuple[Host, tuple[Finding, ...]]]:
+    def _check_jump_host_aliases(
+        self, jumps: Iterable[Host], hosts: Sequence[Host]
+    ) -> Iterator[tuple[Host, tuple[CheckFinding, ...]]]:
         """Find jump hosts that are inventory hosts under another address, and hosts that are reachable only through
         them.
 
         The latter is skipped on disposable clusters, where all hosts may be one machine.
         """
-        who = {self._kernels[host]: host for host in reversed(hosts) if host in self._kernels}
-        found: dict[Door, Host] = {}
-        for gate in gates:
-            (way,), node = gate.routes, who.get(self._kernels.get(gate, ""))
-            if node is not None and standing_at(way, hosts) is None:
-                found[way.address, way.port] = node
-                yield gate, (blast_radius.judge_gate(gate.name, node),)
-        before = judge_caught(hosts)
-        after = () if self.disposable else judge_caught(hosts, found)
+        hosts_by_boot_id = {self._boot_ids[host]: host for host in reversed(hosts) if host in self._boot_ids}
+        aliases: dict[SshEndpoint, Host] = {}
+        for jump_host in jumps:
+            (route,), node = jump_host.routes, hosts_by_boot_id.get(self._boot_ids.get(jump_host, ""))
+            if node is not None and find_inventory_host(route, hosts) is None:
+                aliases[route.address, route.port] = node
+                yield jump_host, (blast_radius.report_jump_host_alias(jump_host.name, node),)
+        before = check_routes_through_cluster(hosts)
+        after = () if self.disposable else check_routes_through_cluster(hosts, aliases)
         for host in hosts:
-            new = tuple(one for one in after if one.host == host.name and one not in before)
+            new = tuple(finding for finding in after if finding.host == host.name and finding not in before)
             if new:
                 yield host, new
 
-    def jump(self, host: Host, behind: int) -> tuple[Finding, ...]:
+    def inspect_jump_host(self, host: Host, behind: int) -> tuple[CheckFinding, ...]:
         """Check a jump host's login, and that its sshd admits the hosts behind it.
 
         An abort connects to all of them at once over separate connections. Forwards do not count toward MaxSessions.
         """
-        load = sshd.Load(max(HANDSHAKES, behind), sessions=1, is_jump=True)
-        visit = self._visit(host, 0, Budget(self.now_s), lambda asking: asking.gate(load))
-        if visit.trial.reason in NO_SHELL:
-            why = "the jump host runs no commands; see the results of the hosts behind it"
-            remedy = f"run sshd -T on it and check for MaxStartups {2 * load.handshakes}:30:{4 * load.handshakes}"
-            return self._kept(
-                (unknown(sshd.NAME, host.name, Level.WARN, why, remedy, code="jump-host-config-unknown"),)
+        demand = sshd.SshdDemand(max(CONCURRENT_HANDSHAKES, behind), sessions=1, is_jump=True)
+        result = self._try_route(host, 0, HostBudget(self.now_s), lambda session: session.run_jump_host_checks(demand))
+        if result.attempt.reason in NO_SHELL_REASONS:
+            reason = "the jump host runs no commands; see the results of the hosts behind it"
+            remedy = f"run sshd -T on it and check for MaxStartups {2 * demand.handshakes}:30:{4 * demand.handshakes}"
+            return self._filter_findings(
+                (
+                    make_unknown_finding(
+                        sshd.NAME, host.name, CheckLevel.WARN, reason, remedy, code="jump-host-config-unknown"
+                    ),
+                )
             )
-        return self._kept((*login.judge_login(visit.trial), *visit.found))
+        return self._filter_findings((*login.check_login(result.attempt), *result.findings))
 
-    def host(self, host: Host) -> tuple[Finding, ...]:
+    def inspect_host(self, host: Host) -> tuple[CheckFinding, ...]:
         """Try every route, and run the other checks over the first one that works."""
-        budget, visits = Budget(self.now_s), list[Visit]()
+        budget, results = HostBudget(self.now_s), list[RouteResult]()
         for route in range(len(host.routes)):
-            known = any(visit.reached for visit in visits)
-            visits.append(self._visit(host, route, budget, _nothing if known else Asking.scripts))
-        tried = zip(list_logins(host), visits, strict=True)
-        self.failed_logins.update(attempt for attempt, visit in tried if not visit.reached)
-        found = [one for visit in visits for one in login.judge_login(visit.trial)]
+            is_reached = any(result.is_reached for result in results)
+            results.append(
+                self._try_route(host, route, budget, _skip_checks if is_reached else HostSession.run_host_checks)
+            )
+        tried = zip(list_logins(host), results, strict=True)
+        self.failed_logins.update(attempt for attempt, result in tried if not result.is_reached)
+        findings = [finding for result in results for finding in login.check_login(result.attempt)]
         if host.transport is Transport.LOCAL:
-            found = [Finding(login.NAME, host.name, Level.SKIP, "this machine: no login")]
-        if not any(visit.reached for visit in visits):
+            findings = [CheckFinding(login.LOGIN_CHECK, host.name, CheckLevel.SKIP, "this machine: no login")]
+        if not any(result.is_reached for result in results):
             text = "the other checks were skipped because the host is unreachable"
-            found.append(Finding("host", host.name, Level.SKIP, text))
-        return self._kept((*found, *(one for visit in visits for one in visit.found)))
+            findings.append(CheckFinding("host", host.name, CheckLevel.SKIP, text))
+        return self._filter_findings((*findings, *(finding for result in results for finding in result.findings)))
 
-    def wants(self, name: str) -> bool:
+    def is_selected(self, name: str) -> bool:
         return not self.only or name in self.only
 
-    def _kept(self, found: tuple[Finding, ...]) -> tuple[Finding, ...]:
-        return tuple(f for f in found if self.wants(f.check) or f.level is Level.FAIL)
+    def _filter_findings(self, findings: tuple[CheckFinding, ...]) -> tuple[CheckFinding, ...]:
+        return tuple(f for f in findings if self.is_selected(f.check) or f.level is CheckLevel.FAIL)
 
-    def _visit(self, host: Host, route: int, budget: Budget, then: "Then") -> Visit:
+    def _try_route(self, host: Host, route: int, budget: HostBudget, on_login: "OnLogin") -> RouteResult:
         """Log in on a route and, on success, run `on_login` over the same connection."""
-        way = host.routes[route]
-        blank = login.LoginTrial(host.name, f"{way.user}@{way.address}:{way.port}", become=host.become)
-        silent = self._knock(host, way, budget)
-        if silent is not None:
-            return Visit(replace(blank, reason=silent.value))
+        route_info = host.routes[route]
+        attempt_template = login.LoginAttempt(
+            host.name, f"{route_info.user}@{route_info.address}:{route_info.port}", become=host.become
+        )
+        failure = self._probe_route(host, route_info, budget)
+        if failure is not None:
+            return RouteResult(replace(attempt_template, reason=failure.value))
         # Log in without sudo, so that the login and sudo are timed separately.
         connect = self.connect
         with (
-            self.turns.turn() as alive,
+            self.login_slots.turn() as alive,
             closing(connect(replace(host, become=False), route)) as remote,
         ):
-            trial = _login(remote, blank, budget)
-            if trial.reason == UnreachableReason.AUTH and locked(way):
-                return Visit(replace(trial, reason=login.LOCKED))
-            if trial.reason is not None:
-                return Visit(trial)
+            attempt = _time_login(remote, attempt_template, budget)
+            if attempt.reason == UnreachableReason.AUTH and has_locked_key(route_info):
+                return RouteResult(replace(attempt, reason=login.KEY_LOCKED))
+            if attempt.reason is not None:
+                return RouteResult(attempt)
             alive()
-            return Visit(trial, tuple(then(Asking(self, host, remote, budget))))
+            return RouteResult(attempt, tuple(on_login(HostSession(self, host, remote, budget))))
 
-    def _knock(self, host: Host, way: Route, budget: Budget) -> UnreachableReason | None:
+    def _probe_route(self, host: Host, route: Route, budget: HostBudget) -> UnreachableReason | None:
         if host.transport is Transport.LOCAL:
             return None
-        if budget.left_s <= 0.0:
+        if budget.remaining_s <= 0.0:
             return UnreachableReason.SILENT
         # Do not share the result of a probe that had less time than usual.
-        knock = self.knock if budget.left_s < KILL_DEADLINE_S else self._doors.knock
-        return budget.charge(lambda left_s: knock(way, left_s), KILL_DEADLINE_S)[0]
+        probe = self.probe if budget.remaining_s < KILL_DEADLINE_S else self._probe_cache.probe
+        return budget.run_timed(lambda remaining_s: probe(route, remaining_s), KILL_DEADLINE_S)[0]
 
 
-def _login(remote: Remote, blank: login.LoginTrial, budget: Budget) -> login.LoginTrial:
+def _time_login(remote: Remote, attempt_template: login.LoginAttempt, budget: HostBudget) -> login.LoginAttempt:
     """Time a login and `sudo -n`."""
     first, login_s = budget.run(remote, ("true",), KILL_DEADLINE_S)
     if not isinstance(first, Completed):
-        return replace(blank, reason=_reason(first))
+        return replace(attempt_template, reason=_describe_outcome(first))
     second, took_s = budget.run(remote, ("true",), KILL_DEADLINE_S)
     command_s = took_s if isinstance(second, Completed) else None
-    known = replace(blank, login_s=login_s, command_s=command_s, noise_bytes=first.noise_bytes)
-    return _sudo(remote, known, budget) if blank.become else known
+    attempt = replace(attempt_template, login_s=login_s, command_s=command_s, noise_bytes=first.noise_bytes)
+    return _time_sudo(remote, attempt, budget) if attempt_template.become else attempt
 
 
-def _sudo(remote: Remote, known: login.LoginTrial, budget: Budget) -> login.LoginTrial:
+def _time_sudo(remote: Remote, attempt: login.LoginAttempt, budget: HostBudget) -> login.LoginAttempt:
     outcome, took_s = budget.run(remote, (*SUDO, "true"), KILL_DEADLINE_S)
     if isinstance(outcome, Completed) and outcome.returncode == 0:
-        return replace(known, sudo_s=took_s)
+        return replace(attempt, sudo_s=took_s)
     refused = isinstance(outcome, Completed)
-    return replace(known, reason=UnreachableReason.SUDO.value if refused else _reason(outcome))
+    return replace(attempt, reason=UnreachableReason.SUDO.value if refused else _describe_outcome(outcome))
 
 
-def _of_limits(message: protocol.Message) -> TypeGuard[protocol.Ack]:
+def _is_limits_ack(message: protocol.Message) -> TypeGuard[protocol.Ack]:
     return isinstance(message, protocol.Ack) and message.verb == "limits"
 
 
 @dataclass(frozen=True, slots=True)
-class Asking:
+class HostSession:
     """A logged-in host. `remote` is the user's connection, and commands run as root."""
 
-    inspector: Inspector
+    inspector: HostInspector
     host: Host
     remote: Remote
-    budget: Budget
+    budget: HostBudget
 
-    def scripts(self) -> Iterator[Finding]:
+    def run_host_checks(self) -> Iterator[CheckFinding]:
         """Run the clock check alone, because its round trip matters, and all other scripts in one session."""
-        wants = self.inspector.wants
-        if wants(clock.NAME):
-            yield from judge(clock, self._answer(clock.argv(self.host)))
-        if wants(guard_trip.NAME):
-            yield from self._guard()
-        known = (*CHECKS, *self.inspector.more)
-        rest = [one for one in known if one is not clock and wants(one.NAME)]
-        asked = [*(one.argv(self.host) for one in rest), *self._further()]
-        if asked:
-            answer = self._answer(joined(asked), SCRIPTS_DEADLINE_S)
-            yield from (finding for one in rest for finding in judge(one, answer))
-            yield from self._judge_further(answer)
+        is_selected = self.inspector.is_selected
+        if is_selected(clock.NAME):
+            yield from evaluate_check(clock, self._run_script(clock.build_command(self.host)))
+        if is_selected(guard_trip.GUARD_CHECK):
+            yield from self._test_guard()
+        all_checks = (*HOST_CHECKS, *self.inspector.extra_checks)
+        checks = [check for check in all_checks if check is not clock and is_selected(check.NAME)]
+        commands = [*(check.build_command(self.host) for check in checks), *self._list_extra_commands()]
+        if commands:
+            output = self._run_script(joined(commands), SCRIPTS_DEADLINE_S)
+            yield from (finding for check in checks for finding in evaluate_check(check, output))
+            yield from self._evaluate_extra_output(output)
 
-    def _guard(self) -> tuple[Finding, ...]:
+    def _test_guard(self) -> tuple[CheckFinding, ...]:
         """Start a guard as a run does, ask which limits it can enforce, and stop it."""
         limits = " ".join(limit_words(self.inspector.limits, self.host.etcd_metrics_url))
-        host, orders = self.host.name, f"1 beat\n3 limits {limits}\n2 quit\n".encode()
-        outcome, took_s = self._as_root(guard_argv(), SCRIPT_DEADLINE_S, orders)
+        host, commands = self.host.name, f"1 beat\n3 limits {limits}\n2 quit\n".encode()
+        outcome, took_s = self._run_as_root(guard_argv(), SCRIPT_DEADLINE_S, commands)
         if not isinstance(outcome, Completed):
-            return guard_trip.judge(host, False, took_s, _reason(outcome))
-        said = outcome.stdout.decode("utf-8", "replace").splitlines()
-        words = [protocol.parse(line) for line in said]
-        held = tuple(fact for one in words if _of_limits(one) for fact in one.facts)
-        words = [one for one in words if not _of_limits(one)]
-        wanted = [protocol.Refusal(1, "beat", "not-armed"), protocol.Ack(2, "quit")]
-        problem = f"output: {' | '.join(said)[:60] or 'none'} (exit {outcome.returncode})"
-        return guard_trip.judge(host, words == wanted, took_s, problem, held)
+            return guard_trip.check_guard_start(host, False, took_s, _describe_outcome(outcome))
+        lines = outcome.stdout.decode("utf-8", "replace").splitlines()
+        messages = [protocol.parse(line) for line in lines]
+        limit_facts = tuple(fact for message in messages if _is_limits_ack(message) for fact in message.facts)
+        messages = [message for message in messages if not _is_limits_ack(message)]
+        expected = [protocol.Refusal(1, "beat", "not-armed"), protocol.Ack(2, "quit")]
+        problem = f"output: {' | '.join(lines)[:60] or 'none'} (exit {outcome.returncode})"
+        return guard_trip.check_guard_start(host, messages == expected, took_s, problem, limit_facts)
 
-    def gate(self, load: sshd.Load) -> Iterator[Finding]:
+    def run_jump_host_checks(self, demand: sshd.SshdDemand) -> Iterator[CheckFinding]:
         """Check a jump host's sshd settings and record its boot ID."""
-        asked = tuple(self._further())
-        if asked:
-            answer = self._answer(joined(asked))
-            self._kernel(read(blast_radius.NAME, answer))
-            if self.inspector.wants(sshd.NAME):
-                yield from _judge_sshd(answer, load)
+        commands = tuple(self._list_extra_commands())
+        if commands:
+            output = self._run_script(joined(commands))
+            self._record_boot_id(parse_reading(blast_radius.ORCHESTRATOR_CHECK, output))
+            if self.inspector.is_selected(sshd.NAME):
+                yield from _evaluate_sshd_output(output, demand)
 
-    def _further(self) -> Iterator[tuple[str, ...]]:
+    def _list_extra_commands(self) -> Iterator[tuple[str, ...]]:
         """Yield the scripts whose evaluation needs more than the host's output."""
-        if self.inspector.own is not None and self.inspector.wants(blast_radius.NAME):
-            yield blast_radius.argv(self.host)
-        if self.inspector.wants(sshd.NAME) and self.host.transport is not Transport.LOCAL:
-            yield sshd.argv(self.host)
+        if self.inspector.machine is not None and self.inspector.is_selected(blast_radius.ORCHESTRATOR_CHECK):
+            yield blast_radius.build_boot_id_command(self.host)
+        if self.inspector.is_selected(sshd.NAME) and self.host.transport is not Transport.LOCAL:
+            yield sshd.build_command(self.host)
 
-    def _judge_further(self, answer: Answer) -> Iterator[Finding]:
-        if self.inspector.own is not None and self.inspector.wants(blast_radius.NAME):
-            yield from self._place(answer, self.inspector.own)
-        if self.inspector.wants(sshd.NAME) and self.host.transport is not Transport.LOCAL:
-            yield from _judge_sshd(answer, sshd.Load(HANDSHAKES, SESSIONS[self.host.transport]))
+    def _evaluate_extra_output(self, output: ScriptOutput) -> Iterator[CheckFinding]:
+        if self.inspector.machine is not None and self.inspector.is_selected(blast_radius.ORCHESTRATOR_CHECK):
+            yield from self._check_separate_machine(output, self.inspector.machine)
+        if self.inspector.is_selected(sshd.NAME) and self.host.transport is not Transport.LOCAL:
+            yield from _evaluate_sshd_output(
+                output, sshd.SshdDemand(CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS[self.host.transport])
+            )
 
-    def _kernel(self, reading: Reading | str) -> None:
+    def _record_boot_id(self, reading: HostReading | str) -> None:
         boot = None if isinstance(reading, str) else reading.facts.one("boot")
         if boot is not None:
-            self.inspector._kernels[self.host] = boot
+            self.inspector._boot_ids[self.host] = boot
 
-    def _place(self, answer: Answer, own: Own) -> tuple[Finding, ...]:
-        reading = read(blast_radius.NAME, answer)
-        self._kernel(reading)
+    def _check_separate_machine(self, output: ScriptOutput, machine: LocalMachine) -> tuple[CheckFinding, ...]:
+        reading = parse_reading(blast_radius.ORCHESTRATOR_CHECK, output)
+        self._record_boot_id(reading)
         disposable = self.inspector.disposable
         if isinstance(reading, str):
-            level = blast_radius.choose_level(disposable=disposable)
+            level = blast_radius.choose_same_machine_level(disposable=disposable)
             return (
-                unknown(blast_radius.NAME, answer.host, level, reading, "run preflight again", code="boot-id-unknown"),
+                make_unknown_finding(
+                    blast_radius.ORCHESTRATOR_CHECK,
+                    output.host,
+                    level,
+                    reading,
+                    "run preflight again",
+                    code="boot-id-unknown",
+                ),
             )
-        return blast_radius.judge_host(reading, self.host.roles, own, disposable=disposable)
+        return blast_radius.check_separate_machine(reading, self.host.roles, machine, disposable=disposable)
 
-    def _answer(self, argv: tuple[str, ...], most_s: float = SCRIPT_DEADLINE_S) -> Answer:
+    def _run_script(self, argv: tuple[str, ...], max_s: float = SCRIPT_DEADLINE_S) -> ScriptOutput:
         """Run a script and return its output up to the deadline, with any problem."""
         unix_s = self.inspector.unix_s
         sent_unix_s = unix_s()
-        outcome, _ = self._as_root(argv, most_s)
+        outcome, _ = self._run_as_root(argv, max_s)
         received_unix_s = unix_s()
-        said = None if isinstance(outcome, Unreachable) else outcome.stdout.decode("utf-8", "replace")
-        problem = "" if isinstance(outcome, Completed) else _reason(outcome)
-        return Answer(self.host.name, said, sent_unix_s, received_unix_s, problem)
+        stdout = None if isinstance(outcome, Unreachable) else outcome.stdout.decode("utf-8", "replace")
+        problem = "" if isinstance(outcome, Completed) else _describe_outcome(outcome)
+        return ScriptOutput(self.host.name, stdout, sent_unix_s, received_unix_s, problem)
 
-    def _as_root(self, argv: tuple[str, ...], most_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
+    def _run_as_root(self, argv: tuple[str, ...], max_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
         """Run a command as root, discarding any output from sudo itself."""
         if not self.host.become:
-            return self.budget.run(self.remote, argv, most_s, stdin)
-        outcome, took_s = self.budget.run(self.remote, begun(self.host, argv), most_s, stdin)
+            return self.budget.run(self.remote, argv, max_s, stdin)
+        outcome, took_s = self.budget.run(self.remote, begun(self.host, argv), max_s, stdin)
         if isinstance(outcome, Unreachable):
             return outcome, took_s
-        own = own_output(outcome.stdout)
-        if own is None and isinstance(outcome, Completed):
+        stdout = own_output(outcome.stdout)
+        if stdout is None and isinstance(outcome, Completed):
             detail = last_line(outcome.stderr)
             return Unreachable(self.host.name, UnreachableReason.SUDO, detail), took_s
-        return replace(outcome, stdout=own or b""), took_s
+        return replace(outcome, stdout=stdout or b""), took_s
 
 
-Then = Callable[[Asking], Iterator[Finding]]
+OnLogin = Callable[[HostSession], Iterator[CheckFinding]]
 
 
-def _nothing(_: Asking) -> Iterator[Finding]:
+def _skip_checks(_: HostSession) -> Iterator[CheckFinding]:
     return iter(())
 
 
-def _judge_sshd(answer: Answer, load: sshd.Load) -> tuple[Finding, ...]:
-    reading = read(sshd.NAME, answer)
+def _evaluate_sshd_output(output: ScriptOutput, demand: sshd.SshdDemand) -> tuple[CheckFinding, ...]:
+    reading = parse_reading(sshd.NAME, output)
     if isinstance(reading, str):
         return (
-            unknown(sshd.NAME, answer.host, Level.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"),
+            make_unknown_finding(
+                sshd.NAME, output.host, CheckLevel.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"
+            ),
         )
-    return sshd.judge(reading, load)
+    return sshd.evaluate_reading(reading, demand)
 
 
-def jump_hosts(hosts: Sequence[Host]) -> dict[Host, int]:
+def count_hosts_behind_jumps(hosts: Sequence[Host]) -> dict[Host, int]:
     """Return each jump host as a Host without sudo, with the number of hosts behind it."""
-    found: dict[Door, Host] = {}
-    behind: dict[Door, set[str]] = {}
+    jumps: dict[SshEndpoint, Host] = {}
+    behind: dict[SshEndpoint, set[str]] = {}
     for host in hosts:
         for route in host.routes:
-            for at, hop in enumerate(route.jumps):
-                way = replace(hop, jumps=route.jumps[:at])
-                jump = Host(f"jump {hop.address}", (way,), transport=host.transport)
-                found.setdefault((hop.address, hop.port), jump)
+            for index, hop in enumerate(route.jumps):
+                jump_route = replace(hop, jumps=route.jumps[:index])
+                jump = Host(f"jump {hop.address}", (jump_route,), transport=host.transport)
+                jumps.setdefault((hop.address, hop.port), jump)
                 behind.setdefault((hop.address, hop.port), set()).add(host.name)
-    return {jump: len(behind[door]) for door, jump in found.items()}
+    return {jump: len(behind[endpoint]) for endpoint, jump in jumps.items()}
 
 
-def _reason(outcome: Outcome) -> str:
+def _describe_outcome(outcome: Outcome) -> str:
     if isinstance(outcome, Unreachable):
         return outcome.reason.value
     if isinstance(outcome, TimedOut):

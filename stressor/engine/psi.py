@@ -6,7 +6,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from stressor.core.nodes import nodes_of
+from stressor.core.nodes import match_nodes
 from stressor.core.psi_status import Kubelet, Status, Support, judge
 from stressor.engine import cadvisor
 from stressor.engine.dialling import Handshakes
@@ -65,10 +65,10 @@ def kubelets(hosts: Sequence[Host], kube: Kube | str, deadline_s: float) -> Mapp
         return {host.name: kube for host in hosts}
     end = Deadline.after(deadline_s)
     try:
-        nodes = kube.nodes(deadline_s=end.remaining_s())
+        nodes = kube.list_nodes(deadline_s=end.remaining_s())
     except KubeError as error:
         return {host.name: str(error) for host in hosts}
-    found = nodes_of(hosts, nodes)
+    found = match_nodes(hosts, nodes)
     # Deduplicate by name: two inventory hosts may be the same node.
     asked = {node.name: node for node in found.values()}.values()
     told = cadvisor.each(kube, asked, partial(_ask, kube), end.remaining_s())
@@ -95,7 +95,7 @@ def _ask(kube: Kube, node: str, end: Deadline) -> Told:
 def _gates(kube: Kube, node: str, end: Deadline) -> Gates | None:
     """Return the feature gates that the kubelet's configuration sets, or None if it cannot be read."""
     try:
-        document: Any = kube.configz(node, deadline_s=min(end.remaining_s(), GATES_S))
+        document: Any = kube.read_configz(node, deadline_s=min(end.remaining_s(), GATES_S))
         gates = document["kubeletconfig"].get("featureGates") or {}
         return {str(name): on for name, on in gates.items() if isinstance(on, bool)}
     except (KubeError, KeyError, TypeError, AttributeError):

@@ -20,8 +20,8 @@ from stressor.engine.pod_monitor import JobInspector
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import Step, Toleration
-from stressor.workloads.job import job_manifest, job_name, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 
 API_DEADLINE_S = 10.0
 DELETE_S = 60.0
@@ -65,7 +65,7 @@ class Puller:
         Raises KubeError. The caller must always call `delete_objects`.
         """
         tolerations = fetch_node_tolerations(self.kube, API_DEADLINE_S)
-        manifests = namespace_manifests(run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False)
+        manifests = build_namespace_manifests(run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         failed = ""
         for host, node in nodes.items():
@@ -79,14 +79,14 @@ class Puller:
     def remove(self) -> tuple[str, ...]:
         """Delete the namespace and wait until it is gone. Return what remains or may remain."""
         try:
-            left = self.kube.delete_run(self.run, deadline_s=DELETE_S).left
+            left = self.kube.delete_run(self.run, deadline_s=DELETE_S).remaining
         except KubeError as error:
             return (f"unknown: {error}",)
         return tuple(f"{one.kind} {one.name}" for one in left)
 
     def _one(self, host: str, node: str, tolerations: tuple[Toleration, ...]) -> Pull:
         start_by_unix_s = int(self.clock.unix_s() + self.limit_s)
-        manifest = job_manifest(
+        manifest = build_job_manifest(
             run=self.run,
             namespace=self.namespace,
             image=self.image,
@@ -96,11 +96,11 @@ class Puller:
             start_by_unix_s=start_by_unix_s,
             end_by_unix_s=start_by_unix_s + _ENDING_S,
             deadline_s=self.limit_s + _ENDING_S,
-            needs=Needs(),
+            needs=LoadRequirements(),
             tolerations=tolerations,
         )
         self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
-        pod, cause = self._await_pod(host, job_name(self.run, 0, node))
+        pod, cause = self._await_pod(host, build_job_name(self.run, 0, node))
         if cause is not None:
             timeout = "" if cause.blocked else f"not started within {self.limit_s:g} s: "
             return Pull(host, timeout + describe_cause(cause))
@@ -119,7 +119,7 @@ class Puller:
         end_s, pod, cause = unblocked_s + self.limit_s, None, None
         while self.clock.now_s() < end_s:
             self.pause(LOOK_S)
-            pods = self.kube.pods(self.run, deadline_s=API_DEADLINE_S)
+            pods = self.kube.list_pods(self.run, deadline_s=API_DEADLINE_S)
             pod = next((one for one in pods if one.job == job), pod)
             cause = inspector.diagnose({job: host}, pods).get(job)
             if pod is not None and pod.finished:
@@ -142,7 +142,7 @@ class Puller:
         """Return the message of the pod's Pulled event, or "" if it is missing or unreadable."""
         with suppress(KubeError):
             for _ in range(EVENT_LOOKS):
-                for event in self.kube.events_in(self.namespace, PULLED, deadline_s=API_DEADLINE_S):
+                for event in self.kube.list_events(self.namespace, PULLED, deadline_s=API_DEADLINE_S):
                     if event.name == pod.name:
                         return event.message
                 self.pause(LOOK_S)

@@ -21,7 +21,7 @@ from stressor.errors import KubeError
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.workloads import workload
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0
@@ -85,7 +85,7 @@ class Results:
     def loads(self) -> dict[str, Load]:
         """Return all Jobs of the plan by name."""
         return {
-            job_name(self.plan.run, step.index, self.hostname(node)): Load(step, node, pods)
+            build_job_name(self.plan.run, step.index, self.hostname(node)): Load(step, node, pods)
             for step in self.plan.steps
             for pods in (workload(step.kind).needs(step.params).pods,)
             for node in step.nodes
@@ -94,7 +94,7 @@ class Results:
     def look(self, loads: dict[str, Load], startups: Startups) -> None:
         """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
         found: dict[str, list[PodFacts]] = defaultdict(list)
-        pods = self.kube.pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
         for pod in pods:
             found[pod.job].append(pod)
         startups.turn(self.clock.unix_s())
@@ -130,7 +130,7 @@ class Results:
         idle = [job for job, load in loads.items() if load.seen and all(pod.finished for pod in found[job])]
         if not idle:
             return ()
-        jobs = self.kube.jobs(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        jobs = self.kube.list_jobs(self.plan.run, deadline_s=POLL_DEADLINE_S)
         ended = {job.name for job in jobs if job.condition in ("Complete", "Failed")}
         return tuple(job for job in idle if job in ended)
 
@@ -139,7 +139,9 @@ class Results:
 
     def _output(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
         try:
-            text = self.kube.pod_log(pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S)
+            text = self.kube.read_pod_log(
+                pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S
+            )
         except KubeError as error:
             return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
         requested_s = step.warm_up_s + step.hold_s

@@ -28,12 +28,12 @@ from stressor.model import Plan, Step, Taint
 from stressor.workloads import on_host, pods_of, workload
 from stressor.workloads.job import (
     Manifest,
-    job_manifest,
-    job_name,
-    namespace_manifests,
-    run_annotations,
+    build_job_manifest,
+    build_job_name,
+    build_namespace_manifests,
+    build_run_annotations,
 )
-from stressor.workloads.needs import PEER, Needs
+from stressor.workloads.needs import PEER, LoadRequirements
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""
@@ -168,7 +168,7 @@ class Starter:
             return
         steps = self.plan.steps
         needs = [workload(s.kind).needs(s.params) for s in steps]
-        manifests = namespace_manifests(
+        manifests = build_namespace_manifests(
             run=self.plan.run,
             namespace=self.plan.namespace,
             jobs=sum(len(s.nodes) for s in steps if not on_host(s)),
@@ -182,7 +182,7 @@ class Starter:
 
     def _annotations(self) -> Mapping[str, str]:
         end_unix_s = self.clock.unix_s() + self.plan.deadline_s - self.clock.now_s()
-        return run_annotations(
+        return build_run_annotations(
             run=self.plan.run,
             owner=self.owner,
             end=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end_unix_s)),
@@ -196,7 +196,7 @@ class Starter:
         """
         if not workload(step.kind).needs(step.params).server:
             return ""
-        job = job_name(self.plan.run, step.index, self.hostname(node))
+        job = build_job_name(self.plan.run, step.index, self.hostname(node))
         end_s = self.clock.now_s() + PEER_LIMIT_S
         while self.clock.now_s() < end_s:
             for pod in self._pods():
@@ -212,7 +212,7 @@ class Starter:
     def _pods(self) -> tuple[PodFacts, ...]:
         """Return no pods if the API fails; the caller retries."""
         try:
-            return self.kube.pods(self.plan.run, deadline_s=PEER_DEADLINE_S)
+            return self.kube.list_pods(self.plan.run, deadline_s=PEER_DEADLINE_S)
         except KubeError:
             return ()
 
@@ -241,7 +241,7 @@ class Starter:
         step = effect.step
         needs = workload(step.kind).needs(step.params)
         start_by, end_by = load_bounds_unix_s(self._ordered_unix_s(effect), step.deadline_s)
-        return job_manifest(
+        return build_job_manifest(
             run=self.plan.run,
             namespace=self.plan.namespace,
             image=self.plan.image,
@@ -276,7 +276,7 @@ def _argv(step: Step, peer: str) -> tuple[str, ...]:
     return tuple(peer if word == PEER else word for word in argv)
 
 
-def _job_deadline_s(step: Step, needs: Needs) -> float:
+def _job_deadline_s(step: Step, needs: LoadRequirements) -> float:
     """With several pods, some may wait for capacity. End the Job once none can start any more, before the step's
     deadline."""
     if needs.pods == 1:

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.core.ceilings import Ceiling, Free, ceiling
+from stressor.core.ceilings import FreeResources, PodCapacity, compute_pod_capacity
 from stressor.kube.base import Kube, NodeFacts, PodFacts
 from stressor.kube.pods import NodeRequests
 from stressor.model import Plan, Step
 from stressor.workloads import workload
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 
 DEADLINE_S = 5.0
 PODS, CEILING = "pods", "ceiling"
@@ -34,7 +34,7 @@ class Startups:
     kube: Kube
     hostname: Callable[[str], str]
     fact: Fact
-    _free: dict[str, Free] = field(default_factory=dict, init=False)
+    _free: dict[str, FreeResources] = field(default_factory=dict, init=False)
     _known: dict[str, dict[str, float]] = field(default_factory=dict, init=False)
     _begun: set[tuple[int, str]] = field(default_factory=set, init=False)
     _seen_unix_s: float | None = field(default=None, init=False)
@@ -44,8 +44,8 @@ class Startups:
         """Read the nodes' free capacity before any load, if a step runs several pods per node. Raise KubeError."""
         if all(_needs(step).pods == 1 for step in self.plan.steps):
             return
-        asked = {one.node: one for one in self.kube.node_requests(deadline_s=DEADLINE_S)}
-        nodes = self.kube.nodes(deadline_s=DEADLINE_S)
+        asked = {one.node: one for one in self.kube.list_node_requests(deadline_s=DEADLINE_S)}
+        nodes = self.kube.list_nodes(deadline_s=DEADLINE_S)
         self._free = {one.hostname: free(one, asked.get(one.name)) for one in nodes}
 
     def turn(self, now_unix_s: float) -> None:
@@ -75,22 +75,22 @@ class Startups:
         self._known[pod.uid] = merged
         return merged if merged != old else None
 
-    def _begin(self, step: Step, node: str, needs: Needs) -> None:
+    def _begin(self, step: Step, node: str, needs: LoadRequirements) -> None:
         """Record the node's capacity once per step, before its first pod."""
         left = self._free.get(self.hostname(node))
         if needs.pods == 1 or left is None or (step.index, node) in self._begun:
             return
         self._begun.add((step.index, node))
-        found = ceiling(left, needs.cpu_request_cores, needs.memory_request_bytes)
+        found = compute_pod_capacity(left, needs.cpu_request_cores, needs.memory_request_bytes)
         if found is not None:
             self.fact(step.index, CEILING, {"node": node, **_told(found)})
 
 
-def free(node: NodeFacts, asked: NodeRequests | None) -> Free:
+def free(node: NodeFacts, asked: NodeRequests | None) -> FreeResources:
     """Return a node's unrequested capacity. `requests` is None if it has no unfinished pods."""
     asked = asked or NodeRequests(node.name, 0.0, 0.0, 0)
     addresses = _addresses(node.pod_cidr)
-    return Free(
+    return FreeResources(
         cpu_cores=_left(node.cpu_cores, asked.cpu_cores),
         memory_bytes=_left(node.memory_bytes, asked.memory_bytes),
         pods=None if node.pod_limit is None else node.pod_limit - asked.pods,
@@ -98,7 +98,7 @@ def free(node: NodeFacts, asked: NodeRequests | None) -> Free:
     )
 
 
-def _needs(step: Step) -> Needs:
+def _needs(step: Step) -> LoadRequirements:
     return workload(step.kind).needs(step.params)
 
 
@@ -113,5 +113,5 @@ def _addresses(cidr: str) -> int | None:
         return None
 
 
-def _told(found: Ceiling) -> Mapping[str, object]:
-    return {"pods": found.pods, "binds": found.binds, "unknown": found.unknown}
+def _told(found: PodCapacity) -> Mapping[str, object]:
+    return {"pods": found.pods, "binds": found.bottleneck, "unknown": found.unknown}

@@ -15,7 +15,7 @@ from pathlib import Path
 from sqlalchemy import URL, Connection, Engine, create_engine, event, inspect, make_url, text
 from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 
-from stressor.checks.blast_radius import is_network, mount_of
+from stressor.checks.blast_radius import find_mount, is_network_filesystem
 from stressor.errors import ConfigError, HistoryError
 from stressor.history.tables import REVISION_TABLE, REVISIONS
 from stressor.system import exists
@@ -124,8 +124,8 @@ def migrate(connection: Connection) -> None:
 def refuse_network(path: Path, mounts: Path = _MOUNTS) -> None:
     """Raise ConfigError if `path` is on a network filesystem. Without mountinfo (not Linux), allow it."""
     with suppress(OSError):
-        found = mount_of(os.path.realpath(path), mounts.read_text(errors="replace"))
-        if found is not None and is_network(found.filesystem):
+        found = find_mount(os.path.realpath(path), mounts.read_text(errors="replace"))
+        if found is not None and is_network_filesystem(found.filesystem):
             what = f"is on {found.filesystem} ({found.source})"
             why = "SQLite's write-ahead log does not work over a network"
             raise ConfigError((f"{path}: {what}: {why}; {_LOCAL}",))

@@ -65,13 +65,13 @@ class NodeFacts:
     @property
     def versions(self) -> dict[str, str]:
         """The reported version of each component."""
-        told = {
+        versions = {
             "kubelet": self.kubelet_version,
             "kernel": self.kernel_version,
             "os": self.os_image,
             "runtime": self.runtime,
         }
-        return {component: version for component, version in told.items() if version}
+        return {component: version for component, version in versions.items() if version}
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,14 +152,14 @@ class Leftover:
 
 
 @dataclass(frozen=True, slots=True)
-class Deletion:
+class DeletionResult:
     """Result of `delete_run`: the number of objects found, and those that remained at the deadline.
 
     Zero objects means "nothing found", which is not the same as "all deleted".
     """
 
-    found: int
-    left: tuple[Leftover, ...] = ()
+    object_count: int
+    remaining: tuple[Leftover, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +177,7 @@ class Lease:
 
 
 @dataclass(frozen=True, slots=True)
-class AccessQuestion:
+class AccessQuery:
     """A permission to check: `verb` on `resource`, or on a path such as /metrics.
 
     An empty `group` is the core group. An empty `namespace` or `name` means any.
@@ -192,16 +192,16 @@ class AccessQuestion:
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class AccessResult:
     """Result of an access review. If `allowed` is None, `reason` explains why it is unknown."""
 
-    question: AccessQuestion
+    query: AccessQuery
     allowed: bool | None
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class DryRun:
+class DryRunResult:
     """Result of a server-side dry run.
 
     `accepted` is None if undecided, for example because the namespace does not exist yet. `message` gives the reason
@@ -248,81 +248,81 @@ class RunNamespace:
 class Kube(Protocol):
     """Thread-safe access to one cluster. Methods that take a `run` raise ValueError for an invalid run ID."""
 
-    def cluster_uid(self, *, deadline_s: float) -> str:
+    def get_cluster_uid(self, *, deadline_s: float) -> str:
         """Return the UID of the kube-system namespace, which identifies a cluster for its lifetime."""
         ...
 
-    def nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
+    def list_nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
         """List all nodes, sorted by name."""
         ...
 
-    def events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
+    def list_node_events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
         """List node events and pod evictions."""
         ...
 
-    def events_in(self, space: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
+    def list_events(self, namespace: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
         """List the events with `reason` in `namespace`."""
         ...
 
-    def felix(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
+    def list_felix_configs(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
         """List Calico's FelixConfigurations. Raises KubeRefused without Calico."""
         ...
 
-    def configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
+    def read_configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
         """Read the running configuration of a node's kubelet."""
         ...
 
-    def cadvisor(self, node: str, *, deadline_s: float) -> bytes:
+    def read_cadvisor(self, node: str, *, deadline_s: float) -> bytes:
         """Read a kubelet's /metrics/cadvisor, which is tens of MB for hundreds of pods."""
         ...
 
-    def api_groups(self, *, deadline_s: float) -> frozenset[str]:
+    def list_api_groups(self, *, deadline_s: float) -> frozenset[str]:
         """List the API group names, except the core group."""
         ...
 
-    def may(self, questions: Sequence[AccessQuestion], *, deadline_s: float) -> tuple[Access, ...]:
+    def review_access(self, queries: Sequence[AccessQuery], *, deadline_s: float) -> tuple[AccessResult, ...]:
         """Check each permission, in order. Never raises: a review that fails or times out is unknown."""
         ...
 
-    def dry_run(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> tuple[DryRun, ...]:
+    def dry_run(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> tuple[DryRunResult, ...]:
         """Dry-run the creation of each manifest, in order.
 
         A request that times out is undecided, not a KubeError. Raises ValueError for an unsupported kind.
         """
         ...
 
-    def node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
+    def list_node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
         """List the images that each node reports, sorted by node."""
         ...
 
-    def node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
+    def list_node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
         """Sum the requests of unfinished pods for each node that has any, sorted by node."""
         ...
 
-    def storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
+    def list_storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
         """List StorageClasses, sorted by name."""
         ...
 
-    def free_volumes(self, *, deadline_s: float) -> tuple[FreeVolume, ...]:
+    def list_free_volumes(self, *, deadline_s: float) -> tuple[FreeVolume, ...]:
         """List unclaimed PersistentVolumes, sorted by name."""
         ...
 
-    def quotas(self, *, deadline_s: float) -> tuple[QuotaFacts, ...]:
+    def list_quotas(self, *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         """List all ResourceQuotas, sorted by namespace and name."""
         ...
 
-    def cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
+    def list_cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         """List OpenShift ClusterResourceQuotas that select a namespace with `labels` and no annotations.
 
         Empty on other distributions.
         """
         ...
 
-    def limit_ranges(self, *, deadline_s: float) -> tuple[LimitRangeFacts, ...]:
+    def list_limit_ranges(self, *, deadline_s: float) -> tuple[LimitRangeFacts, ...]:
         """List all LimitRanges, sorted by namespace and name."""
         ...
 
-    def run_namespaces(self, *, deadline_s: float) -> tuple[RunNamespace, ...]:
+    def list_run_namespaces(self, *, deadline_s: float) -> tuple[RunNamespace, ...]:
         """List the namespaces of all runs, sorted by name."""
         ...
 
@@ -337,15 +337,15 @@ class Kube(Protocol):
         """Create a Job; idempotent. Also raises KubeError if admission changed its safety-relevant fields."""
         ...
 
-    def jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
         """List the run's Jobs in all namespaces, sorted by name."""
         ...
 
-    def pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
         """List the run's pods in all namespaces, sorted by name."""
         ...
 
-    def pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
+    def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
         """Read the first `limit_bytes` of the load container's log."""
         ...
 
@@ -360,7 +360,7 @@ class Kube(Protocol):
         """
         ...
 
-    def delete_run(self, run: str, *, deadline_s: float) -> Deletion:
+    def delete_run(self, run: str, *, deadline_s: float) -> DeletionResult:
         """Delete the run's Jobs, pods (no grace period) and namespaces, and wait until they are gone.
 
         Each deletion has a UID precondition. Objects without the run's label are affected only if they are in a
@@ -368,7 +368,7 @@ class Kube(Protocol):
         """
         ...
 
-    def leftovers(self, run: str, *, deadline_s: float) -> tuple[Leftover, ...]:
+    def list_leftovers(self, run: str, *, deadline_s: float) -> tuple[Leftover, ...]:
         """List the run's remaining Jobs, pods and namespaces."""
         ...
 

@@ -22,49 +22,49 @@ from stressor import USER_AGENT
 from stressor.errors import KubeError
 from stressor.formatting import format_number
 from stressor.kube.base import Kube
-from stressor.kube.login import Login
-from stressor.kube.transport import Request, Response
+from stressor.kube.login import KubeLogin
+from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
 from stressor.supervisor import build_prefix
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
-_OPENING = threading.Lock()
+_CLIENT_LOCK = threading.Lock()
 """Serializes client creation. The client shares certificate files across the process and returns a file's name before
 writing it (`kube_config._create_temp_file_with_content`)."""
-OPENING_S = 5.0
+CLIENT_LOCK_TIMEOUT_S = 5.0
 """Maximum wait for that lock, so that a slow credential plugin does not block other threads."""
 
 
-def connect(login: Login) -> Kube:
+def connect_cluster(login: KubeLogin) -> Kube:
     """Create a client for `login`. Runs any credential plugin but sends no request. Raises KubeError."""
-    return ApiKube(PoolTransport(_client(login), login.headers))
+    return ApiKube(PoolTransport(_create_client(login), login.headers))
 
 
-def headers(login: Login) -> tuple[tuple[str, str], ...]:
+def get_auth_headers(login: KubeLogin) -> tuple[tuple[str, str], ...]:
     """Return the current token and impersonation headers, for requests that bypass the client. Raises KubeError."""
-    return (*_authorization(_client(login).configuration).items(), *login.headers)
+    return (*_get_authorization_header(_create_client(login).configuration).items(), *login.headers)
 
 
-def _client(login: Login) -> Any:
+def _create_client(login: KubeLogin) -> Any:
     # The import takes about 1 s and 100 MiB, so do it only when needed.
     from kubernetes import config
 
     # Typed in some versions of the client and not in others.
     open_client: Any = config.new_client_from_config_dict
-    alone = _OPENING.acquire(timeout=OPENING_S)
+    locked = _CLIENT_LOCK.acquire(timeout=CLIENT_LOCK_TIMEOUT_S)
     try:
         return open_client(config_dict=_supervise_plugin(login), persist_config=False)
     except (config.ConfigException, OSError, ValueError, TypeError, AssertionError) as error:
-        raise KubeError(f"connect: {login.shown} cannot be used: {error}") from error
+        raise KubeError(f"connect: {login.description} cannot be used: {error}") from error
     except ImportError as error:
         remedy = "a SOCKS proxy in proxy-url or $HTTPS_PROXY needs: pip install PySocks"
-        raise KubeError(f"connect: {login.shown} cannot be used: {error}; {remedy}") from error
+        raise KubeError(f"connect: {login.description} cannot be used: {error}; {remedy}") from error
     finally:
-        if alone:
-            _OPENING.release()
+        if locked:
+            _CLIENT_LOCK.release()
 
 
-def _supervise_plugin(login: Login) -> dict[str, Any]:
+def _supervise_plugin(login: KubeLogin) -> dict[str, Any]:
     """The kubeconfig, with a credential plugin that cannot outlive this process."""
     document, plugin = dict(login.document), login.user.get("exec")
     if plugin:
@@ -84,54 +84,54 @@ class PoolTransport:
         self._client = client
         self._headers = tuple(headers)
 
-    def send(self, request: Request, *, deadline_s: float) -> Response:
+    def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
         """Send a request with a wall-clock deadline.
 
         A worker thread makes the request, because socket timeouts do not bound a slow peer, a silent DNS server or a
         hung credential plugin. After the deadline the thread is abandoned.
         """
-        answers: queue.SimpleQueue[Response | Exception] = queue.SimpleQueue()
+        results: queue.SimpleQueue[KubeResponse | Exception] = queue.SimpleQueue()
 
-        def ask() -> None:
+        def send_in_thread() -> None:
             try:
-                answers.put(self._ask(request, deadline_s))
+                results.put(self._send_request(request, deadline_s))
             except Exception as error:  # noqa: BLE001 - raised again by the thread that waits
-                answers.put(error)
+                results.put(error)
 
-        threading.Thread(target=ask, name=f"kube {request.method}", daemon=True).start()
+        threading.Thread(target=send_in_thread, name=f"kube {request.method}", daemon=True).start()
         try:
-            answer = answers.get(timeout=deadline_s)
+            result = results.get(timeout=deadline_s)
         except queue.Empty as error:
             raise KubeError(f"{request}: no response within {format_number(deadline_s, 3)} s") from error
-        if isinstance(answer, Response):
-            return answer
-        if isinstance(answer, HTTPError | OSError):
-            raise KubeError(f"{request}: {answer} (deadline {format_number(deadline_s, 3)} s)") from answer
-        raise answer
+        if isinstance(result, KubeResponse):
+            return result
+        if isinstance(result, HTTPError | OSError):
+            raise KubeError(f"{request}: {result} (deadline {format_number(deadline_s, 3)} s)") from result
+        raise result
 
-    def _ask(self, request: Request, deadline_s: float) -> Response:
+    def _send_request(self, request: KubeRequest, deadline_s: float) -> KubeResponse:
         settings = self._client.configuration
-        answer = self._client.rest_client.pool_manager.request(
+        response = self._client.rest_client.pool_manager.request(
             request.method,
-            settings.host.rstrip("/") + request.path + _query(request),
+            settings.host.rstrip("/") + request.path + _encode_query(request),
             body=None if request.body is None else json.dumps(request.body).encode(),
-            headers=self._all_headers(request),
+            headers=self._build_headers(request),
             timeout=urllib3.Timeout(connect=deadline_s, read=deadline_s),
             retries=False,
             redirect=False,
         )
-        headers = answer.headers
-        told = _warnings(headers.getlist("Warning"))
-        return Response(answer.status, answer.data, _date(headers.get("Date")), told)
+        headers = response.headers
+        warnings = _parse_warnings(headers.getlist("Warning"))
+        return KubeResponse(response.status, response.data, _parse_date(headers.get("Date")), warnings)
 
-    def _all_headers(self, request: Request) -> urllib3.HTTPHeaderDict:
+    def _build_headers(self, request: KubeRequest) -> urllib3.HTTPHeaderDict:
         """Build the request headers. A name can repeat, as Impersonate-Group does."""
-        authorization = _authorization(self._client.configuration)
+        authorization = _get_authorization_header(self._client.configuration)
         headers = urllib3.HTTPHeaderDict(
             {
                 "Accept": "application/json",
                 "User-Agent": USER_AGENT,
-                **_type(request),
+                **_get_content_type_header(request),
                 **authorization,
             }
         )
@@ -140,27 +140,27 @@ class PoolTransport:
         return headers
 
 
-def _query(request: Request) -> str:
+def _encode_query(request: KubeRequest) -> str:
     return "?" + urlencode(request.query) if request.query else ""
 
 
-def _type(request: Request) -> dict[str, str]:
+def _get_content_type_header(request: KubeRequest) -> dict[str, str]:
     return {} if request.body is None else {"Content-Type": request.content_type}
 
 
-def _authorization(settings: Any) -> dict[str, str]:
+def _get_authorization_header(settings: Any) -> dict[str, str]:
     """Return the bearer token header, renewing an expired token. Empty with client certificates."""
-    found = settings.auth_settings().values()
-    return {one["key"]: one["value"] for one in found if one["in"] == "header" and one["value"]}
+    entries = settings.auth_settings().values()
+    return {entry["key"]: entry["value"] for entry in entries if entry["in"] == "header" and entry["value"]}
 
 
-def _warnings(headers: Iterable[str]) -> tuple[str, ...]:
+def _parse_warnings(headers: Iterable[str]) -> tuple[str, ...]:
     """Extract and unescape the quoted text of headers such as `299 - "would violate PodSecurity"`."""
-    found = (text for header in headers for text in _WARNING.findall(header))
-    return tuple(re.sub(r"\\(.)", r"\1", text) for text in found)
+    texts = (text for header in headers for text in _WARNING.findall(header))
+    return tuple(re.sub(r"\\(.)", r"\1", text) for text in texts)
 
 
-def _date(text: str | None) -> float | None:
+def _parse_date(text: str | None) -> float | None:
     if text is None:
         return None
     try:

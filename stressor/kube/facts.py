@@ -12,7 +12,7 @@ from typing import Any
 
 from stressor.kube.base import JobFacts, Lease, Leftover, NodeFacts, PodFacts
 from stressor.kube.pods import PodTimes
-from stressor.kube.rewritten import has_mark
+from stressor.kube.rewritten import has_run_marker
 from stressor.model import Taint
 from stressor.quantity import quantity
 from stressor.workloads.job import (
@@ -23,27 +23,27 @@ from stressor.workloads.job import (
     STEP_LABEL,
 )
 
-Object = Mapping[str, Any]
+ApiObject = Mapping[str, Any]
 
-_ROLE = "node-role.kubernetes.io/"
-_ABORT = re.compile(r"stressor abort( --(run|cluster) [a-z0-9][a-z0-9.-]*)*")
+_ROLE_PREFIX = "node-role.kubernetes.io/"
+_ABORT_COMMAND = re.compile(r"stressor abort( --(run|cluster) [a-z0-9][a-z0-9.-]*)*")
 """Accepted form of a Lease's abort command: operators run it, but any writer of the Lease can set it."""
 
 
-def metadata(thing: Object) -> Mapping[str, Any]:
-    return thing.get("metadata") or {}
+def get_metadata(resource: ApiObject) -> Mapping[str, Any]:
+    return resource.get("metadata") or {}
 
 
-def labels(thing: Object) -> Mapping[str, str]:
-    return metadata(thing).get("labels") or {}
+def get_labels(resource: ApiObject) -> Mapping[str, str]:
+    return get_metadata(resource).get("labels") or {}
 
 
-def annotations(thing: Object) -> Mapping[str, str]:
-    return metadata(thing).get("annotations") or {}
+def get_annotations(resource: ApiObject) -> Mapping[str, str]:
+    return get_metadata(resource).get("annotations") or {}
 
 
-def node_facts(node: Object) -> NodeFacts:
-    meta, spec, status = metadata(node), node.get("spec") or {}, node.get("status") or {}
+def parse_node(node: ApiObject) -> NodeFacts:
+    meta, spec, status = get_metadata(node), node.get("spec") or {}, node.get("status") or {}
     allocatable, info = status.get("allocatable") or {}, status.get("nodeInfo") or {}
     memory, pods = quantity(allocatable.get("memory")), quantity(allocatable.get("pods"))
     addresses = status.get("addresses") or []
@@ -51,11 +51,11 @@ def node_facts(node: Object) -> NodeFacts:
     return NodeFacts(
         name=meta.get("name", ""),
         uid=meta.get("uid", ""),
-        hostname=labels(node).get("kubernetes.io/hostname", ""),
-        ready=_holds(status, "Ready"),
-        memory_pressure=_holds(status, "MemoryPressure"),
+        hostname=get_labels(node).get("kubernetes.io/hostname", ""),
+        ready=_get_condition_status(status, "Ready"),
+        memory_pressure=_get_condition_status(status, "MemoryPressure"),
         unschedulable=bool(spec.get("unschedulable")),
-        control_plane=f"{_ROLE}control-plane" in labels(node),
+        control_plane=f"{_ROLE_PREFIX}control-plane" in get_labels(node),
         addresses=tuple(a.get("address", "") for a in addresses),
         taints=tuple(Taint(t.get("key") or "", t.get("effect") or "", t.get("value") or "") for t in taints),
         cpu_cores=quantity(allocatable.get("cpu")),
@@ -65,137 +65,139 @@ def node_facts(node: Object) -> NodeFacts:
         os_image=info.get("osImage", ""),
         runtime=info.get("containerRuntimeVersion", ""),
         internal_ips=tuple(a["address"] for a in addresses if a.get("type") == "InternalIP" and "address" in a),
-        roles=tuple(sorted(k.removeprefix(_ROLE) for k in labels(node) if k.startswith(_ROLE))),
-        labels=labels(node),
+        roles=tuple(sorted(k.removeprefix(_ROLE_PREFIX) for k in get_labels(node) if k.startswith(_ROLE_PREFIX))),
+        labels=get_labels(node),
         pod_limit=None if pods is None else math.floor(pods),
         pod_cidr=spec.get("podCIDR") or "",
         boot_id=info.get("bootID") or "",
     )
 
 
-def pod_facts(pod: Object) -> PodFacts:
+def parse_pod(pod: ApiObject) -> PodFacts:
     """Parse a load Pod. The container's reason (OOMKilled) takes precedence over the pod's (Evicted)."""
-    meta, status = metadata(pod), pod.get("status") or {}
-    state, detail = _container(status)
+    meta, status = get_metadata(pod), pod.get("status") or {}
+    state, detail = _get_container_state(status)
     spec = pod.get("spec") or {}
-    job = labels(pod).get("batch.kubernetes.io/job-name") or labels(pod).get("job-name", "")
+    job = get_labels(pod).get("batch.kubernetes.io/job-name") or get_labels(pod).get("job-name", "")
     owners = [(owner.get("kind"), owner.get("name")) for owner in meta.get("ownerReferences") or ()]
     return PodFacts(
         namespace=meta.get("namespace", ""),
         name=meta.get("name", ""),
         uid=meta.get("uid", ""),
-        run=labels(pod).get(RUN_LABEL, ""),
-        step=labels(pod).get(STEP_LABEL, ""),
+        run=get_labels(pod).get(RUN_LABEL, ""),
+        step=get_labels(pod).get(STEP_LABEL, ""),
         job=job,
         node=spec.get("nodeName") or "",
         phase=status.get("phase", ""),
         container_state=state,
-        reason=detail.get("reason") or status.get("reason") or _unscheduled(status, "reason"),
-        message=detail.get("message") or status.get("message") or _unscheduled(status, "message"),
-        ended_by=_ended_by(status),
+        reason=detail.get("reason") or status.get("reason") or _get_unscheduled_field(status, "reason"),
+        message=detail.get("message") or status.get("message") or _get_unscheduled_field(status, "message"),
+        ended_by=_describe_disruption(status),
         exit_code=detail.get("exitCode"),
         deleting=meta.get("deletionTimestamp") is not None,
         ip=status.get("podIP") or "",
-        times=_times(meta, status, detail),
+        times=_parse_pod_times(meta, status, detail),
         nominated_node=status.get("nominatedNodeName") or "",
-        marked=has_mark(spec, labels(pod).get(RUN_LABEL, "")),
+        marked=has_run_marker(spec, get_labels(pod).get(RUN_LABEL, "")),
         hostname=(spec.get("nodeSelector") or {}).get("kubernetes.io/hostname", ""),
         runtime_class=spec.get("runtimeClassName") or "",
         is_owned_by_job=("Job", job) in owners,
     )
 
 
-def job_facts(job: Object) -> JobFacts:
-    meta, status = metadata(job), job.get("status") or {}
-    ends = (_condition(status, kind) for kind in ("Failed", "Complete", "Suspended"))
-    end: Mapping[str, Any] = next((one for one in ends if one.get("status") == "True"), {})
+def parse_job(job: ApiObject) -> JobFacts:
+    meta, status = get_metadata(job), job.get("status") or {}
+    conditions = (_find_condition(status, kind) for kind in ("Failed", "Complete", "Suspended"))
+    final_condition: Mapping[str, Any] = next(
+        (condition for condition in conditions if condition.get("status") == "True"), {}
+    )
     return JobFacts(
         namespace=meta.get("namespace", ""),
         name=meta.get("name", ""),
         uid=meta.get("uid", ""),
-        run=labels(job).get(RUN_LABEL, ""),
-        step=labels(job).get(STEP_LABEL, ""),
-        node=annotations(job).get(NODE_ANNOTATION, ""),
+        run=get_labels(job).get(RUN_LABEL, ""),
+        step=get_labels(job).get(STEP_LABEL, ""),
+        node=get_annotations(job).get(NODE_ANNOTATION, ""),
         active=status.get("active") or 0,
         succeeded=status.get("succeeded") or 0,
         failed=status.get("failed") or 0,
         suspended=bool((job.get("spec") or {}).get("suspend")),
-        condition=end.get("type", ""),
-        reason=end.get("reason") or "",
+        condition=final_condition.get("type", ""),
+        reason=final_condition.get("reason") or "",
         deleting=meta.get("deletionTimestamp") is not None,
         started=bool(status.get("startTime")),
     )
 
 
-def leftover(kind: str, thing: Object) -> Leftover:
+def parse_leftover(kind: str, resource: ApiObject) -> Leftover:
     """Describe why an object that should be gone still exists."""
-    meta, status = metadata(thing), thing.get("status") or {}
-    held = list(meta.get("finalizers") or [])
-    words = [f"terminating since {since}"] if (since := meta.get("deletionTimestamp")) else []
-    words += [f"finalizers: {', '.join(held)}"] if held else []
-    words += [
-        one["message"]
-        for one in status.get("conditions") or []
-        if kind == "Namespace" and one.get("status") == "True" and one.get("message")
+    meta, status = get_metadata(resource), resource.get("status") or {}
+    finalizers = list(meta.get("finalizers") or [])
+    details = [f"terminating since {since}"] if (since := meta.get("deletionTimestamp")) else []
+    details += [f"finalizers: {', '.join(finalizers)}"] if finalizers else []
+    details += [
+        condition["message"]
+        for condition in status.get("conditions") or []
+        if kind == "Namespace" and condition.get("status") == "True" and condition.get("message")
     ]
     return Leftover(
         kind,
         meta.get("namespace", ""),
         meta.get("name", ""),
         meta.get("uid", ""),
-        "; ".join(words),
+        "; ".join(details),
     )
 
 
-def lease(thing: Object) -> Lease:
+def parse_lease(resource: ApiObject) -> Lease:
     """Parse the lock. Without a readable renewal time it never expires: unknown does not mean free."""
-    meta, spec = metadata(thing), thing.get("spec") or {}
-    renewed = _unix_s(spec.get("renewTime"))
+    meta, spec = get_metadata(resource), resource.get("spec") or {}
+    renewed = _parse_unix_s(spec.get("renewTime"))
     duration_s = spec.get("leaseDurationSeconds")
     expires = math.inf
     if renewed is not None and isinstance(duration_s, int):
         expires = renewed + duration_s
-    abort = annotations(thing).get(ABORT_ANNOTATION)
+    abort = get_annotations(resource).get(ABORT_ANNOTATION)
     return Lease(
         holder=spec.get("holderIdentity") or "",
-        run=annotations(thing).get(RUN_LABEL, ""),
-        abort_command=abort if isinstance(abort, str) and _ABORT.fullmatch(abort) else "",
+        run=get_annotations(resource).get(RUN_LABEL, ""),
+        abort_command=abort if isinstance(abort, str) and _ABORT_COMMAND.fullmatch(abort) else "",
         renewed_unix_s=renewed or 0.0,
         expires_unix_s=expires,
         uid=meta.get("uid", ""),
         version=meta.get("resourceVersion", ""),
-        acquired_unix_s=_unix_s(spec.get("acquireTime")),
+        acquired_unix_s=_parse_unix_s(spec.get("acquireTime")),
     )
 
 
-def _unix_s(text: object) -> float | None:
+def _parse_unix_s(text: object) -> float | None:
     try:
         return datetime.fromisoformat(str(text)).timestamp()
     except ValueError:
         return None
 
 
-def _condition(status: Mapping[str, Any], kind: str) -> Mapping[str, Any]:
+def _find_condition(status: Mapping[str, Any], kind: str) -> Mapping[str, Any]:
     conditions: Iterable[Mapping[str, Any]] = status.get("conditions") or []
-    return next((one for one in conditions if one.get("type") == kind), {})
+    return next((condition for condition in conditions if condition.get("type") == kind), {})
 
 
-def _times(meta: Mapping[str, Any], status: Mapping[str, Any], container: Mapping[str, Any]) -> PodTimes:
-    def since(kind: str) -> float | None:
-        condition = _condition(status, kind)
-        held = condition.get("status") == "True"
-        return _unix_s(condition.get("lastTransitionTime")) if held else None
+def _parse_pod_times(meta: Mapping[str, Any], status: Mapping[str, Any], container: Mapping[str, Any]) -> PodTimes:
+    def get_transition_s(kind: str) -> float | None:
+        condition = _find_condition(status, kind)
+        is_true = condition.get("status") == "True"
+        return _parse_unix_s(condition.get("lastTransitionTime")) if is_true else None
 
     return PodTimes(
-        created_unix_s=_unix_s(meta.get("creationTimestamp")),
-        scheduled_unix_s=since("PodScheduled"),
-        networked_unix_s=since("PodReadyToStartContainers"),
+        created_unix_s=_parse_unix_s(meta.get("creationTimestamp")),
+        scheduled_unix_s=get_transition_s("PodScheduled"),
+        networked_unix_s=get_transition_s("PodReadyToStartContainers"),
         # A container that never started reports the Unix epoch.
-        started_unix_s=_unix_s(container.get("startedAt")) or None,
+        started_unix_s=_parse_unix_s(container.get("startedAt")) or None,
     )
 
 
-def _container(status: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
+def _get_container_state(status: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
     """Return the load container's state and its details."""
     for container in status.get("containerStatuses") or []:
         if container.get("name") == CONTAINER:
@@ -205,19 +207,19 @@ def _container(status: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
     return "", {}
 
 
-def _unscheduled(status: Mapping[str, Any], field: str) -> str:
-    condition = _condition(status, "PodScheduled")
+def _get_unscheduled_field(status: Mapping[str, Any], field: str) -> str:
+    condition = _find_condition(status, "PodScheduled")
     return str(condition.get(field) or "") if condition.get("status") == "False" else ""
 
 
-def _holds(status: Mapping[str, Any], kind: str) -> bool | None:
+def _get_condition_status(status: Mapping[str, Any], kind: str) -> bool | None:
     """Return None if the condition is missing or Unknown."""
-    return {"True": True, "False": False}.get(_condition(status, kind).get("status", ""))
+    return {"True": True, "False": False}.get(_find_condition(status, kind).get("status", ""))
 
 
-def _ended_by(status: Mapping[str, Any]) -> str:
+def _describe_disruption(status: Mapping[str, Any]) -> str:
     """Return the pod's reason and message, or else those of its DisruptionTarget condition."""
-    disrupted = _condition(status, "DisruptionTarget")
-    told = disrupted if disrupted.get("status") == "True" else {}
-    words = (status.get(one) or told.get(one) or "" for one in ("reason", "message"))
-    return ": ".join(filter(None, words))
+    disrupted = _find_condition(status, "DisruptionTarget")
+    condition = disrupted if disrupted.get("status") == "True" else {}
+    parts = (status.get(key) or condition.get(key) or "" for key in ("reason", "message"))
+    return ": ".join(filter(None, parts))

@@ -13,7 +13,7 @@ from stressor.supervisor import supervise
 SLACK_S = 30.0
 """Added to kubectl's timeout, which does not cover authentication and its first requests."""
 _POLL_S = 0.2
-_SHOWN = 400
+_MAX_ERROR_CHARS = 400
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,19 +33,19 @@ class Kubectl:
 
         `check` is polled meanwhile and may raise. After that, or KubeError, the node may still be cordoned.
         """
-        words = ["drain", "--ignore-daemonsets", f"--timeout={deadline_s:.0f}s"]
-        words += ["--delete-emptydir-data"] * self.empty_dirs
-        self._run(words, node, deadline_s + SLACK_S, check)
+        args = ["drain", "--ignore-daemonsets", f"--timeout={deadline_s:.0f}s"]
+        args += ["--delete-emptydir-data"] * self.empty_dirs
+        self._run_kubectl(args, node, deadline_s + SLACK_S, check)
 
     def uncordon(self, node: str) -> None:
         """Make the node schedulable again. Raises KubeError."""
-        self._run(["uncordon"], node, SLACK_S, lambda: None)
+        self._run_kubectl(["uncordon"], node, SLACK_S, lambda: None)
 
-    def _run(self, words: list[str], node: str, limit_s: float, check: Callable[[], None]) -> None:
-        what = f"kubectl {words[0]} {node}"
+    def _run_kubectl(self, args: list[str], node: str, limit_s: float, check: Callable[[], None]) -> None:
+        command = f"kubectl {args[0]} {node}"
         try:
             child = subprocess.Popen(
-                supervise((self.program, f"--context={self.context}", *words, "--", node)),
+                supervise((self.program, f"--context={self.context}", *args, "--", node)),
                 env={**os.environ, "KUBECONFIG": os.pathsep.join(self.kubeconfigs)},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -53,19 +53,19 @@ class Kubectl:
                 start_new_session=True,
             )
         except OSError as error:
-            raise KubeError(f"{what}: {error}") from error
+            raise KubeError(f"{command}: {error}") from error
         with child:
             try:
-                said = _complaints(child, limit_s, check)
+                stderr = _wait_for_stderr(child, limit_s, check)
             finally:
                 child.kill()
         if child.returncode != 0:
             # Keep the first lines: they repeat the cause, and the last only reports the timeout.
-            lines = dict.fromkeys(one for one in said.splitlines() if not one.startswith("Warning"))
-            raise KubeError(f"{what}: {textwrap.shorten(' '.join(lines), _SHOWN)}")
+            lines = dict.fromkeys(line for line in stderr.splitlines() if not line.startswith("Warning"))
+            raise KubeError(f"{command}: {textwrap.shorten(' '.join(lines), _MAX_ERROR_CHARS)}")
 
 
-def _complaints(child: subprocess.Popen[bytes], limit_s: float, check: Callable[[], None]) -> str:
+def _wait_for_stderr(child: subprocess.Popen[bytes], limit_s: float, check: Callable[[], None]) -> str:
     until_s = time.monotonic() + limit_s
     while time.monotonic() < until_s:
         try:

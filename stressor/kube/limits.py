@@ -21,9 +21,9 @@ class LimitFacts:
     """One item of a LimitRange. `kind` is Container, Pod or PersistentVolumeClaim."""
 
     kind: str
-    most: Mapping[str, float | None]
-    least: Mapping[str, float | None]
-    most_ratio: Mapping[str, float | None]
+    maximum: Mapping[str, float | None]
+    minimum: Mapping[str, float | None]
+    max_ratio: Mapping[str, float | None]
 
 
 @dataclass(frozen=True, slots=True)

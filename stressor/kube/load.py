@@ -15,9 +15,9 @@ from urllib.parse import urlencode, urlsplit
 
 from stressor import USER_AGENT
 from stressor.errors import KubeError
-from stressor.kube.paths import collection_of, item_of
-from stressor.kube.readyz import Bounded, Credentials, dial
-from stressor.kube.transport import Request
+from stressor.kube.paths import get_collection_path, get_object_path
+from stressor.kube.readyz import ApiServerCredentials, DeadlineSocket, connect_tls
+from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
 
 WATCH_S = 1
@@ -34,19 +34,19 @@ class Reply(NamedTuple):
     took_s: float
 
 
-def request_of(verb: ApiVerb, thing: Mapping[str, object]) -> Request:
+def request_of(verb: ApiVerb, thing: Mapping[str, object]) -> KubeRequest:
     """Build the request for `verb`. `resource` is created or deleted; its collection is listed or watched. Watches are
     served from the watch cache, as for informers."""
     match verb:
         case ApiVerb.LIST:
-            return Request("GET", collection_of(thing), {"limit": "500"})
+            return KubeRequest("GET", get_collection_path(thing), {"limit": "500"})
         case ApiVerb.WATCH:
             asked = {"watch": "1", "resourceVersion": "0", "timeoutSeconds": str(WATCH_S)}
-            return Request("GET", collection_of(thing), asked)
+            return KubeRequest("GET", get_collection_path(thing), asked)
         case ApiVerb.CREATE:
-            return Request("POST", collection_of(thing), {}, thing)
+            return KubeRequest("POST", get_collection_path(thing), {}, thing)
         case ApiVerb.DELETE:
-            return Request("DELETE", item_of(thing))
+            return KubeRequest("DELETE", get_object_path(thing))
         case _:
             assert_never(verb)
 
@@ -57,14 +57,14 @@ class Line:
     does."""
 
     url: str
-    credentials: Credentials
+    credentials: ApiServerCredentials
     headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
     _stream: ssl.SSLSocket | None = field(default=None, init=False)
     _used_s: float = field(default=0.0, init=False)
     _severed: bool = field(default=False, init=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
-    def send(self, request: Request, deadline_s: float) -> Reply:
+    def send(self, request: KubeRequest, deadline_s: float) -> Reply:
         """Send once, and return any HTTP status. Raise KubeError if no complete response arrives within `deadline_s`,
         including the connect; the request may still have taken effect."""
         end_s = time.monotonic() + deadline_s
@@ -92,7 +92,7 @@ class Line:
                 # Bypass TLS, whose state belongs to the reading thread.
                 socket.socket.shutdown(self._stream, socket.SHUT_RDWR)
 
-    def _send(self, request: Request, end_s: float) -> Reply:
+    def _send(self, request: KubeRequest, end_s: float) -> Reply:
         stream = self._opened(end_s)
         began_s = time.monotonic()
         response = self._ask(stream, request, end_s)
@@ -114,15 +114,15 @@ class Line:
             url = urlsplit(self.url)
             if url.scheme != "https" or url.hostname is None:
                 raise ValueError("not an https:// address")
-            self._stream = dial(url.hostname, url.port or 443, self.credentials, end_s)
+            self._stream = connect_tls(url.hostname, url.port or 443, self.credentials, end_s)
         if self._severed:
             raise ValueError("the run was stopped")
         return self._stream
 
-    def _ask(self, stream: ssl.SSLSocket, request: Request, end_s: float) -> http.client.HTTPResponse:
+    def _ask(self, stream: ssl.SSLSocket, request: KubeRequest, end_s: float) -> http.client.HTTPResponse:
         url = urlsplit(self.url)
         connection = http.client.HTTPConnection(url.hostname or "", url.port)
-        connection.sock = Bounded(stream, end_s)
+        connection.sock = DeadlineSocket(stream, end_s)
         query = f"?{urlencode(request.query)}" if request.query else ""
         connection.putrequest(request.method, request.path + query)
         connection.putheader("User-Agent", USER_AGENT)

@@ -4,7 +4,7 @@ from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
-class Login:
+class KubeLogin:
     """A parsed kubeconfig with exactly one context and absolute paths.
 
     `headers` (impersonation) go with every request. `description` identifies the login in messages. The repr omits the
@@ -12,7 +12,7 @@ class Login:
     """
 
     document: Mapping[str, Any] = field(repr=False)
-    shown: str
+    description: str
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
     @property

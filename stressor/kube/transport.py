@@ -7,11 +7,11 @@ from typing import Any, Protocol
 
 from stressor.errors import KubeError
 from stressor.kube.base import KubeRefused
-from stressor.kube.shape import ANSWER, checked
+from stressor.kube.shape import RESPONSE_SHAPE, validate_shape
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class KubeRequest:
     """An API request. `path` starts with "/". Patches need a specific `content_type`."""
 
     method: str
@@ -25,7 +25,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class Response:
+class KubeResponse:
     """A complete response. `server_unix_s` is the Date header; `warnings` are the Warning headers (code 299)."""
 
     status: int
@@ -34,22 +34,22 @@ class Response:
     warnings: tuple[str, ...] = ()
 
 
-class Transport(Protocol):
+class KubeTransport(Protocol):
     """Sends one request and returns the response, whatever its status.
 
     Raises KubeError if it is not complete within `deadline_s` of wall-clock time.
     """
 
-    def send(self, request: Request, *, deadline_s: float) -> Response: ...
+    def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse: ...
 
 
-def document(request: Request, response: Response, *, deadline_s: float) -> dict[str, Any]:
+def parse_response(request: KubeRequest, response: KubeResponse, *, deadline_s: float) -> dict[str, Any]:
     """Return the JSON object of a successful response.
 
     Raises KubeRefused for an error status, and KubeError for any other body (a proxy's page, a truncated response,
     wrong field types).
     """
-    refuse_errors(request, response, deadline_s=deadline_s)
+    raise_for_status(request, response, deadline_s=deadline_s)
     try:
         parsed = json.loads(response.body)
     except (ValueError, RecursionError) as error:
@@ -60,20 +60,20 @@ def document(request: Request, response: Response, *, deadline_s: float) -> dict
         # The body may be a Status, which has other fields. No caller reads it.
         return parsed
     try:
-        return dict(checked(parsed, ANSWER))
+        return dict(validate_shape(parsed, RESPONSE_SHAPE))
     except ValueError as error:
         raise KubeError(f"{request}: the response is malformed: {error}") from error
 
 
-def refuse_errors(request: Request, response: Response, *, deadline_s: float) -> None:
+def raise_for_status(request: KubeRequest, response: KubeResponse, *, deadline_s: float) -> None:
     """Raise KubeRefused for a status other than 2xx."""
     if 200 <= response.status < 300:
         return
-    message = f"{request}: {response.status} {_message(response.body)} (deadline {deadline_s:g} s)"
+    message = f"{request}: {response.status} {_extract_message(response.body)} (deadline {deadline_s:g} s)"
     raise KubeRefused(message, response.status)
 
 
-def _message(body: bytes) -> str:
+def _extract_message(body: bytes) -> str:
     """Return the message of a Status object, or else the start of the body."""
     try:
         parsed = json.loads(body)

@@ -12,7 +12,7 @@ from typing import Any
 from stressor.errors import KubeError, LockHeld
 from stressor.kube import facts
 from stressor.kube.base import (
-    Deletion,
+    DeletionResult,
     JobFacts,
     KubeRefused,
     Lease,
@@ -20,12 +20,19 @@ from stressor.kube.base import (
     NodeFacts,
     PodFacts,
 )
-from stressor.kube.calls import CONFLICT, NOT_FOUND, Budget
-from stressor.kube.paths import JOBS, NAMESPACES, PODS, collection_of, item_of, path_of
-from stressor.kube.rewritten import rewritten
-from stressor.kube.survey import Survey
-from stressor.kube.transport import Request, Response, document, refuse_errors
-from stressor.workloads.job import LEASE_NAME, RUN_LABEL, checked_run, lease_manifest
+from stressor.kube.calls import CONFLICT, NOT_FOUND, RequestBudget
+from stressor.kube.paths import (
+    JOBS_PATH,
+    NAMESPACES_PATH,
+    PODS_PATH,
+    get_collection_path,
+    get_kind_path,
+    get_object_path,
+)
+from stressor.kube.rewritten import describe_admission_changes
+from stressor.kube.survey import ReadOnlyKube
+from stressor.kube.transport import KubeRequest, KubeResponse, parse_response, raise_for_status
+from stressor.workloads.job import LEASE_NAME, RUN_LABEL, build_lease_manifest, validate_run_id
 
 LOCK_NAMESPACE = "kube-system"
 
@@ -33,68 +40,68 @@ _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{LOCK_NAMESPACE}/leases"
 _LEASE = f"{_LEASES}/{LEASE_NAME}"
 
 
-class ApiKube(Survey):
+class ApiKube(ReadOnlyKube):
     """`Kube` over any transport: the Kubernetes client's connection pool, or an in-memory fake."""
 
-    def cluster_uid(self, *, deadline_s: float) -> str:
-        budget = Budget("read namespace kube-system", deadline_s)
-        namespace = self._read(Request("GET", f"{NAMESPACES}/kube-system"), budget)
-        uid = facts.metadata(namespace).get("uid")
+    def get_cluster_uid(self, *, deadline_s: float) -> str:
+        budget = RequestBudget("read namespace kube-system", deadline_s)
+        namespace = self._request_json(KubeRequest("GET", f"{NAMESPACES_PATH}/kube-system"), budget)
+        uid = facts.get_metadata(namespace).get("uid")
         if not isinstance(uid, str) or not uid:
             raise KubeError("read namespace kube-system: the response has no UID")
         return uid
 
-    def nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
-        budget = Budget("list nodes", deadline_s)
-        found = map(facts.node_facts, self._list("/api/v1/nodes", "", budget))
-        return tuple(sorted(found, key=lambda node: node.name))
+    def list_nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
+        budget = RequestBudget("list nodes", deadline_s)
+        nodes = map(facts.parse_node, self._list_items("/api/v1/nodes", "", budget))
+        return tuple(sorted(nodes, key=lambda node: node.name))
 
     def apply_namespace(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> None:
-        budget = Budget("create namespace", deadline_s)
+        budget = RequestBudget("create namespace", deadline_s)
         for manifest in manifests:
-            self._create_or_own(manifest, budget)
-        for thing in manifests:
-            if thing.get("kind") == "Namespace":
-                name = facts.metadata(thing)["name"]
-                self._await(f"{NAMESPACES}/{name}/serviceaccounts/default", _exists, budget)
+            self._create_or_adopt(manifest, budget)
+        for namespace_manifest in manifests:
+            if namespace_manifest.get("kind") == "Namespace":
+                name = facts.get_metadata(namespace_manifest)["name"]
+                self._wait_until_ready(f"{NAMESPACES_PATH}/{name}/serviceaccounts/default", _is_present, budget)
         for manifest in manifests:
             # Until its status is filled in, a quota refuses every pod.
             if manifest.get("kind") == "ResourceQuota":
-                self._await(item_of(manifest), _quota_counts, budget)
+                self._wait_until_ready(get_object_path(manifest), _is_quota_active, budget)
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
-        budget = Budget("create job", deadline_s)
-        stored = self._create_or_own(manifest, budget)
-        if how := rewritten(manifest, stored):
-            raise KubeError(how)
-        return facts.job_facts(stored)
+        budget = RequestBudget("create job", deadline_s)
+        stored = self._create_or_adopt(manifest, budget)
+        if changes := describe_admission_changes(manifest, stored):
+            raise KubeError(changes)
+        return facts.parse_job(stored)
 
-    def jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        found = map(facts.job_facts, self._of_run(JOBS, run, Budget("list jobs", deadline_s)))
-        return tuple(sorted(found, key=lambda job: (job.namespace, job.name)))
+    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+        jobs = map(facts.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))
+        return tuple(sorted(jobs, key=lambda job: (job.namespace, job.name)))
 
-    def pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        found = map(facts.pod_facts, self._of_run(PODS, run, Budget("list pods", deadline_s)))
-        return tuple(sorted(found, key=lambda pod: (pod.namespace, pod.name)))
+    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        pods = map(facts.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
+        return tuple(sorted(pods, key=lambda pod: (pod.namespace, pod.name)))
 
-    def pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
-        path = f"{NAMESPACES}/{namespace}/pods/{name}/log"
-        request = Request("GET", path, {"limitBytes": str(limit_bytes)})
+    def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
+        path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"
+        request = KubeRequest("GET", path, {"limitBytes": str(limit_bytes)})
         response = self._transport.send(request, deadline_s=deadline_s)
-        refuse_errors(request, response, deadline_s=deadline_s)
+        raise_for_status(request, response, deadline_s=deadline_s)
         return response.body[:limit_bytes].decode("utf-8", "replace")
 
     def suspend_jobs(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
-        budget = Budget("suspend jobs", deadline_s)
+        budget = RequestBudget("suspend jobs", deadline_s)
         suspended, problems = [], []
-        for job in map(facts.job_facts, self._of_run(JOBS, run, budget)):
+        for job in map(facts.parse_job, self._list_run_objects(JOBS_PATH, run, budget)):
             if job.condition in ("Complete", "Failed"):
                 continue
             patch = {"metadata": {"uid": job.uid}, "spec": {"suspend": True}}
             path = f"/apis/batch/v1/namespaces/{job.namespace}/jobs/{job.name}"
-            request = Request("PATCH", path, {}, patch, "application/merge-patch+json")
+            request = KubeRequest("PATCH", path, {}, patch, "application/merge-patch+json")
             try:
-                self._read(request, budget)
+                self._request_json(request, budget)
                 suspended.append(job.name)
             except KubeError as error:
                 problems.append(error)
@@ -104,177 +111,183 @@ class ApiKube(Survey):
         return tuple(suspended)
 
     def delete_pods(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
-        budget = Budget("delete pods", deadline_s)
-        found = self._of_run(PODS, run, budget)
-        pods = [facts.leftover("Pod", pod) for pod in found if not facts.pod_facts(pod).finished]
-        problems = [said for pod in pods if (said := self._delete(pod, budget))]
+        budget = RequestBudget("delete pods", deadline_s)
+        objects = self._list_run_objects(PODS_PATH, run, budget)
+        pods = [facts.parse_leftover("Pod", pod) for pod in objects if not facts.parse_pod(pod).finished]
+        problems = [error for pod in pods if (error := self._delete_object(pod, budget))]
         if problems:
             raise KubeError(f"delete pods: {len(problems)} of {len(pods)} failed: {problems[0]}")
         return tuple(pod.name for pod in pods)
 
-    def delete_run(self, run: str, *, deadline_s: float) -> Deletion:
-        budget = Budget("delete run", deadline_s)
-        found = self._leftovers(run, budget)
-        problems = {thing.uid: said for thing in found if (said := self._delete(thing, budget))}
-        left = found
-        while left:
-            left = self._leftovers(run, budget)
-            if not left or not budget.pause():
+    def delete_run(self, run: str, *, deadline_s: float) -> DeletionResult:
+        budget = RequestBudget("delete run", deadline_s)
+        objects = self._list_leftovers(run, budget)
+        problems = {resource.uid: error for resource in objects if (error := self._delete_object(resource, budget))}
+        remaining = objects
+        while remaining:
+            remaining = self._list_leftovers(run, budget)
+            if not remaining or not budget.wait_for_next_poll():
                 break
-        told = (replace(thing, detail=problems.get(thing.uid, thing.detail)) for thing in left)
-        return Deletion(len(found), tuple(told))
+        leftovers = (replace(resource, detail=problems.get(resource.uid, resource.detail)) for resource in remaining)
+        return DeletionResult(len(objects), tuple(leftovers))
 
-    def leftovers(self, run: str, *, deadline_s: float) -> tuple[Leftover, ...]:
-        return self._leftovers(run, Budget("list leftovers", deadline_s))
+    def list_leftovers(self, run: str, *, deadline_s: float) -> tuple[Leftover, ...]:
+        return self._list_leftovers(run, RequestBudget("list leftovers", deadline_s))
 
     def read_lease(self, *, deadline_s: float) -> Lease | None:
-        return self._lease(Budget("read lock", deadline_s))[0]
+        return self._fetch_lease(RequestBudget("read lock", deadline_s))[0]
 
     def acquire_lease(self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float) -> Lease:
-        budget = Budget("acquire lock", deadline_s)
-        current, now_s = self._lease(budget)
-        wanted = lease_manifest(
+        budget = RequestBudget("acquire lock", deadline_s)
+        current, now_s = self._fetch_lease(budget)
+        manifest = build_lease_manifest(
             namespace=LOCK_NAMESPACE,
             holder=holder,
-            run=checked_run(run),
+            run=validate_run_id(run),
             abort_command=abort_command,
             duration_s=expires_s,
-            acquired=_micro_time(now_s),
-            renewed=_micro_time(now_s),
+            acquired=_format_micro_time(now_s),
+            renewed=_format_micro_time(now_s),
         )
-        if current is not None and not _takeable(current, holder, run, now_s):
-            raise _held(current)
-        return self._write_lease(wanted, current, budget)
+        if current is not None and not _can_acquire(current, holder, run, now_s):
+            raise _make_lock_error(current)
+        return self._write_lease(manifest, current, budget)
 
     def renew_lease(self, lease: Lease, *, expires_s: int, deadline_s: float) -> Lease:
-        budget = Budget("renew lock", deadline_s)
-        request = Request("GET", _LEASE)
-        response = self._transport.send(request, deadline_s=budget.left_s())
-        thing = document(request, response, deadline_s=deadline_s)
-        current = facts.lease(thing)
+        budget = RequestBudget("renew lock", deadline_s)
+        request = KubeRequest("GET", _LEASE)
+        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        resource = parse_response(request, response, deadline_s=deadline_s)
+        current = facts.parse_lease(resource)
         if (current.holder, current.run) != (lease.holder, lease.run):
-            raise _held(current)
-        renewal = {"renewTime": _micro_time(_clock_s(response)), "leaseDurationSeconds": expires_s}
-        spec = {**thing["spec"], **renewal}
-        return self._write_lease({**thing, "spec": spec}, current, budget)
+            raise _make_lock_error(current)
+        renewal = {"renewTime": _format_micro_time(_get_server_time_s(response)), "leaseDurationSeconds": expires_s}
+        spec = {**resource["spec"], **renewal}
+        return self._write_lease({**resource, "spec": spec}, current, budget)
 
     def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
-        budget = Budget("release lock", deadline_s)
-        current, _ = self._lease(budget)
+        budget = RequestBudget("release lock", deadline_s)
+        current, _ = self._fetch_lease(budget)
         if current is None or (current.holder, current.run) != (lease.holder, lease.run):
             return
-        bound = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
+        options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
         try:
-            self._read(Request("DELETE", _LEASE, {}, bound), budget)
+            self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
         except KubeRefused as error:
             # The lease was taken over or removed after the read, so there is nothing to release.
             if error.status not in (CONFLICT, NOT_FOUND):
                 raise
 
-    def _of_run(self, path: str, run: str, budget: Budget) -> list[dict[str, Any]]:
-        return self._list(path, f"{RUN_LABEL}={checked_run(run)}", budget)
+    def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
+        return self._list_items(path, f"{RUN_LABEL}={validate_run_id(run)}", budget)
 
-    def _leftovers(self, run: str, budget: Budget) -> tuple[Leftover, ...]:
-        kinds = (("Job", JOBS), ("Pod", PODS), ("Namespace", NAMESPACES))
-        return tuple(facts.leftover(kind, thing) for kind, path in kinds for thing in self._of_run(path, run, budget))
+    def _list_leftovers(self, run: str, budget: RequestBudget) -> tuple[Leftover, ...]:
+        kinds = (("Job", JOBS_PATH), ("Pod", PODS_PATH), ("Namespace", NAMESPACES_PATH))
+        return tuple(
+            facts.parse_leftover(kind, resource)
+            for kind, path in kinds
+            for resource in self._list_run_objects(path, run, budget)
+        )
 
-    def _delete(self, thing: Leftover, budget: Budget) -> str:
+    def _delete_object(self, resource: Leftover, budget: RequestBudget) -> str:
         """Delete an object and return the error, or "". An object that is gone or replaced is not an error."""
-        options: dict[str, object] = {"preconditions": {"uid": thing.uid}}
+        options: dict[str, object] = {"preconditions": {"uid": resource.uid}}
         options["propagationPolicy"] = "Background"
-        if thing.kind == "Pod":
+        if resource.kind == "Pod":
             options["gracePeriodSeconds"] = 0
-        path = path_of(thing.kind, thing.namespace) + f"/{thing.name}"
+        path = get_kind_path(resource.kind, resource.namespace) + f"/{resource.name}"
         try:
-            self._read(Request("DELETE", path, {}, options), budget)
+            self._request_json(KubeRequest("DELETE", path, {}, options), budget)
         except KubeRefused as error:
             return "" if error.status in (NOT_FOUND, CONFLICT) else str(error)
         except KubeError as error:
             return str(error)
         return ""
 
-    def _create_or_own(self, manifest: Mapping[str, object], budget: Budget) -> dict[str, Any]:
-        request = Request("POST", collection_of(manifest), {}, manifest)
+    def _create_or_adopt(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
+        request = KubeRequest("POST", get_collection_path(manifest), {}, manifest)
         try:
-            return self._read(request, budget)
+            return self._request_json(request, budget)
         except KubeRefused as error:
             if error.status != CONFLICT:
                 raise
             existing = self._read_existing(manifest, budget)
-            if facts.labels(existing).get(RUN_LABEL) != facts.labels(manifest).get(RUN_LABEL):
+            if facts.get_labels(existing).get(RUN_LABEL) != facts.get_labels(manifest).get(RUN_LABEL):
                 raise
             return existing
 
-    def _read_existing(self, manifest: Mapping[str, object], budget: Budget) -> dict[str, Any]:
+    def _read_existing(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
         """Read the existing object. Never raises KubeRefused, which callers take to mean "not created"."""
         try:
-            return self._read(Request("GET", item_of(manifest)), budget)
+            return self._request_json(KubeRequest("GET", get_object_path(manifest)), budget)
         except KubeRefused as error:
-            raise KubeError(f"{budget.what}: the object exists but cannot be read: {error}") from error
+            raise KubeError(f"{budget.operation}: the object exists but cannot be read: {error}") from error
 
-    def _await(self, path: str, ready: Callable[[Mapping[str, Any]], bool], budget: Budget) -> None:
+    def _wait_until_ready(
+        self, path: str, is_ready: Callable[[Mapping[str, Any]], bool], budget: RequestBudget
+    ) -> None:
         while True:
             try:
-                if ready(self._read(Request("GET", path), budget)):
+                if is_ready(self._request_json(KubeRequest("GET", path), budget)):
                     return
             except KubeRefused as error:
                 if error.status != NOT_FOUND:
                     raise
-            if not budget.pause():
-                raise KubeError(f"{budget.what}: {path} not ready in {budget.deadline_s:g} s")
+            if not budget.wait_for_next_poll():
+                raise KubeError(f"{budget.operation}: {path} not ready in {budget.deadline_s:g} s")
 
-    def _lease(self, budget: Budget) -> tuple[Lease | None, float]:
+    def _fetch_lease(self, budget: RequestBudget) -> tuple[Lease | None, float]:
         """Return the lock, if any, and the API server's Unix time."""
-        request = Request("GET", _LEASE)
-        response = self._transport.send(request, deadline_s=budget.left_s())
-        now_s = _clock_s(response)
+        request = KubeRequest("GET", _LEASE)
+        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        now_s = _get_server_time_s(response)
         if response.status == NOT_FOUND:
             return None, now_s
-        return facts.lease(document(request, response, deadline_s=budget.deadline_s)), now_s
+        return facts.parse_lease(parse_response(request, response, deadline_s=budget.deadline_s)), now_s
 
-    def _write_lease(self, wanted: Mapping[str, Any], current: Lease | None, budget: Budget) -> Lease:
+    def _write_lease(self, manifest: Mapping[str, Any], current: Lease | None, budget: RequestBudget) -> Lease:
         """Create the lock, or replace the version that was read. Raises LockHeld if another client wins."""
-        request = Request("POST", _LEASES, {}, wanted)
+        request = KubeRequest("POST", _LEASES, {}, manifest)
         if current is not None:
-            bound = {"uid": current.uid, "resourceVersion": current.version}
-            body = {**wanted, "metadata": {**wanted["metadata"], **bound}}
-            request = Request("PUT", _LEASE, {}, body)
+            preconditions = {"uid": current.uid, "resourceVersion": current.version}
+            body = {**manifest, "metadata": {**manifest["metadata"], **preconditions}}
+            request = KubeRequest("PUT", _LEASE, {}, body)
         try:
-            return facts.lease(self._read(request, budget))
+            return facts.parse_lease(self._request_json(request, budget))
         except KubeRefused as error:
-            winner = self._lease(budget)[0] if error.status == CONFLICT else None
+            winner = self._fetch_lease(budget)[0] if error.status == CONFLICT else None
             if winner is None:
                 raise
-            raise _held(winner) from error
+            raise _make_lock_error(winner) from error
 
 
-def _takeable(lease: Lease, holder: str, run: str, now_s: float) -> bool:
-    ours = (lease.holder, lease.run) == (holder, run)
-    return ours or not lease.holder or lease.expires_unix_s <= now_s
+def _can_acquire(lease: Lease, holder: str, run: str, now_s: float) -> bool:
+    is_ours = (lease.holder, lease.run) == (holder, run)
+    return is_ours or not lease.holder or lease.expires_unix_s <= now_s
 
 
-def _held(lease: Lease) -> LockHeld:
+def _make_lock_error(lease: Lease) -> LockHeld:
     until = "with no expiry"
     if lease.expires_unix_s != float("inf"):
-        until = "until " + _micro_time(lease.expires_unix_s)
-    how = f"; abort it with: {lease.abort_command}" if lease.abort_command else ""
-    who = f"{lease.holder or 'an unknown holder'} for run {lease.run or '(unnamed)'}"
-    return LockHeld(f"the cluster is locked by {who} {until}{how}")
+        until = "until " + _format_micro_time(lease.expires_unix_s)
+    abort_hint = f"; abort it with: {lease.abort_command}" if lease.abort_command else ""
+    holder = f"{lease.holder or 'an unknown holder'} for run {lease.run or '(unnamed)'}"
+    return LockHeld(f"the cluster is locked by {holder} {until}{abort_hint}")
 
 
-def _clock_s(response: Response) -> float:
+def _get_server_time_s(response: KubeResponse) -> float:
     """Return the API server's clock, because operators' clocks can differ by more than a lease duration."""
     return time.time() if response.server_unix_s is None else response.server_unix_s
 
 
-def _micro_time(unix_s: float) -> str:
+def _format_micro_time(unix_s: float) -> str:
     moment = datetime.fromtimestamp(unix_s, UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-def _exists(_: Mapping[str, Any]) -> bool:
+def _is_present(_: Mapping[str, Any]) -> bool:
     return True
 
 
-def _quota_counts(quota: Mapping[str, Any]) -> bool:
+def _is_quota_active(quota: Mapping[str, Any]) -> bool:
     return bool((quota.get("status") or {}).get("hard"))

@@ -5,7 +5,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from stressor.checks.rbac import Need, looked_at, needed, profiled
+from stressor.checks.rbac import (
+    Permission,
+    list_preflight_permissions,
+    list_profiling_permissions,
+    list_run_permissions,
+)
 
 Manifest = Mapping[str, object]
 _API = "rbac.authorization.k8s.io"
@@ -28,7 +33,7 @@ class Extras:
     openshift: bool = False
 
 
-def needs(profile: Profile, extras: Extras) -> tuple[Need, ...]:
+def needs(profile: Profile, extras: Extras) -> tuple[Permission, ...]:
     """List the permissions of a profile.
 
     Each run creates a namespace with a new name and RBAC cannot match name patterns, so a run's namespaced permissions
@@ -36,10 +41,10 @@ def needs(profile: Profile, extras: Extras) -> tuple[Need, ...]:
     """
     sites = {"cluster_quotas": extras.openshift, "ceph": extras.ceph}
     if profile is Profile.READONLY:
-        return looked_at(storage_class=True, **sites)
+        return list_preflight_permissions(storage_class=True, **sites)
     if profile is Profile.PPROF:
-        return profiled()
-    return needed("", storage_class=True, api_load=extras.api_load, calico=True, **sites)
+        return list_profiling_permissions()
+    return list_run_permissions("", storage_class=True, api_load=extras.api_load, calico=True, **sites)
 
 
 def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, ...]:
@@ -59,7 +64,7 @@ def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, .
     )
 
 
-def _role(name: str, place: str, wanted: Sequence[Need], account: Mapping[str, str]) -> Iterator[Manifest]:
+def _role(name: str, place: str, wanted: Sequence[Permission], account: Mapping[str, str]) -> Iterator[Manifest]:
     """Build the Role for `namespace`, or the ClusterRole if it is empty, and its binding."""
     here = [need for need in wanted if need.namespace == place and not _is_covered(need, wanted)]
     if not here:
@@ -81,13 +86,13 @@ def _role(name: str, place: str, wanted: Sequence[Need], account: Mapping[str, s
     }
 
 
-def _is_covered(need: Need, wanted: Sequence[Need]) -> bool:
+def _is_covered(need: Permission, wanted: Sequence[Permission]) -> bool:
     """Return whether a cluster-wide permission for all such objects already includes this one."""
     of_all = replace(need, namespace="", name="")
     return need != of_all and of_all in wanted
 
 
-def _rules(here: Sequence[Need]) -> Iterator[Mapping[str, object]]:
+def _rules(here: Sequence[Permission]) -> Iterator[Mapping[str, object]]:
     """Build one rule per resource, and one more for each named object."""
     verbs = defaultdict(list)
     for need in here:

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from stressor import wire
-from stressor.checks.base import Finding, Level, repeated
-from stressor.core.drift import ClusterFooting
-from stressor.core.nodes import is_node
+from stressor.checks.base import CheckFinding, CheckLevel, select_problems
+from stressor.core.drift import PlannedCluster
+from stressor.core.nodes import is_same_node
 from stressor.core.schedule import step_ends_s
 from stressor.core.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.errors import ExitCode
@@ -25,19 +25,19 @@ from stressor.model import (
     Transport,
 )
 from stressor.report.document import document
-from stressor.report.later import later, levels
+from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.leaders import UNDO, moves
-from stressor.report.limits import limit_text
+from stressor.report.limits import describe_guard_limit
 from stressor.report.lines import RULE, ascii_only, item, number, row
-from stressor.report.podless import own_objects, without_pod
+from stressor.report.podless import list_podless_objects, render_podless_step
 from stressor.report.quorum import rule
 from stressor.workloads import on_host, pods_of, workload
-from stressor.workloads.job import LEASE_NAME, MARK_MOUNT, SCRATCH_MOUNT, job_name
-from stressor.workloads.needs import MIB, PEER, Needs
+from stressor.workloads.job import LEASE_NAME, MARK_MOUNT, SCRATCH_MOUNT, build_job_name
+from stressor.workloads.needs import MIB, PEER, LoadRequirements
 
 
 @dataclass(frozen=True, slots=True)
-class Outlook:
+class PlanPreview:
     """A plan and the results of checking it.
 
     `source` is the file that was read, and `args` are the options needed to run the same plan. `errors` are offline
@@ -48,93 +48,93 @@ class Outlook:
     plan: Plan
     inventory: Inventory
     source: str
-    flaws: tuple[str, ...]
+    errors: tuple[str, ...]
     storage: bool
-    words: tuple[str, ...] = ()
-    findings: tuple[Finding, ...] = ()
-    cluster: ClusterFooting | None = None
+    args: tuple[str, ...] = ()
+    findings: tuple[CheckFinding, ...] = ()
+    cluster: PlannedCluster | None = None
     written_to: str | None = None
     notes: tuple[str, ...] = ()
 
     @property
-    def refused(self) -> bool:
+    def is_refused(self) -> bool:
         """Whether the checks so far would refuse a run of this plan."""
-        return bool(self.flaws) or any(f.level is Level.FAIL for f in self.findings)
+        return bool(self.errors) or any(f.level is CheckLevel.FAIL for f in self.findings)
 
     @property
     def exit_code(self) -> ExitCode:
         """3 when a run of this plan would be refused."""
-        return ExitCode.REFUSED if self.refused else ExitCode.PASS
+        return ExitCode.REFUSED if self.is_refused else ExitCode.PASS
 
     @property
     def next_command(self) -> str:
-        if self.written_to is not None and not self.refused:
+        if self.written_to is not None and not self.is_refused:
             return shlex.join(("stressor", "run", self.written_to))
-        verb = "plan" if self.refused else "run"
-        return shlex.join(("stressor", verb, self.source, *self.words))
+        command = "plan" if self.is_refused else "run"
+        return shlex.join(("stressor", command, self.source, *self.args))
 
 
-def as_json(outlook: Outlook) -> str:
+def render_plan_json(preview: PlanPreview) -> str:
     """Render one JSON object with a trailing newline."""
-    plan = outlook.plan
+    plan = preview.plan
     ends_s = step_ends_s(plan.baseline_s, plan.steps)
     facts = {
-        "flaws": list(outlook.flaws),
-        "notes": list(outlook.notes),
-        "storage_is_compared_by_run": outlook.storage,
-        "api_was_asked": bool(outlook.findings),
-        "findings": [encode(finding) for finding in outlook.findings],
-        "plan_file": outlook.written_to,
-        "objects": list(_objects(outlook)),
-        "node_names_are_of": "inventory" if outlook.cluster is None else "api",
-        "steps": [_step_facts(outlook, s, e) for s, e in zip(plan.steps, ends_s, strict=True)],
-        "guards": [encode(host) for host in _guarded(outlook)],
+        "flaws": list(preview.errors),
+        "notes": list(preview.notes),
+        "storage_is_compared_by_run": preview.storage,
+        "api_was_asked": bool(preview.findings),
+        "findings": [encode(finding) for finding in preview.findings],
+        "plan_file": preview.written_to,
+        "objects": list(_list_objects(preview)),
+        "node_names_are_of": "inventory" if preview.cluster is None else "api",
+        "steps": [_build_step_json(preview, s, e) for s, e in zip(plan.steps, ends_s, strict=True)],
+        "guards": [encode(host) for host in _list_guarded_hosts(preview)],
         "abort_command": "stressor abort",
         "undo_command": "stressor cleanup --run RUN",
         "plan": encode(plan),
     }
-    verdict = "refused" if outlook.refused else "pass"
-    return document(verdict, outlook.exit_code, outlook.next_command, facts)
+    verdict = "refused" if preview.is_refused else "pass"
+    return document(verdict, preview.exit_code, preview.next_command, facts)
 
 
-def as_text(outlook: Outlook) -> str:
+def render_plan_text(preview: PlanPreview) -> str:
     """Render the plan for a terminal, with the verdict and next command last."""
-    return "\n".join(_lines(outlook)) + "\n"
+    return "\n".join(_render_lines(preview)) + "\n"
 
 
-def _lines(outlook: Outlook) -> Iterator[str]:
-    plan = outlook.plan
-    yield from row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({outlook.source})")
+def _render_lines(preview: PlanPreview) -> Iterator[str]:
+    plan = preview.plan
+    yield from row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.source})")
     yield from row("image", plan.image)
     yield from row("guarded", ", ".join(plan.guarded))
     yield from row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
     for step, end_s in zip(plan.steps, step_ends_s(plan.baseline_s, plan.steps), strict=True):
-        first = next(one for one in plan.steps if replace(one, index=step.index) == step)
+        first = next(other for other in plan.steps if replace(other, index=step.index) == step)
         if first is step:
             yield ""
-            yield from _step(outlook, step, end_s)
+            yield from _render_step(preview, step, end_s)
         else:
-            yield from row("STEP", f"{step.index} same as step {first.index}; ends by {_span(end_s)}")
-    for text in levels(plan):
+            yield from row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
+    for text in describe_soak_levels(plan):
         yield from row("LEVEL", text)
-    for text in later(plan):
+    for text in describe_deferred_phases(plan):
         yield from row("LATER", text)
     yield ""
     if plan.members:
         yield from row("LEADER", moves(plan))
         yield ""
-    yield from _guards(outlook)
+    yield from _render_guards(preview)
     yield ""
     yield from row("OBJECTS", "in the cluster; RUN is the ID assigned when the run starts")
-    for thing in _objects(outlook):
-        yield from item(thing)
-    if outlook.cluster is None:
+    for description in _list_objects(preview):
+        yield from item(description)
+    if preview.cluster is None:
         # A Job's name ends with a hash of the node's hostname label.
         yield from item("(Job names assume that node names match the inventory)")
     yield ""
     yield from row(
         "END",
-        f"all load ({_steps(len(plan.steps))}) ends at most {_span(plan.deadline_s)} "
+        f"all load ({_format_step_count(len(plan.steps))}) ends at most {_format_duration(plan.deadline_s)} "
         "after the start; guards and host timers enforce this even if everything else fails",
     )
     yield from row("STOP", "stressor abort   (from any terminal; does not need the API)")
@@ -142,46 +142,46 @@ def _lines(outlook: Outlook) -> Iterator[str]:
     yield from item("/run/stressor/RUN and the host timer)", 10)
     if plan.members:
         yield from item(UNDO, 10)
-    for left in _not_undone(outlook):
-        yield from item(left, 10)
+    for warning in _list_cleanup_gaps(preview):
+        yield from item(warning, 10)
     yield from row("RECOVER", rule(plan.recover_s))
-    if outlook.storage:
+    if preview.storage:
         yield from row("STORAGE", "the run first checks whether the load shares storage with etcd")
-    yield from _verdict(outlook)
+    yield from _render_verdict(preview)
 
 
-def _steps(count: int) -> str:
+def _format_step_count(count: int) -> str:
     return "1 step" if count == 1 else f"{count} steps"
 
 
-def _verdict(outlook: Outlook) -> Iterator[str]:
+def _render_verdict(preview: PlanPreview) -> Iterator[str]:
     yield RULE
-    for note in outlook.notes:
+    for note in preview.notes:
         yield from row("NOTE", note)
-    for finding in repeated(outlook.findings):
-        where = f"{finding.host}: " if finding.host else ""
-        yield from row(finding.level.upper(), f"{where}{finding.check}: {finding.text}")
+    for finding in select_problems(preview.findings):
+        prefix = f"{finding.host}: " if finding.host else ""
+        yield from row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
         yield from item(f"-> {finding.remedy}", 10)
-    for flaw in outlook.flaws:
-        yield from row("REFUSED", flaw)
-    if outlook.refused and not outlook.flaws:
+    for error in preview.errors:
+        yield from row("REFUSED", error)
+    if preview.is_refused and not preview.errors:
         yield from row("REFUSED", "the plan failed its checks against the API")
-    if outlook.written_to is not None:
-        yield from row("WRITTEN", outlook.written_to)
-    if not outlook.refused and outlook.findings:
+    if preview.written_to is not None:
+        yield from row("WRITTEN", preview.written_to)
+    if not preview.is_refused and preview.findings:
         yield from row("PLANNED", "nothing was started; the API was read, no host was contacted")
-    elif not outlook.refused:
+    elif not preview.is_refused:
         yield from row("PLANNED", "nothing was started; no host or API was contacted")
     # Not wrapped, so that it can be copied.
-    yield ascii_only(f"{'NEXT':<9} {outlook.next_command}")
+    yield ascii_only(f"{'NEXT':<9} {preview.next_command}")
 
 
-def _step(outlook: Outlook, step: Step, end_s: float) -> Iterator[str]:
+def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str]:
     kind = workload(step.kind)
     needs = kind.needs(step.params)
     yield from row("STEP", f"{step.index} {step.phase}: {step.kind} on {', '.join(step.nodes)}")
-    if step.phase in outlook.plan.needs:
-        needed = ", ".join(outlook.plan.needs[step.phase])
+    if step.phase in preview.plan.needs:
+        needed = ", ".join(preview.plan.needs[step.phase])
         yield from item(f"skipped unless the load of {needed} was sustained")
     if step.leader:
         yield from item(f"etcd leadership is moved to {step.leader} first")
@@ -193,12 +193,12 @@ def _step(outlook: Outlook, step: Step, end_s: float) -> Iterator[str]:
         f"duration: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold, "
         f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
     )
-    yield from item(f"worst case: load ends {_span(end_s)} after the run starts")
-    yield from without_pod(step) if needs.on_host else _pod(needs, kind.touches_storage)
+    yield from item(f"worst case: load ends {_format_duration(end_s)} after the run starts")
+    yield from render_podless_step(step) if needs.on_host else _render_pod(needs, kind.touches_storage)
     if not needs.on_host:
         yield from _render_tolerations(step)
     for gate in step.gates:
-        yield from item(f"{gate.action}: {_gate(gate)} at {_sources(outlook.plan, gate)}")
+        yield from item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
 
 
 def _render_tolerations(step: Step) -> Iterator[str]:
@@ -209,38 +209,38 @@ def _render_tolerations(step: Step) -> Iterator[str]:
         yield from item(f"tolerates on {', '.join(step.control_plane_nodes)}, if set: {keys}")
 
 
-def _pod(needs: Needs, touches_storage: bool) -> Iterator[str]:
+def _render_pod(needs: LoadRequirements, touches_storage: bool) -> Iterator[str]:
     if needs.pods > 1:
         yield from item(f"pods: {needs.pods} at once on each node")
-    yield from item(f"each pod: {_ceiling(needs)}")
-    yield from item(f"requests: {_request(needs)}; kept low so that other pods win under contention")
-    yield from item(f"I/O: {_io(needs, touches_storage)}")
-    yield from item(f"privilege: {_privilege(needs)}")
-    yield from item(f"volumes: {_volumes(needs)}")
+    yield from item(f"each pod: {_format_limits(needs)}")
+    yield from item(f"requests: {_format_requests(needs)}; kept low so that other pods win under contention")
+    yield from item(f"I/O: {_format_io(needs, touches_storage)}")
+    yield from item(f"privilege: {_format_privileges(needs)}")
+    yield from item(f"volumes: {_format_volumes(needs)}")
 
 
-def _ceiling(needs: Needs) -> str:
+def _format_limits(needs: LoadRequirements) -> str:
     return (
-        f"at most {format_number(needs.cpu_limit_cores)} CPU, {_mib(needs.memory_limit_bytes)} "
-        f"of memory, {_mib(needs.scratch_bytes)} of scratch"
+        f"at most {format_number(needs.cpu_limit_cores)} CPU, {_format_mib(needs.memory_limit_bytes)} "
+        f"of memory, {_format_mib(needs.scratch_bytes)} of scratch"
     )
 
 
-def _request(needs: Needs) -> str:
-    return f"{format_number(needs.cpu_request_cores)} CPU, {_mib(needs.memory_request_bytes)} of memory"
+def _format_requests(needs: LoadRequirements) -> str:
+    return f"{format_number(needs.cpu_request_cores)} CPU, {_format_mib(needs.memory_request_bytes)} of memory"
 
 
-def _io(needs: Needs, touches_storage: bool) -> str:
+def _format_io(needs: LoadRequirements, touches_storage: bool) -> str:
     if not touches_storage:
         return "no disk load"
     rate = needs.ios_per_s
     speed = "unlimited rate" if rate is None else f"at most {rate} per second"
-    kept = needs.host_path_bytes if needs.host_path else needs.scratch_bytes
-    kept = needs.claim_file_bytes if needs.storage_class else kept
-    return f"{speed}, repeatedly on the same {_mib(kept)}"
+    size_bytes = needs.host_path_bytes if needs.host_path else needs.scratch_bytes
+    size_bytes = needs.claim_file_bytes if needs.storage_class else size_bytes
+    return f"{speed}, repeatedly on the same {_format_mib(size_bytes)}"
 
 
-def _privilege(needs: Needs) -> str:
+def _format_privileges(needs: LoadRequirements) -> str:
     path = "no hostPath" if needs.host_path is None else f"hostPath {needs.host_path}"
     network = "host network" if needs.host_network else "no host network"
     return (
@@ -249,31 +249,31 @@ def _privilege(needs: Needs) -> str:
     )
 
 
-def _volumes(needs: Needs) -> str:
-    mark = f"emptyDir stressor-RUN of {_mib(needs.scratch_bytes)} at {MARK_MOUNT}"
+def _format_volumes(needs: LoadRequirements) -> str:
+    marker = f"emptyDir stressor-RUN of {_format_mib(needs.scratch_bytes)} at {MARK_MOUNT}"
     if needs.storage_class is not None:
-        claim = f"a volume of {_mib(needs.claim_bytes)} of StorageClass {needs.storage_class}"
-        return f"{mark}; {claim} at {SCRATCH_MOUNT}, deleted with its pod"
+        claim = f"a volume of {_format_mib(needs.claim_bytes)} of StorageClass {needs.storage_class}"
+        return f"{marker}; {claim} at {SCRATCH_MOUNT}, deleted with its pod"
     if needs.host_path is None:
-        return mark
-    kept = f"at most {_mib(needs.host_path_bytes)} in files stressor-RUN.*"
-    return f"{mark}; hostPath {needs.host_path} at {SCRATCH_MOUNT}, {kept}"
+        return marker
+    usage = f"at most {_format_mib(needs.host_path_bytes)} in files stressor-RUN.*"
+    return f"{marker}; hostPath {needs.host_path} at {SCRATCH_MOUNT}, {usage}"
 
 
-def _gate(gate: Gate) -> str:
+def _format_gate(gate: Gate) -> str:
     sign = ">" if gate.comparison is Comparison.ABOVE else "<"
-    held = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
+    hold = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
     window = f" within {format_number(gate.window_s)} s" if gate.window_s else ""
-    return f"{gate.signal} {sign} {number(gate.limit)}{held}{window}"
+    return f"{gate.signal} {sign} {number(gate.limit)}{hold}{window}"
 
 
-def _sources(plan: Plan, gate: Gate) -> str:
+def _format_sources(plan: Plan, gate: Gate) -> str:
     return ", ".join(plan.sources.get(gate.signal, ())) or "no host"
 
 
 @wire.names("name login roles load signals")
 @dataclass(frozen=True, slots=True)
-class _Guarded:
+class _GuardedHost:
     """A host that gets a guard. `load`: it runs load. `signals`: what it must report."""
 
     name: str
@@ -283,114 +283,116 @@ class _Guarded:
     signals: tuple[str, ...]
 
 
-def _guarded(outlook: Outlook) -> Iterator[_Guarded]:
-    plan = outlook.plan
-    for host in outlook.inventory.hosts:
+def _list_guarded_hosts(preview: PlanPreview) -> Iterator[_GuardedHost]:
+    plan = preview.plan
+    for host in preview.inventory.hosts:
         if host.name in plan.guarded:
-            yield _Guarded(
+            yield _GuardedHost(
                 name=host.name,
-                login=_login(host),
+                login=_format_routes(host),
                 roles=tuple(sorted(host.roles)),
                 load=any(host.name in step.nodes for step in plan.steps),
                 signals=tuple(s for s, hosts in plan.sources.items() if host.name in hosts),
             )
 
 
-def _login(host: Host) -> str:
+def _format_routes(host: Host) -> str:
     """Describe the host's routes in the order in which they are tried."""
     if host.transport is Transport.LOCAL:
         return "this machine"
-    ways = ", ".join(f"{r.user}@{r.address}:{r.port}" for r in host.routes)
-    return f"{ways}, {host.transport}{', sudo' if host.become else ''}"
+    routes = ", ".join(f"{r.user}@{r.address}:{r.port}" for r in host.routes)
+    return f"{routes}, {host.transport}{', sudo' if host.become else ''}"
 
 
-def _guards(outlook: Outlook) -> Iterator[str]:
+def _render_guards(preview: PlanPreview) -> Iterator[str]:
     yield from row(
         "GUARDS",
         "one on each host below, armed before any load. A guard kills the load if its connection closes, "
-        f"after {format_number(outlook.plan.beat_timeout_s)} s without a heartbeat, at the worst-case end, "
+        f"after {format_number(preview.plan.beat_timeout_s)} s without a heartbeat, at the worst-case end, "
         "or if another process aborts the run",
     )
-    for limit in outlook.plan.limits:
-        yield from item(limit_text(limit))
-    if outlook.plan.limits:
+    for limit in preview.plan.limits:
+        yield from item(describe_guard_limit(limit))
+    if preview.plan.limits:
         yield from item("each limit applies only if the host exposes its signal; preflight lists them")
-    for host in _guarded(outlook):
+    for host in _list_guarded_hosts(preview):
         roles = ", ".join((*host.roles, "runs load")) if host.load else ", ".join(host.roles)
         yield from item(f"{host.name} ({host.login}): {roles}")
         yield from item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
-        if reason := outlook.inventory.host(host.name).no_etcd_reason:
+        if reason := preview.inventory.host(host.name).no_etcd_reason:
             yield from item(f"no etcd, which preflight verifies: {reason}", 6)
 
 
-def _objects(outlook: Outlook) -> Iterator[str]:
+def _list_objects(preview: PlanPreview) -> Iterator[str]:
     """List the objects that the run creates. RUN is a placeholder for the run ID."""
-    plan = outlook.plan
+    plan = preview.plan
     needs = ((step.phase, workload(step.kind).needs(step.params)) for step in plan.steps)
-    hosted = dict.fromkeys(f"the {need.of_host} of {phase}" for phase, need in needs if need.of_host)
-    level = f"privileged, for {', '.join(hosted)}" if hosted else "restricted"
-    in_pods = tuple(step for step in plan.steps if not on_host(step))
-    jobs, pods = sum(len(step.nodes) for step in in_pods), pods_of(in_pods)
+    privileged_reasons = dict.fromkeys(
+        f"the {need.privileged_feature} of {phase}" for phase, need in needs if need.privileged_feature
+    )
+    level = f"privileged, for {', '.join(privileged_reasons)}" if privileged_reasons else "restricted"
+    pod_steps = tuple(step for step in plan.steps if not on_host(step))
+    jobs, pods = sum(len(step.nodes) for step in pod_steps), pods_of(pod_steps)
     yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
     yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one per step and node, never restarted"
-    for step in in_pods:
+    for step in pod_steps:
         for node in step.nodes:
-            yield f"Job stressor-RUN/{_job(outlook, step, node)}: step {step.index} on {node}"
-    yield from own_objects(plan.steps)
+            yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}"
+    yield from list_podless_objects(plan.steps)
     yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
 
 
-def _job(outlook: Outlook, step: Step, node: str) -> str:
-    name = job_name("r", step.index, _hostname(outlook, node))
+def _format_job_name(preview: PlanPreview, step: Step, node: str) -> str:
+    name = build_job_name("r", step.index, _find_hostname(preview, node))
     return f"stressor-RUN-{name.removeprefix('stressor-r-')}"
 
 
-def _hostname(outlook: Outlook, name: str) -> str:
+def _find_hostname(preview: PlanPreview, name: str) -> str:
     """Return the node's hostname label if the API was queried, or else its inventory name."""
-    nodes = outlook.cluster.nodes if outlook.cluster else ()
-    host = outlook.inventory.host(name)
-    own = (n.hostname for n in nodes if is_node(host, n.name, n.addresses))
-    return next(own, name)
+    nodes = preview.cluster.nodes if preview.cluster else ()
+    host = preview.inventory.host(name)
+    hostnames = (n.hostname for n in nodes if is_same_node(host, n.name, n.addresses))
+    return next(hostnames, name)
 
 
-def _not_undone(outlook: Outlook) -> Iterator[str]:
+def _list_cleanup_gaps(preview: PlanPreview) -> Iterator[str]:
     """Warn about files of a killed fio that cleanup misses, because it only searches the inventory's scratch_dir."""
-    seen: dict[str, list[str]] = {}
-    for step in outlook.plan.steps:
+    nodes_by_path: dict[str, list[str]] = {}
+    for step in preview.plan.steps:
         path = workload(step.kind).needs(step.params).host_path
         for node in step.nodes if path else ():
-            if outlook.inventory.host(node).scratch_dir != path:
-                seen.setdefault(str(path), []).append(node)
-    for path, nodes in seen.items():
-        where = ", ".join(dict.fromkeys(nodes))
+            if preview.inventory.host(node).scratch_dir != path:
+                nodes_by_path.setdefault(str(path), []).append(node)
+    for path, nodes in nodes_by_path.items():
+        node_names = ", ".join(dict.fromkeys(nodes))
         yield (
-            f"a kill leaves stressor-RUN.* files in {path} on {where}; to have cleanup remove them, "
+            f"a kill leaves stressor-RUN.* files in {path} on {node_names}; to have cleanup remove them, "
             f"set scratch_dir: {path} in the inventory"
         )
 
 
-def _step_facts(outlook: Outlook, step: Step, end_s: float) -> dict[str, object]:
+def _build_step_json(preview: PlanPreview, step: Step, end_s: float) -> dict[str, object]:
     kind = workload(step.kind)
     needs = kind.needs(step.params)
     return {
         "step": step.index,
         "phase": step.phase,
         "pods": pods_of((step,)),
-        "jobs": [] if needs.on_host else [_job(outlook, step, node) for node in step.nodes],
+        "jobs": [] if needs.on_host else [_format_job_name(preview, step, node) for node in step.nodes],
         "gone_by_s": end_s,
         "touches_storage": kind.touches_storage,
         "pod": encode(needs),
         "tolerations": {node: encode(list_tolerations(step, node)) for node in step.nodes if not needs.on_host},
-        "security_level": "privileged" if needs.of_host else "restricted",
+        "security_level": "privileged" if needs.privileged_feature else "restricted",
     }
 
 
-def _mib(size_bytes: int) -> str:
+def _format_mib(size_bytes: int) -> str:
     return f"{math.ceil(size_bytes / MIB)} MiB"
 
 
-def _span(span_s: float) -> str:
+def _format_duration(span_s: float) -> str:
     """Format seconds, adding minutes and hours for long durations."""
     if span_s < 120:
         return f"{format_number(span_s)} s"

@@ -7,23 +7,23 @@ from stressor.report.lines import item
 from stressor.workloads import api
 
 
-def without_pod(step: Step) -> Iterator[str]:
+def render_podless_step(step: Step) -> Iterator[str]:
     """Render a step that has no pod: a program on a host, or requests sent by stressor itself."""
-    for text in _requests(step) if asks_api_servers(step) else _on_host(step):
+    for text in _describe_api_load(step) if asks_api_servers(step) else _describe_etcd_load(step):
         yield from item(text)
 
 
-def own_objects(steps: Iterable[Step]) -> Iterator[str]:
+def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:
     """List the objects that API load creates in the run's namespace."""
     for step in filter(asks_api_servers, steps):
-        yield f"up to {_objects(step)} ConfigMaps in it, each created and deleted repeatedly"
+        yield f"up to {_count_config_maps(step)} ConfigMaps in it, each created and deleted repeatedly"
 
 
-def _objects(step: Step) -> int:
+def _count_config_maps(step: Step) -> int:
     return len(step.nodes) * api.clients(step.params)
 
 
-def _on_host(step: Step) -> Iterator[str]:
+def _describe_etcd_load(step: Step) -> Iterator[str]:
     if by_gateway(step.params):
         yield (
             f"no pod: stressor writes to etcd's JSON gateway over SSH, {rate_per_s(step.params)} times per "
@@ -37,7 +37,7 @@ def _on_host(step: Step) -> Iterator[str]:
         yield "after the run: etcd is compacted, and each member is defragmented, which pauses it"
 
 
-def _requests(step: Step) -> Iterator[str]:
+def _describe_api_load(step: Step) -> Iterator[str]:
     rate, clients = rate_per_s(step.params), api.clients(step.params)
     yield (f"sends {rate} requests/s to each of these API servers, {total(step)} in total: {api.shares(step.params)}")
     yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
@@ -47,6 +47,6 @@ def _requests(step: Step) -> Iterator[str]:
     )
     yield f"limit: {clients} concurrent requests per server, {api.REQUEST_S:g} s timeout each"
     yield (
-        f"writes: at most {_objects(step)} ConfigMaps of {api.OBJECT_BYTES} bytes at a time, in "
+        f"writes: at most {_count_config_maps(step)} ConfigMaps of {api.OBJECT_BYTES} bytes at a time, in "
         "the run's namespace; they are deleted with it"
     )

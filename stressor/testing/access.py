@@ -3,19 +3,19 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from stressor.kube.base import AccessQuestion
-from stressor.kube.transport import Request
+from stressor.kube.base import AccessQuery
+from stressor.kube.transport import KubeRequest
 
 _VERBS = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 
 
-def question_of(request: Request) -> AccessQuestion | None:
+def question_of(request: KubeRequest) -> AccessQuery | None:
     """Return the access that `request` needs, or None for public paths (/apis, /readyz).
 
     A Namespace object counts as inside itself (apiserver/pkg/endpoints/request).
     """
     if request.path == "/metrics":
-        return AccessQuestion("get", request.path)
+        return AccessQuery("get", request.path)
     parts = request.path.strip("/").split("/")
     if parts[:1] == ["api"] and len(parts) > 2:
         group, rest = "", parts[2:]
@@ -29,16 +29,16 @@ def question_of(request: Request) -> AccessQuestion | None:
     resource, name, subresource = (*rest, "", "")[:3]
     read = "watch" if request.query.get("watch") else "list"
     verb = _VERBS.get(request.method) or ("get" if name else read)
-    return AccessQuestion(verb, resource, group, subresource, namespace, name)
+    return AccessQuery(verb, resource, group, subresource, namespace, name)
 
 
-def reviewed(review: Mapping[str, Any], may: Callable[[AccessQuestion], bool | None]) -> dict[str, Any]:
+def reviewed(review: Mapping[str, Any], may: Callable[[AccessQuery], bool | None]) -> dict[str, Any]:
     """Fill in the status of a SelfSubjectAccessReview. `is_allowed` returns None for an authorizer error."""
     path = review["spec"].get("nonResourceAttributes")
     if path is None:
-        question = AccessQuestion(**review["spec"]["resourceAttributes"])
+        question = AccessQuery(**review["spec"]["resourceAttributes"])
     else:
-        question = AccessQuestion(path["verb"], path["path"])
+        question = AccessQuery(path["verb"], path["path"])
     allowed = may(question)
     status: dict[str, Any] = {"allowed": bool(allowed)}
     if allowed is None:

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuestion
-from stressor.kube.transport import Request, Response
+from stressor.kube.base import AccessQuery
+from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
 from stressor.testing.access import question_of, reviewed
 
@@ -33,7 +33,7 @@ class Fault:
     times: int = 1
     lands: bool = False
 
-    def matches(self, request: Request) -> bool:
+    def matches(self, request: KubeRequest) -> bool:
         spared = self.lands and "dryRun" in request.query
         return self.method == request.method and self.path in request.path and not spared
 
@@ -48,7 +48,7 @@ class MemoryApi:
 
     def __init__(self, unix_s: float = 1_800_000_000.0) -> None:
         self.unix_s = unix_s
-        self.requests: list[Request] = []
+        self.requests: list[KubeRequest] = []
         self.objects: dict[str, Object] = {}
         self.logs: dict[tuple[str, str], bytes] = {}
         self.kept: set[str] = set()
@@ -126,11 +126,11 @@ class MemoryApi:
             counted = {"failed": 1} if exit_code else {"succeeded": 1}
             job["status"] = {"active": 0, **counted, "conditions": [condition]}
 
-    def send(self, request: Request, *, deadline_s: float) -> Response:
+    def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
         with self._lock:
             return self._send(request, deadline_s)
 
-    def _send(self, request: Request, deadline_s: float) -> Response:
+    def _send(self, request: KubeRequest, deadline_s: float) -> KubeResponse:
         self.requests.append(request)
         fault = self._next_fault(request)
         if fault is None:
@@ -141,7 +141,7 @@ class MemoryApi:
             raise KubeError(f"{request}: no answer within {deadline_s:g} s")
         return self._response(fault.status, _status(fault.status, "scripted"))
 
-    def _next_fault(self, request: Request) -> Fault | None:
+    def _next_fault(self, request: KubeRequest) -> Fault | None:
         for index, fault in enumerate(self._faults):
             if fault.matches(request):
                 left = fault.times - 1
@@ -150,17 +150,17 @@ class MemoryApi:
                 return fault
         return None
 
-    def _response(self, status: int, body: Object) -> Response:
-        return Response(status, json.dumps(body).encode(), self.unix_s)
+    def _response(self, status: int, body: Object) -> KubeResponse:
+        return KubeResponse(status, json.dumps(body).encode(), self.unix_s)
 
-    def _answer(self, request: Request) -> Response:
+    def _answer(self, request: KubeRequest) -> KubeResponse:
         question = question_of(request)
         if question is not None and self._may(question) is not True:
             return self._response(403, _status(403, f"forbidden: {question}"))
         text = {"log": self._log, "cadvisor": self._cadvisor}.get(request.path.split("/")[-1])
         if text is not None:
             return text(request)
-        methods: dict[str, Callable[[Request], tuple[int, Object]]] = {
+        methods: dict[str, Callable[[KubeRequest], tuple[int, Object]]] = {
             "GET": self._get,
             "POST": self._post,
             "PUT": self._put,
@@ -170,28 +170,28 @@ class MemoryApi:
         status, body = methods[request.method](request)
         posted = request.method == "POST" and status == 201
         told = self.warnings.get(body.get("kind", ""), ()) if posted else ()
-        return Response(status, json.dumps(body).encode(), self.unix_s, told)
+        return KubeResponse(status, json.dumps(body).encode(), self.unix_s, told)
 
-    def _may(self, question: AccessQuestion) -> bool | None:
+    def _may(self, question: AccessQuery) -> bool | None:
         """Return None if the authorizer fails."""
         resource = "/".join(filter(None, (question.resource, question.subresource)))
         if (question.verb, resource) in self.unsure:
             return None
         return (question.verb, resource) not in self.denied
 
-    def _log(self, request: Request) -> Response:
+    def _log(self, request: KubeRequest) -> KubeResponse:
         parts = request.path.split("/")
         text = self.logs.get((parts[4], parts[6]))
         if text is None:
             return self._response(404, _status(404, "no such pod"))
-        return Response(200, text[: int(request.query["limitBytes"])], self.unix_s)
+        return KubeResponse(200, text[: int(request.query["limitBytes"])], self.unix_s)
 
-    def _cadvisor(self, request: Request) -> Response:
+    def _cadvisor(self, request: KubeRequest) -> KubeResponse:
         page = self.cadvisor.get(request.path.split("/")[4])
         silent = self._response(503, _status(503, "error trying to reach service"))
-        return silent if page is None else Response(200, page, self.unix_s)
+        return silent if page is None else KubeResponse(200, page, self.unix_s)
 
-    def _get(self, request: Request) -> tuple[int, Object]:
+    def _get(self, request: KubeRequest) -> tuple[int, Object]:
         if request.path in self.objects:
             return 200, self.objects[request.path]
         if request.path == "/apis":
@@ -210,7 +210,7 @@ class MemoryApi:
         following = {"continue": str(end)} if end < len(found) else {}
         return 200, {"kind": "List", "metadata": following, "items": found[start:end]}
 
-    def _post(self, request: Request) -> tuple[int, Object]:
+    def _post(self, request: KubeRequest) -> tuple[int, Object]:
         body: Object = json.loads(json.dumps(request.body))
         if body["kind"] == "SelfSubjectAccessReview":
             return 201, reviewed(body, self._may)
@@ -226,7 +226,7 @@ class MemoryApi:
             return 201, body
         return 201, self._add(request.path, body)
 
-    def _put(self, request: Request) -> tuple[int, Object]:
+    def _put(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)
         if current is None:
             return 404, _status(404, "not found")
@@ -240,7 +240,7 @@ class MemoryApi:
         self.objects[request.path] = body
         return 200, body
 
-    def _patch(self, request: Request) -> tuple[int, Object]:
+    def _patch(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)
         body: Mapping[str, Any] = request.body or {}
         if current is None:
@@ -254,7 +254,7 @@ class MemoryApi:
             current["status"] = {"conditions": [{"type": "Suspended", "status": "True"}]}
         return 200, current
 
-    def _delete(self, request: Request) -> tuple[int, Object]:
+    def _delete(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)
         if current is None:
             return 404, _status(404, "not found")
@@ -364,7 +364,7 @@ def _is_collection(path: str) -> bool:
     return len(inside) == 1
 
 
-def _selected(thing: Object, request: Request) -> bool:
+def _selected(thing: Object, request: KubeRequest) -> bool:
     """Match label selectors (`key`, `key=value`) and field selectors (`path=value`, `path!=value`)."""
     labels = thing["metadata"].get("labels", {})
     key, equals, value = request.query.get("labelSelector", "").partition("=")

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from stressor.core.api_load import KIND as _KIND
 from stressor.core.api_load import RATE_PER_S, cycle
 from stressor.model import ApiVerb, Gate, LoadResult, ParamValue, Step, Verdict
-from stressor.workloads.job import RUN_LABEL, STEP_LABEL, checked_run, job_name
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import RUN_LABEL, STEP_LABEL, build_job_name, validate_run_id
+from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import Check, between, complaints, ratio, whole
 
 KIND = _KIND
@@ -33,7 +33,7 @@ _CHECKS: Mapping[str, Check] = {
 }
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     found = tuple(text for _, text in complaints(params, _CHECKS))
     if not found and sum(_shares(params)) > 1.0:
@@ -46,9 +46,9 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require no pod and no program on a node."""
-    return Needs(on_host=True, from_here=True)
+    return LoadRequirements(on_host=True, from_here=True)
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
@@ -79,12 +79,12 @@ def shares(params: Mapping[str, ParamValue]) -> str:
 
 def config_map(run: str, namespace: str, step: Step, node: str, client: int) -> dict[str, object]:
     """Build the one object that a client repeatedly creates and deletes, which bounds leftovers to one per client."""
-    labels = {RUN_LABEL: checked_run(run), STEP_LABEL: str(step.index)}
+    labels = {RUN_LABEL: validate_run_id(run), STEP_LABEL: str(step.index)}
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {
-            "name": f"{job_name(run, step.index, node)}-{client}",
+            "name": f"{build_job_name(run, step.index, node)}-{client}",
             "namespace": namespace,
             "labels": {"app.kubernetes.io/name": "stressor", **labels},
         },

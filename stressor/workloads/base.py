@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from stressor.model import Gate, LoadResult, ParamValue
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 
 
 class Workload(Protocol):
@@ -28,7 +28,7 @@ class Workload(Protocol):
         """Whether it writes to storage on purpose, so that storage isolation must be proven."""
         ...
 
-    def mistakes(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    def validate_params(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
         """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
         ...
 
@@ -36,7 +36,7 @@ class Workload(Protocol):
         """Return the gates that this kind adds to the safety gates."""
         ...
 
-    def needs(self, params: Mapping[str, ParamValue]) -> Needs:
+    def needs(self, params: Mapping[str, ParamValue]) -> LoadRequirements:
         """Return the resources that the load needs."""
         ...
 

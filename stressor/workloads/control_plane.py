@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from stressor.core.write_capacity import ETCDCTL, GATEWAY, LOADS, by_gateway, load_of
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import Check, complaints, one_of, yes_or_no
 
 KIND = "control_plane"
@@ -49,7 +49,7 @@ _OWN_LOADS = ("s", "m")
 """Each gateway client is a thread of the process that must be able to stop the run in time."""
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     found = tuple(text for _, text in complaints(params, _CHECKS))
     if not found and by_gateway(params) and load_of(params) not in _OWN_LOADS:
@@ -62,9 +62,9 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require no pod."""
-    return Needs(on_host=True, from_here=by_gateway(params))
+    return LoadRequirements(on_host=True, from_here=by_gateway(params))
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:

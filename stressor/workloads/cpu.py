@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.output import describe_overrun
 from stressor.workloads.params import Check, between, complaints, ratio, whole
 
@@ -19,7 +19,7 @@ CHECKS: Mapping[str, Check] = {
 }
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, CHECKS))
 
@@ -29,10 +29,10 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Allow one core per worker, so that the limit never throttles the load."""
     workers = whole({**DEFAULTS, **params}["workers"])
-    return Needs(cpu_limit_cores=float(workers))
+    return LoadRequirements(cpu_limit_cores=float(workers))
 
 
 def shared(params: Mapping[str, ParamValue], nodes: int) -> Mapping[str, ParamValue]:

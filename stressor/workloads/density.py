@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.quantity import quantity
-from stressor.workloads.needs import MIB, Needs
+from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.params import Check, between, complaints, size_bytes, whole, yes_or_no
 
 KIND = "density"
@@ -50,7 +50,7 @@ _CHECKS: Mapping[str, Check] = {
 }
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, _CHECKS))
 
@@ -60,11 +60,11 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Return the configured requests. Actual usage is negligible."""
     merged = {**DEFAULTS, **params}
     cpu_cores, memory_bytes = _cores(merged["cpu_request"]), size_bytes(merged["memory_request"])
-    return Needs(
+    return LoadRequirements(
         cpu_limit_cores=max(cpu_cores, _LEAST_CPU_CORES),
         cpu_request_cores=cpu_cores,
         memory_limit_bytes=max(memory_bytes, _LEAST_MEMORY_BYTES),

@@ -16,7 +16,7 @@ from stressor.core.etcd_disk import PROBE_MOST_PER_S
 from stressor.model import Comparison, Gate, GateAction, LoadResult, ParamValue
 from stressor.workloads import fio
 from stressor.workloads.job import MARK_MOUNT, SCRATCH_MOUNT
-from stressor.workloads.needs import MIB, Needs
+from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.params import Check, between, complaints, one_of, size_bytes, whole
 
 
@@ -79,7 +79,7 @@ CHECKS: Mapping[str, Check] = {
 }
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     found = dict(complaints(params, CHECKS))
     merged = {**DEFAULTS, **params}
@@ -127,7 +127,7 @@ def default_gates() -> tuple[Gate, ...]:
     return (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=warn),)
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require space for every job's file, in an emptyDir, the host path or a volume of the StorageClass."""
     merged = {**DEFAULTS, **params}
     host_path, jobs = merged.get("host_path"), whole(merged["jobs"])
@@ -136,15 +136,15 @@ def needs(params: Mapping[str, ParamValue]) -> Needs:
     rate = _rate(merged)
     ios_per_s = None if rate is None else rate * jobs
     if "storage_class" in merged:
-        return Needs(
+        return LoadRequirements(
             storage_class=str(merged["storage_class"]),
             claim_bytes=_claim_bytes(file_bytes),
             claim_file_bytes=file_bytes,
             ios_per_s=ios_per_s,
         )
     if host_path is None:
-        return Needs(scratch_bytes=file_bytes + 16 * MIB, ios_per_s=ios_per_s)
-    return Needs(host_path=str(host_path), host_path_bytes=file_bytes, ios_per_s=ios_per_s)
+        return LoadRequirements(scratch_bytes=file_bytes + 16 * MIB, ios_per_s=ios_per_s)
+    return LoadRequirements(host_path=str(host_path), host_path_bytes=file_bytes, ios_per_s=ios_per_s)
 
 
 def _claim_bytes(file_bytes: int) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from stressor.core.pulses import Arm
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import disk, fio
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import Check, between, complaints, one_of, whole
 
 KIND = "isolation"
@@ -28,10 +28,10 @@ _CHECKS: Mapping[str, Check] = {
 }
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     places = {name: value for name, value in params.items() if name in _PLACES}
-    return (*(text for _, text in complaints(params, _CHECKS)), *disk.mistakes(places))
+    return (*(text for _, text in complaints(params, _CHECKS)), *disk.validate_params(places))
 
 
 def default_gates() -> tuple[Gate, ...]:
@@ -39,7 +39,7 @@ def default_gates() -> tuple[Gate, ...]:
     return disk.default_gates()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require the same as the equivalent disk load, so that the pods of all arms start alike."""
     return disk.needs(_as_disk(params))
 

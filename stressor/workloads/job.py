@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from stressor.model import Step, Toleration
-from stressor.workloads.needs import MIB, Needs
+from stressor.workloads.needs import MIB, LoadRequirements
 
 RUN_LABEL = "stressor.dev/run"
 STEP_LABEL = "stressor.dev/step"
@@ -29,12 +29,12 @@ SCRATCH_VOLUME = "scratch"
 IMAGE_PULL_POLICY = "IfNotPresent"
 CONTAINER = "load"
 LEASE_NAME = "stressor"
-NOBODY = 65534
+UNPRIVILEGED_UID = 65534
 
 _RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
 _GRACE_S = 2
 # Kinds that would restart stopped load. The run's quota forbids them.
-_RESTARTING = (
+_RESTARTING_KINDS = (
     "count/replicationcontrollers",
     "count/deployments.apps",
     "count/replicasets.apps",
@@ -46,25 +46,25 @@ _RESTARTING = (
 Manifest = dict[str, object]
 
 
-def checked_run(run: str) -> str:
+def validate_run_id(run: str) -> str:
     """Return `run` if it is valid in names and labels. Raises ValueError: an empty ID would select every run."""
     if not _RUN.fullmatch(run):
         raise ValueError(f"invalid run ID (use at most 40 of a-z, 0-9 and '-'): {run!r}")
     return run
 
 
-def mark_volume(run: str) -> str:
+def get_marker_volume_name(run: str) -> str:
     """Return the name of the volume that marks the run's processes in /proc/PID/mountinfo."""
-    return f"stressor-{checked_run(run)}"
+    return f"stressor-{validate_run_id(run)}"
 
 
-def job_name(run: str, step: int, node: str) -> str:
+def build_job_name(run: str, step: int, node: str) -> str:
     """Return a name unique per run, step and node. The node name is hashed because it may be too long."""
     digest = hashlib.sha256(node.encode()).hexdigest()[:8]
-    return f"stressor-{checked_run(run)}-{step}-{digest}"
+    return f"stressor-{validate_run_id(run)}-{step}-{digest}"
 
 
-def job_manifest(
+def build_job_manifest(
     *,
     run: str,
     namespace: str,
@@ -75,7 +75,7 @@ def job_manifest(
     start_by_unix_s: int,
     end_by_unix_s: int,
     deadline_s: float,
-    needs: Needs,
+    needs: LoadRequirements,
     tolerations: Sequence[Toleration] = (),
 ) -> Manifest:
     """Build the Job for one step on one node. The first pod that fails ends the Job; nothing is retried.
@@ -87,27 +87,27 @@ def job_manifest(
         raise ValueError("no command")
     if not (math.isfinite(deadline_s) and deadline_s > 0 and end_by_unix_s > start_by_unix_s > 0):
         raise ValueError("load needs a deadline, a start-by and a later end-by")
-    pod = _pod(run, node, needs)
+    pod = _build_pod_spec(run, node, needs)
     pod["activeDeadlineSeconds"] = math.ceil(deadline_s)
     if tolerations:
         pod["tolerations"] = [_render_toleration(toleration) for toleration in tolerations]
-    pod["containers"] = [_container(run, image, argv, start_by_unix_s, end_by_unix_s, needs)]
-    labels = _labels(run) | {STEP_LABEL: str(step.index)}
-    about = {PHASE_ANNOTATION: step.phase, NODE_ANNOTATION: node}
+    pod["containers"] = [_build_container(run, image, argv, start_by_unix_s, end_by_unix_s, needs)]
+    labels = _build_labels(run) | {STEP_LABEL: str(step.index)}
+    annotations = {PHASE_ANNOTATION: step.phase, NODE_ANNOTATION: node}
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": {
-            "name": job_name(run, step.index, node),
+            "name": build_job_name(run, step.index, node),
             "namespace": namespace,
             "labels": labels,
-            "annotations": about,
+            "annotations": annotations,
         },
         "spec": {
             "activeDeadlineSeconds": math.ceil(deadline_s),
             "backoffLimit": 0,
-            **_counts(needs.pods),
-            "template": {"metadata": {"labels": labels, "annotations": about}, "spec": pod},
+            **_build_pod_counts(needs.pods),
+            "template": {"metadata": {"labels": labels, "annotations": annotations}, "spec": pod},
         },
     }
 
@@ -122,13 +122,13 @@ def _render_toleration(toleration: Toleration) -> Manifest:
     return {name: value for name, value in fields.items() if value}
 
 
-def _counts(pods: int) -> Manifest:
+def _build_pod_counts(pods: int) -> Manifest:
     """Run all pods of a Job in parallel, each once."""
     counts: Manifest = {"completions": pods, "parallelism": pods}
     return counts if pods == 1 else counts | {"completionMode": "Indexed"}
 
 
-def namespace_manifests(
+def build_namespace_manifests(
     *,
     run: str,
     namespace: str,
@@ -142,7 +142,7 @@ def namespace_manifests(
 
     The Pod Security level is restricted, or privileged if `host_path` or `host_network` requires it.
     """
-    level = security_level(host_path=host_path, host_network=host_network)
+    level = get_security_level(host_path=host_path, host_network=host_network)
     security = dict.fromkeys((ENFORCE_LABEL, WARN_LABEL), level)
     hard = {
         "pods": str(jobs if pods is None else pods),
@@ -155,40 +155,40 @@ def namespace_manifests(
             "kind": "Namespace",
             "metadata": {
                 "name": namespace,
-                "labels": _labels(run) | security,
+                "labels": _build_labels(run) | security,
                 "annotations": dict(annotations or {}),
             },
         },
         {
             "apiVersion": "v1",
             "kind": "ResourceQuota",
-            "metadata": {"name": "stressor", "namespace": namespace, "labels": _labels(run)},
-            "spec": {"hard": hard | dict.fromkeys(_RESTARTING, "0")},
+            "metadata": {"name": "stressor", "namespace": namespace, "labels": _build_labels(run)},
+            "spec": {"hard": hard | dict.fromkeys(_RESTARTING_KINDS, "0")},
         },
     )
 
 
-def run_annotations(*, run: str, owner: str, end: str, abort_command: str) -> Mapping[str, str]:
+def build_run_annotations(*, run: str, owner: str, end: str, abort_command: str) -> Mapping[str, str]:
     """Build namespace annotations: the run's owner, its latest end (RFC 3339, UTC) and how to abort it."""
     return {
         OWNER_ANNOTATION: owner,
-        RUN_LABEL: checked_run(run),
+        RUN_LABEL: validate_run_id(run),
         END_ANNOTATION: end,
         ABORT_ANNOTATION: abort_command,
     }
 
 
-def security_level(*, host_path: bool, host_network: bool = False) -> str:
+def get_security_level(*, host_path: bool, host_network: bool = False) -> str:
     """Return the Pod Security level that a run's namespace enforces."""
     return "privileged" if host_path or host_network else "restricted"
 
 
-def ephemeral_limit_bytes(needs: Needs) -> int:
+def get_ephemeral_limit_bytes(needs: LoadRequirements) -> int:
     """Return a load container's ephemeral storage limit: its volume, plus space for logs and other files."""
     return needs.scratch_bytes + 64 * MIB
 
 
-def lease_manifest(
+def build_lease_manifest(
     *,
     namespace: str,
     holder: str,
@@ -217,12 +217,12 @@ def lease_manifest(
     }
 
 
-def _labels(run: str) -> dict[str, str]:
-    return {"app.kubernetes.io/name": "stressor", RUN_LABEL: checked_run(run)}
+def _build_labels(run: str) -> dict[str, str]:
+    return {"app.kubernetes.io/name": "stressor", RUN_LABEL: validate_run_id(run)}
 
 
-def _pod(run: str, node: str, needs: Needs) -> Manifest:
-    mark = {"name": mark_volume(run), "emptyDir": {"sizeLimit": str(needs.scratch_bytes)}}
+def _build_pod_spec(run: str, node: str, needs: LoadRequirements) -> Manifest:
+    marker = {"name": get_marker_volume_name(run), "emptyDir": {"sizeLimit": str(needs.scratch_bytes)}}
     return {
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": _GRACE_S,
@@ -231,17 +231,17 @@ def _pod(run: str, node: str, needs: Needs) -> Manifest:
         "nodeSelector": {"kubernetes.io/hostname": node},
         "securityContext": {
             "runAsNonRoot": True,
-            "runAsUser": NOBODY,
-            "runAsGroup": NOBODY,
-            "fsGroup": NOBODY,
+            "runAsUser": UNPRIVILEGED_UID,
+            "runAsGroup": UNPRIVILEGED_UID,
+            "fsGroup": UNPRIVILEGED_UID,
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        "volumes": [mark, *_scratch(run, needs)],
+        "volumes": [marker, *_build_scratch_volumes(run, needs)],
         **({"hostNetwork": True} if needs.host_network else {}),
     }
 
 
-def _scratch(run: str, needs: Needs) -> tuple[Manifest, ...]:
+def _build_scratch_volumes(run: str, needs: LoadRequirements) -> tuple[Manifest, ...]:
     """Build the volume for SCRATCH_MOUNT, if any. Raises ValueError if two are requested."""
     if needs.host_path is not None and needs.storage_class is not None:
         raise ValueError("scratch is a host path or a storage class's volume, not both")
@@ -250,15 +250,15 @@ def _scratch(run: str, needs: Needs) -> tuple[Manifest, ...]:
         path = {"path": needs.host_path, "type": "Directory"}
         return ({"name": SCRATCH_VOLUME, "hostPath": path},)
     if needs.storage_class is not None:
-        claim = {"volumeClaimTemplate": _claim(run, needs.storage_class, needs.claim_bytes)}
+        claim = {"volumeClaimTemplate": _build_claim(run, needs.storage_class, needs.claim_bytes)}
         return ({"name": SCRATCH_VOLUME, "ephemeral": claim},)
     return ()
 
 
-def _claim(run: str, storage_class: str, size_bytes: int) -> Manifest:
+def _build_claim(run: str, storage_class: str, size_bytes: int) -> Manifest:
     """Build an ephemeral claim, which is deleted with its pod and never reused."""
     return {
-        "metadata": {"labels": _labels(run)},
+        "metadata": {"labels": _build_labels(run)},
         "spec": {
             "accessModes": ["ReadWriteOnce"],
             "storageClassName": storage_class,
@@ -267,38 +267,38 @@ def _claim(run: str, storage_class: str, size_bytes: int) -> Manifest:
     }
 
 
-def _container(
+def _build_container(
     run: str,
     image: str,
     argv: Sequence[str],
     start_by_unix_s: int,
     end_by_unix_s: int,
-    needs: Needs,
+    needs: LoadRequirements,
 ) -> Manifest:
     environment: Mapping[str, str] = {
         "STRESSOR_RUN": run,
         "STRESSOR_START_BY": str(start_by_unix_s),
         "STRESSOR_END_BY": str(end_by_unix_s),
     }
-    mark = {"name": mark_volume(run), "mountPath": MARK_MOUNT}
-    scratch = ({"name": v["name"], "mountPath": SCRATCH_MOUNT} for v in _scratch(run, needs))
+    marker = {"name": get_marker_volume_name(run), "mountPath": MARK_MOUNT}
+    scratch = ({"name": v["name"], "mountPath": SCRATCH_MOUNT} for v in _build_scratch_volumes(run, needs))
     return {
         "name": CONTAINER,
         "image": image,
         "imagePullPolicy": IMAGE_PULL_POLICY,
         "command": [ENTRY_POINT, *argv],
         "env": [{"name": name, "value": value} for name, value in environment.items()],
-        "resources": _resources(needs),
+        "resources": _build_resources(needs),
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "capabilities": {"drop": ["ALL"]},
             "readOnlyRootFilesystem": True,
         },
-        "volumeMounts": [mark, *scratch],
+        "volumeMounts": [marker, *scratch],
     }
 
 
-def _resources(needs: Needs) -> Manifest:
+def _build_resources(needs: LoadRequirements) -> Manifest:
     return {
         "requests": {
             "cpu": f"{math.ceil(needs.cpu_request_cores * 1000)}m",
@@ -307,6 +307,6 @@ def _resources(needs: Needs) -> Manifest:
         "limits": {
             "cpu": f"{math.ceil(needs.cpu_limit_cores * 1000)}m",
             "memory": str(needs.memory_limit_bytes),
-            "ephemeral-storage": str(ephemeral_limit_bytes(needs)),
+            "ephemeral-storage": str(get_ephemeral_limit_bytes(needs)),
         },
     }

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
-from stressor.workloads.needs import MIB, Needs
+from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.output import describe_overrun
 from stressor.workloads.params import Check, between, complaints, size_bytes, yes_or_no
 
@@ -38,7 +38,7 @@ _VERDICT_CHECKS: Mapping[str, Check] = {"compare_latency": yes_or_no}
 """With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, {**CHECKS, **_VERDICT_CHECKS}))
 
@@ -49,12 +49,12 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
     evicted and OOM-killed first."""
     held_bytes = size_bytes({**DEFAULTS, **params}["bytes"])
     limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
-    return Needs(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
+    return LoadRequirements(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
 
 def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ PEER = "PEER"
     "host_network server on_host from_here pods may_wait",
 )
 @dataclass(frozen=True, slots=True)
-class Needs:
+class LoadRequirements:
     """Requests, limits and placement of one load container.
 
     Requests are small so that load loses to other pods under contention. `held_bytes` is the memory that the load
@@ -52,7 +52,7 @@ class Needs:
     may_wait: bool = False
 
     @property
-    def of_host(self) -> str:
+    def privileged_feature(self) -> str:
         """The feature that requires the privileged Pod Security level, or ""."""
         if self.host_path is not None:
             return "hostPath"

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads.job import MARK_MOUNT
-from stressor.workloads.needs import PEER, Needs
+from stressor.workloads.needs import PEER, LoadRequirements
 from stressor.workloads.output import at, describe_overrun, documents, exit_problems, figure
 from stressor.workloads.params import Check, between, complaints, one_of, size_bytes, whole
 
@@ -53,7 +53,7 @@ _CHECKS: Mapping[str, Check] = {
 }
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     found = dict(complaints(params, _CHECKS))
     if {**DEFAULTS, **params}["protocol"] == "tcp":
@@ -68,12 +68,12 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Allow one core per stream plus one, so that the limit never throttles. `path: host` requires the privileged Pod
     Security level."""
     merged = {**DEFAULTS, **params}
     port = ("--port", str(whole(merged["port"])))
-    return Needs(
+    return LoadRequirements(
         cpu_limit_cores=1.0 + whole(merged["streams"]),
         host_network=merged["path"] == "host",
         server=(*_TOOL, "--server", *port, "--one-off", "--idle-timeout", str(IDLE_S)),

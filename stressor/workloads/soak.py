@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from stressor.core.verdict import merge
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import cpu, memory, stress_ng
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import Check, complaints
 
 KIND = "soak"
@@ -18,7 +18,7 @@ touches_storage = False
 CHECKS: Mapping[str, Check] = {**cpu.CHECKS, **memory.CHECKS}
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in complaints(params, CHECKS))
 
@@ -28,10 +28,10 @@ def default_gates() -> tuple[Gate, ...]:
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Combine both requirements: one core per CPU worker, and one for the memory worker."""
     held = memory.needs(params)
-    return Needs(
+    return LoadRequirements(
         cpu_limit_cores=cpu.needs(params).cpu_limit_cores + held.cpu_limit_cores,
         memory_limit_bytes=held.memory_limit_bytes,
         held_bytes=held.held_bytes,

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import disk, soak
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import Check, complaints
 
 KIND = "soak_disk"
@@ -31,10 +31,10 @@ _SCRIPT = (
 _ENDED = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILINE)
 
 
-def mistakes(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     found = (text for _, text in complaints(params, _CHECKS))
-    return tuple(dict.fromkeys((*found, *disk.mistakes(_of_disk(params)))))
+    return tuple(dict.fromkeys((*found, *disk.validate_params(_of_disk(params)))))
 
 
 def default_gates() -> tuple[Gate, ...]:
@@ -42,7 +42,7 @@ def default_gates() -> tuple[Gate, ...]:
     return disk.default_gates()
 
 
-def needs(params: Mapping[str, ParamValue]) -> Needs:
+def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Combine the requirements of a soak and of disk load."""
     steady = soak.needs(params)
     return replace(

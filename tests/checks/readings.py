@@ -2,41 +2,41 @@
 
 from pathlib import Path
 
-from stressor.checks import check
-from stressor.checks.base import Answer, Facts, Finding, Level, Reading, judge, parse_facts
+from stressor.checks import get_host_check
+from stressor.checks.base import CheckFinding, CheckLevel, Facts, HostReading, ScriptOutput, evaluate_check, parse_facts
 
 FIXTURES = Path(__file__).parent / "fixtures"
-COLUMNS = 120
+MAX_MESSAGE_CHARS = 120
 
 
-def recorded(name: str) -> str:
+def read_fixture(name: str) -> str:
     return (FIXTURES / f"{name}.txt").read_text()
 
 
-def framed(name: str, *lines: str) -> str:
+def frame_facts(name: str, *lines: str) -> str:
     return "\n".join((f"stressor-facts {name}", *lines, f"end {name}", ""))
 
 
-def findings(name: str, text: str) -> tuple[Finding, ...]:
-    found = judge(check(name), Answer("cp-1", text, 100.0, 100.1))
-    assert found
-    for finding in found:
+def evaluate_output(name: str, text: str) -> tuple[CheckFinding, ...]:
+    results = evaluate_check(get_host_check(name), ScriptOutput("cp-1", text, 100.0, 100.1))
+    assert results
+    for finding in results:
         assert (finding.check, finding.host) == (name, "cp-1")
-        assert len(finding.text) <= COLUMNS, finding.text
-        assert len(finding.remedy) <= COLUMNS, finding.remedy
-    return found
+        assert len(finding.text) <= MAX_MESSAGE_CHARS, finding.text
+        assert len(finding.remedy) <= MAX_MESSAGE_CHARS, finding.remedy
+    return results
 
 
-def words(name: str, text: str) -> list[tuple[Level, str]]:
-    return [(finding.level, finding.text) for finding in findings(name, text)]
+def list_levels_and_texts(name: str, text: str) -> list[tuple[CheckLevel, str]]:
+    return [(finding.level, finding.text) for finding in evaluate_output(name, text)]
 
 
-def only(name: str, text: str) -> Finding:
-    (finding,) = findings(name, text)
+def evaluate_single(name: str, text: str) -> CheckFinding:
+    (finding,) = evaluate_output(name, text)
     return finding
 
 
-def reading(name: str, text: str) -> Reading:
+def make_reading(name: str, text: str) -> HostReading:
     facts = parse_facts(name, text)
     assert isinstance(facts, Facts)
-    return Reading("cp-1", facts, 100.0, 100.1)
+    return HostReading("cp-1", facts, 100.0, 100.1)

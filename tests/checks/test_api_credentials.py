@@ -9,16 +9,16 @@ import pytest
 import yaml
 
 from stressor.checks import api_credentials
-from stressor.checks.base import Level
-from stressor.cli.inspection import Inspection, inspect
+from stressor.checks.base import CheckLevel
+from stressor.cli.inspection import PreflightRequest, run_preflight
 from stressor.lifeline import Lifeline
 from stressor.model import Inventory
 
 HOUR_S = 3600.0
 
 
-def make_token(left_s):
-    claims = json.dumps({"exp": time.time() + left_s}).encode()
+def make_token(remaining_s):
+    claims = json.dumps({"exp": time.time() + remaining_s}).encode()
     return f"header.{base64.urlsafe_b64encode(claims).decode()}.signature"
 
 
@@ -34,29 +34,29 @@ def check_user(tmp_path, user):
     inventory = Inventory("c", (), str(tmp_path / "kubeconfig"))
     plan = SimpleNamespace(deadline_s=HOUR_S, steps=(), limits=())
     only = frozenset({api_credentials.NAME})
-    inspection = Inspection(inventory, Lifeline("c", 0.0, ()), 0.5, only, plan=plan)
-    (finding,) = (finding for _, findings in inspect(inspection) for finding in findings)
+    inspection = PreflightRequest(inventory, Lifeline("c", 0.0, ()), 0.5, only, plan=plan)
+    (finding,) = (finding for _, findings in run_preflight(inspection) for finding in findings)
     return finding
 
 
 @pytest.mark.parametrize(
-    ("left_s", "level", "text"),
+    ("remaining_s", "level", "text"),
     [
-        (-60, Level.FAIL, "expired at"),
-        (1200, Level.FAIL, "expires in 20 min"),
-        (HOUR_S + 120, Level.WARN, "before clean-up"),
-        (2 * HOUR_S, Level.PASS, "valid until"),
+        (-60, CheckLevel.FAIL, "expired at"),
+        (1200, CheckLevel.FAIL, "expires in 20 min"),
+        (HOUR_S + 120, CheckLevel.WARN, "before clean-up"),
+        (2 * HOUR_S, CheckLevel.PASS, "valid until"),
     ],
 )
-def test_a_token_must_outlast_the_run(tmp_path, left_s, level, text):
-    finding = check_user(tmp_path, {"token": make_token(left_s)})
+def test_a_token_must_outlast_the_run(tmp_path, remaining_s, level, text):
+    finding = check_user(tmp_path, {"token": make_token(remaining_s)})
     assert (finding.level, text in finding.text) == (level, True)
 
 
 def test_a_token_file_may_be_renewed_and_only_warns(tmp_path):
     (tmp_path / "token").write_text(make_token(1200))
-    assert check_user(tmp_path, {"tokenFile": str(tmp_path / "token")}).level is Level.WARN
+    assert check_user(tmp_path, {"tokenFile": str(tmp_path / "token")}).level is CheckLevel.WARN
 
 
 def test_a_token_without_an_expiry_does_not_pass(tmp_path):
-    assert check_user(tmp_path, {"token": "opaque"}).level is Level.SKIP
+    assert check_user(tmp_path, {"token": "opaque"}).level is CheckLevel.SKIP

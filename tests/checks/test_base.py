@@ -4,114 +4,118 @@ from itertools import pairwise
 
 import pytest
 
-from stressor.checks import CHECKS, check
+from stressor.checks import HOST_CHECKS, get_host_check
 from stressor.checks.base import (
-    Answer,
-    Check,
-    Finding,
-    Level,
-    by_host,
-    judge,
+    CheckFinding,
+    CheckLevel,
+    HostCheck,
+    ScriptOutput,
+    evaluate_check,
+    get_worst_level,
+    make_unknown_finding,
     parse_facts,
-    repeated,
     script_argv,
-    unknown,
-    worst,
+    select_problems,
+    sort_by_host,
 )
 from stressor.model import Host, Route
-from tests.checks.readings import framed, recorded
+from tests.checks.readings import frame_facts, read_fixture
 
 HOST = Host("cp-1", (Route("10.0.0.1"),), scratch_dir="/srv/a b", etcd_data_dir="/var/lib/etcd")
 
 
-def finding(level: Level, host: str = "cp-1", name: str = "x") -> Finding:
-    return Finding(name, host, level, f"{level} here", "do it")
+def make_finding(level: CheckLevel, host: str = "cp-1", name: str = "x") -> CheckFinding:
+    return CheckFinding(name, host, level, f"{level} here", "do it")
 
 
-@pytest.mark.parametrize("level", [Level.WARN, Level.FAIL])
-def test_what_is_bad_has_a_remedy(level: Level) -> None:
+@pytest.mark.parametrize("level", [CheckLevel.WARN, CheckLevel.FAIL])
+def test_warning_or_failure_requires_a_remedy(level: CheckLevel) -> None:
     with pytest.raises(ValueError, match="without a remedy"):
-        Finding("x", "cp-1", level, "bad", "  ")
-    assert Finding("x", "cp-1", level, "bad", "do it").level is level
+        CheckFinding("x", "cp-1", level, "bad", "  ")
+    assert CheckFinding("x", "cp-1", level, "bad", "do it").level is level
 
 
-@pytest.mark.parametrize("level", [Level.PASS, Level.SKIP])
-def test_i4_unknown_never_passes(level: Level) -> None:
+@pytest.mark.parametrize("level", [CheckLevel.PASS, CheckLevel.SKIP])
+def test_i4_unknown_never_passes(level: CheckLevel) -> None:
     with pytest.raises(ValueError, match="an unknown finding must say so"):
-        unknown("x", "cp-1", level, "no file", "look")
+        make_unknown_finding("x", "cp-1", level, "no file", "look")
     with pytest.raises(ValueError, match="an unknown finding must say so"):
-        Finding("x", "cp-1", Level.WARN, "no file", "look", unknown=True)
+        CheckFinding("x", "cp-1", CheckLevel.WARN, "no file", "look", unknown=True)
 
 
-def test_the_worst_of_findings() -> None:
-    order = [Level.PASS, Level.SKIP, Level.WARN, Level.FAIL]
+def test_worst_level_is_independent_of_order() -> None:
+    order = [CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL]
     for better, worse in pairwise(order):
-        assert worst([finding(worse), finding(better)]) is worse
-        assert worst([finding(better), finding(worse)]) is worse
+        assert get_worst_level([make_finding(worse), make_finding(better)]) is worse
+        assert get_worst_level([make_finding(better), make_finding(worse)]) is worse
 
 
-def test_i4_nothing_checked_is_no_pass() -> None:
-    assert worst([]) is Level.FAIL
+def test_i4_no_findings_is_a_failure() -> None:
+    assert get_worst_level([]) is CheckLevel.FAIL
 
 
-def test_failures_are_repeated_last() -> None:
-    levels = [Level.FAIL, Level.PASS, Level.WARN, Level.SKIP, Level.FAIL]
-    found = [finding(level, f"h{at}") for at, level in enumerate(levels)]
-    assert repeated(found) == (found[2], found[0], found[4])
+def test_problems_list_warnings_before_failures() -> None:
+    levels = [CheckLevel.FAIL, CheckLevel.PASS, CheckLevel.WARN, CheckLevel.SKIP, CheckLevel.FAIL]
+    findings = [make_finding(level, f"h{index}") for index, level in enumerate(levels)]
+    assert select_problems(findings) == (findings[2], findings[0], findings[4])
 
 
-def test_findings_are_in_the_order_of_the_hosts() -> None:
-    found = [finding(Level.PASS, "b"), finding(Level.PASS, "a", "y"), finding(Level.PASS, "a")]
-    cluster = finding(Level.PASS, "")
-    assert by_host([*found, cluster], ["a", "b"]) == (cluster, found[2], found[1], found[0])
+def test_findings_are_sorted_in_host_order() -> None:
+    findings = [
+        make_finding(CheckLevel.PASS, "b"),
+        make_finding(CheckLevel.PASS, "a", "y"),
+        make_finding(CheckLevel.PASS, "a"),
+    ]
+    cluster = make_finding(CheckLevel.PASS, "")
+    assert sort_by_host([*findings, cluster], ["a", "b"]) == (cluster, findings[2], findings[1], findings[0])
 
 
-def test_facts_are_read_behind_the_noise_of_a_login() -> None:
+def test_facts_are_parsed_after_login_noise() -> None:
     noise = "Welcome!\nkey=noise\nstressor-facts other\nend x\n"
-    facts = parse_facts("x", noise + framed("x", "key=a=b", "key= c", "no fact", "none="))
+    facts = parse_facts("x", noise + frame_facts("x", "key=a=b", "key= c", "no fact", "none="))
     assert facts is not None
     assert facts.all("key") == ("a=b", "c")
     assert (facts.one("key"), facts.one("none"), facts.one("else")) == ("c", None, None)
 
 
 @pytest.mark.parametrize("text", ["", "stressor-facts x\nkey=a\n", "key=a\nend x\n", "end x\nstressor-facts x\n"])
-def test_i4_an_answer_without_its_frame_is_none(text: str) -> None:
+def test_i4_output_without_complete_frame_has_no_facts(text: str) -> None:
     assert parse_facts("x", text) is None
 
 
-@pytest.mark.parametrize("name", [each.NAME for each in CHECKS])
-def test_i4_no_answer_and_half_an_answer_are_unknown(name: str) -> None:
-    (silent,) = judge(check(name), Answer("cp-1", None, 1.0, 9.0, "no answer in 8 s"))
-    assert (silent.level, silent.text) == (Level.FAIL, "unknown: no answer in 8 s")
-    (cut,) = judge(check(name), Answer("cp-1", f"stressor-facts {name}\n", 1.0, 2.0))
-    assert (cut.level, cut.code, cut.unknown) == (Level.FAIL, "check-output-missing", True)
+@pytest.mark.parametrize("name", [host_check.NAME for host_check in HOST_CHECKS])
+def test_i4_missing_or_truncated_output_is_unknown(name: str) -> None:
+    (silent,) = evaluate_check(get_host_check(name), ScriptOutput("cp-1", None, 1.0, 9.0, "no answer in 8 s"))
+    assert (silent.level, silent.text) == (CheckLevel.FAIL, "unknown: no answer in 8 s")
+    (cut,) = evaluate_check(get_host_check(name), ScriptOutput("cp-1", f"stressor-facts {name}\n", 1.0, 2.0))
+    assert (cut.level, cut.code, cut.unknown) == (CheckLevel.FAIL, "check-output-missing", True)
     assert cut.remedy == f"stressor preflight --only {name}"
 
 
-@pytest.mark.parametrize("name", [each.NAME for each in CHECKS])
-def test_i4_an_answer_without_facts_never_passes(name: str) -> None:
-    found = judge(check(name), Answer("cp-1", framed(name), 100.0, 100.1))
-    assert all(each.level in (Level.WARN, Level.FAIL) for each in found)
+@pytest.mark.parametrize("name", [host_check.NAME for host_check in HOST_CHECKS])
+def test_i4_output_without_facts_never_passes(name: str) -> None:
+    findings = evaluate_check(get_host_check(name), ScriptOutput("cp-1", frame_facts(name), 100.0, 100.1))
+    assert all(host_check.level in (CheckLevel.WARN, CheckLevel.FAIL) for host_check in findings)
 
 
-def test_each_check_has_a_name_of_its_own() -> None:
-    names = [each.NAME for each in CHECKS]
+def test_check_names_are_unique() -> None:
+    names = [host_check.NAME for host_check in HOST_CHECKS]
     assert len(set(names)) == len(names)
-    assert [check(name) for name in names] == list(CHECKS)
+    assert [get_host_check(name) for name in names] == list(HOST_CHECKS)
     with pytest.raises(KeyError):
-        check("no-such")
+        get_host_check("no-such")
 
 
-@pytest.mark.parametrize("each", CHECKS, ids=lambda each: each.NAME)
-def test_data_is_an_argument_and_never_script(each: Check) -> None:
-    shell, option, script, _, *given = each.argv(HOST)
+@pytest.mark.parametrize("host_check", HOST_CHECKS, ids=lambda host_check: host_check.NAME)
+def test_host_data_is_passed_as_arguments_not_script_text(host_check: HostCheck) -> None:
+    shell, option, script, _, *given = host_check.build_command(HOST)
     assert (shell, option) == ("sh", "-c")
-    assert script == each.argv(Host("w", (Route("10.0.0.2"),)))[2]
-    assert f"stressor-facts {each.NAME}'\n" in script
-    if each.NAME == "free-disk":
+    assert script == host_check.build_command(Host("w", (Route("10.0.0.2"),)))[2]
+    assert f"stressor-facts {host_check.NAME}'\n" in script
+    if host_check.NAME == "free-disk":
         assert given == ["/run", "/var/lib", "/srv/a b", "/var/lib/etcd"]
 
 
-def test_the_frame_starts_on_a_line_of_its_own() -> None:
+def test_frame_starts_on_a_new_line() -> None:
     assert "\necho\necho 'stressor-facts x'\n" in script_argv("x", "true")[2]
-    assert recorded("clock-root").startswith("\nstressor-facts clock\n")
+    assert read_fixture("clock-root").startswith("\nstressor-facts clock\n")

@@ -3,8 +3,8 @@
 import pytest
 
 from stressor.checks import baseline
-from stressor.checks.base import Level
-from stressor.engine.baseline import Baseline
+from stressor.checks.base import CheckLevel
+from stressor.engine.baseline import BaselineSampler
 from stressor.errors import RemoteError
 from stressor.model import Sample
 from stressor.workloads.gates import FSYNC_P99_LIMIT_S
@@ -17,7 +17,7 @@ GOOD = {
 }
 
 
-def samples(**changes: float | None) -> tuple[Sample, ...]:
+def make_samples(**changes: float | None) -> tuple[Sample, ...]:
     values: dict[str, float | None] = {**GOOD, **changes}
     return tuple(
         Sample(0.0, name, "node1", value, 8, "why" if value is None else "1 of 8 took more")
@@ -25,25 +25,25 @@ def samples(**changes: float | None) -> tuple[Sample, ...]:
     )
 
 
-def test_a_calm_member_passes_with_its_figures() -> None:
-    (finding,) = baseline.judge("node1", [samples()])
-    assert finding.level is Level.PASS
+def test_healthy_member_passes_with_its_latencies() -> None:
+    (finding,) = baseline.check_etcd_baseline("node1", [make_samples()])
+    assert finding.level is CheckLevel.PASS
     assert finding.text == "fsync mean 2 ms, p99 <=4 ms of 8, has a leader"
 
 
 @pytest.mark.parametrize(
     ("changes", "level", "text"),
     [
-        ({"etcd_has_leader": 0.0}, Level.FAIL, "has no leader"),
-        ({"etcd_wal_fsync_slow_count": 1.0}, Level.FAIL, "without load, 1 of 8"),
-        ({"etcd_wal_fsync_p99_s": 0.256}, Level.FAIL, "fsync p99 256 ms"),
-        ({"etcd_wal_fsync_mean_s": 0.043}, Level.WARN, "fsync mean 43 ms"),
-        ({"etcd_wal_fsync_p99_s": None}, Level.FAIL, "unknown: etcd_wal_fsync_p99_s: why"),
-        ({"etcd_has_leader": None}, Level.FAIL, "unknown: etcd_has_leader: why"),
+        ({"etcd_has_leader": 0.0}, CheckLevel.FAIL, "has no leader"),
+        ({"etcd_wal_fsync_slow_count": 1.0}, CheckLevel.FAIL, "without load, 1 of 8"),
+        ({"etcd_wal_fsync_p99_s": 0.256}, CheckLevel.FAIL, "fsync p99 256 ms"),
+        ({"etcd_wal_fsync_mean_s": 0.043}, CheckLevel.WARN, "fsync mean 43 ms"),
+        ({"etcd_wal_fsync_p99_s": None}, CheckLevel.FAIL, "unknown: etcd_wal_fsync_p99_s: why"),
+        ({"etcd_has_leader": None}, CheckLevel.FAIL, "unknown: etcd_has_leader: why"),
     ],
 )
-def test_a_member_that_is_not_well_is_named(changes: dict[str, float | None], level: Level, text: str) -> None:
-    (finding,) = baseline.judge("node1", [samples(**changes)])
+def test_unhealthy_member_is_reported(changes: dict[str, float | None], level: CheckLevel, text: str) -> None:
+    (finding,) = baseline.check_etcd_baseline("node1", [make_samples(**changes)])
     assert (finding.level, finding.host) == (level, "node1")
     assert text in finding.text
     assert finding.unknown is (None in changes.values())
@@ -56,32 +56,32 @@ SILENT: dict[str, float | None] = {"etcd_has_leader": None}
 @pytest.mark.parametrize(
     ("windows", "level", "text"),
     [
-        ((SLOW, {}), Level.WARN, "1 of 2 windows: without load, fsync p99 256 ms"),
-        ((SLOW, SLOW, {}), Level.WARN, "2 of 3 windows"),
-        ((SLOW, SLOW, SLOW), Level.FAIL, "fsync p99 256 ms"),
-        ((SLOW, SILENT), Level.FAIL, "unknown: etcd_has_leader"),
-        ((SILENT, {}), Level.PASS, "has a leader"),
+        ((SLOW, {}), CheckLevel.WARN, "1 of 2 windows: without load, fsync p99 256 ms"),
+        ((SLOW, SLOW, {}), CheckLevel.WARN, "2 of 3 windows"),
+        ((SLOW, SLOW, SLOW), CheckLevel.FAIL, "fsync p99 256 ms"),
+        ((SLOW, SILENT), CheckLevel.FAIL, "unknown: etcd_has_leader"),
+        ((SILENT, {}), CheckLevel.PASS, "has a leader"),
     ],
 )
-def test_the_last_window_counts_and_a_bad_one_before_it_is_told(
-    windows: tuple[dict[str, float | None], ...], level: Level, text: str
+def test_last_window_decides_and_earlier_failure_warns(
+    windows: tuple[dict[str, float | None], ...], level: CheckLevel, text: str
 ) -> None:
-    (finding,) = baseline.judge("node1", [samples(**changes) for changes in windows])
+    (finding,) = baseline.check_etcd_baseline("node1", [make_samples(**changes) for changes in windows])
     assert finding.level is level
     assert text in finding.text
 
 
-def test_nothing_read_at_all_is_unknown() -> None:
-    (finding,) = baseline.judge("node1", [])
+def test_no_samples_is_unknown() -> None:
+    (finding,) = baseline.check_etcd_baseline("node1", [])
     assert finding.unknown
-    assert finding.level is Level.FAIL
+    assert finding.level is CheckLevel.FAIL
 
 
-def test_the_limit_is_that_of_the_safety_gate() -> None:
+def test_p99_limit_equals_the_safety_gate() -> None:
     assert baseline.FAIL_P99_S == FSYNC_P99_LIMIT_S
 
 
-def exposition(count: int) -> bytes:
+def render_metrics(count: int) -> bytes:
     name = "etcd_disk_wal_fsync_duration_seconds"
     return f"""\
 {name}_bucket{{le="0.001"}} {count}
@@ -96,14 +96,14 @@ process_start_time_seconds 1000
 """.encode()
 
 
-def test_a_quiet_member_gets_further_windows_before_it_is_unknown() -> None:
+def test_idle_member_is_sampled_again_before_it_is_unknown() -> None:
     """The third scrape is the first with a new fsync."""
     counts = iter((10, 10, 12))
     slept: list[float] = []
-    look = Baseline(0.5, slept.append, lambda: 0.0)
-    read = look.read({"node1": lambda _: exposition(next(counts))})
-    (finding,) = baseline.judge("node1", read["node1"])
-    assert finding.level is Level.PASS
+    sampler = BaselineSampler(0.5, slept.append, lambda: 0.0)
+    read = sampler.read({"node1": lambda _: render_metrics(next(counts))})
+    (finding,) = baseline.check_etcd_baseline("node1", read["node1"])
+    assert finding.level is CheckLevel.PASS
     assert len(slept) == 2
 
 
@@ -111,9 +111,12 @@ def test_a_member_that_never_syncs_or_answers_is_unknown() -> None:
     def refuses(_deadline_s: float) -> bytes:
         raise RemoteError("connection refused")
 
-    look = Baseline(0.5, lambda _: None, lambda: 0.0)
-    read = look.read({"still": lambda _: exposition(10), "down": refuses})
-    still, down = baseline.judge("still", read["still"]), baseline.judge("down", read["down"])
+    sampler = BaselineSampler(0.5, lambda _: None, lambda: 0.0)
+    read = sampler.read({"still": lambda _: render_metrics(10), "down": refuses})
+    still, down = (
+        baseline.check_etcd_baseline("still", read["still"]),
+        baseline.check_etcd_baseline("down", read["down"]),
+    )
     assert still[0].unknown
     assert down[0].unknown
     assert "connection refused" in down[0].text

@@ -7,94 +7,96 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import blast_radius
-from stressor.checks.base import Facts, Level, Reading
+from stressor.checks.base import CheckLevel, Facts, HostReading
 from stressor.checks.blast_radius import (
-    Mount,
-    Own,
-    judge_host,
-    judge_jumps,
-    judge_own,
-    mount_of,
+    LocalMachine,
+    MountEntry,
+    check_jump_hosts,
+    check_local_machine,
+    check_separate_machine,
+    find_mount,
 )
-from stressor.engine.orchestrator import disks, own
+from stressor.engine.orchestrator import list_backing_disks, read_local_machine
 from stressor.model import Host, Role, Route
 
-HERE = Own("b-1", "ext4", "/dev/vda")
+LOCAL = LocalMachine("b-1", "ext4", "/dev/vda")
 NODE = frozenset({Role.CONTROL_PLANE})
 
 
-def said(boot: str) -> Reading:
-    return Reading("n1", Facts({"boot": (boot,)}), 0.0, 0.0)
+def make_reading(boot: str) -> HostReading:
+    return HostReading("n1", Facts({"boot": (boot,)}), 0.0, 0.0)
 
 
 @pytest.mark.parametrize(
     ("boot", "disposable", "level", "text"),
     [
-        ("b-2", False, Level.PASS, "a different machine"),
-        ("b-1", False, Level.FAIL, "shares a kernel with a node"),
-        ("b-1", True, Level.WARN, "disposable: true"),
-        ("", True, Level.WARN, "unknown"),
+        ("b-2", False, CheckLevel.PASS, "a different machine"),
+        ("b-1", False, CheckLevel.FAIL, "shares a kernel with a node"),
+        ("b-1", True, CheckLevel.WARN, "disposable: true"),
+        ("", True, CheckLevel.WARN, "unknown"),
     ],
 )
-def test_complaint_50_a_host_that_is_this_machine(boot: str, disposable: bool, level: Level, text: str) -> None:
-    (found,) = judge_host(said(boot), NODE, HERE, disposable=disposable)
-    assert found.level is level
-    assert text in found.text
+def test_complaint_50_running_on_a_tested_host_fails(boot: str, disposable: bool, level: CheckLevel, text: str) -> None:
+    (finding,) = check_separate_machine(make_reading(boot), NODE, LOCAL, disposable=disposable)
+    assert finding.level is level
+    assert text in finding.text
 
 
 def test_i11_unknown_boot_id_or_state_filesystem_fails():
     findings = (
-        *judge_host(said(""), NODE, HERE, disposable=False),
-        *judge_host(said("b-2"), NODE, replace(HERE, boot_id=None), disposable=False),
-        *judge_own(replace(HERE, filesystem=None)),
+        *check_separate_machine(make_reading(""), NODE, LOCAL, disposable=False),
+        *check_separate_machine(make_reading("b-2"), NODE, replace(LOCAL, boot_id=None), disposable=False),
+        *check_local_machine(replace(LOCAL, filesystem=None)),
     )
-    assert [(finding.level, finding.unknown) for finding in findings] == [(Level.FAIL, True)] * 3
+    assert [(finding.level, finding.unknown) for finding in findings] == [(CheckLevel.FAIL, True)] * 3
 
 
-def test_a_bystander_on_this_machine_is_one_too() -> None:
-    (found,) = judge_host(said("b-1"), frozenset({Role.BYSTANDER}), HERE, disposable=False)
-    assert (found.level, "a bystander" in found.text) == (Level.FAIL, True)
+def test_running_on_a_bystander_fails() -> None:
+    (finding,) = check_separate_machine(make_reading("b-1"), frozenset({Role.BYSTANDER}), LOCAL, disposable=False)
+    assert (finding.level, "a bystander" in finding.text) == (CheckLevel.FAIL, True)
 
 
 @pytest.mark.parametrize(
     ("machine", "level", "text"),
     [
-        (HERE, Level.PASS, "ext4 (/dev/vda)"),
-        (replace(HERE, filesystem="nfs4", source="store:/v"), Level.FAIL, "network storage"),
-        (replace(HERE, filesystem="ceph"), Level.FAIL, "network storage"),
-        (replace(HERE, filesystem="fuse.sshfs"), Level.FAIL, "network storage"),
-        (replace(HERE, filesystem="fuse.ceph-fuse"), Level.FAIL, "network storage"),
-        (replace(HERE, filesystem="virtiofs"), Level.WARN, "hypervisor's storage"),
-        (replace(HERE, filesystem="fuse.lxcfs"), Level.PASS, "on fuse.lxcfs"),
-        (replace(HERE, filesystem="cramfs"), Level.PASS, "on cramfs"),
-        (replace(HERE, disks=("/sys/devices/rbd/0",)), Level.WARN, "a Ceph image"),
+        (LOCAL, CheckLevel.PASS, "ext4 (/dev/vda)"),
+        (replace(LOCAL, filesystem="nfs4", source="store:/v"), CheckLevel.FAIL, "network storage"),
+        (replace(LOCAL, filesystem="ceph"), CheckLevel.FAIL, "network storage"),
+        (replace(LOCAL, filesystem="fuse.sshfs"), CheckLevel.FAIL, "network storage"),
+        (replace(LOCAL, filesystem="fuse.ceph-fuse"), CheckLevel.FAIL, "network storage"),
+        (replace(LOCAL, filesystem="virtiofs"), CheckLevel.WARN, "hypervisor's storage"),
+        (replace(LOCAL, filesystem="fuse.lxcfs"), CheckLevel.PASS, "on fuse.lxcfs"),
+        (replace(LOCAL, filesystem="cramfs"), CheckLevel.PASS, "on cramfs"),
+        (replace(LOCAL, disks=("/sys/devices/rbd/0",)), CheckLevel.WARN, "a Ceph image"),
         (
-            replace(HERE, disks=("/sys/devices/platform/host2/session1/target2:0:0/sda",)),
-            Level.WARN,
+            replace(LOCAL, disks=("/sys/devices/platform/host2/session1/target2:0:0/sda",)),
+            CheckLevel.WARN,
             "an iSCSI disk",
         ),
-        (replace(HERE, disks=("/sys/devices/pci0/virtio1/block/vda",)), Level.PASS, "ext4"),
-        (replace(HERE, in_pod=True), Level.FAIL, "runs in a pod"),
+        (replace(LOCAL, disks=("/sys/devices/pci0/virtio1/block/vda",)), CheckLevel.PASS, "ext4"),
+        (replace(LOCAL, in_pod=True), CheckLevel.FAIL, "runs in a pod"),
     ],
 )
-def test_complaint_50_this_machine_by_itself(machine: Own, level: Level, text: str) -> None:
-    (found,) = judge_own(machine)
-    assert found.level is level
-    assert text in found.text
+def test_complaint_50_pod_or_remote_state_storage_is_reported(
+    machine: LocalMachine, level: CheckLevel, text: str
+) -> None:
+    (finding,) = check_local_machine(machine)
+    assert finding.level is level
+    assert text in finding.text
 
 
-def test_jump_hosts_within_the_inventory_are_said() -> None:
+def test_jump_host_in_the_inventory_warns() -> None:
     gate = Host("gate", (Route("10.0.0.9"),), NODE)
     far = Host("far", (Route("10.0.0.8"),), frozenset({Role.BYSTANDER}))
     behind = Host("n1", (Route("10.0.0.1", jumps=(Route("10.0.0.9"), Route("10.0.0.8"))),), NODE)
     outside = Host("n2", (Route("10.0.0.2", jumps=(Route("192.0.2.1"),)),), NODE)
-    found = judge_jumps((gate, far, behind, outside))
-    assert [(one.host, one.level) for one in found] == [
-        ("gate", Level.WARN),
-        ("far", Level.WARN),
+    findings = check_jump_hosts((gate, far, behind, outside))
+    assert [(finding.host, finding.level) for finding in findings] == [
+        ("gate", CheckLevel.WARN),
+        ("far", CheckLevel.WARN),
     ]
-    assert "the route to n1 goes through it" in found[0].text
-    assert "is a bystander" in found[1].text
+    assert "the route to n1 goes through it" in findings[0].text
+    assert "is a bystander" in findings[1].text
 
 
 MOUNTS = """\
@@ -107,20 +109,20 @@ cut
 
 
 @pytest.mark.parametrize(
-    ("path", "found"),
+    ("path", "expected"),
     [
-        ("/var/lib", Mount("ext4", "/dev/vda", "254:0")),
-        ("/home", Mount("xfs", "/dev/vdb", "0:32")),
-        ("/homes", Mount("ext4", "/dev/vda", "254:0")),
-        ("/home/me x/y", Mount("tmpfs", "tmpfs", "0:31")),
+        ("/var/lib", MountEntry("ext4", "/dev/vda", "254:0")),
+        ("/home", MountEntry("xfs", "/dev/vdb", "0:32")),
+        ("/homes", MountEntry("ext4", "/dev/vda", "254:0")),
+        ("/home/me x/y", MountEntry("tmpfs", "tmpfs", "0:31")),
     ],
 )
-def test_the_mount_of_a_path(path: str, found: Mount) -> None:
-    assert mount_of(path, MOUNTS) == found
-    assert mount_of(path, "") is None
+def test_innermost_latest_mount_is_found(path: str, expected: MountEntry) -> None:
+    assert find_mount(path, MOUNTS) == expected
+    assert find_mount(path, "") is None
 
 
-def test_disks_are_followed_down_to_the_last_layer(tmp_path: Path) -> None:
+def test_stacked_block_devices_are_followed(tmp_path: Path) -> None:
     """Mimic sysfs: a logical volume on a partition of an iSCSI disk."""
     devices, block = tmp_path / "devices", tmp_path / "dev" / "block"
     disk = devices / "session1" / "sda"
@@ -128,21 +130,21 @@ def test_disks_are_followed_down_to_the_last_layer(tmp_path: Path) -> None:
         folder.mkdir(parents=True)
     (block / "253:0").symlink_to(devices / "virtual" / "dm-0")
     (devices / "virtual" / "dm-0" / "slaves" / "sda1").symlink_to(disk / "sda1")
-    found = disks("253:0", tmp_path)
-    assert found == (str(disk / "sda1"), str(devices / "virtual" / "dm-0"))
-    (finding,) = judge_own(replace(HERE, disks=found))
+    paths = list_backing_disks("253:0", tmp_path)
+    assert paths == (str(disk / "sda1"), str(devices / "virtual" / "dm-0"))
+    (finding,) = check_local_machine(replace(LOCAL, disks=paths))
     assert "an iSCSI disk" in finding.text
-    assert disks("0:31", tmp_path) == ()
+    assert list_backing_disks("0:31", tmp_path) == ()
     # A cycle must terminate, although no kernel creates one.
     (disk / "sda1" / "slaves").mkdir()
     (disk / "sda1" / "slaves" / "dm-0").symlink_to(devices / "virtual" / "dm-0")
-    assert disks("253:0", tmp_path) == found
+    assert list_backing_disks("253:0", tmp_path) == paths
 
 
-def test_this_very_machine(tmp_path: Path) -> None:
-    here = own(tmp_path, os.environ)
-    assert here.boot_id == Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    assert here.filesystem
-    assert not here.in_pod
-    assert own(tmp_path, {"KUBERNETES_SERVICE_HOST": "10.0.0.1"}).in_pod
-    assert blast_radius.NAME == "orchestrator"
+def test_local_machine_facts_are_read(tmp_path: Path) -> None:
+    machine = read_local_machine(tmp_path, os.environ)
+    assert machine.boot_id == Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    assert machine.filesystem
+    assert not machine.in_pod
+    assert read_local_machine(tmp_path, {"KUBERNETES_SERVICE_HOST": "10.0.0.1"}).in_pod
+    assert blast_radius.ORCHESTRATOR_CHECK == "orchestrator"

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.checks import cluster, etcd_metrics
-from stressor.checks.base import Answer, Level, judge, parse_facts
-from stressor.cli.inspection import ACCEPTABLE, ASKED_BY_RUN, Inspection, refuse_unfit
+from stressor.checks.base import CheckLevel, ScriptOutput, evaluate_check, parse_facts
+from stressor.cli.inspection import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
 from stressor.cli.readers import scrape_of
 from stressor.core.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.core.placement import etcd_places
@@ -38,15 +38,15 @@ UNUSABLE_URLS = {
 
 
 def evaluate(host, processes):
-    return etcd_metrics.evaluate_host(host, Inventory("c", (CP, host)), processes)
+    return etcd_metrics.check_etcd_metrics_url(host, Inventory("c", (CP, host)), processes)
 
 
 def test_i11_a_bystander_without_a_metrics_url_is_not_called_watched():
     watched = replace(BYSTANDER, name="mgmt2", etcd_metrics_url=DEFAULT_URL)
     inventory = Inventory("c", (CP, BYSTANDER, watched))
     passed, failed = cluster.judge_bystanders(inventory)
-    assert (passed.level, passed.text) == (Level.PASS, "watched: mgmt2")
-    assert (failed.level, "mgmt1" in failed.text) == (Level.FAIL, True)
+    assert (passed.level, passed.text) == (CheckLevel.PASS, "watched: mgmt2")
+    assert (failed.level, "mgmt1" in failed.text) == (CheckLevel.FAIL, True)
     (gap,) = list_coverage_gaps(inventory)
     assert gap.startswith("mgmt1: the bystander has no etcd_metrics_url")
 
@@ -54,19 +54,19 @@ def test_i11_a_bystander_without_a_metrics_url_is_not_called_watched():
 @pytest.mark.parametrize(
     ("host", "processes", "level"),
     [
-        (BYSTANDER, (), Level.FAIL),
-        (BYSTANDER, None, Level.FAIL),
-        (WITHOUT_ETCD, (), Level.PASS),
-        (WITHOUT_ETCD, None, Level.FAIL),
-        (WITHOUT_ETCD, (RKE2,), Level.FAIL),
-        (WITHOUT_ETCD, (replace(RKE2, in_host_network=False),), Level.FAIL),
-        (Host("e1", (), frozenset({Role.ETCD})), (), Level.FAIL),
-        (replace(SECOND_CP, etcd_data_dir="/var/lib/etcd"), (), Level.FAIL),
-        (SECOND_CP, (RKE2,), Level.FAIL),
-        (SECOND_CP, None, Level.FAIL),
-        (SECOND_CP, (), Level.PASS),
-        (SECOND_CP, (replace(RKE2, in_host_network=False),), Level.PASS),
-        (Host("w1", (), frozenset({Role.WORKER})), None, Level.SKIP),
+        (BYSTANDER, (), CheckLevel.FAIL),
+        (BYSTANDER, None, CheckLevel.FAIL),
+        (WITHOUT_ETCD, (), CheckLevel.PASS),
+        (WITHOUT_ETCD, None, CheckLevel.FAIL),
+        (WITHOUT_ETCD, (RKE2,), CheckLevel.FAIL),
+        (WITHOUT_ETCD, (replace(RKE2, in_host_network=False),), CheckLevel.FAIL),
+        (Host("e1", (), frozenset({Role.ETCD})), (), CheckLevel.FAIL),
+        (replace(SECOND_CP, etcd_data_dir="/var/lib/etcd"), (), CheckLevel.FAIL),
+        (SECOND_CP, (RKE2,), CheckLevel.FAIL),
+        (SECOND_CP, None, CheckLevel.FAIL),
+        (SECOND_CP, (), CheckLevel.PASS),
+        (SECOND_CP, (replace(RKE2, in_host_network=False),), CheckLevel.PASS),
+        (Host("w1", (), frozenset({Role.WORKER})), None, CheckLevel.SKIP),
     ],
 )
 def test_i11_a_host_without_a_url_passes_only_if_it_is_seen_to_run_no_etcd(host, processes, level):
@@ -76,10 +76,10 @@ def test_i11_a_host_without_a_url_passes_only_if_it_is_seen_to_run_no_etcd(host,
 def test_an_older_draft_with_external_etcd_in_bystanders_still_runs():
     inventory = Inventory("c", (SECOND_CP, replace(BYSTANDER, etcd_metrics_url=DEFAULT_URL)))
     assert not list(list_coverage_gaps(inventory))
-    finding = etcd_metrics.evaluate_host(SECOND_CP, inventory, ())
-    assert (finding.level, "group etcd" in finding.remedy) == (Level.WARN, True)
+    finding = etcd_metrics.check_etcd_metrics_url(SECOND_CP, inventory, ())
+    assert (finding.level, "group etcd" in finding.remedy) == (CheckLevel.WARN, True)
     for processes in ((RKE2,), None):
-        assert etcd_metrics.evaluate_host(SECOND_CP, inventory, processes).level is Level.FAIL
+        assert etcd_metrics.check_etcd_metrics_url(SECOND_CP, inventory, processes).level is CheckLevel.FAIL
     (gap,) = list_coverage_gaps(inventory, has_preflight=False)
     assert gap.startswith("cp2: ")
 
@@ -97,8 +97,8 @@ def test_the_remedy_gives_the_url_and_data_directory_found_on_the_host():
 def test_i11_an_unusable_url_is_a_clear_failure(url, problem):
     host = replace(BYSTANDER, etcd_metrics_url=url)
     finding = evaluate(host, ())
-    assert (finding.level, problem in finding.text) == (Level.FAIL, True)
-    assert [f.level for f in cluster.judge_bystanders(Inventory("c", (host,)))] == [Level.FAIL]
+    assert (finding.level, problem in finding.text) == (CheckLevel.FAIL, True)
+    assert [f.level for f in cluster.judge_bystanders(Inventory("c", (host,)))] == [CheckLevel.FAIL]
     assert limit_words((TripLimit(Trip.ETCD_FSYNC, 0.5, 5.0),), url) == ()
     with pytest.raises(RemoteError, match=problem):
         scrape_of(host)(1.0)
@@ -117,12 +117,12 @@ def test_only_a_bystander_with_a_reason_is_left_out_of_the_storage_comparison():
 @pytest.mark.parametrize("output", [None, "", "stressor-facts etcd-metrics\nend etcd-metrics\n"])
 def test_i11_a_missing_process_list_does_not_confirm_the_reason(output):
     check = EtcdMetricsCheck(Inventory("c", (CP, WITHOUT_ETCD)))
-    (finding,) = judge(check, Answer("mgmt1", output, 0.0, 0.0))
-    assert (finding.level, finding.unknown) == (Level.FAIL, True)
+    (finding,) = evaluate_check(check, ScriptOutput("mgmt1", output, 0.0, 0.0))
+    assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
 
 
 def test_i11_run_makes_the_check_and_it_cannot_be_accepted():
-    assert {etcd_metrics.NAME, cluster.BYSTANDERS}.isdisjoint({*ACCEPTABLE, *ASKED_BY_RUN})
+    assert {etcd_metrics.NAME, cluster.BYSTANDERS}.isdisjoint({*ACCEPTABLE_CHECKS, *CHECKED_BY_RUN})
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def start_imitation(tmp_path):
 
 
 def discover():
-    argv = EtcdMetricsCheck(Inventory("c", ())).argv(BYSTANDER)
+    argv = EtcdMetricsCheck(Inventory("c", ())).build_command(BYSTANDER)
     output = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=True).stdout
     processes = parse_processes(parse_facts(etcd_metrics.NAME, output))
     return {process.pid: (process.data_dir, process.metrics_urls) for process in processes}
@@ -188,6 +188,6 @@ def test_i11_a_running_etcd_overrides_the_written_reason(start_imitation, tmp_pa
     start_imitation("etcd", "x")
     host = replace(WITHOUT_ETCD, routes=(Route("127.0.0.1"),), transport=Transport.LOCAL)
     only = frozenset({cluster.BYSTANDERS})
-    inspection = Inspection(Inventory("c", (host,)), Lifeline("c", 1.0, (host,)), 0.5, only)
+    inspection = PreflightRequest(Inventory("c", (host,)), Lifeline("c", 1.0, (host,)), 0.5, only)
     with pytest.raises(Refused, match="stressor_etcd_none is set, but etcd runs"):
-        refuse_unfit(inspection, {}, lambda text: None)
+        require_preflight(inspection, {}, lambda text: None)

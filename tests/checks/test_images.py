@@ -2,18 +2,18 @@
 
 import pytest
 
-from stressor.checks.base import Finding, Level
-from stressor.checks.images import LISTED_AT_MOST, NodeImages, judge
+from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.checks.images import MAX_LISTED_IMAGES, LoadNodeImages, check_images
 
 REMOTE = "registry.example/team/stressor-load:1"
 PAUSE = ("registry.k8s.io/pause:3.9", "registry.k8s.io/pause@sha256:70")
 DIGEST = "sha256:0a1b"
 
 
-def found(image: str, *names: str, listed: int = 7, policy: str = "IfNotPresent") -> Finding:
-    (one,) = judge(image, policy, [NodeImages("w-1", "w-1", (*PAUSE, *names), listed)])
-    assert one.host == "w-1"
-    return one
+def check_node(image: str, *names: str, listed: int = 7, policy: str = "IfNotPresent") -> CheckFinding:
+    (finding,) = check_images(image, policy, [LoadNodeImages("w-1", "w-1", (*PAUSE, *names), listed)])
+    assert finding.host == "w-1"
+    return finding
 
 
 @pytest.mark.parametrize(
@@ -33,9 +33,9 @@ def found(image: str, *names: str, listed: int = 7, policy: str = "IfNotPresent"
         (f"registry.example/load:1@{DIGEST}", f"registry.example/load@{DIGEST}"),
     ],
 )
-def test_an_image_is_known_by_any_of_its_names(image: str, name: str) -> None:
-    one = found(image, name)
-    assert (one.level, one.text) == (Level.PASS, f"{image} is present")
+def test_image_matches_any_equivalent_name(image: str, name: str) -> None:
+    finding = check_node(image, name)
+    assert (finding.level, finding.text) == (CheckLevel.PASS, f"{image} is present")
 
 
 @pytest.mark.parametrize(
@@ -51,18 +51,18 @@ def test_an_image_is_known_by_any_of_its_names(image: str, name: str) -> None:
         ("registry.example/load", "<none>:<none>"),
     ],
 )
-def test_another_image_is_not_it(image: str, name: str) -> None:
-    assert found(image, name).level is Level.WARN
+def test_different_image_does_not_match(image: str, name: str) -> None:
+    assert check_node(image, name).level is CheckLevel.WARN
 
 
 def test_an_absent_image_would_be_pulled() -> None:
-    one = found(REMOTE)
-    assert (one.level, one.unknown) == (Level.WARN, False)
-    assert "would be pulled (IfNotPresent)" in one.text
+    finding = check_node(REMOTE)
+    assert (finding.level, finding.unknown) == (CheckLevel.WARN, False)
+    assert "would be pulled (IfNotPresent)" in finding.text
 
 
 @pytest.mark.parametrize(
-    ("image", "why"),
+    ("image", "reason"),
     [
         ("localhost/stressor-load:1", "not to a registry"),
         ("stressor-load:1", "docker.io/library/stressor-load"),
@@ -70,47 +70,47 @@ def test_an_absent_image_would_be_pulled() -> None:
         ("stressor.invalid:5000/load:1", "RFC 2606"),
     ],
 )
-def test_an_absent_local_image_is_a_failure(image: str, why: str) -> None:
-    one = found(image)
-    assert one.level is Level.FAIL
-    assert why in one.text
-    assert "stressor_load_image" in one.remedy
+def test_an_absent_local_image_is_a_failure(image: str, reason: str) -> None:
+    finding = check_node(image)
+    assert finding.level is CheckLevel.FAIL
+    assert reason in finding.text
+    assert "stressor_load_image" in finding.remedy
 
 
-def test_a_registry_on_the_node_is_one() -> None:
-    assert found("localhost:5000/load:1").level is Level.WARN
+def test_localhost_with_a_port_is_a_registry() -> None:
+    assert check_node("localhost:5000/load:1").level is CheckLevel.WARN
 
 
 def test_never_pulling_makes_an_absent_image_a_failure() -> None:
-    one = found(REMOTE, policy="Never")
-    assert (one.level, "Never" in one.text) == (Level.FAIL, True)
+    finding = check_node(REMOTE, policy="Never")
+    assert (finding.level, "Never" in finding.text) == (CheckLevel.FAIL, True)
 
 
-def test_always_pulling_needs_the_registry_though_it_is_there() -> None:
-    assert found(REMOTE, REMOTE, policy="Always").level is Level.WARN
+def test_pull_policy_always_warns_even_if_image_is_present() -> None:
+    assert check_node(REMOTE, REMOTE, policy="Always").level is CheckLevel.WARN
 
 
 @pytest.mark.parametrize("image", [REMOTE, "stressor-load:1"])
-@pytest.mark.parametrize("listed", [LISTED_AT_MOST, LISTED_AT_MOST + 1, 0])
-def test_i4_a_list_that_may_be_cut_makes_absence_unknown(image: str, listed: int) -> None:
-    one = found(image, listed=listed)
-    assert (one.level, one.unknown) == (Level.WARN, True)
-    assert f"lists {listed} images" in one.text
+@pytest.mark.parametrize("listed", [MAX_LISTED_IMAGES, MAX_LISTED_IMAGES + 1, 0])
+def test_i4_absence_from_possibly_incomplete_list_is_unknown(image: str, listed: int) -> None:
+    finding = check_node(image, listed=listed)
+    assert (finding.level, finding.unknown) == (CheckLevel.WARN, True)
+    assert f"lists {listed} images" in finding.text
 
 
-def test_what_is_in_a_full_list_is_there() -> None:
-    assert found(REMOTE, REMOTE, listed=LISTED_AT_MOST).level is Level.PASS
+def test_image_in_a_full_list_passes() -> None:
+    assert check_node(REMOTE, REMOTE, listed=MAX_LISTED_IMAGES).level is CheckLevel.PASS
 
 
-def test_each_node_speaks_for_itself() -> None:
-    nodes = (NodeImages("a", "a", (REMOTE,), 5), NodeImages("b", "b", PAUSE, 5))
-    told = judge(REMOTE, "IfNotPresent", nodes)
-    assert [(one.host, one.level) for one in told] == [("a", Level.PASS), ("b", Level.WARN)]
+def test_each_node_gets_a_finding() -> None:
+    nodes = (LoadNodeImages("a", "a", (REMOTE,), 5), LoadNodeImages("b", "b", PAUSE, 5))
+    findings = check_images(REMOTE, "IfNotPresent", nodes)
+    assert [(finding.host, finding.level) for finding in findings] == [("a", CheckLevel.PASS), ("b", CheckLevel.WARN)]
 
 
 def test_i4_no_node_at_all_is_unknown() -> None:
-    (one,) = judge(REMOTE, "IfNotPresent", ())
-    assert (one.level, one.unknown) == (Level.FAIL, True)
+    (finding,) = check_images(REMOTE, "IfNotPresent", ())
+    assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
 
 
 @pytest.mark.parametrize(
@@ -129,14 +129,14 @@ def test_i4_no_node_at_all_is_unknown() -> None:
         "https://registry.example/load:1",
     ],
 )
-def test_what_is_no_name_of_an_image_fails_once(image: str) -> None:
-    nodes = (NodeImages("a", "a", PAUSE, 5), NodeImages("b", "b", PAUSE, LISTED_AT_MOST))
-    (one,) = judge(image, "IfNotPresent", nodes)
-    assert (one.level, one.unknown, one.host) == (Level.FAIL, False, "")
-    assert repr(image) in one.text
-    assert one.remedy.startswith("set stressor_load_image: ")
+def test_invalid_image_name_fails_once(image: str) -> None:
+    nodes = (LoadNodeImages("a", "a", PAUSE, 5), LoadNodeImages("b", "b", PAUSE, MAX_LISTED_IMAGES))
+    (finding,) = check_images(image, "IfNotPresent", nodes)
+    assert (finding.level, finding.unknown, finding.host) == (CheckLevel.FAIL, False, "")
+    assert repr(image) in finding.text
+    assert finding.remedy.startswith("set stressor_load_image: ")
 
 
 @pytest.mark.parametrize("image", ["a__b--c/e_f.g:V1_2.3-x", "[fd00::1]:5000/load:1", "r.io/x:1"])
-def test_odd_names_are_names(image: str) -> None:
-    assert found(image, image).level is Level.PASS
+def test_unusual_valid_image_names_pass(image: str) -> None:
+    assert check_node(image, image).level is CheckLevel.PASS

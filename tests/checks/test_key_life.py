@@ -8,32 +8,39 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import routes
-from stressor.checks.base import Level
-from stressor.checks.key_life import FOREVER, KeyLife, Kind, judge, kind_of, validity
-from stressor.engine.keys import lives
+from stressor.checks.base import CheckLevel
+from stressor.checks.key_life import (
+    FOREVER,
+    KeyValidity,
+    PrivateKeyType,
+    parse_certificate_validity,
+    parse_key_validity,
+    parse_private_key_type,
+)
+from stressor.engine.keys import read_route_validities
 from stressor.model import Host, Route
 from tests.sshd import make_key
 
 
-def keygen(*words: object) -> None:
-    argv = ["ssh-keygen", "-q", *map(str, words)]
+def run_keygen(*args: object) -> None:
+    argv = ["ssh-keygen", "-q", *map(str, args)]
     subprocess.run(argv, check=True, timeout=30, stdin=subprocess.DEVNULL)
 
 
-def certified(folder: Path, validity: str, kind: str = "ed25519") -> Path:
+def make_certified_key(folder: Path, validity: str, kind: str = "ed25519") -> Path:
     """Create a key with a certificate; `validity` is in `ssh-keygen -V` format."""
-    keygen("-t", kind, "-N", "", "-f", folder / "key")
-    keygen("-t", "ed25519", "-N", "", "-f", folder / "ca")
-    keygen("-s", folder / "ca", "-I", "me", "-n", "root", "-V", validity, folder / "key.pub")
+    run_keygen("-t", kind, "-N", "", "-f", folder / "key")
+    run_keygen("-t", "ed25519", "-N", "", "-f", folder / "ca")
+    run_keygen("-s", folder / "ca", "-I", "me", "-n", "root", "-V", validity, folder / "key.pub")
     return folder / "key"
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "rsa", "ecdsa"])
-def test_the_end_of_a_certificate_is_read(tmp_path: Path, kind: str) -> None:
-    key = certified(tmp_path, "20260101000000Z:20270203040506Z", kind)
+def test_certificate_validity_period_is_parsed(tmp_path: Path, kind: str) -> None:
+    key = make_certified_key(tmp_path, "20260101000000Z:20270203040506Z", kind)
     text = key.with_name("key-cert.pub").read_text()
     # Confirm how this ssh-keygen interpreted the time zone.
-    said = subprocess.run(
+    output = subprocess.run(
         ["ssh-keygen", "-L", "-f", str(key.with_name("key-cert.pub"))],
         capture_output=True,
         text=True,
@@ -41,56 +48,56 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path, kind: str) -> None:
         check=True,
         env={"TZ": "UTC", "PATH": "/usr/bin:/bin"},
     ).stdout
-    assert "2027-02-03T04:05:06" in said
-    assert validity(text) == (1767225600, 1801627506)
-    assert judge(key.read_text(), text) == KeyLife(1801627506.0, begins_unix_s=1767225600.0)
+    assert "2027-02-03T04:05:06" in output
+    assert parse_certificate_validity(text) == (1767225600, 1801627506)
+    assert parse_key_validity(key.read_text(), text) == KeyValidity(1801627506.0, begins_unix_s=1767225600.0)
 
 
-def test_a_certificate_without_an_end_lasts(tmp_path: Path) -> None:
-    key = certified(tmp_path, "always:forever")
+def test_certificate_without_expiry_is_unbounded(tmp_path: Path) -> None:
+    key = make_certified_key(tmp_path, "always:forever")
     text = key.with_name("key-cert.pub").read_text()
-    assert validity(text) == (0, FOREVER)
-    assert judge(key.read_text(), text) == KeyLife(None)
+    assert parse_certificate_validity(text) == (0, FOREVER)
+    assert parse_key_validity(key.read_text(), text) == KeyValidity(None)
 
 
 @pytest.mark.parametrize("text", ["", "x", "ssh-ed25519 AAAA", "ssh-ed25519-cert-v01@openssh.com AAAA", "a-cert-v01 %"])
-def test_i4_what_is_no_certificate_is_unknown_and_not_forever(tmp_path: Path, text: str) -> None:
+def test_i4_invalid_certificate_has_unknown_validity(tmp_path: Path, text: str) -> None:
     make_key(tmp_path / "k")
-    assert not judge((tmp_path / "k").read_text(), text).known
+    assert not parse_key_validity((tmp_path / "k").read_text(), text).known
 
 
-def test_a_certificate_that_was_cut_off_is_unknown(tmp_path: Path) -> None:
-    key = certified(tmp_path, "+1d")
-    words = key.with_name("key-cert.pub").read_text().split()
+def test_truncated_certificate_is_unknown(tmp_path: Path) -> None:
+    key = make_certified_key(tmp_path, "+1d")
+    parts = key.with_name("key-cert.pub").read_text().split()
     for length in range(0, 160, 4):
-        assert not judge(key.read_text(), f"{words[0]} {words[1][:length]}").known, length
+        assert not parse_key_validity(key.read_text(), f"{parts[0]} {parts[1][:length]}").known, length
 
 
-def test_kinds_of_private_keys(tmp_path: Path) -> None:
+def test_private_key_type_is_detected(tmp_path: Path) -> None:
     make_key(tmp_path / "plain")
-    keygen("-t", "ed25519", "-N", "secret", "-f", tmp_path / "locked")
-    keygen("-t", "rsa", "-m", "PEM", "-N", "", "-f", tmp_path / "old")
-    assert kind_of((tmp_path / "plain").read_text()) == Kind("ssh-ed25519")
-    assert kind_of((tmp_path / "locked").read_text()) == Kind("ssh-ed25519", locked=True)
-    assert kind_of((tmp_path / "old").read_text()) == Kind("pem")
-    assert kind_of("no key") is None
-    assert kind_of((tmp_path / "plain").read_text().replace("b3BlbnNz", "AAAAAAAA")) is None
+    run_keygen("-t", "ed25519", "-N", "secret", "-f", tmp_path / "locked")
+    run_keygen("-t", "rsa", "-m", "PEM", "-N", "", "-f", tmp_path / "old")
+    assert parse_private_key_type((tmp_path / "plain").read_text()) == PrivateKeyType("ssh-ed25519")
+    assert parse_private_key_type((tmp_path / "locked").read_text()) == PrivateKeyType("ssh-ed25519", locked=True)
+    assert parse_private_key_type((tmp_path / "old").read_text()) == PrivateKeyType("pem")
+    assert parse_private_key_type("no key") is None
+    assert parse_private_key_type((tmp_path / "plain").read_text().replace("b3BlbnNz", "AAAAAAAA")) is None
 
 
-def string(data: bytes) -> bytes:
+def encode_string(data: bytes) -> bytes:
     return struct.pack(">I", len(data)) + data
 
 
-def hardware_key(flags: int | None, kind: str = "sk-ssh-ed25519", cipher: bytes = b"none") -> str:
+def make_hardware_key(flags: int | None, kind: str = "sk-ssh-ed25519", cipher: bytes = b"none") -> str:
     """Build a hardware key file by hand (PROTOCOL.key, PROTOCOL.u2f), truncated before the flags if they are None."""
-    name = string(f"{kind}@openssh.com".encode())
-    curve = string(b"nistp256") if "ecdsa" in kind else b""
-    public = name + curve + string(b"k" * 32) + string(b"ssh:")
+    name = encode_string(f"{kind}@openssh.com".encode())
+    curve = encode_string(b"nistp256") if "ecdsa" in kind else b""
+    public = name + curve + encode_string(b"k" * 32) + encode_string(b"ssh:")
     secret = b"\1\2\3\4" * 2 + public
     if flags is not None:
-        secret += bytes([flags]) + string(b"handle") + string(b"") + string(b"me")
-    blob = b"openssh-key-v1\0" + string(cipher) + string(b"none") + string(b"")
-    blob += struct.pack(">I", 1) + string(public) + string(secret)
+        secret += bytes([flags]) + encode_string(b"handle") + encode_string(b"") + encode_string(b"me")
+    blob = b"openssh-key-v1\0" + encode_string(cipher) + encode_string(b"none") + encode_string(b"")
+    blob += struct.pack(">I", 1) + encode_string(public) + encode_string(secret)
     body = base64.b64encode(blob).decode()
     return f"-----BEGIN OPENSSH PRIVATE KEY-----\n{body}\n-----END OPENSSH PRIVATE KEY-----\n"
 
@@ -98,65 +105,67 @@ def hardware_key(flags: int | None, kind: str = "sk-ssh-ed25519", cipher: bytes 
 @pytest.mark.parametrize("kind", ["sk-ssh-ed25519", "sk-ecdsa-sha2-nistp256"])
 @pytest.mark.parametrize(("flags", "touch"), [(0x01, True), (0x00, False), (0x20, False), (4, True)])
 def test_a_hardware_key_needs_a_touch_unless_it_was_made_without(kind: str, flags: int, touch: bool) -> None:
-    assert judge(hardware_key(flags, kind), None) == KeyLife(needs_touch=touch)
+    assert parse_key_validity(make_hardware_key(flags, kind), None) == KeyValidity(needs_touch=touch)
 
 
-def test_i4_a_hardware_key_whose_flags_are_hidden_needs_a_touch(tmp_path: Path) -> None:
+def test_i4_encrypted_hardware_key_is_assumed_to_need_a_touch(tmp_path: Path) -> None:
     make_key(tmp_path / "plain")
-    assert judge((tmp_path / "plain").read_text(), None) == KeyLife()
-    assert judge(hardware_key(0, cipher=b"aes256-ctr"), None) == KeyLife(needs_touch=True, locked=True)
-    assert not judge(hardware_key(None), None).known
+    assert parse_key_validity((tmp_path / "plain").read_text(), None) == KeyValidity()
+    assert parse_key_validity(make_hardware_key(0, cipher=b"aes256-ctr"), None) == KeyValidity(
+        needs_touch=True, locked=True
+    )
+    assert not parse_key_validity(make_hardware_key(None), None).known
 
 
-def test_a_certificate_of_a_host_is_no_login(tmp_path: Path) -> None:
+def test_host_certificate_has_unknown_validity(tmp_path: Path) -> None:
     make_key(tmp_path / "key")
     make_key(tmp_path / "ca")
-    keygen("-s", tmp_path / "ca", "-h", "-I", "me", "-n", "h", tmp_path / "key.pub")
+    run_keygen("-s", tmp_path / "ca", "-h", "-I", "me", "-n", "h", tmp_path / "key.pub")
     text = (tmp_path / "key-cert.pub").read_text()
-    assert not judge((tmp_path / "key").read_text(), text).known
+    assert not parse_key_validity((tmp_path / "key").read_text(), text).known
 
 
-def test_a_route_ends_with_the_first_of_its_keys(tmp_path: Path) -> None:
-    key = str(certified(tmp_path, "20260101000000Z:20270203040506Z"))
+def test_route_expires_with_its_earliest_key(tmp_path: Path) -> None:
+    key = str(make_certified_key(tmp_path, "20260101000000Z:20270203040506Z"))
     (tmp_path / "jump").mkdir()
     make_key(tmp_path / "jump" / "k")
     plain = str(tmp_path / "jump" / "k")
-    gate = Route("192.0.2.1", key_path=key)
-    host = Host("n", (Route("10.0.0.1", key_path=plain, jumps=(gate,)), Route("10.0.0.2")))
-    through, bare = lives(host)
+    jump_host = Route("192.0.2.1", key_path=key)
+    host = Host("n", (Route("10.0.0.1", key_path=plain, jumps=(jump_host,)), Route("10.0.0.2")))
+    through, bare = read_route_validities(host)
     assert (through.ends_unix_s, through.known) == (1801627506.0, True)
     assert (through.begins_unix_s, bare.begins_unix_s) == (1767225600.0, None)
     assert not bare.known
     end_unix_s = 1801627506.0 - 3600
-    found = routes.judge_lifetimes("n", (through,), worst_case_end_unix_s=end_unix_s)
-    assert [one.level for one in found] == [Level.FAIL]
-    found = routes.judge_lifetimes("n", (through, bare), worst_case_end_unix_s=end_unix_s)
-    assert {one.level for one in found} == {Level.WARN}
+    findings = routes.check_route_validity("n", (through,), worst_case_end_unix_s=end_unix_s)
+    assert [finding.level for finding in findings] == [CheckLevel.FAIL]
+    findings = routes.check_route_validity("n", (through, bare), worst_case_end_unix_s=end_unix_s)
+    assert {finding.level for finding in findings} == {CheckLevel.WARN}
 
 
-def test_a_route_begins_with_the_last_of_its_keys(tmp_path: Path) -> None:
+def test_route_becomes_valid_with_its_latest_key(tmp_path: Path) -> None:
     keys = []
     for year in ("2026", "2027"):
         (tmp_path / year).mkdir()
-        keys.append(str(certified(tmp_path / year, f"{year}0101000000Z:20290101000000Z")))
-    gate = Route("192.0.2.1", key_path=keys[1])
-    (life,) = lives(Host("n", (Route("10.0.0.1", key_path=keys[0], jumps=(gate,)),)))
-    assert life.begins_unix_s == 1798761600.0
+        keys.append(str(make_certified_key(tmp_path / year, f"{year}0101000000Z:20290101000000Z")))
+    jump_host = Route("192.0.2.1", key_path=keys[1])
+    (route_validity,) = read_route_validities(Host("n", (Route("10.0.0.1", key_path=keys[0], jumps=(jump_host,)),)))
+    assert route_validity.begins_unix_s == 1798761600.0
 
 
-def test_a_key_that_is_not_there_is_unknown(tmp_path: Path) -> None:
-    (life,) = lives(Host("n", (Route("10.0.0.1", key_path=str(tmp_path / "none")),)))
-    assert not life.known
+def test_missing_key_file_is_unknown(tmp_path: Path) -> None:
+    (route_validity,) = read_route_validities(Host("n", (Route("10.0.0.1", key_path=str(tmp_path / "none")),)))
+    assert not route_validity.known
 
 
 @pytest.mark.parametrize("form", [(), ("-m", "PEM"), ("-m", "PKCS8")])
 @pytest.mark.parametrize("word", ["", "a passphrase"])
-def test_a_key_with_a_passphrase_is_told_from_one_without(tmp_path: Path, form: tuple[str, ...], word: str) -> None:
-    keygen("-t", "ecdsa", *form, "-N", word, "-f", tmp_path / "k")
+def test_passphrase_is_detected_in_all_key_formats(tmp_path: Path, form: tuple[str, ...], word: str) -> None:
+    run_keygen("-t", "ecdsa", *form, "-N", word, "-f", tmp_path / "k")
     route = Route("10.0.0.1", key_path=str(tmp_path / "k"))
-    (life,) = lives(Host("n", (route,)))
-    assert (life.known, life.locked) == (True, bool(word))
-    found = routes.judge_lifetimes("n", (life,), worst_case_end_unix_s=0.0)
-    assert [one.level for one in found] == [Level.FAIL if word else Level.PASS]
+    (route_validity,) = read_route_validities(Host("n", (route,)))
+    assert (route_validity.known, route_validity.locked) == (True, bool(word))
+    findings = routes.check_route_validity("n", (route_validity,), worst_case_end_unix_s=0.0)
+    assert [finding.level for finding in findings] == [CheckLevel.FAIL if word else CheckLevel.PASS]
     if word:
-        assert found[0].text.endswith("the key has a passphrase")
+        assert findings[0].text.endswith("the key has a passphrase")

@@ -13,30 +13,32 @@ import pytest
 
 import stressor.kube
 from stressor.checks import rbac
-from stressor.checks.base import Level
-from stressor.checks.rbac import Answered, Need, judge, needed
+from stressor.checks.base import CheckLevel
+from stressor.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
 from stressor.kube import load
-from stressor.kube.base import AccessQuestion, Kube
-from stressor.kube.transport import Request
+from stressor.kube.base import AccessQuery, Kube
+from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
 from stressor.testing.access import question_of
 from stressor.testing.kube import FakeKube, MemoryApi
-from stressor.workloads.job import job_manifest, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import build_job_manifest, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
-EVERYTHING = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True)
-PAST_THE_ADAPTER = (Request("GET", "/metrics"),)
+ALL_PERMISSIONS = list_run_permissions(
+    NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True
+)
+DIRECT_REQUESTS = (KubeRequest("GET", "/metrics"),)
 """`kube.apiserver` requests this from each API server directly."""
 NOT_A_RESOURCE = {"/apis"}
 """Granted to all users by system:discovery."""
-NEVER_ASKED_FOR = AccessQuestion("get", "nodes", subresource="proxy", name="w-1")
+NEVER_REQUIRED = AccessQuery("get", "nodes", subresource="proxy", name="w-1")
 """Also allows running commands in pods, so it is used only if granted. Otherwise host files are read."""
 
 
-def job() -> dict[str, object]:
-    return job_manifest(
+def make_job() -> dict[str, object]:
+    return build_job_manifest(
         run=RUN,
         namespace=NAMESPACE,
         image="i",
@@ -46,68 +48,68 @@ def job() -> dict[str, object]:
         start_by_unix_s=1,
         end_by_unix_s=2,
         deadline_s=30.0,
-        needs=Needs(),
+        needs=LoadRequirements(),
     )
 
 
-def manifests() -> tuple[dict[str, object], ...]:
-    return namespace_manifests(run=RUN, namespace=NAMESPACE, jobs=1, host_path=False)
+def make_namespace() -> tuple[dict[str, object], ...]:
+    return build_namespace_manifests(run=RUN, namespace=NAMESPACE, jobs=1, host_path=False)
 
 
-def take(kube: Kube, api: MemoryApi) -> Any:
+def acquire_lock(kube: Kube, api: MemoryApi) -> Any:
     return kube.acquire_lease(holder="ann", run=RUN, abort_command="a", expires_s=30, deadline_s=1.0)
 
 
-def locked(kube: Kube, api: MemoryApi) -> None:
+def exercise_lock(kube: Kube, api: MemoryApi) -> None:
     """Acquire, renew, reacquire after expiry, and release the lock."""
-    kube.renew_lease(take(kube, api), expires_s=30, deadline_s=1.0)
+    kube.renew_lease(acquire_lock(kube, api), expires_s=30, deadline_s=1.0)
     api.unix_s += 60
-    kube.release_lease(take(kube, api), deadline_s=1.0)
+    kube.release_lease(acquire_lock(kube, api), deadline_s=1.0)
     kube.read_lease(deadline_s=1.0)
 
 
-def twice(call: Callable[[], object]) -> None:
+def call_twice(call: Callable[[], object]) -> None:
     """The second call reads the existing object to check its owner."""
     call()
     call()
 
 
-def log(kube: Kube) -> None:
-    (pod,) = kube.pods(RUN, deadline_s=1.0)
-    kube.pod_log(pod.namespace, pod.name, limit_bytes=1, deadline_s=1.0)
+def read_log(kube: Kube) -> None:
+    (pod,) = kube.list_pods(RUN, deadline_s=1.0)
+    kube.read_pod_log(pod.namespace, pod.name, limit_bytes=1, deadline_s=1.0)
 
 
-USES: dict[str, Callable[[Kube, MemoryApi], object]] = {
-    "get_cluster_uid": lambda kube, _: kube.cluster_uid(deadline_s=1.0),
-    "list_nodes": lambda kube, _: kube.nodes(deadline_s=1.0),
-    "list_node_events": lambda kube, _: kube.events(deadline_s=1.0),
-    "list_events": lambda kube, _: kube.events_in(NAMESPACE, "Pulled", deadline_s=1.0),
-    "list_felix_configs": lambda kube, _: kube.felix(deadline_s=1.0),
-    "read_configz": lambda kube, _: kube.configz("w-1", deadline_s=1.0),
-    "read_cadvisor": lambda kube, _: kube.cadvisor("w-1", deadline_s=1.0),
-    "list_api_groups": lambda kube, _: kube.api_groups(deadline_s=1.0),
-    "review_access": lambda kube, _: kube.may((AccessQuestion("list", "pods"),), deadline_s=1.0),
-    "dry_run": lambda kube, _: kube.dry_run((*manifests(), job()), deadline_s=1.0),
-    "list_node_images": lambda kube, _: kube.node_images(deadline_s=1.0),
-    "list_node_requests": lambda kube, _: kube.node_requests(deadline_s=1.0),
-    "list_storage_classes": lambda kube, _: kube.storage_classes(deadline_s=1.0),
-    "list_free_volumes": lambda kube, _: kube.free_volumes(deadline_s=1.0),
-    "list_quotas": lambda kube, _: kube.quotas(deadline_s=1.0),
-    "list_cluster_quotas": lambda kube, _: kube.cluster_quotas({}, deadline_s=1.0),
-    "list_limit_ranges": lambda kube, _: kube.limit_ranges(deadline_s=1.0),
-    "apply_namespace": lambda kube, _: twice(lambda: kube.apply_namespace(manifests(), deadline_s=1.0)),
-    "create_job": lambda kube, _: twice(lambda: kube.create_job(job(), deadline_s=1.0)),
-    "list_run_namespaces": lambda kube, _: kube.run_namespaces(deadline_s=1.0),
-    "list_jobs": lambda kube, _: kube.jobs(RUN, deadline_s=1.0),
-    "list_pods": lambda kube, _: kube.pods(RUN, deadline_s=1.0),
-    "read_pod_log": lambda kube, _: log(kube),
-    "list_leftovers": lambda kube, _: kube.leftovers(RUN, deadline_s=1.0),
+CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
+    "get_cluster_uid": lambda kube, _: kube.get_cluster_uid(deadline_s=1.0),
+    "list_nodes": lambda kube, _: kube.list_nodes(deadline_s=1.0),
+    "list_node_events": lambda kube, _: kube.list_node_events(deadline_s=1.0),
+    "list_events": lambda kube, _: kube.list_events(NAMESPACE, "Pulled", deadline_s=1.0),
+    "list_felix_configs": lambda kube, _: kube.list_felix_configs(deadline_s=1.0),
+    "read_configz": lambda kube, _: kube.read_configz("w-1", deadline_s=1.0),
+    "read_cadvisor": lambda kube, _: kube.read_cadvisor("w-1", deadline_s=1.0),
+    "list_api_groups": lambda kube, _: kube.list_api_groups(deadline_s=1.0),
+    "review_access": lambda kube, _: kube.review_access((AccessQuery("list", "pods"),), deadline_s=1.0),
+    "dry_run": lambda kube, _: kube.dry_run((*make_namespace(), make_job()), deadline_s=1.0),
+    "list_node_images": lambda kube, _: kube.list_node_images(deadline_s=1.0),
+    "list_node_requests": lambda kube, _: kube.list_node_requests(deadline_s=1.0),
+    "list_storage_classes": lambda kube, _: kube.list_storage_classes(deadline_s=1.0),
+    "list_free_volumes": lambda kube, _: kube.list_free_volumes(deadline_s=1.0),
+    "list_quotas": lambda kube, _: kube.list_quotas(deadline_s=1.0),
+    "list_cluster_quotas": lambda kube, _: kube.list_cluster_quotas({}, deadline_s=1.0),
+    "list_limit_ranges": lambda kube, _: kube.list_limit_ranges(deadline_s=1.0),
+    "apply_namespace": lambda kube, _: call_twice(lambda: kube.apply_namespace(make_namespace(), deadline_s=1.0)),
+    "create_job": lambda kube, _: call_twice(lambda: kube.create_job(make_job(), deadline_s=1.0)),
+    "list_run_namespaces": lambda kube, _: kube.list_run_namespaces(deadline_s=1.0),
+    "list_jobs": lambda kube, _: kube.list_jobs(RUN, deadline_s=1.0),
+    "list_pods": lambda kube, _: kube.list_pods(RUN, deadline_s=1.0),
+    "read_pod_log": lambda kube, _: read_log(kube),
+    "list_leftovers": lambda kube, _: kube.list_leftovers(RUN, deadline_s=1.0),
     "suspend_jobs": lambda kube, _: kube.suspend_jobs(RUN, deadline_s=1.0),
     "delete_pods": lambda kube, _: kube.delete_pods(RUN, deadline_s=1.0),
-    "acquire_lease": locked,
-    "renew_lease": locked,
-    "release_lease": locked,
-    "read_lease": locked,
+    "acquire_lease": exercise_lock,
+    "renew_lease": exercise_lock,
+    "release_lease": exercise_lock,
+    "read_lease": exercise_lock,
     "delete_run": lambda kube, _: delete_all(kube),
 }
 """A call of each `Kube` method that makes all its requests, in dependency order."""
@@ -116,59 +118,61 @@ USES: dict[str, Callable[[Kube, MemoryApi], object]] = {
 def delete_all(kube: Kube) -> None:
     """Include an unsuspended Job, whose pod must also be deleted."""
     kube.delete_run(RUN, deadline_s=1.0)
-    kube.apply_namespace(manifests(), deadline_s=1.0)
-    kube.create_job(job(), deadline_s=1.0)
+    kube.apply_namespace(make_namespace(), deadline_s=1.0)
+    kube.create_job(make_job(), deadline_s=1.0)
     kube.delete_run(RUN, deadline_s=1.0)
 
 
-def requests_of_every_verb() -> list[Request]:
+def collect_all_requests() -> list[KubeRequest]:
     api = MemoryApi()
     api.add_node("w-1")
     api.groups |= {"quota.openshift.io", "crd.projectcalico.org"}
     kube = FakeKube(api)
-    for use in USES.values():
+    for use in CALLS.values():
         use(kube, api)
-    thing = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": NAMESPACE}}
-    loads = (load.request_of(verb, thing) for verb in ApiVerb)
-    made = (*api.requests, *PAST_THE_ADAPTER, *loads)
-    return [one for one in made if question_of(one) != NEVER_ASKED_FOR]
+    manifest = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": NAMESPACE}}
+    loads = (load.request_of(verb, manifest) for verb in ApiVerb)
+    requests = (*api.requests, *DIRECT_REQUESTS, *loads)
+    return [item for item in requests if question_of(item) != NEVER_REQUIRED]
 
 
-def covers(need: Need, asked: AccessQuestion) -> bool:
+def is_granted(permission: Permission, query: AccessQuery) -> bool:
     """As in RBAC, an empty namespace or name grants all of them."""
-    same = all(getattr(need, part) == getattr(asked, part) for part in ("verb", "resource", "group", "subresource"))
-    return same and need.namespace in ("", asked.namespace) and need.name in ("", asked.name)
+    same = all(
+        getattr(permission, part) == getattr(query, part) for part in ("verb", "resource", "group", "subresource")
+    )
+    return same and permission.namespace in ("", query.namespace) and permission.name in ("", query.name)
 
 
-def test_every_verb_of_the_seam_is_used_here() -> None:
-    verbs = {name for name in vars(Kube) if not name.startswith("_")}
-    assert set(USES) == verbs
+def test_every_kube_method_is_exercised() -> None:
+    methods = {name for name in vars(Kube) if not name.startswith("_")}
+    assert set(CALLS) == methods
 
 
-def test_every_request_of_the_adapter_is_in_the_list() -> None:
-    for request in requests_of_every_verb():
-        asked = question_of(request)
-        if asked is None:
+def test_every_request_has_a_permission() -> None:
+    for request in collect_all_requests():
+        query = question_of(request)
+        if query is None:
             assert request.path in NOT_A_RESOURCE
             continue
-        assert any(covers(need, asked) for need in EVERYTHING), request
+        assert any(is_granted(permission, query) for permission in ALL_PERMISSIONS), request
 
 
-def test_the_list_asks_for_nothing_that_no_request_needs() -> None:
-    asked = [a for a in map(question_of, requests_of_every_verb()) if a is not None]
-    for need in EVERYTHING:
-        assert any(covers(need, one) for one in asked), need
+def test_every_permission_is_used_by_a_request() -> None:
+    queries = [a for a in map(question_of, collect_all_requests()) if a is not None]
+    for permission in ALL_PERMISSIONS:
+        assert any(is_granted(permission, item) for item in queries), permission
 
 
-@pytest.mark.parametrize("need", EVERYTHING, ids=str)
-def test_without_any_one_of_them_a_request_is_not_in_the_list(need: Need) -> None:
+@pytest.mark.parametrize("permission", ALL_PERMISSIONS, ids=str)
+def test_removing_any_permission_leaves_a_request_uncovered(permission: Permission) -> None:
     """No permission is redundant."""
-    rest = [one for one in EVERYTHING if one != need]
-    asked = [a for a in map(question_of, requests_of_every_verb()) if a is not None]
-    assert not all(any(covers(one, a) for one in rest) for a in asked)
+    rest = [item for item in ALL_PERMISSIONS if item != permission]
+    queries = [a for a in map(question_of, collect_all_requests()) if a is not None]
+    assert not all(any(is_granted(item, a) for item in rest) for a in queries)
 
 
-def request_sites() -> set[tuple[str, int]]:
+def find_request_call_sites() -> set[tuple[str, int]]:
     """Return the (file, line) of each request in the client."""
     return {
         (path.name, node.lineno)
@@ -178,23 +182,23 @@ def request_sites() -> set[tuple[str, int]]:
     }
 
 
-def test_no_request_of_the_adapter_was_left_out_of_this_test() -> None:
+def test_every_request_call_site_is_exercised() -> None:
     """A request in a branch that the calls above miss would go unchecked."""
     seen: set[tuple[str, int]] = set()
 
     def watch(frame: FrameType, event: str, _: object) -> None:
-        if event == "call" and frame.f_code is Request.__init__.__code__ and frame.f_back:
+        if event == "call" and frame.f_code is KubeRequest.__init__.__code__ and frame.f_back:
             seen.add((Path(frame.f_back.f_code.co_filename).name, frame.f_back.f_lineno))
 
     before = sys.getprofile()
     threading.setprofile(watch)
     sys.setprofile(watch)
     try:
-        requests_of_every_verb()
+        collect_all_requests()
     finally:
         sys.setprofile(before)
         threading.setprofile(None)
-    sites = request_sites()
+    sites = find_request_call_sites()
     assert len(sites) > 10
     assert sites - seen == set()
 
@@ -202,102 +206,106 @@ def test_no_request_of_the_adapter_was_left_out_of_this_test() -> None:
 @pytest.mark.parametrize("storage_class", [True, False])
 @pytest.mark.parametrize("cluster_quotas", [True, False])
 @pytest.mark.parametrize("ceph", [True, False])
-def test_what_no_phase_needs_is_not_asked_for(*, storage_class: bool, cluster_quotas: bool, ceph: bool) -> None:
-    wanted = {"storage_class": storage_class, "cluster_quotas": cluster_quotas, "ceph": ceph}
-    found = needed(NAMESPACE, **wanted)
-    resources = {need.resource for need in found}
+def test_optional_permissions_are_listed_only_when_needed(
+    *, storage_class: bool, cluster_quotas: bool, ceph: bool
+) -> None:
+    flags = {"storage_class": storage_class, "cluster_quotas": cluster_quotas, "ceph": ceph}
+    permissions = list_run_permissions(NAMESPACE, **flags)
+    resources = {permission.resource for permission in permissions}
     assert ("storageclasses" in resources) is storage_class
     assert ("clusterresourcequotas" in resources) is cluster_quotas
     assert ("persistentvolumes" in resources) is (storage_class and ceph)
 
 
-def test_configmaps_are_asked_for_where_api_load_is_planned() -> None:
-    without = needed(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True)
-    more = {need.verb for need in EVERYTHING if need not in without}
+def test_api_load_adds_configmap_permissions() -> None:
+    without = list_run_permissions(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True)
+    more = {permission.verb for permission in ALL_PERMISSIONS if permission not in without}
     assert more == {"list", "watch", "create", "delete"}
-    assert {need.resource for need in EVERYTHING if need not in without} == {"configmaps"}
+    assert {permission.resource for permission in ALL_PERMISSIONS if permission not in without} == {"configmaps"}
 
 
-def test_a_namespace_that_is_not_chosen_yet_is_any() -> None:
-    found = needed("", storage_class=False, cluster_quotas=False, ceph=False)
-    names = {need.namespace for need in found}
+def test_empty_namespace_requires_cluster_wide_permissions() -> None:
+    permissions = list_run_permissions("", storage_class=False, cluster_quotas=False, ceph=False)
+    names = {permission.namespace for permission in permissions}
     assert names == {"", "kube-system"}
-    assert Need("delete", "namespaces") in found
+    assert Permission("delete", "namespaces") in permissions
 
 
-def test_a_need_is_a_question_word_for_word() -> None:
-    for need in EVERYTHING:
-        assert astuple(AccessQuestion(*astuple(need)[:-1])) == astuple(need)[:-1]
+def test_permission_fields_match_access_query_fields() -> None:
+    for permission in ALL_PERMISSIONS:
+        assert astuple(AccessQuery(*astuple(permission)[:-1])) == astuple(permission)[:-1]
 
 
-def answers(*gaps: tuple[str, str], allowed: bool | None = False, reason: str = "") -> Iterator[Answered]:
-    for need in EVERYTHING:
-        gap = (need.verb, need.resource) in gaps
-        yield Answered(need, allowed if gap else True, reason if gap else "")
+def make_results(*gaps: tuple[str, str], allowed: bool | None = False, reason: str = "") -> Iterator[PermissionResult]:
+    for permission in ALL_PERMISSIONS:
+        gap = (permission.verb, permission.resource) in gaps
+        yield PermissionResult(permission, allowed if gap else True, reason if gap else "")
 
 
 def test_all_granted_passes() -> None:
-    (found,) = judge(tuple(answers()))
-    assert (found.level, found.check) == (Level.PASS, rbac.NAME)
-    assert str(len(EVERYTHING)) in found.text
+    (finding,) = check_permissions(tuple(make_results()))
+    assert (finding.level, finding.check) == (CheckLevel.PASS, rbac.RBAC_CHECK)
+    assert str(len(ALL_PERMISSIONS)) in finding.text
 
 
-@pytest.mark.parametrize("need", [n for n in EVERYTHING if not n.looks], ids=str)
-def test_one_access_short_is_a_failure_that_names_it(need: Need) -> None:
-    (found,) = judge([Answered(one, one != need) for one in EVERYTHING])
-    assert found.level is Level.FAIL
-    assert f"{need.verb} {need.resource}" in found.text
-    assert f"--verb={need.verb} --resource={need.resource}" in found.remedy
+@pytest.mark.parametrize("permission", [n for n in ALL_PERMISSIONS if not n.is_optional], ids=str)
+def test_missing_permission_fails_and_is_named(permission: Permission) -> None:
+    (finding,) = check_permissions([PermissionResult(item, item != permission) for item in ALL_PERMISSIONS])
+    assert finding.level is CheckLevel.FAIL
+    assert f"{permission.verb} {permission.resource}" in finding.text
+    assert f"--verb={permission.verb} --resource={permission.resource}" in finding.remedy
 
 
-def test_the_remedy_can_be_typed() -> None:
-    (found,) = judge(tuple(answers(("create", "jobs"), ("delete", "jobs"))))
-    assert found.text == "not allowed to create, delete jobs.batch in namespace stressor-r1"
-    assert found.remedy.startswith(
+def test_remedy_is_a_kubectl_command() -> None:
+    (finding,) = check_permissions(tuple(make_results(("create", "jobs"), ("delete", "jobs"))))
+    assert finding.text == "not allowed to create, delete jobs.batch in namespace stressor-r1"
+    assert finding.remedy.startswith(
         "kubectl create clusterrole stressor-jobs --verb=create,delete --resource=jobs.batch"
     )
 
 
 def test_a_subresource_is_written_as_kubectl_writes_it() -> None:
-    (found,) = judge([Answered(n, not n.subresource) for n in EVERYTHING])
-    assert found.text == "not allowed to get pods/log in namespace stressor-r1"
-    assert "clusterrole stressor-pods-log --verb=get --resource=pods/log" in found.remedy
+    (finding,) = check_permissions([PermissionResult(n, not n.subresource) for n in ALL_PERMISSIONS])
+    assert finding.text == "not allowed to get pods/log in namespace stressor-r1"
+    assert "clusterrole stressor-pods-log --verb=get --resource=pods/log" in finding.remedy
 
 
-def test_the_servers_own_metrics_may_be_missed() -> None:
-    (found,) = judge(tuple(answers(("get", "/metrics"))))
-    assert (found.level, found.text) == (Level.WARN, "not allowed to get /metrics")
-    assert found.remedy.startswith(
+def test_missing_metrics_permission_warns() -> None:
+    (finding,) = check_permissions(tuple(make_results(("get", "/metrics"))))
+    assert (finding.level, finding.text) == (CheckLevel.WARN, "not allowed to get /metrics")
+    assert finding.remedy.startswith(
         "kubectl create clusterrole stressor-metrics --verb=get --non-resource-url=/metrics,"
     )
-    (found,) = judge(tuple(answers(("get", "/metrics"), allowed=None)))
-    assert (found.level, found.remedy) == (Level.WARN, "kubectl auth can-i get /metrics")
+    (finding,) = check_permissions(tuple(make_results(("get", "/metrics"), allowed=None)))
+    assert (finding.level, finding.remedy) == (CheckLevel.WARN, "kubectl auth can-i get /metrics")
 
 
-def test_what_only_preflight_looks_at_is_a_warning() -> None:
-    (found,) = judge(tuple(answers(("list", "limitranges"))))
-    assert (found.level, found.text) == (Level.WARN, "not allowed to list limitranges")
+def test_missing_optional_permission_warns() -> None:
+    (finding,) = check_permissions(tuple(make_results(("list", "limitranges"))))
+    assert (finding.level, finding.text) == (CheckLevel.WARN, "not allowed to list limitranges")
 
 
-def test_i4_an_unknown_answer_is_a_failure_that_says_so() -> None:
+def test_i4_unknown_permission_fails() -> None:
     gaps = (("delete", "pods"), ("list", "nodes"))
-    (found,) = judge(tuple(answers(*gaps, allowed=None, reason="webhook: refused")))
-    assert (found.level, found.unknown) == (Level.FAIL, True)
-    assert found.text == "unknown: permission to list nodes and 1 more: webhook: refused"
-    assert found.remedy == "kubectl auth can-i list nodes --all-namespaces"
+    (finding,) = check_permissions(tuple(make_results(*gaps, allowed=None, reason="webhook: refused")))
+    assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
+    assert finding.text == "unknown: permission to list nodes and 1 more: webhook: refused"
+    assert finding.remedy == "kubectl auth can-i list nodes --all-namespaces"
 
 
-def test_i4_no_answer_at_all_is_a_failure() -> None:
-    (found,) = judge(())
-    assert (found.level, found.unknown) == (Level.FAIL, True)
+def test_i4_no_results_fails() -> None:
+    (finding,) = check_permissions(())
+    assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
 
 
-def test_a_login_short_of_one_access_is_told_by_the_api() -> None:
+def test_permission_denied_by_the_api_is_reported() -> None:
     """End to end: permission list, access reviews and findings."""
     api = MemoryApi()
     api.denied.add(("delete", "pods"))
-    asked = tuple(AccessQuestion(*astuple(need)[:-1]) for need in EVERYTHING)
-    told = FakeKube(api).may(asked, deadline_s=5.0)
-    pairs = zip(EVERYTHING, told, strict=True)
-    (found,) = judge([Answered(need, access.allowed, access.reason) for need, access in pairs])
-    assert found.text == "not allowed to delete pods in namespace stressor-r1"
+    queries = tuple(AccessQuery(*astuple(permission)[:-1]) for permission in ALL_PERMISSIONS)
+    results = FakeKube(api).review_access(queries, deadline_s=5.0)
+    pairs = zip(ALL_PERMISSIONS, results, strict=True)
+    (finding,) = check_permissions(
+        [PermissionResult(permission, access.allowed, access.reason) for permission, access in pairs]
+    )
+    assert finding.text == "not allowed to delete pods in namespace stressor-r1"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import CHECKS, snapshot, sshd
+from stressor.checks import HOST_CHECKS, snapshot, sshd
 from stressor.checks.base import joined, parse_facts, script_argv
 from stressor.model import Host, Role, Route
 
@@ -18,7 +18,7 @@ HOST = Host(
     scratch_dir="/no such/folder",
     etcd_data_dir="/var/lib/etcd",
 )
-SCRIPTS = {**{each.NAME: each.argv(HOST) for each in CHECKS}, sshd.NAME: sshd.argv(HOST)}
+SCRIPTS = {**{check.NAME: check.build_command(HOST) for check in HOST_CHECKS}, sshd.NAME: sshd.build_command(HOST)}
 SHELLS = {"sh": ["sh"], "dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 
 
@@ -37,7 +37,7 @@ def test_a_script_is_clean_posix_sh(name: str) -> None:
 
 @pytest.mark.parametrize("name", SCRIPTS)
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
-def test_a_script_answers_whole_and_says_nothing_else(shell: str, name: str) -> None:
+def test_script_prints_complete_facts_and_no_errors(shell: str, name: str) -> None:
     argv = [*SHELLS[shell], *SCRIPTS[name][1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
     facts = parse_facts(name, done.stdout)
@@ -47,34 +47,34 @@ def test_a_script_answers_whole_and_says_nothing_else(shell: str, name: str) -> 
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
-def test_joined_scripts_answer_each_in_a_frame_of_its_own(shell: str) -> None:
+def test_joined_scripts_print_separate_frames(shell: str) -> None:
     first = script_argv("first", 'for word; do echo "word=$word"; done', "a b", "$(id)", "'")
     broken = script_argv("broken", "exit 3")
     last = script_argv("last", 'echo "count=$#"; cat')
     argv = joined((first, broken, last))
     done = subprocess.run([*SHELLS[shell], *argv[1:]], capture_output=True, text=True, timeout=20, input="noise=1\n")
-    found = {name: parse_facts(name, done.stdout) for name in ("first", "broken", "last")}
-    assert found["first"] is not None
-    assert found["first"].all("word") == ("a b", "$(id)", "'")
-    assert found["broken"] is None
-    assert found["last"] is not None
-    assert found["last"].values == {"count": ("0",)}
+    parsed = {name: parse_facts(name, done.stdout) for name in ("first", "broken", "last")}
+    assert parsed["first"] is not None
+    assert parsed["first"].all("word") == ("a b", "$(id)", "'")
+    assert parsed["broken"] is None
+    assert parsed["last"] is not None
+    assert parsed["last"].values == {"count": ("0",)}
 
 
-def facts(shell: str, name: str, **instead: str) -> dict[str, tuple[str, ...]]:
+def run_script(shell: str, name: str, **replacements: str) -> dict[str, tuple[str, ...]]:
     """Run the script of `name` with parts replaced, and return its facts."""
     argv = [*SHELLS[shell], *SCRIPTS[name][1:]]
-    at = len(SHELLS[shell]) + 1
-    for part, other in instead.items():
-        assert OTHERS[part] in argv[at]
-        argv[at] = argv[at].replace(OTHERS[part], other)
+    index = len(SHELLS[shell]) + 1
+    for part, other in replacements.items():
+        assert REPLACEABLE_PARTS[part] in argv[index]
+        argv[index] = argv[index].replace(REPLACEABLE_PARTS[part], other)
     done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
-    found = parse_facts(name, done.stdout)
-    assert (done.stderr, done.returncode, found is None) == ("", 0, False)
-    return dict(found.values) if found else {}
+    parsed = parse_facts(name, done.stdout)
+    assert (done.stderr, done.returncode, parsed is None) == ("", 0, False)
+    return dict(parsed.values) if parsed else {}
 
 
-OTHERS = {
+REPLACEABLE_PARTS = {
     "settings": "$limit sshd -T",
     "resolver": "getent hosts 192.0.2.1",
     "patience": "-s KILL 3",
@@ -89,31 +89,31 @@ OTHERS = {
     ("usedns", "resolver", "slow"),
     [("yes", "sleep 9", True), ("yes", "true", False), ("yes", "false", False), ("no", "", False)],
 )
-def test_a_dead_resolver_is_noticed_where_sshd_asks_it(shell: str, usedns: str, resolver: str, slow: bool) -> None:
+def test_slow_resolver_is_detected_only_with_usedns(shell: str, usedns: str, resolver: str, slow: bool) -> None:
     settings = f"printf 'port 22\\nusedns {usedns}\\nlast 1\\n'"
-    found = facts(shell, "sshd", settings=settings, resolver=resolver, patience="-s KILL 0.2")
-    assert ("stressor-lookup" in found) is slow
-    assert found["last"] == ("1",)
+    parsed = run_script(shell, "sshd", settings=settings, resolver=resolver, patience="-s KILL 0.2")
+    assert ("stressor-lookup" in parsed) is slow
+    assert parsed["last"] == ("1",)
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
-def test_a_dead_resolver_is_noticed_where_sudo_asks_it(shell: str) -> None:
-    found = facts(shell, "own-name", own_name="sleep 9", patience="-s KILL 0.2")
-    assert found["lookup"] == ("slow",)
-    assert "lookup" not in facts(shell, "own-name", own_name="false")
+def test_slow_hostname_lookup_is_detected(shell: str) -> None:
+    parsed = run_script(shell, "own-name", own_name="sleep 9", patience="-s KILL 0.2")
+    assert parsed["lookup"] == ("slow",)
+    assert "lookup" not in run_script(shell, "own-name", own_name="false")
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 @pytest.mark.parametrize("quoted", ["{}", "'{}'", '"{}"'])
-def test_snapshots_are_found_where_rke2_was_told_to_put_them(shell: str, quoted: str, tmp_path: Path) -> None:
-    place = tmp_path / "some place"
+def test_snapshots_are_found_in_rke2s_configured_directory(shell: str, quoted: str, tmp_path: Path) -> None:
+    directory = tmp_path / "some place"
     (tmp_path / "rke2").mkdir()
-    place.mkdir()
-    line = f"etcd-snapshot-dir: {quoted.format(place)}"
+    directory.mkdir()
+    line = f"etcd-snapshot-dir: {quoted.format(directory)}"
     (tmp_path / "rke2" / "config.yaml").write_text(f"token: x\n{line}\n")
-    (place / "etcd-1.db").write_bytes(bytes(20480))
-    (place / "note").write_bytes(b"x")
-    assert len(facts(shell, snapshot.NAME, rancher=str(tmp_path))["at"]) == 1
+    (directory / "etcd-1.db").write_bytes(bytes(20480))
+    (directory / "note").write_bytes(b"x")
+    assert len(run_script(shell, snapshot.NAME, rancher=str(tmp_path))["at"]) == 1
 
 
 @pytest.mark.parametrize(
@@ -133,4 +133,4 @@ def test_snapshots_are_found_under_rancher_and_kubespray(config: str, text: str,
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_bytes(content)
-    assert len(facts("sh", snapshot.NAME, rancher=str(tmp_path), backups=str(tmp_path))["at"]) == 1
+    assert len(run_script("sh", snapshot.NAME, rancher=str(tmp_path), backups=str(tmp_path))["at"]) == 1

@@ -16,7 +16,7 @@ from stressor.kube.verbs import ApiKube
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Route
 from stressor.testing.kube import FakeKube, MemoryApi
-from stressor.workloads.job import namespace_manifests
+from stressor.workloads.job import build_namespace_manifests
 from tests.cli.child import run
 from tests.contract.kube.conftest import serve
 
@@ -75,7 +75,7 @@ def test_nothing_left_is_exit_0_and_closes_the_run(desk: Desk) -> None:
 def test_a_dry_run_names_what_would_go_and_leaves_it(desk: Desk) -> None:
     desk.knows("node1")
     kube = FakeKube(desk.api)
-    manifests = namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
+    manifests = build_namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
     kube.apply_namespace(manifests, deadline_s=1.0)
     done = desk.stressor("cleanup", "--run", "r1", "--dry-run")
     assert (done.returncode, done.stderr) == (0, "")
@@ -83,7 +83,7 @@ def test_a_dry_run_names_what_would_go_and_leaves_it(desk: Desk) -> None:
         "host   node1: its load, units, folder and scratch files",
         "api    Namespace stressor-r1",
     ]
-    assert kube.leftovers("r1", deadline_s=1.0)
+    assert kube.list_leftovers("r1", deadline_s=1.0)
     assert lifeline.read(lifeline.path_of(desk.state, "c")).open_runs
 
 
@@ -91,12 +91,12 @@ def test_complaint_24_what_a_run_left_that_died_is_found_and_removed(desk: Desk)
     """Only the entry that the run wrote before its first Job remains."""
     desk.knows()
     kube = FakeKube(desk.api)
-    manifests = namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
+    manifests = build_namespace_manifests(run="r1", namespace="stressor-r1", jobs=1, host_path=False)
     kube.apply_namespace(manifests, deadline_s=1.0)
-    assert kube.leftovers("r1", deadline_s=1.0)
+    assert kube.list_leftovers("r1", deadline_s=1.0)
     done = desk.stressor("cleanup", "--run", "r1")
     assert (done.returncode, done.stderr) == (0, "")
-    assert kube.leftovers("r1", deadline_s=1.0) == ()
+    assert kube.list_leftovers("r1", deadline_s=1.0) == ()
 
 
 def test_json_of_a_clean_up_that_left_nothing(desk: Desk) -> None:

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.base import Level
-from stressor.cli.cluster_asks import NAMES, ClusterAsks
+from stressor.checks.base import CheckLevel
+from stressor.cli.cluster_asks import API_CHECK_NAMES, ClusterChecker
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused
 from stressor.kube.volumes import StorageClassFacts
@@ -13,21 +13,21 @@ from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube
 
 NODE = Host("node1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE, Role.WORKER}))
-SITE = Inventory("c", (NODE,), load_image="registry.example/load:1")
+INVENTORY = Inventory("c", (NODE,), load_image="registry.example/load:1")
 
 
-def asks(site: Inventory, *only: str) -> ClusterAsks:
-    return ClusterAsks(site, None, lambda name: not only or name in only)
+def make_checker(inventory: Inventory, *only: str) -> ClusterChecker:
+    return ClusterChecker(inventory, None, lambda name: not only or name in only)
 
 
-class Silent(FakeKube):
+class FailingKube(FakeKube):
     """An API whose first request fails."""
 
     def __init__(self, error: KubeError) -> None:
         super().__init__()
         self.error = error
 
-    def cluster_uid(self, *, deadline_s: float) -> str:
+    def get_cluster_uid(self, *, deadline_s: float) -> str:
         raise self.error
 
 
@@ -39,41 +39,41 @@ class Silent(FakeKube):
         (KubeRefused("Forbidden", 403), "check stressor_kubeconfig"),
     ],
 )
-def test_i4_a_silent_api_makes_one_line(error: KubeError, remedy: str) -> None:
-    found = asks(SITE).of(Silent(error))
-    assert [(one.check, one.level) for one in found] == [
-        ("pin", Level.FAIL),
-        ("api", Level.SKIP),
+def test_i4_unreachable_api_gives_one_failure(error: KubeError, remedy: str) -> None:
+    findings = make_checker(INVENTORY).check_cluster(FailingKube(error))
+    assert [(finding.check, finding.level) for finding in findings] == [
+        ("pin", CheckLevel.FAIL),
+        ("api", CheckLevel.SKIP),
     ]
-    assert found[0].unknown
-    assert str(error) in found[0].text
-    assert remedy in found[0].remedy
+    assert findings[0].unknown
+    assert str(error) in findings[0].text
+    assert remedy in findings[0].remedy
 
 
-class Curt(FakeKube):
+class NoStorageClassAccessKube(FakeKube):
     """An API that forbids listing StorageClasses."""
 
-    def storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
+    def list_storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
         raise KubeRefused("Forbidden", 403)
 
 
-def test_a_login_that_may_not_list_classes_needs_none_of_them() -> None:
-    (found,) = asks(SITE, "storage-class").of(Curt())
-    assert found.level is Level.SKIP
-    (found,) = asks(SITE, "storage-class").of(FakeKube())
-    assert (found.level, "no StorageClass exists" in found.text) == (Level.WARN, True)
+def test_forbidden_class_list_is_skipped_if_none_is_needed() -> None:
+    (finding,) = make_checker(INVENTORY, "storage-class").check_cluster(NoStorageClassAccessKube())
+    assert finding.level is CheckLevel.SKIP
+    (finding,) = make_checker(INVENTORY, "storage-class").check_cluster(FakeKube())
+    assert (finding.level, "no StorageClass exists" in finding.text) == (CheckLevel.WARN, True)
 
 
-def test_another_cluster_is_asked_nothing_more() -> None:
-    site = replace(SITE, cluster_uid="00000000-0000-4000-8000-000000000000")
-    found = asks(site, "nodes").of(FakeKube())
-    assert [one.check for one in found] == ["pin", "api"]
-    assert found[0].level is Level.FAIL
+def test_wrong_cluster_skips_the_other_checks() -> None:
+    inventory = replace(INVENTORY, cluster_uid="00000000-0000-4000-8000-000000000000")
+    findings = make_checker(inventory, "nodes").check_cluster(FakeKube())
+    assert [finding.check for finding in findings] == ["pin", "api"]
+    assert findings[0].level is CheckLevel.FAIL
 
 
-def test_the_right_cluster_is_asked_everything_that_is_wanted() -> None:
+def test_pinned_cluster_runs_all_selected_checks() -> None:
     kube: Kube = FakeKube()
-    site = replace(SITE, cluster_uid=kube.cluster_uid(deadline_s=1.0))
-    found = asks(site).of(kube)
-    assert {one.check for one in found} == set(NAMES) - {"access-path"}
-    assert {one.check for one in asks(site, "rbac").of(kube)} == {"rbac"}
+    inventory = replace(INVENTORY, cluster_uid=kube.get_cluster_uid(deadline_s=1.0))
+    findings = make_checker(inventory).check_cluster(kube)
+    assert {finding.check for finding in findings} == set(API_CHECK_NAMES) - {"access-path"}
+    assert {finding.check for finding in make_checker(inventory, "rbac").check_cluster(kube)} == {"rbac"}

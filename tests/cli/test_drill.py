@@ -24,7 +24,7 @@ from stressor.errors import ExitCode
 from stressor.lifeline import DrillEntry
 from stressor.model import Host, HostState, Inventory, Route
 from tests.cli.child import run
-from tests.cli.test_preflight import inventory
+from tests.cli.test_preflight import write_inventory
 from tests.guard.trees import alive, eventually
 from tests.sshd import Sshd, free_port, make_key, running_sshd
 
@@ -69,7 +69,7 @@ def test_where_there_is_no_scope_the_line_says_so() -> None:
 
 
 def test_a_host_that_nobody_knows_is_a_mistake(tmp_path: Path) -> None:
-    path = inventory(tmp_path, 22, "/keys/id", make_key(tmp_path / "k"))
+    path = write_inventory(tmp_path, 22, "/keys/id", make_key(tmp_path / "k"))
     done = drill(path, tmp_path, "--host", "nosuch")
     assert done.returncode == 2
     assert "not in the inventory: nosuch" in done.stderr
@@ -77,7 +77,7 @@ def test_a_host_that_nobody_knows_is_a_mistake(tmp_path: Path) -> None:
 
 def test_a_host_that_is_down_is_no_success_and_gets_no_date(tmp_path: Path) -> None:
     key = make_key(tmp_path / "k")
-    path = inventory(tmp_path, free_port(), str(tmp_path / "k"), key)
+    path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), key)
     done = drill(path, tmp_path)
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
@@ -98,7 +98,7 @@ def test_a_host_that_a_run_holds_is_left_alone_and_the_holder_is_named(tmp_path:
     with running_sshd(tmp_path / "sshd", private_run(tmp_path)) as sshd:
         guard.joinpath("guard.pid").write_text(f"{sshd.started.pid} {sshd.started.start_ticks}\n")
         guard.joinpath("holder").write_text("ann@desk:7\n")
-        done = drill(inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key), tmp_path)
+        done = drill(write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key), tmp_path)
     assert done.returncode == 5, done.stderr
     assert "run r4f09c2 of ann@desk:7 holds loop: stressor abort --run r4f09c2" in done.stderr
     assert done.stdout == ""
@@ -116,14 +116,14 @@ def private_run(folder: Path) -> str:
 def test_i1_a_whole_drill_is_dated_and_preflight_takes_it(tmp_path: Path) -> None:
     began_unix_s = time.time()
     with running_sshd(tmp_path / "sshd") as sshd:
-        path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
+        path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
         done = drill(path, tmp_path, "--host", "loop", "-o", "json")
         document = json.loads(done.stdout)
         assert (done.returncode, document["verdict"]) == (0, "pass"), done.stderr
         check = ("preflight", "--inventory", str(path), "--only", "drill")
         assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 0
         # A different key is an untested route.
-        other = inventory(tmp_path, sshd.port, str(tmp_path / "other"), sshd.host_key)
+        other = write_inventory(tmp_path, sshd.port, str(tmp_path / "other"), sshd.host_key)
         assert other == path
         assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 3
     assert [(trial["way"], trial["proven"]) for trial in document["trials"]] == [(way, True) for way in Way]
@@ -171,7 +171,7 @@ def test_every_result_has_a_line_with_its_time_and_what_could_not_be_tried_says_
 
 
 def test_options_before_a_word_are_not_lost_in_silence(tmp_path: Path) -> None:
-    path = inventory(tmp_path, 22, "/keys/id", make_key(tmp_path / "k"))
+    path = write_inventory(tmp_path, 22, "/keys/id", make_key(tmp_path / "k"))
     done = drill(path, tmp_path, "abort")
     assert done.returncode == 2
     assert "put options after the subcommand: drill abort" in done.stderr
@@ -180,7 +180,7 @@ def test_options_before_a_word_are_not_lost_in_silence(tmp_path: Path) -> None:
 def test_the_word_abort_is_the_whole_rehearsal_and_the_script_can_be_taken_away(
     tmp_path: Path,
 ) -> None:
-    path = inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
+    path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     (tmp_path / "usb").mkdir()
     words = ("drill", "abort", "--inventory", str(path), "--export-sh", str(tmp_path / "usb"))
     done = run(sys.executable, "-m", "stressor", *words, state=tmp_path)
@@ -193,7 +193,7 @@ def test_the_word_abort_is_the_whole_rehearsal_and_the_script_can_be_taken_away(
 
 
 def test_a_drill_of_hosts_alone_imports_no_kubernetes(tmp_path: Path) -> None:
-    path = inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
+    path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     program = (
         "import sys; from stressor.main import main\n"
         "try: main(['drill', '--inventory', sys.argv[1]])\n"
@@ -210,7 +210,7 @@ def test_a_drill_of_hosts_alone_imports_no_kubernetes(tmp_path: Path) -> None:
 def test_an_interrupted_drill_ends_at_once_and_leaves_no_sleep(tmp_path: Path, number: int, code: int) -> None:
     """Interrupt as soon as a canary exists. No date is recorded."""
     with running_sshd(tmp_path / "sshd") as sshd:
-        path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
+        path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
         argv = (sys.executable, "-m", "stressor", "drill", "--inventory", str(path))
         env = {**os.environ, "STRESSOR_STATE": str(tmp_path)}
         pipe = subprocess.PIPE

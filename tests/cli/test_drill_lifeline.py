@@ -15,7 +15,7 @@ from stressor.cli.drill_lifeline import changes
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Route
 from tests.cli.child import run
-from tests.cli.test_preflight import inventory
+from tests.cli.test_preflight import write_inventory
 from tests.sshd import free_port, make_key, running_sshd
 
 ONE = Host("n1", (Route("10.0.0.1", host_key="ssh-ed25519 AAAA"),))
@@ -79,7 +79,7 @@ def test_every_route_is_dialled_and_the_second_is_missed_when_it_is_gone(tmp_pat
 @pytest.mark.ssh
 def test_a_file_that_is_older_than_its_inventory_is_noticed(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
-        path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
+        path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
         lifeline.write(tmp_path, Lifeline("c", time.time() - 60, (Host("loop", (sshd.route(),)),)))
         same = dialled(tmp_path, "--inventory", str(path))
         assert same.returncode == 0, same.stdout + same.stderr

@@ -29,7 +29,7 @@ def cluster(node: str = "node1") -> FakeKube:
     return kube
 
 
-UID = cluster().cluster_uid(deadline_s=1.0)
+UID = cluster().get_cluster_uid(deadline_s=1.0)
 
 
 def test_the_first_contact_is_remembered_and_may_come_again(tmp_path: Path) -> None:
@@ -107,7 +107,7 @@ def test_a_verb_says_that_it_is_another(
 ) -> None:
     """A run checks the API that it will use, because the kubeconfig may have changed since preflight."""
     monkeypatch.setattr("stressor.cli.run.refuse_held_hosts", lambda *_: None)
-    monkeypatch.setattr("stressor.cli.run.refuse_unfit", lambda *_: ())
+    monkeypatch.setattr("stressor.cli.run.require_preflight", lambda *_: ())
     with pytest.raises(SystemExit) as ended:
         main(words.split())
     assert "earlier runs used first" in " ".join("".join(capsys.readouterr()).split())

@@ -14,7 +14,7 @@ from stressor.cli.init_facts import Asked, source_of
 from stressor.config.inventory import load_inventory
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
-from stressor.kube.login import Login
+from stressor.kube.login import KubeLogin
 from stressor.lab import inventory as lab_inventory
 from stressor.lab import places as lab_places
 from stressor.lab.flavours import layout
@@ -71,13 +71,13 @@ class Desk:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.kube = cluster()
-        self.logins: list[Login] = []
+        self.logins: list[KubeLogin] = []
         self.kubeconfig = kubeconfig(path / "kubeconfig")
         self.hosts = path / "hosts.txt"
         self.hosts.write_text(HOSTS)
         self.env = {"HOME": str(path), "KUBECONFIG": str(self.kubeconfig)}
 
-    def open_api(self, login: Login) -> Kube:
+    def open_api(self, login: KubeLogin) -> Kube:
         self.logins.append(login)
         return self.kube
 
@@ -149,7 +149,7 @@ def test_what_was_typed_is_for_hosts_that_have_none_of_their_own(desk: Desk) -> 
 
 def test_the_context_that_was_chosen_is_fixed(desk: Desk) -> None:
     assert desk.read(context="other").context == "other"
-    assert desk.logins[0].shown == f"context other of {desk.kubeconfig}"
+    assert desk.logins[0].description == f"context other of {desk.kubeconfig}"
 
 
 def test_another_distribution_by_its_kubelets_or_by_word(desk: Desk) -> None:
@@ -199,8 +199,8 @@ def test_a_login_that_may_not_read_the_namespace_still_sees_the_nodes(desk: Desk
 
 
 def test_a_connection_that_cannot_be_made_is_a_reason_too(desk: Desk) -> None:
-    def refused(login: Login) -> Kube:
-        raise KubeError(f"connect: {login.shown} cannot be used")
+    def refused(login: KubeLogin) -> Kube:
+        raise KubeError(f"connect: {login.description} cannot be used")
 
     desk.hosts.write_text("cp1 192.0.2.1 group=control_plane\n")
     drafted = make(Asked(hosts=desk.hosts, out=desk.path / "o"), desk.env, refused, None)

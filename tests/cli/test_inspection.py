@@ -10,16 +10,16 @@ from threading import Thread
 import pytest
 
 from stressor.checks import cluster, etcd_room, snapshot
-from stressor.checks.base import Level
-from stressor.cli.demand import probe_rates_per_s
+from stressor.checks.base import CheckLevel
+from stressor.cli.demand import get_probe_rates_per_s
 from stressor.cli.inspection import (
-    ACCEPTABLE,
-    ASKED_BY_RUN,
-    NAMES,
-    Inspection,
-    accepted,
-    inspect,
-    refuse_unfit,
+    ACCEPTABLE_CHECKS,
+    ALL_CHECK_NAMES,
+    CHECKED_BY_RUN,
+    PreflightRequest,
+    parse_accept_options,
+    require_preflight,
+    run_preflight,
 )
 from stressor.cli.setups import Notebook
 from stressor.core.setups import Topic
@@ -32,8 +32,8 @@ from stressor.testing.story import a_plan, one_step
 from tests.sshd import free_port
 
 
-def test_a_reason_is_kept_as_written() -> None:
-    assert accepted(["free-disk=a = b", "orchestrator=only one machine"]) == {
+def test_accept_reason_is_kept_verbatim() -> None:
+    assert parse_accept_options(["free-disk=a = b", "orchestrator=only one machine"]) == {
         "free-disk": "a = b",
         "orchestrator": "only one machine",
     }
@@ -42,140 +42,136 @@ def test_a_reason_is_kept_as_written() -> None:
 @pytest.mark.parametrize("option", ["free-disk", "free-disk=", "free-disk= "])
 def test_nothing_is_accepted_without_a_reason(option: str) -> None:
     with pytest.raises(ConfigError, match="give a reason"):
-        accepted([option])
+        parse_accept_options([option])
 
 
 @pytest.mark.parametrize(
     "name",
     ["login", "drill", "leftovers", "run-folder", "nodes", "storage", "memory-room", "nosuch"],
 )
-def test_i1_what_an_abort_stands_on_cannot_be_accepted(name: str) -> None:
+def test_i1_checks_that_abort_depends_on_cannot_be_accepted(name: str) -> None:
     with pytest.raises(ConfigError, match="cannot be accepted"):
-        accepted([f"{name}=I know better"])
+        parse_accept_options([f"{name}=I know better"])
 
 
-def test_every_name_is_a_check() -> None:
-    assert set(ACCEPTABLE) <= set(NAMES)
-    assert set(NAMES) >= ASKED_BY_RUN
-    assert len(NAMES) == len(set(NAMES))
+def test_check_name_lists_are_consistent() -> None:
+    assert set(ACCEPTABLE_CHECKS) <= set(ALL_CHECK_NAMES)
+    assert set(ALL_CHECK_NAMES) >= CHECKED_BY_RUN
+    assert len(ALL_CHECK_NAMES) == len(set(ALL_CHECK_NAMES))
 
 
-def inspection(kind: str, only: str, *, disposable: bool = False, url: str = "") -> Inspection:
+def make_request(kind: str, only: str, *, disposable: bool = False, url: str = "") -> PreflightRequest:
     """Build a request with this machine as the only control-plane host, and one phase on it."""
     role = frozenset({Role.CONTROL_PLANE})
     etcd = {"etcd_data_dir": "/nonexistent", "etcd_metrics_url": url or None}
     host = Host("cp1", (), role, transport=Transport.LOCAL, **etcd)  # type: ignore[arg-type]
     hosts = Inventory("prod", (host,), disposable=disposable)
     suite = Suite("s", 3.0, (Phase("p", kind, ("cp1",), 10.0, 60.0),))
-    return Inspection(hosts, Lifeline("prod", 1.0, (host,)), 0.5, frozenset({only}), suite)
+    return PreflightRequest(hosts, Lifeline("prod", 1.0, (host,)), 0.5, frozenset({only}), suite)
 
 
-def refuse(asked: Inspection, *options: str) -> tuple[str, ...]:
-    return refuse_unfit(asked, accepted(options), lambda text: None)
+def run_with_accepts(request: PreflightRequest, *options: str) -> tuple[str, ...]:
+    return require_preflight(request, parse_accept_options(options), lambda text: None)
 
 
-def test_storage_load_without_a_snapshot_is_refused_unless_somebody_writes_why(
+def test_storage_load_without_snapshot_is_refused_unless_accepted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    disk = inspection("disk", snapshot.NAME)
+    disk = make_request("disk", snapshot.NAME)
     with pytest.raises(Refused, match="stressor etcd snapshot"):
-        refuse(disk)
-    assert refuse(disk, "snapshot=test cluster") == (
+        run_with_accepts(disk)
+    assert run_with_accepts(disk, "snapshot=test cluster") == (
         "cluster: snapshot: storage load needs an etcd snapshot from the last 24 h, and none was found;"
         " accepted: test cluster",
     )
-    assert refuse(inspection("cpu", snapshot.NAME)) == ()
-    assert refuse(inspection("disk", snapshot.NAME, disposable=True)) == ()
+    assert run_with_accepts(make_request("cpu", snapshot.NAME)) == ()
+    assert run_with_accepts(make_request("disk", snapshot.NAME, disposable=True)) == ()
 
 
-def test_a_soak_wants_to_know_its_neighbours_and_a_snapshot_where_it_writes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_soak_needs_bystanders_and_disk_soak_needs_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     with pytest.raises(Refused, match="stressor_bystanders_none"):
-        refuse(inspection("soak", cluster.BYSTANDERS))
-    assert refuse(inspection("cpu", cluster.BYSTANDERS)) == ()
+        run_with_accepts(make_request("soak", cluster.BYSTANDERS))
+    assert run_with_accepts(make_request("cpu", cluster.BYSTANDERS)) == ()
     with pytest.raises(Refused, match="stressor etcd snapshot"):
-        refuse(inspection("soak_disk", snapshot.NAME))
-    assert refuse(inspection("soak", snapshot.NAME)) == ()
+        run_with_accepts(make_request("soak_disk", snapshot.NAME))
+    assert run_with_accepts(make_request("soak", snapshot.NAME)) == ()
 
 
-def test_a_snapshot_that_was_taken_from_here_is_enough(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recent_snapshot_taken_by_stressor_is_enough(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     file = tmp_path / "a.db"
     file.write_bytes(b"x")
     note(folder_of(tmp_path, "prod"), Snapshot(str(file), "cp1", time.time() - 60, 1, "ab", 7))
-    assert refuse(inspection("disk", snapshot.NAME)) == ()
+    assert run_with_accepts(make_request("disk", snapshot.NAME)) == ()
 
 
-def rooms(url: str) -> list[tuple[str, Level, str]]:
-    found = inspect(inspection("cpu", etcd_room.NAME, url=url))
-    return [(one.host, one.level, one.text) for _, findings in found for one in findings]
+def check_db_size(url: str) -> list[tuple[str, CheckLevel, str]]:
+    results = run_preflight(make_request("cpu", etcd_room.DB_SIZE_CHECK, url=url))
+    return [(finding.host, finding.level, finding.text) for _, findings in results for finding in findings]
 
 
-def test_the_same_page_says_which_etcd_it_is() -> None:
-    pages = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
-    serve, notebook = partial(SimpleHTTPRequestHandler, directory=str(pages)), Notebook()
+def test_db_size_scrape_also_records_etcd_settings() -> None:
+    fixtures = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
+    serve, notebook = partial(SimpleHTTPRequestHandler, directory=str(fixtures)), Notebook()
     with ThreadingHTTPServer(("127.0.0.1", 0), serve) as server:
         Thread(target=server.serve_forever, args=(0.01,)).start()
         url = f"http://127.0.0.1:{server.server_port}/metrics.txt"
-        asked = replace(inspection("cpu", etcd_room.NAME, url=url), notebook=notebook)
-        list(inspect(asked))
+        request = replace(make_request("cpu", etcd_room.DB_SIZE_CHECK, url=url), notebook=notebook)
+        list(run_preflight(request))
         server.shutdown()
-    (etcd,) = (one for one in notebook.close(asked.inventory, ()) if one.topic is Topic.ETCD)
+    (etcd,) = (entry for entry in notebook.close(request.inventory, ()) if entry.topic is Topic.ETCD)
     assert (etcd.nodes, dict(etcd.settings)["quota"]) == (("cp1",), "2GiB")
 
 
-def test_the_room_in_etcds_db_is_read_from_its_metrics() -> None:
-    pages = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
-    serve = partial(SimpleHTTPRequestHandler, directory=str(pages))
+def test_etcd_db_size_is_read_from_metrics() -> None:
+    fixtures = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
+    serve = partial(SimpleHTTPRequestHandler, directory=str(fixtures))
     with ThreadingHTTPServer(("127.0.0.1", 0), serve) as server:
         Thread(target=server.serve_forever).start()
-        found = rooms(f"http://127.0.0.1:{server.server_port}/metrics.txt")
+        results = check_db_size(f"http://127.0.0.1:{server.server_port}/metrics.txt")
         server.shutdown()
-    assert found == [("cp1", Level.PASS, "db 0.0 MiB, 86% in use; 0% of its quota of 2048 MiB")]
-    silent = rooms(f"http://127.0.0.1:{free_port()}/metrics")
-    assert silent == [("cp1", Level.FAIL, "unknown: the size or quota of the etcd database")]
+    assert results == [("cp1", CheckLevel.PASS, "db 0.0 MiB, 86% in use; 0% of its quota of 2048 MiB")]
+    silent = check_db_size(f"http://127.0.0.1:{free_port()}/metrics")
+    assert silent == [("cp1", CheckLevel.FAIL, "unknown: the size or quota of the etcd database")]
 
 
-def test_a_node_is_asked_for_its_configuration_also_without_an_api(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_node_config_is_checked_without_an_api(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
-    asked = inspection("cpu", "node-config")
-    host = replace(asked.inventory.hosts[0], routes=(Route("127.0.0.1"),))
-    here = replace(asked, inventory=replace(asked.inventory, hosts=(host,)))
-    found = [one for _, own in inspect(here) for one in own]
-    assert {(one.host, one.check) for one in found} == {("cp1", "node-config")}
-    assert Level.FAIL not in {one.level for one in found}
+    request = make_request("cpu", "node-config")
+    host = replace(request.inventory.hosts[0], routes=(Route("127.0.0.1"),))
+    local_request = replace(request, inventory=replace(request.inventory, hosts=(host,)))
+    results = [finding for _, host_findings in run_preflight(local_request) for finding in host_findings]
+    assert {(finding.host, finding.check) for finding in results} == {("cp1", "node-config")}
+    assert CheckLevel.FAIL not in {finding.level for finding in results}
 
 
 @pytest.mark.parametrize(("held", "fits"), [("1MiB", True), ("16TiB", False)])
-def test_a_run_is_refused_that_is_to_hold_more_than_a_node_has(held: str, *, fits: bool) -> None:
+def test_memory_load_larger_than_the_node_is_refused(held: str, *, fits: bool) -> None:
     """The step with the most memory decides."""
     steps = (one_step(i, kind="memory", nodes=("cp1",), params={"bytes": b}) for i, b in enumerate(("1MiB", held)))
-    asked = replace(inspection("memory", "memory-room"), plan=a_plan(*steps))
-    host = replace(asked.inventory.hosts[0], routes=(Route("127.0.0.1"),))
-    here = replace(asked, inventory=replace(asked.inventory, hosts=(host,)))
+    request = replace(make_request("memory", "memory-room"), plan=a_plan(*steps))
+    host = replace(request.inventory.hosts[0], routes=(Route("127.0.0.1"),))
+    local_request = replace(request, inventory=replace(request.inventory, hosts=(host,)))
     if fits:
-        assert refuse(here) == ()
+        assert run_with_accepts(local_request) == ()
         return
     with pytest.raises(Refused, match="the load needs 16777216 MiB"):
-        refuse(here)
+        run_with_accepts(local_request)
 
 
-def test_a_probe_is_refused_where_no_etcd_says_what_its_disk_can_do() -> None:
+def test_fsync_probe_is_refused_if_disk_capacity_is_unknown() -> None:
     steps = (
         one_step(0, kind="disk", params={"profile": "fsync", "rate_iops": 2}),
         one_step(1, kind="disk", params={"profile": "fsync"}),
         one_step(2, kind="disk", params={"profile": "sync", "rate_iops": 500}),
     )
-    assert probe_rates_per_s(a_plan(*steps)) == {steps[0].phase: 20}
-    asked = replace(inspection("disk", "probe-pace"), plan=a_plan(*steps))
-    assert "probe-pace" not in ASKED_BY_RUN
+    assert get_probe_rates_per_s(a_plan(*steps)) == {steps[0].phase: 20}
+    request = replace(make_request("disk", "probe-pace"), plan=a_plan(*steps))
+    assert "probe-pace" not in CHECKED_BY_RUN
     with pytest.raises(Refused, match="probe-pace: unknown"):
-        refuse(asked)
-    (kept,) = refuse(asked, "probe-pace=separate disk")
-    assert kept.endswith("accepted: separate disk")
-    assert refuse(replace(asked, plan=a_plan(steps[2]))) == ()
+        run_with_accepts(request)
+    (note_text,) = run_with_accepts(request, "probe-pace=separate disk")
+    assert note_text.endswith("accepted: separate disk")
+    assert run_with_accepts(replace(request, plan=a_plan(steps[2]))) == ()

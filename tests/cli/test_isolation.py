@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import isolation
-from stressor.checks.base import Level
-from stressor.cli.isolation import ask, storage_load, volumes
+from stressor.checks.base import CheckLevel
+from stressor.cli.isolation import list_load_locations, locate_class_volumes, query_storage_isolation
 from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
 from stressor.probes.csi import CsiVolume, PoolChoice
 from stressor.testing.kube import FakeKube, MemoryApi
@@ -21,7 +21,7 @@ def host_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     make_host_root(tmp_path, monkeypatch)
 
 
-def host(name: str, role: Role, *pools: str) -> Host:
+def make_host(name: str, role: Role, *pools: str) -> Host:
     return Host(
         name,
         (),
@@ -32,61 +32,62 @@ def host(name: str, role: Role, *pools: str) -> Host:
     )
 
 
-def inventory(*hosts: Host) -> Inventory:
+def make_inventory(*hosts: Host) -> Inventory:
     return Inventory("c", hosts, ceph_conf_path="/etc/ceph/ceph.conf")
 
 
-def load(**params: ParamValue) -> Suite:
+def make_disk_suite(**params: ParamValue) -> Suite:
     return Suite("s", 3.0, (Phase("p", "disk", ("w1",), 10.0, 60.0, params=params),))
 
 
 HOSTS = (
-    host("w1", Role.WORKER, "bench"),
-    host("cp1", Role.CONTROL_PLANE, "vms"),
-    host("mgmt", Role.BYSTANDER, "rancher"),
+    make_host("w1", Role.WORKER, "bench"),
+    make_host("cp1", Role.CONTROL_PLANE, "vms"),
+    make_host("mgmt", Role.BYSTANDER, "rancher"),
 )
 
 
-def told(hosts: Inventory) -> list[tuple[Level, str]]:
-    pairs = ask(storage_load(load()), hosts, None).pairs
-    found = isolation.judge(pairs, hosts, needed=True, unknown_reason=None)
-    return [(one.level, one.text) for one in found]
+def check_isolation(hosts: Inventory) -> list[tuple[CheckLevel, str]]:
+    pairs = query_storage_isolation(list_load_locations(make_disk_suite()), hosts, None).pairs
+    findings = isolation.check_storage_isolation(pairs, hosts, needed=True, unknown_reason=None)
+    return [(finding.level, finding.text) for finding in findings]
 
 
-def test_storage_load_may_start_where_ceph_answers_for_every_etcd(
+def test_storage_load_is_allowed_if_ceph_shows_all_etcds_disjoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     apart = "by Ceph's CRUSH rules pool bench can only be on osd.2, osd.3, osd.4, pool"
-    assert told(inventory(*HOSTS)) == [
+    assert check_isolation(make_inventory(*HOSTS)) == [
         (
-            Level.PASS,
+            CheckLevel.PASS,
             f"load on w1, etcd on {etcd}: disjoint ({apart} {pool} can only be on osd.0, osd.1)",
         )
         for etcd, pool in (("cp1", "vms"), ("mgmt", "rancher"))
     ]
-    assert ask(storage_load(load()), inventory(*HOSTS), None).judgement.refusals == ()
+    assert (
+        query_storage_isolation(list_load_locations(make_disk_suite()), make_inventory(*HOSTS), None).decision.refusals
+        == ()
+    )
 
 
-def test_one_neighbour_of_which_nothing_is_known_forbids_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bystander_with_unknown_storage_forbids_storage_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
-    silent = inventory(*HOSTS[:2], replace(HOSTS[2], ceph_pools=()))
-    assert [level for level, _ in told(silent)] == [Level.PASS, Level.FAIL]
-    (refusal,) = ask(storage_load(load()), silent, None).judgement.refusals
+    silent = make_inventory(*HOSTS[:2], replace(HOSTS[2], ceph_pools=()))
+    assert [level for level, _ in check_isolation(silent)] == [CheckLevel.PASS, CheckLevel.FAIL]
+    (refusal,) = query_storage_isolation(list_load_locations(make_disk_suite()), silent, None).decision.refusals
     assert "etcd on mgmt: unknown" in refusal
 
 
-def test_field_report_003_would_have_been_refused_whatever_its_reason(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pools_on_shared_osds_are_refused_despite_a_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
-    seed = inventory(replace(HOSTS[0], ceph_pools=("vms",)), *HOSTS[1:])
-    judged = ask(storage_load(load()), seed, "two pools").judgement
-    assert len(judged.refusals) == 2
-    assert "pools vms and rancher are both on osd.0, osd.1" in judged.refusals[1]
+    seed = make_inventory(replace(HOSTS[0], ceph_pools=("vms",)), *HOSTS[1:])
+    decision = query_storage_isolation(list_load_locations(make_disk_suite()), seed, "two pools").decision
+    assert len(decision.refusals) == 2
+    assert "pools vms and rancher are both on osd.0, osd.1" in decision.refusals[1]
 
 
-def test_a_class_is_where_its_volumes_are_made_or_wait_for_a_claim() -> None:
+def test_class_resolves_to_provisioned_and_unclaimed_volumes() -> None:
     api = MemoryApi()
     rbd = {"clusterID": "rook-ceph", "pool": "bench"}
     for name, driver, parameters in (
@@ -94,15 +95,15 @@ def test_a_class_is_where_its_volumes_are_made_or_wait_for_a_claim() -> None:
         ("static", "kubernetes.io/no-provisioner", {}),
         ("cinder", "cinder.csi.openstack.org", {"type": "ceph"}),
     ):
-        made = {"metadata": {"name": name}, "provisioner": driver, "parameters": parameters}
-        api.add("/apis/storage.k8s.io/v1/storageclasses", {"kind": "StorageClass", **made})
-    by_hand = {**rbd, "staticVolume": "true"}
-    csi = {"driver": "rbd.csi.ceph.com", "volumeHandle": "v", "volumeAttributes": by_hand}
+        manifest = {"metadata": {"name": name}, "provisioner": driver, "parameters": parameters}
+        api.add("/apis/storage.k8s.io/v1/storageclasses", {"kind": "StorageClass", **manifest})
+    static_attributes = {**rbd, "staticVolume": "true"}
+    csi = {"driver": "rbd.csi.ceph.com", "volumeHandle": "v", "volumeAttributes": static_attributes}
     spec = {"storageClassName": "static", "csi": csi}
     volume = {"metadata": {"name": "pv"}, "spec": spec, "status": {"phase": "Available"}}
     api.add("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
     pool = (PoolChoice("bench"),)
-    assert volumes(("fast", "static", "cinder", "gone"), FakeKube(api)) == {
+    assert locate_class_volumes(("fast", "static", "cinder", "gone"), FakeKube(api)) == {
         "fast": (CsiVolume("rook-ceph", pool),),
         "static": (CsiVolume("rook-ceph", pool, "v"),),
         "cinder": (None,),
@@ -113,6 +114,8 @@ def test_a_class_is_where_its_volumes_are_made_or_wait_for_a_claim() -> None:
 def test_i4_without_an_api_a_class_is_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
-    found = ask(storage_load(load(storage_class="fast")), inventory(*HOSTS), "a reason")
-    assert len(found.judgement.refusals) == 2
-    assert "the Kubernetes API did not list StorageClasses" in found.judgement.refusals[0]
+    result = query_storage_isolation(
+        list_load_locations(make_disk_suite(storage_class="fast")), make_inventory(*HOSTS), "a reason"
+    )
+    assert len(result.decision.refusals) == 2
+    assert "the Kubernetes API did not list StorageClasses" in result.decision.refusals[0]

@@ -108,7 +108,7 @@ def read_fixture(name):
 
 
 @dataclass
-class World:
+class FakeStorage:
     """Answers queries about `layout`, breaks those named in `faults`, and records their names."""
 
     layout: Layout
@@ -159,8 +159,8 @@ class World:
         ]
 
     def run_child(self, argv, stdin, deadline):
-        program, *words = argv
-        args = " ".join(w for w in words if not w.startswith(("--con", "--format", "--os-")))
+        program, *arguments = argv
+        args = " ".join(w for w in arguments if not w.startswith(("--con", "--format", "--os-")))
         output = json.dumps(getattr(self, f"answer_{program}")(args)).encode()
         fault = self.get_fault(f"{program} {args}")
         if fault == "not installed":
@@ -185,13 +185,13 @@ class World:
         result = Completed(int(fault == "exit"), output.encode(), b"", 0.0)
         return SimpleNamespace(run=lambda argv, deadline_s: result, close=lambda: None)
 
-    def storage_classes(self, deadline_s):
+    def list_storage_classes(self, deadline_s):
         if self.get_fault("kube storageclasses"):
             raise KubeError("forbidden")
         parameters = {"clusterID": FSID, "pool": self.layout.class_pool}
         return [SimpleNamespace(name="c", provisioner="rbd.csi.ceph.com", parameters=parameters)]
 
-    def free_volumes(self, deadline_s):
+    def list_free_volumes(self, deadline_s):
         if self.get_fault("kube persistentvolumes"):
             raise KubeError("forbidden")
         if self.layout.free_volume is None:
@@ -200,7 +200,7 @@ class World:
         fields = {"storage_class": "c", "driver": "rbd.csi.ceph.com", "handle": "h"}
         return [SimpleNamespace(attributes=attributes, **fields)]
 
-    def judge(self):
+    def evaluate(self):
         """Return the result of a run with --accept-unknown-storage."""
         hosts = tuple(
             Host(
@@ -217,14 +217,14 @@ class World:
                 ("etcd", Role.BYSTANDER, self.layout.etcd),
             )
         )
-        place = Place("load", "/data", self.layout.class_pool and "c")
+        location = Place("load", "/data", self.layout.class_pool and "c")
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("stressor.engine.own_clients.supervise", tuple)
             patch.setattr("stressor.engine.own_clients.run_child", self.run_child)
             patch.setattr(isolation, "connect", self.connect)
             patch.setattr(isolation, "open_cluster", lambda inventory: self)
             inventory = Inventory("c", hosts, ceph_conf_path="ceph.conf")
-            return isolation.ask((place,), inventory, "a standing reason")
+            return isolation.query_storage_isolation((location,), inventory, "a standing reason")
 
 
 def is_disjoint(result):
@@ -243,16 +243,16 @@ def draw_faults(data, queries):
 def assert_no_more_permissive(result, truth):
     assert not any(pair.query_failed for pair in truth.pairs)
     assert is_disjoint(truth) or not is_disjoint(result)
-    assert result.judgement.refusals or not truth.judgement.refusals
+    assert result.decision.refusals or not truth.decision.refusals
 
 
 @settings(max_examples=100)
 @given(layouts(), st.data())
 def test_i11_no_failed_query_gives_a_more_permissive_verdict(layout, data):
-    healthy = World(layout, {})
-    truth = healthy.judge()
+    healthy = FakeStorage(layout, {})
+    truth = healthy.evaluate()
     for _ in range(3):
-        assert_no_more_permissive(World(layout, draw_faults(data, healthy.queries)).judge(), truth)
+        assert_no_more_permissive(FakeStorage(layout, draw_faults(data, healthy.queries)).evaluate(), truth)
 
 
 IN_BENCH, IN_RANCHER = Machine(("bench",), None), Machine(("rancher",), None)
@@ -267,10 +267,10 @@ HIDDEN_SHARING = {
 @pytest.mark.parametrize("name", HIDDEN_SHARING)
 def test_i11_no_single_failure_hides_a_sharing(name):
     """The inventory alone would make each of these layouts disjoint."""
-    healthy = World(HIDDEN_SHARING[name], {})
-    assert is_shared(healthy.judge())
+    healthy = FakeStorage(HIDDEN_SHARING[name], {})
+    assert is_shared(healthy.evaluate())
     for query, fault in product(sorted(healthy.queries), ("exit", "other document")):
-        assert World(healthy.layout, {query: fault}).judge().judgement.refusals, (query, fault)
+        assert FakeStorage(healthy.layout, {query: fault}).evaluate().decision.refusals, (query, fault)
 
 
 @settings(max_examples=60)
@@ -278,15 +278,15 @@ def test_i11_no_single_failure_hides_a_sharing(name):
 def test_i11_sharing_stays_proven_by_the_answers_that_arrived(pools, declared, data):
     """Both volumes are clones on the same OSDs. Only the queries that show this must succeed."""
     layout = Layout(*(Machine((pool,) * declared, (Image(pool, parent_pool="templates"),)) for pool in pools))
-    healthy = World(layout, {})
-    assert is_shared(healthy.judge())
+    healthy = FakeStorage(layout, {})
+    assert is_shared(healthy.evaluate())
     needed = ["ssh", "findmnt", "lsblk"]
     if pools[0] != pools[1]:
         needed += ["ceph osd pool ls", "ceph pg dump"]
     if not declared:
         needed += ["openstack", "ceph fsid"]
     optional = {query for query in healthy.queries if not query.startswith(tuple(needed))}
-    assert is_shared(World(layout, draw_faults(data, optional)).judge())
+    assert is_shared(FakeStorage(layout, draw_faults(data, optional)).evaluate())
 
 
 @pytest.mark.parametrize(
@@ -300,18 +300,18 @@ def test_i11_sharing_stays_proven_by_the_answers_that_arrived(pools, declared, d
 )
 def test_i11_a_parent_pool_in_a_plain_list_does_not_hide_a_sharing(load, etcd, expected):
     layout = Layout(*(Machine(tuple(pools.split()), None) for pools in (load, etcd)))
-    result = World(layout, {}).judge()
+    result = FakeStorage(layout, {}).evaluate()
     (pair,) = result.pairs
     assert (pair.isolation, "`parents`" in pair.why) == (expected, True)
-    assert bool(result.judgement.refusals) == (expected is Isolation.SHARED)
+    assert bool(result.decision.refusals) == (expected is Isolation.SHARED)
 
 
 def test_a_plain_list_is_compared_with_the_parents_that_rbd_reports():
     clone = Machine((), (Image("rancher", parent_pool="templates"),))
-    assert is_shared(World(Layout(Machine(("vms", "templates"), None), clone), {}).judge())
+    assert is_shared(FakeStorage(Layout(Machine(("vms", "templates"), None), clone), {}).evaluate())
 
 
 def test_volumes_that_cinder_reports_remain_alternatives():
     machine = Machine((), (Image("vms"), Image("bench")))
-    (pair,) = World(Layout(machine, machine), {}).judge().pairs
+    (pair,) = FakeStorage(Layout(machine, machine), {}).evaluate().pairs
     assert pair.isolation is Isolation.UNKNOWN

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.levels import taken
-from stressor.cli.plan import _plan_file
-from stressor.cli.plan_source import Asked, Source, narrowed, open_source
-from stressor.cli.resuming import gone_on, onward
+from stressor.cli.levels import apply_levels_from_reports
+from stressor.cli.plan import _build_plan_file
+from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
+from stressor.cli.resuming import build_resume_command, resume_from_report
 from stressor.config.planfile import write_plan
 from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
@@ -20,7 +20,7 @@ from stressor.report import plan as planned
 from stressor.report.ending import ending
 from stressor.report.facts import RunReport, StepFact
 from stressor.report.fold import fold
-from tests.cli.test_plan import answered
+from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.findings.test_cpu import ramp
 from tests.report.journals import PLAN, aborted, clean, journal
 
@@ -41,18 +41,18 @@ KNEE, FLAT, UNSURE = (0.1, 0.1, 0.26, 0.4), (0.1,) * 4, (0.1, 0.1, 0.1, 0.4)
 """Latencies at 0.5, 1, 1.5 and 2 busy cores."""
 
 
-def opened(folder: Path, suite: str = SUITE) -> Source:
+def load_source(folder: Path, suite: str = SUITE) -> PlanSource:
     (folder / "phases.yaml").write_text(suite)
-    (folder / "inventory.yaml").write_text(answered())
-    return open_source(folder / "phases.yaml", Asked(str(folder / "inventory.yaml")), {})
+    (folder / "inventory.yaml").write_text(make_inventory_without_bystanders())
+    return load_plan_source(folder / "phases.yaml", PlanOptions(str(folder / "inventory.yaml")), {})
 
 
 @pytest.fixture
-def source(tmp_path: Path) -> Source:
-    return opened(tmp_path)
+def source(tmp_path: Path) -> PlanSource:
+    return load_source(tmp_path)
 
 
-def first(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Verdict.PASS) -> RunReport:
+def make_first_report(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Verdict.PASS) -> RunReport:
     """Build the report of the run that ended before the soak."""
     phases = (
         replace(judge(ramp(*latencies_s)), phase="ramp"),
@@ -64,43 +64,43 @@ def first(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Verdict.PASS) -
         StepFact(1, "held", "memory", ("n1",), {"bytes": "3GiB"}, Verdict.PASS),
         StepFact(2, "held", "memory", ("n1",), {"bytes": "1GiB"}, Verdict.PASS),
     )
-    told = fold(journal(clean()))
-    return replace(told, run="r1", cluster="c", suite="s", phases=phases, steps=steps)
+    report = fold(journal(clean()))
+    return replace(report, run="r1", cluster="c", suite="s", phases=phases, steps=steps)
 
 
-def reported(plan: Plan, story: list[tuple[float, str, object]]) -> RunReport:
-    return fold(journal([(t, kind, plan if kind == "note.Plan" else d) for t, kind, d in story]))
+def build_level_report(plan: Plan, records: list[tuple[float, str, object]]) -> RunReport:
+    return fold(journal([(t, kind, plan if kind == "note.Plan" else d) for t, kind, d in records]))
 
 
-def shown(source: Source) -> str:
-    outlook = planned.Outlook(source.plan, source.inventory, source.path, (), False)
-    return " ".join(planned.as_text(outlook).split())
+def render_plan(source: PlanSource) -> str:
+    preview = planned.PlanPreview(source.plan, source.inventory, source.path, (), False)
+    return " ".join(planned.render_plan_text(preview).split())
 
 
-def agreed(source: Source, folder: Path) -> Source:
-    write_plan(folder / "plan", _plan_file(source, None), force=True)
-    return open_source(folder / "plan", Asked(), {})
+def save_and_reload(source: PlanSource, folder: Path) -> PlanSource:
+    write_plan(folder / "plan", _build_plan_file(source, None), force=True)
+    return load_plan_source(folder / "plan", PlanOptions(), {})
 
 
 @pytest.mark.parametrize("key", ["stands_on", "needs"])
 def test_a_run_ends_before_a_soak_that_waits_for_its_phases(tmp_path: Path, key: str) -> None:
-    source = opened(tmp_path, SUITE.replace("stands_on", key))
+    source = load_source(tmp_path, SUITE.replace("stands_on", key))
     assert [step.phase for step in source.plan.steps] == ["ramp", "held"]
-    assert "LATER not in this run: soak; continue with --resume once ramp, held can" in shown(source)
-    assert onward("r1", source).endswith("inventory.yaml --resume r1")
-    chosen = narrowed(source, ("ramp", "soak"))
-    assert onward("r1", chosen).endswith("--phases ramp,soak --resume r1")
-    alone = narrowed(source, ("soak",))
-    assert (len(alone.plan.steps), alone.plan.later, onward("r1", alone)) == (1, (), "")
+    assert "LATER not in this run: soak; continue with --resume once ramp, held can" in render_plan(source)
+    assert build_resume_command("r1", source).endswith("inventory.yaml --resume r1")
+    chosen = restrict_to_phases(source, ("ramp", "soak"))
+    assert build_resume_command("r1", chosen).endswith("--phases ramp,soak --resume r1")
+    alone = restrict_to_phases(source, ("soak",))
+    assert (len(alone.plan.steps), alone.plan.later, build_resume_command("r1", alone)) == (1, (), "")
 
 
-def test_it_stands_on_earlier_phases_only(tmp_path: Path) -> None:
+def test_soak_can_depend_only_on_earlier_phases(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no earlier phase is named `soak`"):
-        opened(tmp_path, SUITE.replace("[ramp, held]", "[soak]"))
+        load_source(tmp_path, SUITE.replace("[ramp, held]", "[soak]"))
 
 
 @pytest.mark.parametrize(
-    ("latencies_s", "workers", "load", "said"),
+    ("latencies_s", "workers", "load", "description"),
     [
         (KNEE, 1, "100%", "the highest step below the knee at 1.5 busy cores"),
         ((0.1, 0.1, 0.1, 0.3, 0.4), 2, "70%", "70% of the knee at 2 busy cores"),
@@ -109,29 +109,29 @@ def test_it_stands_on_earlier_phases_only(tmp_path: Path) -> None:
         (UNSURE, 1, "20%", "as written: ramp of run r1 gives none: it was inconclusive"),
     ],
 )
-def test_the_levels_are_what_was_borne(
-    source: Source, latencies_s: tuple[float, ...], workers: int, load: str, said: str
+def test_soak_levels_follow_the_sustained_load(
+    source: PlanSource, latencies_s: tuple[float, ...], workers: int, load: str, description: str
 ) -> None:
-    left, _ = gone_on(first(latencies_s), source)
-    (step,) = left.plan.steps
+    resumed_source, _ = resume_from_report(make_first_report(latencies_s), source)
+    (step,) = resumed_source.plan.steps
     assert step.params == {"workers": workers, "load": load, "bytes": "3072MiB"}
-    assert said in shown(left)
-    assert "memory level (bytes 3072MiB) from held of run r1" in shown(left)
+    assert description in render_plan(resumed_source)
+    assert "memory level (bytes 3072MiB) from held of run r1" in render_plan(resumed_source)
 
 
-def test_no_soak_starts_after_a_phase_that_failed(source: Source) -> None:
-    failed = first(held=Verdict.FAIL)
+def test_no_soak_starts_after_a_phase_that_failed(source: PlanSource) -> None:
+    failed = make_first_report(held=Verdict.FAIL)
     with pytest.raises(Refused, match="soak is skipped: held failed"):
-        gone_on(failed, source)
+        resume_from_report(failed, source)
     unnamed = replace(source.suite, phases=(replace(source.suite.phases[2], stands_on=()),))
     for suite in (source.suite, unnamed):
         with pytest.raises(Refused, match="cannot run soak because held failed"):
-            taken([failed], suite, "c")
+            apply_levels_from_reports([failed], suite, "c")
 
 
-def test_after_phases_that_tell_nothing_it_runs_as_written(source: Source) -> None:
-    left, _ = gone_on(first(UNSURE, Verdict.UNKNOWN), source)
-    assert left.plan.steps[0].params == source.suite.phases[2].params
+def test_soak_keeps_its_params_after_inconclusive_phases(source: PlanSource) -> None:
+    resumed_source, _ = resume_from_report(make_first_report(UNSURE, Verdict.UNKNOWN), source)
+    assert resumed_source.plan.steps[0].params == source.suite.phases[2].params
 
 
 @pytest.mark.parametrize(("written", "load"), [("workers: 4, load: 90%", "100%"), ("", "20%")])
@@ -139,72 +139,72 @@ def test_a_knee_of_an_inconclusive_ramp_lowers_the_level_and_never_raises_it(
     tmp_path: Path, written: str, load: str
 ) -> None:
     """For example after a ramp that left the API slow."""
-    source = opened(tmp_path, SUITE.replace("workers: 1, load: 20%", written) if written else SUITE)
-    run = first()
+    source = load_source(tmp_path, SUITE.replace("workers: 1, load: 20%", written) if written else SUITE)
+    run = make_first_report()
     run = replace(run, phases=(replace(run.phases[0], verdict=Verdict.UNKNOWN), *run.phases[1:]))
-    (step,) = gone_on(run, source)[0].plan.steps
+    (step,) = resume_from_report(run, source)[0].plan.steps
     assert (step.params["workers"], step.params["load"]) == (1, load)
 
 
-def test_the_run_that_is_gone_on_with_outranks_an_older_one_where_it_knows(source: Source) -> None:
-    older = replace(source, suite=taken([first(FLAT)], source.suite, "c"))
-    (step,) = gone_on(first(KNEE, Verdict.UNKNOWN), older)[0].plan.steps
+def test_resumed_run_overrides_older_levels_that_it_measured(source: PlanSource) -> None:
+    older = replace(source, suite=apply_levels_from_reports([make_first_report(FLAT)], source.suite, "c"))
+    (step,) = resume_from_report(make_first_report(KNEE, Verdict.UNKNOWN), older)[0].plan.steps
     assert step.params == {"workers": 1, "load": "100%", "bytes": "3072MiB"}
 
 
-def test_of_two_runs_the_lower_level_counts(source: Source) -> None:
-    soak = taken([first(KNEE), first(FLAT)], source.suite, "c").phases[2]
+def test_of_two_runs_the_lower_level_counts(source: PlanSource) -> None:
+    soak = apply_levels_from_reports([make_first_report(KNEE), make_first_report(FLAT)], source.suite, "c").phases[2]
     assert (soak.params["workers"], soak.params["load"]) == (1, "100%")
 
 
-def test_levels_outlast_a_run_between(source: Source) -> None:
-    _, continued = gone_on(first(), source)
+def test_levels_carry_over_an_intermediate_run(source: PlanSource) -> None:
+    _, continued = resume_from_report(make_first_report(), source)
     between = fold(journal([(0.0, "note.Continued", continued), *clean()]))
-    soak = taken([between], source.suite, between.cluster).phases[2]
+    soak = apply_levels_from_reports([between], source.suite, between.cluster).phases[2]
     assert soak.params["bytes"] == "3072MiB"
     assert "from held of run r1" in soak.levels[1].said
 
 
-def test_nothing_is_taken_from_elsewhere_or_over_what_steps_say(source: Source) -> None:
+def test_levels_ignore_other_clusters_and_keep_step_params(source: PlanSource) -> None:
     with pytest.raises(ConfigError, match="run r1 used cluster c, not d"):
-        taken([first()], source.suite, "d")
+        apply_levels_from_reports([make_first_report()], source.suite, "d")
     soak = replace(source.suite.phases[2], steps=({"load": "5%"},))
-    known = (Borne("r", "ramp", "cpu", ("n1",), 2, ""), Borne("r", "held", "memory", (), 1e9, ""))
-    found = levelled(soak, known)
-    assert found.params == soak.params
-    assert [level.said.partition("as written: ")[2] for level in found.levels] == [
+    sustained = (Borne("r", "ramp", "cpu", ("n1",), 2, ""), Borne("r", "held", "memory", (), 1e9, ""))
+    result = levelled(soak, sustained)
+    assert result.params == soak.params
+    assert [level.said.partition("as written: ")[2] for level in result.levels] == [
         "its steps have their own",
         "held of run r held nothing on n1",
     ]
 
 
-def test_a_plan_file_keeps_its_levels_without_drift(source: Source, tmp_path: Path) -> None:
-    suite = taken([first()], source.suite, "c")
-    made = narrowed(replace(source, suite=suite, levels_from=("r1",)), ("soak",))
-    read = agreed(made, tmp_path)
-    assert (read.plan, read.notes, read.levels_from) == (made.plan, (), ("r1",))
-    assert gone_on(first(FLAT), read)[0].plan.steps == made.plan.steps
+def test_a_plan_file_keeps_its_levels_without_drift(source: PlanSource, tmp_path: Path) -> None:
+    suite = apply_levels_from_reports([make_first_report()], source.suite, "c")
+    planned_source = restrict_to_phases(replace(source, suite=suite, levels_from=("r1",)), ("soak",))
+    read = save_and_reload(planned_source, tmp_path)
+    assert (read.plan, read.notes, read.levels_from) == (planned_source.plan, (), ("r1",))
+    assert resume_from_report(make_first_report(FLAT), read)[0].plan.steps == planned_source.plan.steps
     with pytest.raises(ConfigError, match="--levels-from cannot be changed in a saved plan"):
-        open_source(tmp_path / "plan", Asked(levels_from=("r2",)), {})
+        load_plan_source(tmp_path / "plan", PlanOptions(levels_from=("r2",)), {})
 
 
-def test_a_plan_file_starts_nothing_that_it_did_not_show(source: Source, tmp_path: Path) -> None:
+def test_plan_file_cannot_resume_into_deferred_phases(source: PlanSource, tmp_path: Path) -> None:
     with pytest.raises(Refused, match=r"stressor plan .* --phases soak --levels-from r1"):
-        gone_on(first(), agreed(source, tmp_path))
+        resume_from_report(make_first_report(), save_and_reload(source, tmp_path))
 
 
-def test_a_run_that_leaves_a_phase_is_no_pass_and_says_how_to_go_on() -> None:
+def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
     plan = replace(PLAN, later=(Later("soak", "soak", (), ("disk",)),))
-    report = reported(plan, clean())
+    report = build_level_report(plan, clean())
     assert (report.exit_code, report.phases[-1].measured) == (6, "not run")
     assert report.summary.endswith("what was measured: pass; still to be run: soak")
     assert report.next_command == "stressor run PHASEFILE --resume 7f3a"
     assert list(ending("7f3a", Finish(6, ""), None, report.phases, "go on"))[-1].endswith("go on")
-    stopped = reported(plan, aborted())
+    stopped = build_level_report(plan, aborted())
     assert stopped.phases[-1].measured == "skipped: disk failed"
     assert "--resume" not in stopped.next_command
 
 
 def test_the_report_says_where_a_level_came_from() -> None:
-    (phase,) = reported(replace(PLAN, levels={"disk": ("from there",)}), clean()).phases
+    (phase,) = build_level_report(replace(PLAN, levels={"disk": ("from there",)}), clean()).phases
     assert (phase.verdict, phase.findings[-1].text) == (Verdict.PASS, "from there")

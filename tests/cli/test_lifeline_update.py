@@ -150,7 +150,7 @@ def test_an_added_host_key_reaches_the_abort_script(site):
 
 def test_i11_an_inventory_of_another_cluster_does_not_replace_the_routes(site, monkeypatch):
     before = site.read_stored()
-    monkeypatch.setattr("stressor.cli.cluster_asks.ClusterAsks.findings", lambda _: pin.judge("other", "pinned"))
+    monkeypatch.setattr("stressor.cli.cluster_asks.ClusterChecker.run", lambda _: pin.judge("other", "pinned"))
     site.write_inventory(site.authorize_second_key())
     assert site.call("preflight --only pin") == 3
     assert site.read_stored() == before

@@ -4,28 +4,30 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.plan_source import Asked, Source, open_source
+from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source
 from stressor.errors import ConfigError
-from tests.cli.test_plan_source import Folder
+from tests.cli.test_plan_source import PlanDirectory
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Folder:
-    return Folder(tmp_path)
+def folder(tmp_path: Path) -> PlanDirectory:
+    return PlanDirectory(tmp_path)
 
 
-def _planned(folder: Folder, env: dict[str, str] | None = None, asked: Asked | None = None) -> Source:
-    named = {"STRESSOR_CONFIG": str(folder.path / "stressor.yaml"), "HOME": str(folder.path)}
-    return open_source(folder.phases, asked or Asked(), {**named, **(env or {})})
+def load_source(
+    folder: PlanDirectory, env: dict[str, str] | None = None, options: PlanOptions | None = None
+) -> PlanSource:
+    base_env = {"STRESSOR_CONFIG": str(folder.path / "stressor.yaml"), "HOME": str(folder.path)}
+    return load_plan_source(folder.phases, options or PlanOptions(), {**base_env, **(env or {})})
 
 
-def test_a_project_file_says_what_no_option_said_and_the_plan_shows_it(folder: Folder) -> None:
+def test_project_file_supplies_defaults_and_is_noted(folder: PlanDirectory) -> None:
     config = folder.path / "stressor.yaml"
     config.write_text("inventory: inventory.yaml\nimage: file:1\nelection_timeout: 5s\n")
-    source = _planned(folder)
+    source = load_source(folder)
     assert source.inventory_path == str(folder.inventory)
     assert (source.plan.image, source.election_timeout_s) == ("file:1", 5.0)
-    assert source.footing.image == "file:1"
+    assert source.inputs.image == "file:1"
     assert source.notes == (
         f"election_timeout 5s (from {config}:3)",
         f"image file:1 (from {config}:2)",
@@ -33,29 +35,29 @@ def test_a_project_file_says_what_no_option_said_and_the_plan_shows_it(folder: F
     )
 
 
-def test_variables_beat_the_file_and_options_beat_both(folder: Folder) -> None:
+def test_options_override_variables_which_override_the_file(folder: PlanDirectory) -> None:
     (folder.path / "stressor.yaml").write_text("inventory: inventory.yaml\nimage: file:1\n")
     variables = {"STRESSOR_IMAGE": "env:1", "STRESSOR_ELECTION_TIMEOUT": "2s"}
-    source = _planned(folder, variables)
+    source = load_source(folder, variables)
     assert (source.plan.image, source.election_timeout_s) == ("env:1", 2.0)
-    asked = Asked(image="option:1", election_timeout_s=3.0)
-    source = _planned(folder, variables, asked)
+    options = PlanOptions(image="option:1", election_timeout_s=3.0)
+    source = load_source(folder, variables, options)
     assert (source.plan.image, source.election_timeout_s) == ("option:1", 3.0)
     assert source.notes == (f"inventory {folder.inventory} (from {folder.path}/stressor.yaml:1)",)
 
 
-def test_a_plan_file_stands_on_its_own(folder: Folder) -> None:
-    folder.write()
+def test_saved_plan_ignores_config_files_and_variables(folder: PlanDirectory) -> None:
+    folder.write_plan_file()
     broken = folder.path / "stressor.yaml"
     broken.write_text("inventroy: x\n")
     env = {"STRESSOR_CONFIG": str(broken), "STRESSOR_IMAGE": "env:1"}
-    source = open_source(folder.plan, Asked(), env)
+    source = load_plan_source(folder.plan, PlanOptions(), env)
     assert source.plan.image != "env:1"
     with pytest.raises(ConfigError, match="unknown key `inventroy`"):
-        open_source(folder.phases, Asked(), env)
+        load_plan_source(folder.phases, PlanOptions(), env)
 
 
-def test_an_election_time_out_of_nothing_is_a_mistake(folder: Folder) -> None:
+def test_zero_election_timeout_is_an_error(folder: PlanDirectory) -> None:
     (folder.path / "stressor.yaml").write_text("inventory: inventory.yaml\n")
     with pytest.raises(ConfigError, match="--election-timeout: 0 s is no time-out"):
-        _planned(folder, asked=Asked(election_timeout_s=0.0))
+        load_source(folder, options=PlanOptions(election_timeout_s=0.0))

@@ -13,12 +13,12 @@ from tests.cli.child import run
 from tests.sshd import Sshd, make_key, running_sshd
 
 
-def forced(shell: str) -> str:
+def force_command(shell: str) -> str:
     """Run `shell` before each command, as a shell startup file would."""
     return f'ForceCommand {shell}; eval "$SSH_ORIGINAL_COMMAND"'
 
 
-def inventory(folder: Path, port: int, key_path: str, host_key: str) -> Path:
+def write_inventory(folder: Path, port: int, key_path: str, host_key: str) -> Path:
     path = folder / "inventory.yaml"
     path.write_text(
         f"""\
@@ -38,38 +38,38 @@ all:
     return path
 
 
-def findings(folder: Path, path: Path, *only: str) -> tuple[int, list[dict[str, str]]]:
-    words = [word for name in only for word in ("--only", name)]
+def run_preflight(folder: Path, path: Path, *only: str) -> tuple[int, list[dict[str, str]]]:
+    args = [arg for name in only for arg in ("--only", name)]
     argv = (sys.executable, "-m", "stressor", "preflight", "--inventory", str(path))
-    done = run(*argv, *words, "-o", "json", state=folder)
+    done = run(*argv, *args, "-o", "json", state=folder)
     document = json.loads(done.stdout)
     assert document["exit_code"] == done.returncode, done.stderr
     return done.returncode, document["findings"]
 
 
 @contextlib.contextmanager
-def wrong(folder: Path, what: str) -> Iterator[tuple[int, str, str]]:
+def faulty_server(folder: Path, fault: str) -> Iterator[tuple[int, str, str]]:
     """Yield the port, key and pinned host key of a server with this fault."""
-    if what == "silent":
+    if fault == "silent":
         with socket.socket() as mute:
             mute.bind(("127.0.0.1", 0))
             mute.listen(8)
             yield mute.getsockname()[1], str(folder / "k"), make_key(folder / "k")
         return
-    options = {"noise": forced("echo hello"), "slow": forced("sleep 2.1")}
-    with running_sshd(folder / "sshd", *filter(None, [options.get(what)])) as sshd:
-        yield sshd.port, *_login(folder, sshd, what)
+    options = {"noise": force_command("echo hello"), "slow": force_command("sleep 2.1")}
+    with running_sshd(folder / "sshd", *filter(None, [options.get(fault)])) as sshd:
+        yield sshd.port, *choose_keys(folder, sshd, fault)
 
 
-def _login(folder: Path, sshd: Sshd, what: str) -> tuple[str, str]:
-    other = make_key(folder / "other") if what in ("key", "host-key") else ""
-    key_path = str(folder / "other") if what == "key" else sshd.key_path
-    return key_path, other if what == "host-key" else sshd.host_key
+def choose_keys(folder: Path, sshd: Sshd, fault: str) -> tuple[str, str]:
+    other = make_key(folder / "other") if fault in ("key", "host-key") else ""
+    key_path = str(folder / "other") if fault == "key" else sshd.key_path
+    return key_path, other if fault == "host-key" else sshd.host_key
 
 
 @pytest.mark.ssh
 @pytest.mark.parametrize(
-    ("what", "code", "text", "remedy"),
+    ("fault", "code", "text", "remedy"),
     [
         ("noise", 0, "6 bytes before our output", "noisy .bashrc"),
         ("slow", 0, "shell took 2.", "slow .bashrc"),
@@ -78,11 +78,13 @@ def _login(folder: Path, sshd: Sshd, what: str) -> tuple[str, str]:
         ("silent", 3, "no answer in time", "hangs"),
     ],
 )
-def test_what_is_wrong_with_a_login_is_named(tmp_path: Path, what: str, code: int, text: str, remedy: str) -> None:
-    with wrong(tmp_path, what) as (port, key_path, host_key):
-        found = findings(tmp_path, inventory(tmp_path, port, key_path, host_key), "login")
-    assert found[0] == code
-    (login,) = [one for one in found[1] if one["check"] == "login"]
+def test_login_fault_is_reported_with_remedy_and_exit_code(
+    tmp_path: Path, fault: str, code: int, text: str, remedy: str
+) -> None:
+    with faulty_server(tmp_path, fault) as (port, key_path, host_key):
+        result = run_preflight(tmp_path, write_inventory(tmp_path, port, key_path, host_key), "login")
+    assert result[0] == code
+    (login,) = [finding for finding in result[1] if finding["check"] == "login"]
     assert text in login["text"]
     assert remedy in login["remedy"]
 
@@ -90,19 +92,19 @@ def test_what_is_wrong_with_a_login_is_named(tmp_path: Path, what: str, code: in
 @pytest.mark.ssh
 def test_a_healthy_host_answers_every_check(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
-        path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
-        _, found = findings(tmp_path, path, "login", "clock", "tools")
-    assert {one["check"]: one["host"] for one in found} == {
+        path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
+        _, result = run_preflight(tmp_path, path, "login", "clock", "tools")
+    assert {finding["check"]: finding["host"] for finding in result} == {
         "clock": "loop",
         "login": "loop",
         "tools": "loop",
     }
-    assert [one["level"] for one in found if one["check"] == "login"] == ["pass"]
-    assert not [one for one in found if one["unknown"] and one["check"] != "clock"]
+    assert [finding["level"] for finding in result if finding["check"] == "login"] == ["pass"]
+    assert not [finding for finding in result if finding["unknown"] and finding["check"] != "clock"]
 
 
-def test_a_name_that_is_no_check_is_a_mistake(tmp_path: Path) -> None:
-    path = inventory(tmp_path, 22, "/none", make_key(tmp_path / "k"))
+def test_unknown_check_name_is_a_usage_error(tmp_path: Path) -> None:
+    path = write_inventory(tmp_path, 22, "/none", make_key(tmp_path / "k"))
     argv = (sys.executable, "-m", "stressor", "preflight", "--inventory", str(path))
     done = run(*argv, "--only", "clok", state=tmp_path)
     assert done.returncode == 2
@@ -123,7 +125,7 @@ def test_phases_option_leaves_out_a_phase_that_lacks_hosts(tmp_path, sshd):
         "  - {name: a, kind: cpu, hold: 5s, deadline: 30s, placement: {role: control_plane}}\n"
         "  - {name: b, kind: cpu, hold: 5s, deadline: 30s, placement: {role: worker}}\n"
     )
-    path = inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
+    path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
     path.write_text(path.read_text().replace("vars: {", "vars: {stressor_load_image: r.test/i, "))
 
     def preflight(*args):

@@ -16,8 +16,8 @@ from stressor import lifeline
 from stressor.cli.profile import profile
 from stressor.engine.profile_folder import store
 from stressor.errors import ConfigError, ProfileError, Refused
-from stressor.kube.base import AccessQuestion
-from stressor.kube.transport import Request
+from stressor.kube.base import AccessQuery
+from stressor.kube.transport import KubeRequest
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.manifests.rbac import Profile
 from stressor.model import Host, Route
@@ -27,7 +27,7 @@ from stressor.testing.access import question_of
 from stressor.testing.kube import MemoryApi
 from tests.cli.test_profile_when import PROVE, SEEN, START, written
 from tests.contract.kube.test_kube_client import read_request
-from tests.contract.kube.test_readyz import GOOD, login, server
+from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.manifests.access import Guarded
 from tests.manifests.test_rbac import printed
 from tests.profiles.recorded import FIXTURES
@@ -67,7 +67,7 @@ class Site:
         if url.path in self.pages:
             status, body = self.pages[url.path]
         else:
-            request = Request("GET", url.path, dict(parse_qsl(url.query)))
+            request = KubeRequest("GET", url.path, dict(parse_qsl(url.query)))
             answer = self.api.send(request, deadline_s=1.0)
             status, body = answer.status, answer.body
         head = f"HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -101,7 +101,7 @@ class Site:
 def site(tmp_path: Path) -> Iterator[Site]:
     found = Site(tmp_path)
     found.api.add_node("w-1")
-    with server(GOOD, tmp_path, found) as url:
+    with serve_tls(GOOD, tmp_path, found) as url:
         (tmp_path / "kubeconfig").write_text(json.dumps(dict(login(GOOD, server=url).document)))
         Path(found.inventory).write_text(SITE.format(folder=tmp_path, url=url))
         yield found
@@ -198,7 +198,7 @@ def test_the_printed_role_grants_what_is_asked(site: Site) -> None:
     site.night(kubelet="before", api="before")
     # Any user may read /version.
     for path in {*site.asked} - {"/version"}:
-        asked = question_of(Request("GET", path)) or AccessQuestion("get", path)
+        asked = question_of(KubeRequest("GET", path)) or AccessQuery("get", path)
         assert guarded._may(asked), path
 
 

@@ -16,7 +16,7 @@ from stressor.engine.clock import BootClock
 from stressor.model import Host, Inventory, Route, Verdict
 from stressor.testing.story import a_plan, one_step
 from tests.contract.kube.test_kube_client import read_request
-from tests.contract.kube.test_readyz import GOOD, OK, login, server
+from tests.contract.kube.test_readyz import GOOD, OK, login, serve_tls
 from tests.probes.test_apiserver_metrics import FIXTURES
 
 STEP = one_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 3}, hold_s=1.0)
@@ -50,7 +50,7 @@ def test_a_login_and_its_servers_own_figures_come_through(tmp_path: Path) -> Non
     api, clock = ApiServer(), BootClock.start()
     events = queue.SimpleQueue[ev.Event]()
     facts = list[Any]()
-    with server(GOOD, tmp_path, api.serve) as url:
+    with serve_tls(GOOD, tmp_path, api.serve) as url:
         host = Host("cp", (Route("127.0.0.1", 1),), apiserver_url=url)
         inventory = Inventory("c", (host,))
         known = login(GOOD, server=url, user={"token": "secret"})

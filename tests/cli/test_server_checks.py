@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
-from stressor.checks.base import Finding, Level
-from stressor.cli.demand import manifests, steps_of
+from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.cli.demand import build_dry_run_manifests, list_step_demands
 from stressor.cli.planning import make_plan
-from stressor.cli.server_checks import cluster_footing, server_findings
-from stressor.core.drift import cluster_drift
+from stressor.cli.server_checks import check_plan_on_server, fetch_cluster_state
+from stressor.core.drift import detect_cluster_drift
 from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite
 from stressor.testing.kube import FakeKube, Fault
 
@@ -22,66 +22,66 @@ INVENTORY = Inventory(
 PHASE = Phase("warm", "cpu", ("w1",), 10.0, 60.0)
 
 
-def planned(**params: int) -> Plan:
+def make_cpu_plan(**params: int) -> Plan:
     suite = Suite("s", 0.0, (replace(PHASE, params=params),))
     return make_plan(suite, INVENTORY, run="planned", image=None, election_timeout_s=1.0)
 
 
-def cluster() -> FakeKube:
+def make_cluster() -> FakeKube:
     kube = FakeKube()
     kube.api.add_node("cp1", control_plane=True)
     kube.api.add_node("w1")
     return kube
 
 
-def node(kube: FakeKube, name: str) -> dict[str, dict[str, object]]:
-    found: dict[str, dict[str, object]] = kube.api.objects[f"/api/v1/nodes/{name}"]
-    return found
+def get_node(kube: FakeKube, name: str) -> dict[str, dict[str, object]]:
+    node_object: dict[str, dict[str, object]] = kube.api.objects[f"/api/v1/nodes/{name}"]
+    return node_object
 
 
-def bad(kube: FakeKube, plan: Plan | None = None, inventory: Inventory = INVENTORY) -> list[Finding]:
-    found = server_findings(plan or planned(), inventory, kube)
+def find_problems(kube: FakeKube, plan: Plan | None = None, inventory: Inventory = INVENTORY) -> list[CheckFinding]:
+    findings = check_plan_on_server(plan or make_cpu_plan(), inventory, kube)
     assert {request.method for request in kube.api.requests} == {"GET"}
-    return [one for one in found if one.level in (Level.WARN, Level.FAIL)]
+    return [finding for finding in findings if finding.level in (CheckLevel.WARN, CheckLevel.FAIL)]
 
 
-def pinned(kube: FakeKube) -> Inventory:
-    return replace(INVENTORY, cluster_uid=kube.cluster_uid(deadline_s=1.0))
+def make_pinned_inventory(kube: FakeKube) -> Inventory:
+    return replace(INVENTORY, cluster_uid=kube.get_cluster_uid(deadline_s=1.0))
 
 
-def test_a_sound_cluster_passes_every_check() -> None:
-    kube = cluster()
-    found = server_findings(planned(), pinned(kube), kube)
-    assert {one.level for one in found} == {Level.PASS}
-    assert {one.check for one in found} == {"cluster", "nodes", "placement"}
+def test_healthy_cluster_passes_every_check() -> None:
+    kube = make_cluster()
+    findings = check_plan_on_server(make_cpu_plan(), make_pinned_inventory(kube), kube)
+    assert {finding.level for finding in findings} == {CheckLevel.PASS}
+    assert {finding.check for finding in findings} == {"cluster", "nodes", "placement"}
 
 
-def test_an_unpinned_cluster_is_a_warning_with_the_line_to_write() -> None:
-    kube = cluster()
-    (warning,) = bad(kube)
-    assert warning.level is Level.WARN
-    assert warning.remedy == f"stressor_cluster_uid: {kube.cluster_uid(deadline_s=1.0)}"
+def test_unpinned_cluster_warns_with_the_setting_to_add() -> None:
+    kube = make_cluster()
+    (warning,) = find_problems(kube)
+    assert warning.level is CheckLevel.WARN
+    assert warning.remedy == f"stressor_cluster_uid: {kube.get_cluster_uid(deadline_s=1.0)}"
 
 
 def test_another_cluster_than_the_pinned_one_fails() -> None:
-    (failure,) = bad(cluster(), inventory=replace(INVENTORY, cluster_uid="0" * 8))
-    assert failure.level is Level.FAIL
+    (failure,) = find_problems(make_cluster(), inventory=replace(INVENTORY, cluster_uid="0" * 8))
+    assert failure.level is CheckLevel.FAIL
     assert "another cluster" in failure.text
 
 
-def test_i4_no_answer_is_a_failure_that_says_unknown() -> None:
-    kube = cluster()
+def test_i4_unreachable_api_is_an_unknown_failure() -> None:
+    kube = make_cluster()
     kube.api.fail(Fault("GET", "/", times=9))
-    found = bad(kube)
-    assert [(one.check, one.level, one.unknown) for one in found] == [
-        ("cluster", Level.FAIL, True),
-        ("placement", Level.FAIL, True),
+    findings = find_problems(kube)
+    assert [(finding.check, finding.level, finding.unknown) for finding in findings] == [
+        ("cluster", CheckLevel.FAIL, True),
+        ("placement", CheckLevel.FAIL, True),
     ]
 
 
-def test_a_node_that_keeps_load_off_fails_with_what_lets_it_in() -> None:
-    kube = cluster()
-    node(kube, "w1")["spec"] = {
+def test_cordoned_or_tainted_node_fails_with_remedies() -> None:
+    kube = make_cluster()
+    get_node(kube, "w1")["spec"] = {
         "unschedulable": True,
         "taints": [
             {"key": "dedicated", "value": "db", "effect": "NoExecute"},
@@ -89,11 +89,11 @@ def test_a_node_that_keeps_load_off_fails_with_what_lets_it_in() -> None:
             {"key": "hard", "effect": "NoSchedule"},
         ],
     }
-    found = bad(kube, inventory=pinned(kube))
-    assert [(one.level, one.remedy) for one in found] == [
-        (Level.FAIL, "kubectl uncordon w1"),
+    findings = find_problems(kube, inventory=make_pinned_inventory(kube))
+    assert [(finding.level, finding.remedy) for finding in findings] == [
+        (CheckLevel.FAIL, "kubectl uncordon w1"),
         (
-            Level.FAIL,
+            CheckLevel.FAIL,
             "place the load on other nodes, or add to the phase: tolerations: ["
             '{key: "dedicated", value: "db", effect: NoExecute}, '
             '{key: "hard", effect: NoSchedule}]',
@@ -101,56 +101,56 @@ def test_a_node_that_keeps_load_off_fails_with_what_lets_it_in() -> None:
     ]
 
 
-def test_a_taint_where_no_load_goes_is_nobodys_business() -> None:
-    kube = cluster()
-    node(kube, "cp1")["spec"] = {"taints": [{"key": "cp", "effect": "NoSchedule"}]}
-    assert bad(kube, inventory=pinned(kube)) == []
+def test_taint_on_a_node_without_load_is_ignored() -> None:
+    kube = make_cluster()
+    get_node(kube, "cp1")["spec"] = {"taints": [{"key": "cp", "effect": "NoSchedule"}]}
+    assert find_problems(kube, inventory=make_pinned_inventory(kube)) == []
 
 
-def test_a_taint_keeps_no_load_off_that_is_no_pod() -> None:
+def test_taint_does_not_block_load_without_pods() -> None:
     """Every kubeadm control plane is tainted. Load without pods also needs no quota."""
-    kube = cluster()
-    node(kube, "cp1")["spec"] = {"taints": [{"key": "cp", "effect": "NoSchedule"}]}
+    kube = make_cluster()
+    get_node(kube, "cp1")["spec"] = {"taints": [{"key": "cp", "effect": "NoSchedule"}]}
     suite = Suite("s", 0.0, (Phase("writes", "control_plane", ("cp1",), 60.0, 150.0),))
     plan = make_plan(suite, INVENTORY, run="planned", image=None, election_timeout_s=1.0)
-    assert bad(kube, plan, pinned(kube)) == []
-    assert steps_of(plan) == ()
-    assert len(manifests(plan, "trial", {})) == 1, "the namespace alone"
+    assert find_problems(kube, plan, make_pinned_inventory(kube)) == []
+    assert list_step_demands(plan) == ()
+    assert len(build_dry_run_manifests(plan, "trial", {})) == 1, "the namespace alone"
 
 
 def test_more_load_than_the_node_has_is_a_warning() -> None:
-    kube = cluster()
-    (warning,) = bad(kube, planned(workers=8), pinned(kube))
+    kube = make_cluster()
+    (warning,) = find_problems(kube, make_cpu_plan(workers=8), make_pinned_inventory(kube))
     assert warning.text == "step 0 may use 8 CPU, but node w1 has 1.9"
 
 
-def test_i4_a_size_that_the_api_does_not_say_is_no_zero() -> None:
-    kube = cluster()
-    node(kube, "w1")["status"]["allocatable"] = {}
-    assert bad(kube, planned(workers=8), pinned(kube)) == []
-    (footing,) = [one for one in cluster_footing(kube).nodes if one.name == "w1"]
-    assert (footing.cpu_cores, footing.memory_bytes) == (None, None)
+def test_i4_missing_node_size_is_not_treated_as_zero() -> None:
+    kube = make_cluster()
+    get_node(kube, "w1")["status"]["allocatable"] = {}
+    assert find_problems(kube, make_cpu_plan(workers=8), make_pinned_inventory(kube)) == []
+    (planned_node,) = [candidate for candidate in fetch_cluster_state(kube).nodes if candidate.name == "w1"]
+    assert (planned_node.cpu_cores, planned_node.memory_bytes) == (None, None)
 
 
-def test_a_host_that_is_no_node_fails() -> None:
+def test_host_missing_from_the_cluster_fails() -> None:
     kube = FakeKube()
     kube.api.add_node("cp1", control_plane=True)
-    (failure,) = bad(kube, inventory=pinned(kube))
-    assert (failure.host, failure.level) == ("w1", Level.FAIL)
+    (failure,) = find_problems(kube, inventory=make_pinned_inventory(kube))
+    assert (failure.host, failure.level) == ("w1", CheckLevel.FAIL)
 
 
-def test_the_footing_sees_another_kubelet() -> None:
-    kube = cluster()
-    then = cluster_footing(kube)
-    assert cluster_drift(then, cluster_footing(kube)) == ()
-    node(kube, "w1")["status"]["nodeInfo"] = {"kubeletVersion": "v1.37.0"}
-    assert [str(one) for one in cluster_drift(then, cluster_footing(kube))] == [
+def test_kubelet_version_change_is_drift() -> None:
+    kube = make_cluster()
+    before = fetch_cluster_state(kube)
+    assert detect_cluster_drift(before, fetch_cluster_state(kube)) == ()
+    get_node(kube, "w1")["status"]["nodeInfo"] = {"kubeletVersion": "v1.37.0"}
+    assert [str(difference) for difference in detect_cluster_drift(before, fetch_cluster_state(kube))] == [
         "cluster node w1 kubelet_version v1.36.0 -> v1.37.0"
     ]
 
 
-def test_readiness_comes_and_goes_and_is_no_drift() -> None:
-    kube = cluster()
-    then = cluster_footing(kube)
-    node(kube, "w1")["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
-    assert cluster_drift(then, cluster_footing(kube)) == ()
+def test_readiness_change_is_not_drift() -> None:
+    kube = make_cluster()
+    before = fetch_cluster_state(kube)
+    get_node(kube, "w1")["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+    assert detect_cluster_drift(before, fetch_cluster_state(kube)) == ()

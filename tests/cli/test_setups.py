@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.checks.base import Reading
+from stressor.checks.base import HostReading
 from stressor.cli import setups
 from stressor.cli.compare import compare
 from stressor.cli.history import history
@@ -21,13 +21,13 @@ from stressor.core.setups import CLUSTER, Group, Setup, Topic, written
 from stressor.engine.node_config import NodeCheck, live_kubelets
 from stressor.framing import Facts
 from stressor.kube.base import NodeFacts
-from stressor.kube.survey_facts import node_requests
+from stressor.kube.survey_facts import sum_node_requests
 from stressor.lifeline import journal_path
 from stressor.model import Host, Inventory, Route
 from stressor.report import changepoints, night_markdown
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
-from tests.contract.kube.test_readyz import GOOD, login, server
+from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.history.nights import CPU, SLOWER, night
 from tests.report.journals import HEADER, clean, raw
 from tests.report.test_night import HOSTILE, _night
@@ -47,7 +47,7 @@ def test_what_preflight_hears_is_grouped_under_the_names_of_nodes() -> None:
     live_kubelets(FakeKube(api), site, 5.0, notebook.note)
     for host in site.hosts:
         facts = Facts({"setting": ("/proc/sys/vm/swappiness:60",)})
-        NodeCheck(note=notebook.note).judge(Reading(host.name, facts, 0.0, 0.0))
+        NodeCheck(note=notebook.note).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
     second = NodeFacts("w-2", "u", "w-2", True, False, False, ("10.0.0.2",), cpu_cores=3.5)
     setup = notebook.close(site, (second,))
     assert of(setup, Topic.SYSCTL) == {("w-1", "w-2"): {"vm.swappiness": "60"}}
@@ -63,14 +63,14 @@ def test_images_are_those_of_the_systems_lasting_pods() -> None:
 
     pods = [pod("kube-system", "Node"), pod("kube-system", "Job"), pod("shop", "ReplicaSet")]
     notebook = Notebook()
-    notebook.note_images([node_requests("a", pods), node_requests("b", [pod("cni", "DaemonSet")])])
+    notebook.note_images([sum_node_requests("a", pods), sum_node_requests("b", [pod("cni", "DaemonSet")])])
     images = of(notebook.close(Inventory("c", ()), ()), Topic.IMAGES)
     assert images == {(CLUSTER,): {"kube-system/Node": "i:1", "cni/DaemonSet": "i:1"}}
 
 
 def asked(answer: Answer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Setup:
     monkeypatch.setattr(setups, "login_for", lambda _: login(GOOD))
-    with server(GOOD, tmp_path, answer) as url:
+    with serve_tls(GOOD, tmp_path, answer) as url:
         notebook, site = Notebook(), Inventory("c", (Host("cp", (), apiserver_url=url),))
         notebook.ask_api_servers(site)
         return notebook.close(site, ())

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.base import Level
-from stressor.cli.cluster_asks import ClusterAsks
-from stressor.cli.demand import manifests
+from stressor.checks.base import CheckLevel
+from stressor.cli.cluster_asks import ClusterChecker
+from stressor.cli.demand import build_dry_run_manifests
 from stressor.cli.planning import make_plan
-from stressor.cli.server_checks import cluster_footing, server_findings
+from stressor.cli.server_checks import check_plan_on_server, fetch_cluster_state
 from stressor.config.phases import load_suite
 from stressor.model import Host, Inventory, Role, Route, Taint
 from stressor.testing.kube import FakeKube
@@ -65,14 +65,14 @@ def plan_phase(tmp_path):
 
 
 def run_preflight(kube, plan, inventory=STOCK, checks=("placement",)):
-    findings = ClusterAsks(inventory, plan, lambda name: name in checks).of(kube)
-    return [finding for finding in findings if finding.level in (Level.WARN, Level.FAIL)]
+    findings = ClusterChecker(inventory, plan, lambda name: name in checks).check_cluster(kube)
+    return [finding for finding in findings if finding.level in (CheckLevel.WARN, CheckLevel.FAIL)]
 
 
 def find_failures(kube, plan, inventory=STOCK):
     """The failures of preflight, which must be those of the server dry run."""
     failures = run_preflight(kube, plan, inventory)
-    assert failures == [f for f in server_findings(plan, inventory, kube) if f.level is Level.FAIL]
+    assert failures == [f for f in check_plan_on_server(plan, inventory, kube) if f.level is CheckLevel.FAIL]
     return failures
 
 
@@ -91,12 +91,12 @@ def test_load_on_the_control_plane_tolerates_its_taints(plan_phase, placement, t
     assert find_failures(make_cluster(cp1=taints), plan_phase(placement)) == []
 
 
-def test_worker_in_the_same_phase_does_not_tolerate_them(plan_phase):
+def test_worker_does_not_tolerate_control_plane_taints(plan_phase):
     (failure,) = find_failures(make_cluster(w1=KUBEADM), plan_phase("nodes: [cp1, w1]"))
     assert failure.host == "w1"
 
 
-def test_role_worker_does_not_tolerate_them_on_a_host_with_both_roles(plan_phase):
+def test_role_worker_is_blocked_by_taint_on_host_with_both_roles(plan_phase):
     plan = plan_phase("role: worker", inventory=CP1_IS_WORKER)
     (failure,) = find_failures(make_cluster(), plan, CP1_IS_WORKER)
     assert failure.text == f"phase a does not tolerate the taint {KUBEADM} of node cp1"
@@ -151,9 +151,9 @@ def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
     checks = ("nodes", "placement", "images")
     # The image is missing on the control plane, which only some suites load.
     findings = run_preflight(make_cluster(), None, checks=checks)
-    assert {(f.check, f.level, ROLES[f.host]) for f in findings} == {("images", Level.WARN, Role.CONTROL_PLANE)}
+    assert {(f.check, f.level, ROLES[f.host]) for f in findings} == {("images", CheckLevel.WARN, Role.CONTROL_PLANE)}
     (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks[:2])
-    assert (warning.level, warning.host) == (Level.WARN, "w2")
+    assert (warning.level, warning.host) == (CheckLevel.WARN, "w2")
     assert warning.remedy.endswith('tolerations: [{key: "k", value: "v", effect: NoSchedule}]')
 
 
@@ -166,16 +166,16 @@ def test_advice_to_taint_a_worker_says_to_remove_it_from_the_workers_first():
 
 def test_admission_dry_run_uses_the_job_with_the_control_plane_tolerations(plan_phase):
     taints = {"w1": (), "cp1": (Taint("node-role.kubernetes.io/etcd", "NoExecute"),)}
-    _, job = manifests(plan_phase("nodes: [w1, cp1]"), "default", taints)
+    _, job = build_dry_run_manifests(plan_phase("nodes: [w1, cp1]"), "default", taints)
     tolerations = job["spec"]["template"]["spec"]["tolerations"]
     assert tolerations == [{"key": "node-role.kubernetes.io/etcd", "operator": "Exists"}]
 
 
 def test_job_on_an_untainted_control_plane_node_has_no_tolerations(plan_phase):
-    _, job = manifests(plan_phase("role: control_plane"), "default", dict.fromkeys(ROLES, ()))
+    _, job = build_dry_run_manifests(plan_phase("role: control_plane"), "default", dict.fromkeys(ROLES, ()))
     assert "tolerations" not in job["spec"]["template"]["spec"]
 
 
 def test_plan_files_store_taints_as_version_1_did():
-    nodes = cluster_footing(make_cluster(w1="k=v:NoSchedule")).nodes
+    nodes = fetch_cluster_state(make_cluster(w1="k=v:NoSchedule")).nodes
     assert next(node.taints for node in nodes if node.name == "w1") == ("k:NoSchedule",)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
-from stressor.checks.base import Answer, Facts, Reading, read
-from stressor.checks.leftovers import NAME, Hold, argv, hold, judge
+from stressor.checks.base import Facts, HostReading, ScriptOutput, parse_reading
+from stressor.checks.leftovers import NAME, Hold, build_command, evaluate_reading, hold
 from stressor.cli.unlock import CLOCKS_APART_S, Outcome, _hosts_say, _json, _lease
 from stressor.errors import ExitCode, KubeError
 from stressor.lifeline import Lifeline, RunEntry
@@ -23,8 +23,8 @@ from tests.sshd import running_sshd
 STAT = "S 1 " + "0 " * 17 + "77"
 
 
-def reading(**facts: tuple[str, ...]) -> Reading:
-    return Reading("n1", Facts(facts), 0.0, 0.0)
+def reading(**facts: tuple[str, ...]) -> HostReading:
+    return HostReading("n1", Facts(facts), 0.0, 0.0)
 
 
 @pytest.mark.parametrize(
@@ -182,11 +182,11 @@ def test_what_a_host_says_of_its_runs(tmp_path: Path, shell: str) -> None:
         (tmp_path / name).mkdir()
         for file, text in files.items():
             (tmp_path / name / file).write_text(f"{text}\n")
-    _, flag, script, *words = argv(Host("n1", ()))
+    _, flag, script, *words = build_command(Host("n1", ()))
     script = script.replace("/run/stressor", str(tmp_path))
     done = subprocess.run([shell, flag, script, *words], capture_output=True, text=True, timeout=20, check=True)
-    facts = read(NAME, Answer("n1", done.stdout, 0.0, 0.0))
-    assert isinstance(facts, Reading)
+    facts = parse_reading(NAME, ScriptOutput("n1", done.stdout, 0.0, 0.0))
+    assert isinstance(facts, HostReading)
     assert {one: hold(facts, one) for one in ("a", "b", "c", "d", "e")} == {
         "a": Hold.FREE,
         "b": Hold.UNPROVEN,
@@ -194,7 +194,7 @@ def test_what_a_host_says_of_its_runs(tmp_path: Path, shell: str) -> None:
         "d": Hold.UNPROVEN,
         "e": Hold.FREE,
     }
-    assert [one.text for one in judge(facts)] == [
+    assert [one.text for one in evaluate_reading(facts)] == [
         "run b killed, not proven dead: load may live",
         "run c killed, not proven dead: load may live",
     ]

@@ -78,7 +78,7 @@ def finish_run(path, monkeypatch):
     request = SimpleNamespace(plan=journals.PLAN)
     monkeypatch.setattr(run_command, "_request", lambda *_: (request, None))
     monkeypatch.setattr(run_command, "_execute", lambda *_, **__: (fx.Finish(**end.data), None))
-    monkeypatch.setattr(run_command, "onward", lambda *_: "")
+    monkeypatch.setattr(run_command, "build_resume_command", lambda *_: "")
     written = []
     screen = SimpleNamespace(write=written.append, drain=lambda: None)
     monkeypatch.setattr(run_command, "Unwaited", lambda _: screen)

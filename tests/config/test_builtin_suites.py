@@ -57,7 +57,7 @@ def inventory_path(tmp_path, monkeypatch):
     return path
 
 
-def plan(name, inventory_path):
+def run_plan(name, inventory_path):
     argv = ["plan", name, "--inventory", str(inventory_path), "-o", "json"]
     return CliRunner().invoke(stressor, argv)
 
@@ -72,7 +72,7 @@ def test_the_documented_suites_are_built_in():
 
 @pytest.mark.parametrize("name", PORTABLE)
 def test_suite_is_planned_by_name_for_a_cluster_with_other_node_names(name, inventory_path):
-    result = plan(name, inventory_path)
+    result = run_plan(name, inventory_path)
     assert result.exit_code == 0, result.output
     assert json.loads(result.stdout)["plan"]["suite"] == name
 
@@ -101,7 +101,7 @@ def rewrite_groups(inventory_path, control_plane_count, worker_count):
 )
 def test_smoke_fits_small_and_large_clusters(control_plane_count, worker_count, pair, tolerating, inventory_path):
     rewrite_groups(inventory_path, control_plane_count, worker_count)
-    assert plan("smoke", inventory_path).exit_code == 0
+    assert run_plan("smoke", inventory_path).exit_code == 0
     (phase,) = (phase for phase in load_phases("smoke", inventory_path) if phase.kind == "network")
     assert (phase.nodes, phase.control_plane_nodes) == (pair, tolerating)
 
@@ -139,12 +139,12 @@ def test_every_phase_measures_enough_to_reach_a_verdict(name, inventory_path):
 @pytest.mark.parametrize("file_name", ["smoke", "smoke.yaml"])
 def test_a_local_file_wins_over_the_built_in_suite(file_name, inventory_path, tmp_path):
     (tmp_path / file_name).write_text(OWN_SUITE)
-    assert json.loads(plan("smoke", inventory_path).stdout)["plan"]["suite"] == "own"
+    assert json.loads(run_plan("smoke", inventory_path).stdout)["plan"]["suite"] == "own"
 
 
 def test_a_local_directory_does_not_hide_the_built_in_suite(inventory_path, tmp_path):
     (tmp_path / "nightly").mkdir()
-    assert json.loads(plan("nightly", inventory_path).stdout)["plan"]["suite"] == "nightly"
+    assert json.loads(run_plan("nightly", inventory_path).stdout)["plan"]["suite"] == "nightly"
 
 
 def test_a_local_file_does_not_change_what_a_built_in_suite_includes(inventory_path, tmp_path):

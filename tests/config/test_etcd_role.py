@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor import lifeline
-from stressor.checks.base import Level
+from stressor.checks.base import CheckLevel
 from stressor.checks.cluster import Member, judge_bystanders, judge_nodes
 from stressor.cli import maintenance, psi_cluster
 from stressor.cli.init import make
@@ -67,7 +67,7 @@ def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_
         "e2": ("/srv/etcd", "http://127.0.0.1:2381/metrics"),
     }
     assert bystander_flaws(inventory)
-    assert [finding.level for finding in judge_bystanders(inventory)] == [Level.WARN]
+    assert [finding.level for finding in judge_bystanders(inventory)] == [CheckLevel.WARN]
     assert any("etcd_metrics_port: 2381" in note for note in drafted.notes)
     assert "election_timeout: 5s" in drafted.settings
 
@@ -133,7 +133,7 @@ def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):
     members.append(Member(node.name, (), node.is_control_plane_or_etcd, True))
     (finding,) = judge_nodes(load(tmp_path, NATIVE), members)
     assert (finding.level, finding.remedy) == (
-        Level.FAIL,
+        CheckLevel.FAIL,
         "add etcd-node to the group control_plane",
     )
 

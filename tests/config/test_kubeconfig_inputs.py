@@ -28,7 +28,7 @@ esac
 
 def load_login(folder, cluster="", user="", more=""):
     (folder / "config").write_text(KUBECONFIG % (cluster, user) + more)
-    return login.login_of(load_kubeconfig(str(folder / "config"), {}))
+    return login.build_login(load_kubeconfig(str(folder / "config"), {}))
 
 
 @pytest.mark.slow
@@ -37,7 +37,7 @@ def test_credential_plugin_gets_the_exec_extension(tmp_path):
     (tmp_path / "plugin").chmod(0o700)
     user = """exec: {apiVersion: v1, command: ./plugin, args: [good], interactiveMode: Never,
       provideClusterInfo: true}"""
-    headers = dict(client.headers(load_login(tmp_path, EXTENSIONS, user)))
+    headers = dict(client.get_auth_headers(load_login(tmp_path, EXTENSIONS, user)))
     assert list(headers.values()) == ["Bearer good"]
 
 

@@ -24,22 +24,22 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
-from stressor.config.kubeconfig_file import Cluster, Context, User
+from stressor.config.kubeconfig_file import KubeconfigCluster, KubeconfigContext, KubeconfigUser
 from stressor.errors import ConfigError
 from stressor.lab.places import KUBERNETES_VERSION, places
 from tests.config.kubeconfig_maker import EVERY_FILE, NAMES, ODD_TEXTS, Maker
 
 SEEDS = range(48)
-DIALLED = ("connection refused", "was refused", "proxyconnect", "socks connect")
+CONNECT_ERRORS = ("connection refused", "was refused", "proxyconnect", "socks connect")
 """kubectl output that shows it accepted the configuration and tried the closed port."""
-ASKED = ("executable", "fork/exec")
+PLUGIN_ERRORS = ("executable", "fork/exec")
 """kubectl output that shows it accepted the configuration and tried to run the missing plugin."""
 
 pytestmark = [pytest.mark.slow, pytest.mark.lab, pytest.mark.no_cluster]
 
 
 @dataclass(frozen=True, slots=True)
-class Situation:
+class KubeconfigScenario:
     """The working directory, environment and --kubeconfig flag for both programs."""
 
     folder: Path
@@ -50,9 +50,9 @@ class Situation:
 @pytest.fixture(scope="module")
 def kubectl() -> str:
     built = sorted(places().cache.glob(f"lab/kubernetes-{KUBERNETES_VERSION}-*/kubectl"))
-    found = str(built[-1]) if built else shutil.which("kubectl")
-    assert found, "no kubectl: `stressor lab build` makes one, or put one on PATH"
-    return found
+    path = str(built[-1]) if built else shutil.which("kubectl")
+    assert path, "no kubectl: `stressor lab build` makes one, or put one on PATH"
+    return path
 
 
 @pytest.fixture(scope="module")
@@ -74,23 +74,23 @@ def pair() -> tuple[bytes, bytes]:
     )
 
 
-def situation(folder: Path, maker: Maker, pair: tuple[bytes, bytes]) -> Situation:
+def generate_scenario(folder: Path, maker: Maker, pair: tuple[bytes, bytes]) -> KubeconfigScenario:
     paths = []
     for number in range(maker.draw.randint(1, 3)):
         home = folder / f"d{number}"
-        pki(home, number, pair)
+        write_pki(home, number, pair)
         paths.append(f"{home}/config" if maker.chance(0.7) else f"d{number}/config")
         if not maker.chance(0.08):
             (home / "config").write_text(maker.file())
     env = {"HOME": str(folder / "home"), "PATH": "/usr/bin:/bin"}
     if maker.chance(0.2):
-        return Situation(folder, env, paths[0])
+        return KubeconfigScenario(folder, env, paths[0])
     more: list[str] = maker.draw.choice(([], [""], [paths[0]]))
     listed = maker.draw.choice(("", ":")) + os.pathsep.join((*paths, *more))
-    return Situation(folder, env | {"KUBECONFIG": listed}, None)
+    return KubeconfigScenario(folder, env | {"KUBECONFIG": listed}, None)
 
 
-def pki(home: Path, number: int, pair: tuple[bytes, bytes]) -> None:
+def write_pki(home: Path, number: int, pair: tuple[bytes, bytes]) -> None:
     """Write files whose content identifies their directory."""
     (home / "pki").mkdir(parents=True)
     mark = f"# d{number}\n".encode()
@@ -99,12 +99,12 @@ def pki(home: Path, number: int, pair: tuple[bytes, bytes]) -> None:
     (home / "pki" / "token").write_text("t0ken\n")
 
 
-def ask(kubectl: str, where: Situation, *words: str) -> subprocess.CompletedProcess[str]:
-    flag = () if where.explicit_path is None else ("--kubeconfig", where.explicit_path)
+def run_kubectl(kubectl: str, scenario: KubeconfigScenario, *args: str) -> subprocess.CompletedProcess[str]:
+    flag = () if scenario.explicit_path is None else ("--kubeconfig", scenario.explicit_path)
     return subprocess.run(
-        (kubectl, *words, *flag),
-        cwd=where.folder,
-        env=where.env,
+        (kubectl, *args, *flag),
+        cwd=scenario.folder,
+        env=scenario.env,
         text=True,
         timeout=30,
         capture_output=True,
@@ -113,43 +113,43 @@ def ask(kubectl: str, where: Situation, *words: str) -> subprocess.CompletedProc
     )
 
 
-def view(kubectl: str, where: Situation, *words: str) -> Any:
+def view_config(kubectl: str, scenario: KubeconfigScenario, *args: str) -> Any:
     """Return `config view` as JSON, or None if kubectl fails."""
-    done = ask(kubectl, where, "config", "view", "--merge=true", "-o", "json", *words)
+    done = run_kubectl(kubectl, scenario, "config", "view", "--merge=true", "-o", "json", *args)
     return json.loads(done.stdout) if done.returncode == 0 else None
 
 
-def use(kubectl: str, where: Situation, context: str | None) -> tuple[bool, str]:
+def try_config(kubectl: str, scenario: KubeconfigScenario, context: str | None) -> tuple[bool, str]:
     """Return whether kubectl accepts the configuration, and its output.
 
     If it prompts for a username, retry with one.
     """
-    words = ["get", "--raw", "/", "--request-timeout=5s"]
-    words += [] if context is None else ["--context", context]
-    said = ask(kubectl, where, *words)
-    if "Please enter Username" in said.stdout + said.stderr:
-        said = ask(kubectl, where, *words, "--username=ops", "--password=none")
-    assert said.returncode != 0
-    text = said.stdout + said.stderr
-    return any(sign in text for sign in (*DIALLED, *ASKED)), text
+    args = ["get", "--raw", "/", "--request-timeout=5s"]
+    args += [] if context is None else ["--context", context]
+    output = run_kubectl(kubectl, scenario, *args)
+    if "Please enter Username" in output.stdout + output.stderr:
+        output = run_kubectl(kubectl, scenario, *args, "--username=ops", "--password=none")
+    assert output.returncode != 0
+    text = output.stdout + output.stderr
+    return any(marker in text for marker in (*CONNECT_ERRORS, *PLUGIN_ERRORS)), text
 
 
-def ours(where: Situation, context: str | None) -> Kubeconfig | ConfigError:
+def load_with_stressor(scenario: KubeconfigScenario, context: str | None) -> Kubeconfig | ConfigError:
     before = Path.cwd()
-    os.chdir(where.folder)
+    os.chdir(scenario.folder)
     try:
-        return load_kubeconfig(where.explicit_path, where.env, context=context)
+        return load_kubeconfig(scenario.explicit_path, scenario.env, context=context)
     except ConfigError as error:
         return error
     finally:
         os.chdir(before)
 
 
-def trimmed(value: Any) -> Any:
+def drop_empty(value: Any) -> Any:
     """Drop null, empty and false values, which JSON may omit."""
     if isinstance(value, Mapping):
-        return {k: trimmed(v) for k, v in value.items() if k != "extensions" and trimmed(v)}
-    return [trimmed(item) for item in value] if isinstance(value, list) else value
+        return {k: drop_empty(v) for k, v in value.items() if k != "extensions" and drop_empty(v)}
+    return [drop_empty(item) for item in value] if isinstance(value, list) else value
 
 
 def b64(data: bytes) -> str:
@@ -159,59 +159,59 @@ def b64(data: bytes) -> str:
 PATHS = ("certificate-authority", "client-certificate", "client-key", "tokenFile", "command")
 
 
-def unplaced(value: Any) -> Any:
+def strip_directories(value: Any) -> Any:
     """Strip directories from paths. `config view` does not resolve them, so they are compared separately."""
     if not isinstance(value, dict):
         return value
-    return {k: os.path.basename(v) if k in PATHS else unplaced(v) for k, v in value.items()}
+    return {k: os.path.basename(v) if k in PATHS else strip_directories(v) for k, v in value.items()}
 
 
-def content(path: str, data: bytes) -> bytes:
+def read_content(path: str, data: bytes) -> bytes:
     return Path(path).read_bytes() if path else data
 
 
-def flat_json(found: Kubeconfig) -> dict[str, Any]:
+def flat_json(loaded: Kubeconfig) -> dict[str, Any]:
     """Inline certificates and keys as `config view --flatten` does."""
-    cluster, user = found.cluster, found.user
+    cluster, user = loaded.cluster, loaded.user
     return {
-        "certificate-authority-data": b64(content(cluster.ca_path, cluster.ca_data)),
-        "client-certificate-data": b64(content(user.certificate_path, user.certificate_data)),
-        "client-key-data": b64(content(user.key_path, user.key_data)),
+        "certificate-authority-data": b64(read_content(cluster.ca_path, cluster.ca_data)),
+        "client-certificate-data": b64(read_content(user.certificate_path, user.certificate_data)),
+        "client-key-data": b64(read_content(user.key_path, user.key_data)),
     }
 
 
-def cluster_json(one: Cluster) -> dict[str, Any]:
+def cluster_json(entry: KubeconfigCluster) -> dict[str, Any]:
     return {
-        "server": one.server,
-        "tls-server-name": one.tls_server_name,
-        "insecure-skip-tls-verify": one.insecure,
-        "certificate-authority": one.ca_path,
-        "certificate-authority-data": b64(one.ca_data),
-        "proxy-url": one.proxy_url,
-        "disable-compression": one.disable_compression,
+        "server": entry.server,
+        "tls-server-name": entry.tls_server_name,
+        "insecure-skip-tls-verify": entry.insecure,
+        "certificate-authority": entry.ca_path,
+        "certificate-authority-data": b64(entry.ca_data),
+        "proxy-url": entry.proxy_url,
+        "disable-compression": entry.disable_compression,
     }
 
 
-def user_json(one: User) -> dict[str, Any]:
+def user_json(entry: KubeconfigUser) -> dict[str, Any]:
     return {
-        "client-certificate": one.certificate_path,
-        "client-certificate-data": b64(one.certificate_data),
-        "client-key": one.key_path,
-        "client-key-data": b64(one.key_data),
-        "token": one.token,
-        "tokenFile": one.token_path,
-        "username": one.username,
-        "password": one.password,
-        "as": one.impersonation.user,
-        "as-uid": one.impersonation.uid,
-        "as-groups": list(one.impersonation.groups),
-        "as-user-extra": {key: list(values) for key, values in one.impersonation.extra},
-        "exec": exec_json(one),
+        "client-certificate": entry.certificate_path,
+        "client-certificate-data": b64(entry.certificate_data),
+        "client-key": entry.key_path,
+        "client-key-data": b64(entry.key_data),
+        "token": entry.token,
+        "tokenFile": entry.token_path,
+        "username": entry.username,
+        "password": entry.password,
+        "as": entry.impersonation.user,
+        "as-uid": entry.impersonation.uid,
+        "as-groups": list(entry.impersonation.groups),
+        "as-user-extra": {key: list(values) for key, values in entry.impersonation.extra},
+        "exec": exec_json(entry),
     }
 
 
-def exec_json(one: User) -> dict[str, Any] | None:
-    plugin = one.exec
+def exec_json(entry: KubeconfigUser) -> dict[str, Any] | None:
+    plugin = entry.exec
     if plugin is None:
         return None
     return {
@@ -225,34 +225,34 @@ def exec_json(one: User) -> dict[str, Any] | None:
     }
 
 
-def context_json(one: Context) -> dict[str, Any]:
-    return {"cluster": one.cluster, "user": one.user, "namespace": one.namespace}
+def context_json(entry: KubeconfigContext) -> dict[str, Any]:
+    return {"cluster": entry.cluster, "user": entry.user, "namespace": entry.namespace}
 
 
-def only(found: Any, key: str) -> Any:
+def get_single_entry(config: Any, key: str) -> Any:
     """Return the single entry of a kind in a minified view, or an empty one."""
-    entries = found[f"{key}s"] or [{key: {}}]
+    entries = config[f"{key}s"] or [{key: {}}]
     assert len(entries) == 1
-    return trimmed(entries[0][key])
+    return drop_empty(entries[0][key])
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_kubectl_and_stressor_answer_alike(seed: int, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path) -> None:
-    compare(kubectl, situation(tmp_path, Maker(seed, pair), pair))
+def test_generated_kubeconfig_matches_kubectl(
+    seed: int, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path
+) -> None:
+    compare_with_kubectl(kubectl, generate_scenario(tmp_path, Maker(seed, pair), pair))
 
 
 @pytest.mark.parametrize("text", ODD_TEXTS)
-def test_odd_texts_before_a_plain_file(text: str, kubectl: str, tmp_path: Path) -> None:
+def test_unusual_first_file_matches_kubectl(text: str, kubectl: str, tmp_path: Path) -> None:
     (tmp_path / "odd").write_text(text)
     (tmp_path / "plain").write_text(EVERY_FILE)
     env = {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin", "KUBECONFIG": "odd:plain"}
-    compare(kubectl, Situation(tmp_path, env, None))
+    compare_with_kubectl(kubectl, KubeconfigScenario(tmp_path, env, None))
 
 
 @pytest.mark.parametrize("server", ["http://127.0.0.1:1", "https://127.0.0.1:1"])
-def test_what_is_refused_only_where_there_is_tls(
-    server: str, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path
-) -> None:
+def test_tls_only_rules_match_kubectl(server: str, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path) -> None:
     authority = f", insecure-skip-tls-verify: true, certificate-authority-data: {b64(pair[0])}"
     plain = EVERY_FILE.replace('"https://127.0.0.1:1"', f'"{server}"')
     texts = (
@@ -262,66 +262,66 @@ def test_what_is_refused_only_where_there_is_tls(
     for number, text in enumerate(texts):
         (tmp_path / str(number)).write_text(text)
         env = {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin", "KUBECONFIG": str(number)}
-        where = Situation(tmp_path, env, None)
-        compare(kubectl, where)
-        assert isinstance(ours(where, None), Kubeconfig) == server.startswith("http:")
+        scenario = KubeconfigScenario(tmp_path, env, None)
+        compare_with_kubectl(kubectl, scenario)
+        assert isinstance(load_with_stressor(scenario, None), Kubeconfig) == server.startswith("http:")
 
 
-def compare(kubectl: str, where: Situation) -> None:
-    merged = view(kubectl, where, "--raw")
+def compare_with_kubectl(kubectl: str, scenario: KubeconfigScenario) -> None:
+    merged = view_config(kubectl, scenario, "--raw")
     for context in (None, *NAMES, "2026-01-02"):
-        found = ours(where, context)
+        loaded = load_with_stressor(scenario, context)
         chosen = () if context is None else ("--context", context)
-        small = view(kubectl, where, "--raw", "--minify", *chosen)
-        if small is None or not only(small, "cluster").get("server"):
+        minified = view_config(kubectl, scenario, "--raw", "--minify", *chosen)
+        if minified is None or not get_single_entry(minified, "cluster").get("server"):
             # Without a server kubectl tries localhost:8080, which stressor deliberately refuses.
-            assert isinstance(found, ConfigError), context
+            assert isinstance(loaded, ConfigError), context
             continue
-        usable, said = use(kubectl, where, context)
-        assert isinstance(found, Kubeconfig) == usable, (context, found, said)
-        if isinstance(found, ConfigError):
-            same_refusal(found, said)
+        usable, output = try_config(kubectl, scenario, context)
+        assert isinstance(loaded, Kubeconfig) == usable, (context, loaded, output)
+        if isinstance(loaded, ConfigError):
+            assert_same_error(loaded, output)
         else:
-            same_records(found, small, merged)
-            same_places(found, view(kubectl, where, "--flatten", "--minify", *chosen), said)
+            assert_same_records(loaded, minified, merged)
+            assert_same_paths(loaded, view_config(kubectl, scenario, "--flatten", "--minify", *chosen), output)
 
 
-def same_refusal(found: ConfigError, said: str) -> None:
+def assert_same_error(loaded: ConfigError, output: str) -> None:
     """Both programs must fail on the same unreadable path."""
-    for path in re.findall(r"(/\S+) cannot be read", str(found)):
-        assert f"open {path}: no such file" in said
+    for path in re.findall(r"(/\S+) cannot be read", str(loaded)):
+        assert f"open {path}: no such file" in output
 
 
-def same_records(found: Kubeconfig, small: Any, merged: Any) -> None:
-    for shown, record in (
-        ("cluster", cluster_json(found.cluster)),
-        ("user", user_json(found.user)),
-        ("context", context_json(found.context)),
+def assert_same_records(loaded: Kubeconfig, minified: Any, merged: Any) -> None:
+    for kind, record in (
+        ("cluster", cluster_json(loaded.cluster)),
+        ("user", user_json(loaded.user)),
+        ("context", context_json(loaded.context)),
     ):
-        assert unplaced(trimmed(record)) == unplaced(only(small, shown))
-    assert found.context.name == small["current-context"]
-    assert [{"name": one.name, "context": trimmed(context_json(one))} for one in found.contexts] == [
-        {"name": one["name"], "context": trimmed(one["context"])} for one in merged["contexts"]
+        assert strip_directories(drop_empty(record)) == strip_directories(get_single_entry(minified, kind))
+    assert loaded.context.name == minified["current-context"]
+    assert [{"name": entry.name, "context": drop_empty(context_json(entry))} for entry in loaded.contexts] == [
+        {"name": entry["name"], "context": drop_empty(entry["context"])} for entry in merged["contexts"]
     ]
 
 
-def same_places(found: Kubeconfig, flat: Any, said: str) -> None:
+def assert_same_paths(loaded: Kubeconfig, flat: Any, output: str) -> None:
     """Certificates, keys and the plugin must resolve to the same files.
 
     kubectl cannot flatten if any file is missing, even an unused one.
     """
     if flat is not None:
-        shown = only(flat, "cluster") | only(flat, "user")
-        expected = {key: shown[key] for key in flat_json(found) if key in shown}
-        assert trimmed(flat_json(found)) == expected
-    plugin = re.search(r"executable (\S+) not found|fork/exec (\S+): no such file", said)
+        flattened = get_single_entry(flat, "cluster") | get_single_entry(flat, "user")
+        expected = {key: flattened[key] for key in flat_json(loaded) if key in flattened}
+        assert drop_empty(flat_json(loaded)) == expected
+    plugin = re.search(r"executable (\S+) not found|fork/exec (\S+): no such file", output)
     if plugin:
-        assert found.user.exec
-        assert found.user.exec.command == (plugin[1] or plugin[2])
+        assert loaded.user.exec
+        assert loaded.user.exec.command == (plugin[1] or plugin[2])
 
 
-def test_the_situations_are_not_all_of_a_kind(pair: tuple[bytes, bytes], tmp_path: Path) -> None:
+def test_generated_cases_include_valid_and_invalid_configs(pair: tuple[bytes, bytes], tmp_path: Path) -> None:
     """The comparison is only useful if enough cases are accepted and enough rejected."""
-    wheres = [situation(tmp_path / str(seed), Maker(seed, pair), pair) for seed in SEEDS]
-    answers = [isinstance(ours(where, name), Kubeconfig) for where in wheres for name in NAMES]
-    assert min(answers.count(True), answers.count(False)) > 40
+    scenarios = [generate_scenario(tmp_path / str(seed), Maker(seed, pair), pair) for seed in SEEDS]
+    results = [isinstance(load_with_stressor(scenario, name), Kubeconfig) for scenario in scenarios for name in NAMES]
+    assert min(results.count(True), results.count(False)) > 40

@@ -7,14 +7,14 @@ import pytest
 import yaml
 
 from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.errors import ConfigError
-from stressor.kube.login import Login
+from stressor.kube.login import KubeLogin
 
 HTTPS = "https://10.0.0.1:6443"
 
 
-def made(folder: Path, user: dict[str, Any], **cluster: Any) -> Login:
+def make_login(folder: Path, user: dict[str, Any], **cluster: Any) -> KubeLogin:
     text = {
         "current-context": "c",
         "contexts": [{"name": "c", "context": {"cluster": "k", "user": "u"}}],
@@ -23,14 +23,14 @@ def made(folder: Path, user: dict[str, Any], **cluster: Any) -> Login:
     }
     path = folder / "config"
     path.write_text(yaml.safe_dump(text))
-    return login_of(load_kubeconfig(str(path), {}))
+    return build_login(load_kubeconfig(str(path), {}))
 
 
 def test_paths_become_absolute_and_names_are_kept(tmp_path: Path) -> None:
     for name in ("ca.pem", "me.pem", "me.key"):
         (tmp_path / name).write_text("x")
     user = {"client-certificate": "me.pem", "client-key": "me.key"}
-    login = made(
+    login = make_login(
         tmp_path,
         user,
         **{"certificate-authority": "ca.pem", "tls-server-name": "api", "proxy-url": "http://p:1"},
@@ -45,25 +45,25 @@ def test_paths_become_absolute_and_names_are_kept(tmp_path: Path) -> None:
         "client-certificate": str(tmp_path / "me.pem"),
         "client-key": str(tmp_path / "me.key"),
     }
-    assert login.shown == f"context c of {tmp_path}/config"
+    assert login.description == f"context c of {tmp_path}/config"
 
 
 def test_a_server_without_https_gets_no_credential(tmp_path: Path) -> None:
-    login = made(tmp_path, {"token": "t", "as": "ann"}, server="http://10.0.0.1:8080")
+    login = make_login(tmp_path, {"token": "t", "as": "ann"}, server="http://10.0.0.1:8080")
     assert (login.user, login.headers) == ({}, ())
 
 
 def test_a_token_file_outranks_a_token(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("new")
-    login = made(tmp_path, {"token": "old", "tokenFile": "token"})
+    login = make_login(tmp_path, {"token": "old", "tokenFile": "token"})
     assert login.user == {"tokenFile": str(tmp_path / "token")}
 
 
 def test_a_key_without_a_certificate_is_left_out(tmp_path: Path) -> None:
-    assert made(tmp_path, {"client-key-data": "eA==", "token": "t"}).user == {"token": "t"}
+    assert make_login(tmp_path, {"client-key-data": "eA==", "token": "t"}).user == {"token": "t"}
 
 
-def test_for_whom_requests_are_made_is_in_the_headers(tmp_path: Path) -> None:
+def test_impersonation_becomes_headers(tmp_path: Path) -> None:
     user = {
         "token": "t",
         "as": "ann",
@@ -71,7 +71,7 @@ def test_for_whom_requests_are_made_is_in_the_headers(tmp_path: Path) -> None:
         "as-groups": ["a", "b"],
         "as-user-extra": {"scopes": ["x"]},
     }
-    assert made(tmp_path, user).headers == (
+    assert make_login(tmp_path, user).headers == (
         ("Impersonate-User", "ann"),
         ("Impersonate-Uid", "7"),
         ("Impersonate-Group", "a"),
@@ -80,7 +80,7 @@ def test_for_whom_requests_are_made_is_in_the_headers(tmp_path: Path) -> None:
     )
 
 
-def test_a_plugin_is_handed_on_whole(tmp_path: Path) -> None:
+def test_exec_plugin_is_passed_through(tmp_path: Path) -> None:
     plugin = {
         "apiVersion": "client.authentication.k8s.io/v1",
         "command": "./get-token",
@@ -89,12 +89,12 @@ def test_a_plugin_is_handed_on_whole(tmp_path: Path) -> None:
         "interactiveMode": "IfAvailable",
         "provideClusterInfo": True,
     }
-    found = made(tmp_path, {"exec": plugin}).user["exec"]
-    assert found == {**plugin, "command": str(tmp_path / "get-token")}
+    actual = make_login(tmp_path, {"exec": plugin}).user["exec"]
+    assert actual == {**plugin, "command": str(tmp_path / "get-token")}
 
 
 @pytest.mark.parametrize(
-    ("user", "told"),
+    ("user", "message"),
     [
         ({"auth-provider": {"name": "oidc"}}, "auth-provider is not supported"),
         (
@@ -103,12 +103,10 @@ def test_a_plugin_is_handed_on_whole(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_a_login_that_needs_somebody_or_something_else_is_refused(
-    tmp_path: Path, user: dict[str, Any], told: str
-) -> None:
-    with pytest.raises(ConfigError, match=told):
-        made(tmp_path, user)
+def test_auth_provider_and_interactive_plugin_are_refused(tmp_path: Path, user: dict[str, Any], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        make_login(tmp_path, user)
 
 
 def test_no_secret_is_in_the_repr(tmp_path: Path) -> None:
-    assert "hush" not in repr(made(tmp_path, {"token": "hush"}))
+    assert "hush" not in repr(make_login(tmp_path, {"token": "hush"}))

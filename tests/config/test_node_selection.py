@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.plan_source import Asked, open_source
+from stressor.cli.plan_source import PlanOptions, load_plan_source
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Route
@@ -75,8 +75,8 @@ def test_invalid_placement_is_refused_with_its_line(tmp_path, placement, message
 
 
 def test_remedy_for_too_few_hosts_names_the_phases_that_can_run(tmp_path):
-    one, two = "role: worker", "role: worker, count: 2"
-    path = write_suite(tmp_path, a=one, b=two, c=two, d=one)
+    one_worker, two_workers = "role: worker", "role: worker, count: 2"
+    path = write_suite(tmp_path, a=one_worker, b=two_workers, c=two_workers, d=one_worker)
     with pytest.raises(ConfigError) as raised:
         load_suite(path, inventory=Inventory("c", (W1,)))
     assert [error.rpartition(", or ")[2] for error in raised.value.mistakes] == [
@@ -87,8 +87,8 @@ def test_remedy_for_too_few_hosts_names_the_phases_that_can_run(tmp_path):
 @pytest.mark.parametrize("placement", ["role: worker, count: 9", "role: worker, count: 9, turns: 2", "nodes: [absent]"])
 def test_phase_left_out_needs_no_hosts(tmp_path, placement):
     path = write_suite(tmp_path, a="role: worker, count: 1", b=placement)
-    options = Asked(inventory="inventories/example.yaml", image="load:1", phases="a")
+    options = PlanOptions(inventory="inventories/example.yaml", image="load:1", phases="a")
     env = {"HOME": str(tmp_path)}
-    assert [step.phase for step in open_source(path, options, env).plan.steps] == ["a"]
+    assert [step.phase for step in load_plan_source(path, options, env).plan.steps] == ["a"]
     with pytest.raises(ConfigError):
-        open_source(path, replace(options, phases="b"), env)
+        load_plan_source(path, replace(options, phases="b"), env)

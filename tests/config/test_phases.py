@@ -24,12 +24,12 @@ from stressor.model import (
 
 
 @dataclass(frozen=True, slots=True)
-class CpuLike:
+class FakeWorkload:
     """A workload that knows two parameters."""
 
     KIND: str = "cpu"
 
-    def mistakes(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    def validate_params(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
         unknown = [f"unknown parameter `{key}`" for key in params if key not in ("workers", "load")]
         if not isinstance(params.get("workers"), int):
             unknown.append("`workers` must be a whole number")
@@ -43,17 +43,17 @@ SIGNALS = (
 )
 
 
-def _host(name: str, role: Role) -> Host:
+def make_host(name: str, role: Role) -> Host:
     return Host(name, (Route("10.0.0.1"),), frozenset({role}))
 
 
 INVENTORY = Inventory(
     "lab",
     (
-        _host("node1", Role.CONTROL_PLANE),
-        _host("node2", Role.WORKER),
-        _host("node3", Role.WORKER),
-        _host("other", Role.BYSTANDER),
+        make_host("node1", Role.CONTROL_PLANE),
+        make_host("node2", Role.WORKER),
+        make_host("node3", Role.WORKER),
+        make_host("other", Role.BYSTANDER),
     ),
 )
 GOOD = """\
@@ -76,20 +76,20 @@ phases:
 """
 
 
-def load(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> Suite:
+def load_text(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> Suite:
     path = path / "p.yaml"
     path.write_text(text)
-    return load_suite(path, inventory=inventory, signals=SIGNALS, workloads=(CpuLike(),))
+    return load_suite(path, inventory=inventory, signals=SIGNALS, workloads=(FakeWorkload(),))
 
 
-def mistakes(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> list[str]:
-    with pytest.raises(ConfigError) as told:
-        load(path, text, inventory)
-    return [line.removeprefix(f"{path}/") for line in told.value.mistakes]
+def list_errors(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> list[str]:
+    with pytest.raises(ConfigError) as raised:
+        load_text(path, text, inventory)
+    return [line.removeprefix(f"{path}/") for line in raised.value.mistakes]
 
 
-def test_a_good_file_becomes_the_records_it_describes(tmp_path: Path) -> None:
-    suite = load(tmp_path, GOOD)
+def test_valid_file_is_loaded_into_a_suite(tmp_path: Path) -> None:
+    suite = load_text(tmp_path, GOOD)
     (phase,) = suite.phases
     assert (suite.name, suite.baseline_s) == ("demo", 5.0)
     assert suite.source_path == str(tmp_path / "p.yaml")
@@ -105,7 +105,7 @@ def test_a_good_file_becomes_the_records_it_describes(tmp_path: Path) -> None:
     )
 
 
-def test_ten_different_mistakes_print_ten_errors_with_lines(tmp_path: Path) -> None:
+def test_ten_errors_are_all_reported_with_lines(tmp_path: Path) -> None:
     text = """\
 suite: demo
 baseline: 5
@@ -126,7 +126,7 @@ phases:
     cooldown: 3s
     params: {workers: 1}
 """
-    assert mistakes(tmp_path, text) == [
+    assert list_errors(tmp_path, text) == [
         "p.yaml:2: `baseline`: `5` is not a duration: write it like 90s, 10m or 2h",
         "p.yaml:5: unknown kind `cpuu` (did you mean `cpu`?)",
         "p.yaml:6: unknown node `nod2` (did you mean `node2`?)",
@@ -141,7 +141,7 @@ phases:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "expected"),
     [
         ("hold: 10s\n    cool", "hold: [1]\n    cool", "8: `hold`: `[1]` is not a duration"),
         ("hold: 10s\n    cool", "hold: 0s\n    cool", "8: `hold` must be above 0"),
@@ -168,14 +168,14 @@ phases:
         ("{nodes: [node1, node2]}", "*here", "6: "),
     ],
 )
-def test_each_mistake_is_told_once_with_its_line(tmp_path: Path, old: str, new: str, told: str) -> None:
+def test_each_error_is_reported_once_with_its_line(tmp_path: Path, old: str, new: str, expected: str) -> None:
     assert old in GOOD
-    found = mistakes(tmp_path, GOOD.replace(old, new, 1))
-    assert [line.startswith(f"p.yaml:{told}") for line in found] == [True], found
+    errors = list_errors(tmp_path, GOOD.replace(old, new, 1))
+    assert [line.startswith(f"p.yaml:{expected}") for line in errors] == [True], errors
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "expected"),
     [
         ("", ":1: the file is empty"),
         ("suite: a\nphases: [\n", ":3: not valid YAML: "),
@@ -188,11 +188,11 @@ def test_each_mistake_is_told_once_with_its_line(tmp_path: Path, old: str, new: 
         ("- 1\n", ":1: the file must be a mapping of names to values"),
     ],
 )
-def test_what_is_no_phase_file_at_all_says_so(tmp_path: Path, text: str, told: str) -> None:
-    assert mistakes(tmp_path, text)[0].startswith(f"p.yaml{told}")
+def test_malformed_file_is_reported(tmp_path: Path, text: str, expected: str) -> None:
+    assert list_errors(tmp_path, text)[0].startswith(f"p.yaml{expected}")
 
 
-def test_a_missing_file_and_other_bytes_are_mistakes(tmp_path: Path) -> None:
+def test_missing_or_non_utf8_file_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "p.yaml"
     with pytest.raises(ConfigError, match="cannot be read: No such file"):
         load_suite(path, inventory=None, signals=(), workloads=())
@@ -203,12 +203,12 @@ def test_a_missing_file_and_other_bytes_are_mistakes(tmp_path: Path) -> None:
 
 def test_a_role_chooses_nodes_in_inventory_order(tmp_path: Path) -> None:
     by_role = GOOD.replace("{nodes: [node1, node2]}", "{role: worker}")
-    assert load(tmp_path, by_role).phases[0].nodes == ("node2", "node3")
-    one = by_role.replace("{role: worker}", "{role: worker, count: 1}")
-    assert load(tmp_path, one).phases[0].nodes == ("node2",)
+    assert load_text(tmp_path, by_role).phases[0].nodes == ("node2", "node3")
+    with_count = by_role.replace("{role: worker}", "{role: worker, count: 1}")
+    assert load_text(tmp_path, with_count).phases[0].nodes == ("node2",)
 
 
 def test_without_an_inventory_the_file_alone_is_checked(tmp_path: Path) -> None:
     elsewhere = GOOD.replace("[node1, node2]", "[far1]")
-    assert load(tmp_path, elsewhere, None).phases[0].nodes == ("far1",)
-    assert len(mistakes(tmp_path, elsewhere.replace("above: 0", "above: x"), None)) == 1
+    assert load_text(tmp_path, elsewhere, None).phases[0].nodes == ("far1",)
+    assert len(list_errors(tmp_path, elsewhere.replace("above: 0", "above: x"), None)) == 1

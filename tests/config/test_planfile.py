@@ -12,35 +12,35 @@ import pytest
 
 from stressor.config.planfile import (
     PlanFile,
-    _digest,
-    _mistakes,
+    _compute_digest,
+    _validate_inputs,
     is_plan_file,
     read_plan,
     write_plan,
 )
-from stressor.core.drift import drift
+from stressor.core.drift import detect_drift
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Turns
-from tests.footings import FOOTING, GATE, INVENTORY, PHASE, changes
+from tests.footings import GATE, INVENTORY, PHASE, PLAN_INPUTS, generate_changes
 
-PLAN = PlanFile(1_800_000_000.25, "/phases.yaml", "/inventory.yaml", ("warm",), 7200.0, FOOTING)
+PLAN = PlanFile(1_800_000_000.25, "/phases.yaml", "/inventory.yaml", ("warm",), 7200.0, PLAN_INPUTS)
 
 
-def written(tmp_path: Path, plan: PlanFile = PLAN) -> Path:
+def write_example(tmp_path: Path, plan: PlanFile = PLAN) -> Path:
     write_plan(tmp_path / "plan.json", plan)
     return tmp_path / "plan.json"
 
 
-def edited(tmp_path: Path, change: Mapping[str, Any], *, sign: bool = True) -> Path:
+def write_edited(tmp_path: Path, change: Mapping[str, Any], *, sign: bool = True) -> Path:
     """Write a plan file with changed top-level values, and a matching digest if `sign` is set."""
-    document = {**json.loads(written(tmp_path).read_text()), **change}
-    kept = {k: v for k, v in document.items() if k not in ("stressor_plan", "sha256")}
-    document |= {"sha256": _digest(kept)} if sign else {}
+    document = {**json.loads(write_example(tmp_path).read_text()), **change}
+    signed = {k: v for k, v in document.items() if k not in ("stressor_plan", "sha256")}
+    document |= {"sha256": _compute_digest(signed)} if sign else {}
     (tmp_path / "plan.json").write_text(json.dumps(document))
     return tmp_path / "plan.json"
 
 
-def refused(path: Path) -> str:
+def read_error(path: Path) -> str:
     with pytest.raises(ConfigError) as error:
         read_plan(path)
     (line,) = error.value.mistakes
@@ -59,56 +59,56 @@ def refused(path: Path) -> str:
 )
 def test_new_host_fields_need_version_3(tmp_path, fields):
     hosts = (*INVENTORY.hosts, Host("extra", (Route("192.0.2.99"),), **fields))
-    plan = replace(PLAN, footing=replace(FOOTING, inventory=replace(INVENTORY, hosts=hosts)))
-    path = written(tmp_path, plan)
+    plan = replace(PLAN, inputs=replace(PLAN_INPUTS, inventory=replace(INVENTORY, hosts=hosts)))
+    path = write_example(tmp_path, plan)
     assert json.loads(path.read_text())["stressor_plan"] == 3
     assert read_plan(path) == plan
 
 
-def test_what_was_written_comes_back(tmp_path: Path) -> None:
-    path = written(tmp_path)
+def test_plan_round_trips(tmp_path: Path) -> None:
+    path = write_example(tmp_path)
     assert is_plan_file(path)
     assert read_plan(path) == PLAN
-    assert drift(PLAN.footing, read_plan(path).footing) == ()
+    assert detect_drift(PLAN.inputs, read_plan(path).inputs) == ()
 
 
 @pytest.mark.slow
-def test_every_value_survives_the_file(tmp_path: Path) -> None:
+def test_every_field_round_trips(tmp_path: Path) -> None:
     """Includes floats that rounding would change, and a plan without cluster state."""
     others = {
-        place: footing
-        for place, footing in changes(FOOTING)
+        location: inputs
+        for location, inputs in generate_changes(PLAN_INPUTS)
         # Exclude values of the wrong type and values that fail validation.
-        if not place.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
-        and not place.endswith(("levels+", "tolerations+"))
-        and not list(_mistakes(footing))
+        if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
+        and not location.endswith(("levels+", "tolerations+"))
+        and not list(_validate_inputs(inputs))
     }
     assert len(others) > 80
-    plain = replace(FOOTING, election_timeout_s=0.1 + 0.2, cluster=None)
-    for place, footing in {**others, "plain": plain}.items():
-        write_plan(tmp_path / "plan.json", replace(PLAN, footing=footing), force=True)
-        assert read_plan(tmp_path / "plan.json").footing == footing, place
+    plain = replace(PLAN_INPUTS, election_timeout_s=0.1 + 0.2, cluster=None)
+    for location, inputs in {**others, "plain": plain}.items():
+        write_plan(tmp_path / "plan.json", replace(PLAN, inputs=inputs), force=True)
+        assert read_plan(tmp_path / "plan.json").inputs == inputs, location
 
 
 def test_read_only_mappings_of_a_phase_file_are_written(tmp_path: Path) -> None:
     phase = replace(PHASE, params=MappingProxyType({"workers": 1}), steps=(MappingProxyType({}),))
-    suite = replace(FOOTING.suite, phases=(phase,))
-    path = written(tmp_path, replace(PLAN, footing=replace(FOOTING, suite=suite)))
-    assert read_plan(path).footing.suite.phases[0].params == {"workers": 1}
+    suite = replace(PLAN_INPUTS.suite, phases=(phase,))
+    path = write_example(tmp_path, replace(PLAN, inputs=replace(PLAN_INPUTS, suite=suite)))
+    assert read_plan(path).inputs.suite.phases[0].params == {"workers": 1}
 
 
-def test_turns_come_back(tmp_path: Path) -> None:
-    asked = Turns(2, 9, {"workers": 1})
-    phase = replace(PHASE, nodes=("node3", "node4"), steps=({},), params={"workers": 2}, turns=asked)
-    suite = replace(FOOTING.suite, phases=(phase,))
-    path = written(tmp_path, replace(PLAN, footing=replace(FOOTING, suite=suite)))
-    assert read_plan(path).footing.suite.phases[0] == phase
+def test_turns_round_trip(tmp_path: Path) -> None:
+    turns = Turns(2, 9, {"workers": 1})
+    phase = replace(PHASE, nodes=("node3", "node4"), steps=({},), params={"workers": 2}, turns=turns)
+    suite = replace(PLAN_INPUTS.suite, phases=(phase,))
+    path = write_example(tmp_path, replace(PLAN, inputs=replace(PLAN_INPUTS, suite=suite)))
+    assert read_plan(path).inputs.suite.phases[0] == phase
 
 
-def test_the_file_is_its_owners_alone(tmp_path: Path) -> None:
-    path = written(tmp_path)
+def test_file_mode_is_0600(tmp_path: Path) -> None:
+    path = write_example(tmp_path)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert [one.name for one in tmp_path.iterdir()] == ["plan.json"]
+    assert [entry.name for entry in tmp_path.iterdir()] == ["plan.json"]
 
 
 def test_a_file_that_exists_is_replaced_by_force_only(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ def test_a_file_that_exists_is_replaced_by_force_only(tmp_path: Path) -> None:
     assert read_plan(path).phases == ("kept",)
     write_plan(path, PLAN, force=True)
     assert read_plan(path) == PLAN
-    assert [one.name for one in tmp_path.iterdir()] == ["plan.json"]
+    assert [entry.name for entry in tmp_path.iterdir()] == ["plan.json"]
 
 
 @pytest.mark.parametrize("text", ["suite: s\n", "", '{"schema_version": 1, "plan": {}}'])
@@ -131,32 +131,32 @@ def test_force_replaces_plans_only(tmp_path: Path, text: str) -> None:
     assert path.read_text() == text
 
 
-def test_a_disk_that_refuses_is_a_mistake(tmp_path: Path) -> None:
+def test_write_failure_is_a_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot be written"):
         write_plan(tmp_path / "nowhere" / "plan.json", PLAN)
 
 
-def test_a_file_cut_anywhere_is_refused(tmp_path: Path) -> None:
-    path = written(tmp_path)
+def test_truncated_file_is_refused(tmp_path: Path) -> None:
+    path = write_example(tmp_path)
     whole = path.read_bytes()
     for length in (30, 200, len(whole) // 2, len(whole) - 3):
         path.write_bytes(whole[:length])
         assert is_plan_file(path)
-        assert "damaged plan file" in refused(path)
+        assert "damaged plan file" in read_error(path)
 
 
 def test_an_edited_value_is_refused(tmp_path: Path) -> None:
-    path = edited(tmp_path, {"max_duration_s": 1.0}, sign=False)
-    assert "does not match its sha256" in refused(path)
+    path = write_edited(tmp_path, {"max_duration_s": 1.0}, sign=False)
+    assert "does not match its sha256" in read_error(path)
 
 
 @pytest.mark.parametrize("schema", [0, 4, "1", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "(supported: 1 to 3)" in refused(edited(tmp_path, {"stressor_plan": schema}))
+    assert "(supported: 1 to 3)" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "expected"),
     [
         ({"max_duration_s": "2h"}, "max_duration_s"),
         ({"added": 1}, "unknown or missing keys"),
@@ -164,19 +164,19 @@ def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
         ({"phases": "warm"}, "phases"),
     ],
 )
-def test_a_file_of_another_shape_is_refused(tmp_path: Path, change: Mapping[str, object], told: str) -> None:
-    assert told in refused(edited(tmp_path, change))
+def test_a_file_of_another_shape_is_refused(tmp_path: Path, change: Mapping[str, object], expected: str) -> None:
+    assert expected in read_error(write_edited(tmp_path, change))
 
 
-def test_a_key_that_is_missing_or_strange_further_down_is_refused(tmp_path: Path) -> None:
-    footing = json.loads(written(tmp_path).read_text())["footing"]
+def test_missing_nested_key_is_refused(tmp_path: Path) -> None:
+    inputs = json.loads(write_example(tmp_path).read_text())["footing"]
     (tmp_path / "plan.json").unlink()
-    del footing["inventory"]["disposable"]
-    assert "unknown or missing keys" in refused(edited(tmp_path, {"footing": footing}))
+    del inputs["inventory"]["disposable"]
+    assert "unknown or missing keys" in read_error(write_edited(tmp_path, {"footing": inputs}))
 
 
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "expected"),
     [
         ({"nodes": ("mgmt",)}, "cannot place load on `mgmt`: not a control-plane or worker host"),
         ({"nodes": ("elsewhere",)}, "cannot place load on `elsewhere`"),
@@ -209,27 +209,27 @@ def test_a_key_that_is_missing_or_strange_further_down_is_refused(tmp_path: Path
         ({"gates": (replace(GATE, signal="nobody_s"),)}, "unknown signal `nobody_s`"),
     ],
 )
-def test_what_no_phase_file_may_say_no_plan_says_either(tmp_path: Path, change: Mapping[str, Any], told: str) -> None:
+def test_plan_that_breaks_phase_file_rules_is_refused(tmp_path: Path, change: Mapping[str, Any], expected: str) -> None:
     phase = replace(PHASE, steps=({},), **change)
     mgmt = Host("mgmt", (Route("10.0.0.8"),), frozenset({Role.BYSTANDER}))
-    footing = replace(
-        FOOTING,
+    inputs = replace(
+        PLAN_INPUTS,
         inventory=replace(INVENTORY, hosts=(*INVENTORY.hosts, mgmt)),
-        suite=replace(FOOTING.suite, phases=(phase,)),
+        suite=replace(PLAN_INPUTS.suite, phases=(phase,)),
     )
-    assert told in refused(written(tmp_path, replace(PLAN, footing=footing)))
+    assert expected in read_error(write_example(tmp_path, replace(PLAN, inputs=inputs)))
 
 
-def test_one_name_twice_and_nan_are_refused(tmp_path: Path) -> None:
-    path = written(tmp_path)
+def test_duplicate_key_and_nan_are_refused(tmp_path: Path) -> None:
+    path = write_example(tmp_path)
     whole = path.read_text()
     path.write_text(whole.replace('"phases": [', '"phases": [], "phases": [', 1))
-    assert "not JSON" in refused(path)
+    assert "not JSON" in read_error(path)
     path.write_text(whole.replace("7200.0", "NaN"))
-    assert "not JSON" in refused(path)
+    assert "not JSON" in read_error(path)
 
 
-def test_phase_files_are_no_plans_and_a_report_says_what_it_is(tmp_path: Path) -> None:
+def test_phase_files_and_json_output_are_not_plan_files(tmp_path: Path) -> None:
     path = tmp_path / "some"
     for text in (
         "suite: s\nphases: []\n",
@@ -244,8 +244,8 @@ def test_phase_files_are_no_plans_and_a_report_says_what_it_is(tmp_path: Path) -
         is_plan_file(path)
 
 
-def test_a_plan_is_known_by_its_content_also_with_its_keys_sorted(tmp_path: Path) -> None:
-    path = written(tmp_path)
+def test_plan_with_sorted_keys_is_recognized(tmp_path: Path) -> None:
+    path = write_example(tmp_path)
     path.write_text(json.dumps(json.loads(path.read_text()), sort_keys=True))
     assert is_plan_file(path)
     assert read_plan(path) == PLAN

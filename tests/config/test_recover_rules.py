@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from stressor.config.phases import load_suite
-from stressor.config.planfile import _mistakes
+from stressor.config.planfile import _validate_inputs
 from stressor.config.recover_rules import recover_s
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Suite
-from tests.footings import FOOTING, INVENTORY
+from tests.footings import INVENTORY, PLAN_INPUTS
 
 FILE = """\
 suite: nightly
@@ -66,8 +66,8 @@ def test_a_cluster_that_is_not_marked_refuses_it_before_anything_starts(tmp_path
 
 
 def test_no_plan_file_says_what_no_phase_file_may() -> None:
-    assert not list(_mistakes(FOOTING))
-    alone = replace(FOOTING, inventory=replace(INVENTORY, recover_unattended=False))
-    assert [text for text in _mistakes(alone) if "unattended recovery is not allowed for c" in text]
-    long = replace(FOOTING, suite=replace(FOOTING.suite, recover_s=7200.0))
-    assert [text for text in _mistakes(long) if "not between 180s and 3600s" in text]
+    assert not list(_validate_inputs(PLAN_INPUTS))
+    alone = replace(PLAN_INPUTS, inventory=replace(INVENTORY, recover_unattended=False))
+    assert [text for text in _validate_inputs(alone) if "unattended recovery is not allowed for c" in text]
+    long = replace(PLAN_INPUTS, suite=replace(PLAN_INPUTS.suite, recover_s=7200.0))
+    assert [text for text in _validate_inputs(long) if "not between 180s and 3600s" in text]

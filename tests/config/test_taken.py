@@ -27,35 +27,35 @@ phases:
 INVENTORY = Inventory("c", (Host("node1", (Route("10.0.0.1"),), frozenset({Role.WORKER})),))
 
 
-def load(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None) -> Suite:
+def load_files(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None) -> Suite:
     (folder / "cpu.yaml").write_text(cpu)
     (folder / "s.yaml").write_text(f"suite: s\nbaseline: 1s\nphases:\n{phases}")
     return load_suite(folder / "s.yaml", inventory=inventory)
 
 
-def mistakes(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None) -> list[str]:
-    with pytest.raises(ConfigError) as told:
-        load(folder, phases, cpu, inventory)
-    return [line.replace(f"{folder}/", "") for line in told.value.mistakes]
+def list_errors(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None) -> list[str]:
+    with pytest.raises(ConfigError) as raised:
+        load_files(folder, phases, cpu, inventory)
+    return [line.replace(f"{folder}/", "") for line in raised.value.mistakes]
 
 
-def test_a_suite_takes_all_phases_of_a_file_in_their_place(tmp_path: Path) -> None:
-    own = "{name: own, kind: cpu, placement: {nodes: [node1]}, hold: 1s, deadline: 9s}"
-    suite = load(tmp_path, f"  - {own}\n  - {{from: cpu.yaml}}\n")
+def test_include_expands_to_all_phases_in_position(tmp_path: Path) -> None:
+    inline_phase = "{name: own, kind: cpu, placement: {nodes: [node1]}, hold: 1s, deadline: 9s}"
+    suite = load_files(tmp_path, f"  - {inline_phase}\n  - {{from: cpu.yaml}}\n")
     assert [phase.name for phase in suite.phases] == ["own", "cpu", "more"]
     assert suite.phases[1:] == load_suite(tmp_path / "cpu.yaml", inventory=None).phases
     assert (suite.name, suite.baseline_s) == ("s", 1.0)
 
 
-def test_what_stands_beside_it_replaces_the_same_key_as_a_whole(tmp_path: Path) -> None:
+def test_sibling_keys_replace_whole_keys(tmp_path: Path) -> None:
     item = "  - {from: cpu.yaml, phases: [cpu], name: again, hold: 5s, params: {workers: 2}}\n"
-    (phase,) = load(tmp_path, item).phases
+    (phase,) = load_files(tmp_path, item).phases
     assert (phase.name, phase.hold_s, phase.deadline_s) == ("again", 5.0, 60.0)
     assert phase.params == {"workers": 2}
 
 
 @pytest.mark.parametrize(
-    ("item", "told"),
+    ("item", "expected"),
     [
         ("{from: cpuu.yaml}", "s.yaml:4: `from`: file cpuu.yaml not found (did you mean `cpu.ya"),
         ("{from: 7}", "s.yaml:4: `from` must be the name of a phase file"),
@@ -65,15 +65,15 @@ def test_what_stands_beside_it_replaces_the_same_key_as_a_whole(tmp_path: Path) 
         ("{from: s.yaml}", "s.yaml:4: nested includes are not supported"),
     ],
 )
-def test_a_mistake_of_the_suite_is_told_there(tmp_path: Path, item: str, told: str) -> None:
-    (only,) = mistakes(tmp_path, f"  - {item}\n")
-    assert only.startswith(told)
+def test_error_in_the_include_points_to_the_suite(tmp_path: Path, item: str, expected: str) -> None:
+    (only,) = list_errors(tmp_path, f"  - {item}\n")
+    assert only.startswith(expected)
 
 
-def test_a_mistake_of_the_other_file_is_told_there_and_who_takes_it(tmp_path: Path) -> None:
+def test_error_in_included_file_names_both_files(tmp_path: Path) -> None:
     cpu = CPU.replace("[node1]", "[nod1]", 1).replace("hold: 20s", "hodl: 20s\n    hodl: 1s")
-    found = mistakes(tmp_path, "  - {from: cpu.yaml}\n  - 7\n", cpu, INVENTORY)
-    assert found == [
+    errors = list_errors(tmp_path, "  - {from: cpu.yaml}\n  - 7\n", cpu, INVENTORY)
+    assert errors == [
         "s.yaml:5: a phase must be a mapping of names to values",
         "cpu.yaml:6: unknown node `nod1` (did you mean `node1`?); taken by s.yaml:4",
         "cpu.yaml:10: missing `hold`; taken by s.yaml:4",
@@ -83,25 +83,25 @@ def test_a_mistake_of_the_other_file_is_told_there_and_who_takes_it(tmp_path: Pa
 
 
 @pytest.mark.parametrize("cpu", ["suite: cpu\n", "suite: cpu\nphases: []\n", "[1]\n"])
-def test_a_file_without_phases_has_none_to_give(tmp_path: Path, cpu: str) -> None:
-    told = ["cpu.yaml:1: has no `phases` to include"]
-    assert mistakes(tmp_path, "  - {from: cpu.yaml}\n", cpu) == told
+def test_including_a_file_without_phases_is_an_error(tmp_path: Path, cpu: str) -> None:
+    expected = ["cpu.yaml:1: has no `phases` to include"]
+    assert list_errors(tmp_path, "  - {from: cpu.yaml}\n", cpu) == expected
 
 
 def test_names_are_unique_over_all_files(tmp_path: Path) -> None:
     twice = "  - {from: cpu.yaml, phases: [cpu]}\n  - {from: cpu.yaml, phases: [cpu]}\n"
-    assert mistakes(tmp_path, twice) == [
+    assert list_errors(tmp_path, twice) == [
         "cpu.yaml:4: duplicate phase name `cpu` (first in cpu.yaml:4); taken by s.yaml:5"
     ]
 
 
-def test_what_a_phase_needs_stands_before_it(tmp_path: Path) -> None:
+def test_needs_must_name_an_earlier_phase(tmp_path: Path) -> None:
     only = "{from: cpu.yaml, phases: [%s], needs: [%s]}"
     item = "  - {from: cpu.yaml, phases: [cpu]}\n"
-    assert load(tmp_path, f"{item}  - {only % ('more', 'cpu')}\n").phases[1].needs == ("cpu",)
+    assert load_files(tmp_path, f"{item}  - {only % ('more', 'cpu')}\n").phases[1].needs == ("cpu",)
     for needed in ("more", "cpuu"):
-        (told,) = mistakes(tmp_path, f"{item}  - {only % ('more', needed)}\n")
-        assert told.startswith(f"s.yaml:5: no earlier phase is named `{needed}`")
-    assert mistakes(tmp_path, f"{item}  - {{from: cpu.yaml, phases: [more], needs: cpu}}\n") == [
+        (error,) = list_errors(tmp_path, f"{item}  - {only % ('more', needed)}\n")
+        assert error.startswith(f"s.yaml:5: no earlier phase is named `{needed}`")
+    assert list_errors(tmp_path, f"{item}  - {{from: cpu.yaml, phases: [more], needs: cpu}}\n") == [
         "s.yaml:5: `needs` must be a list"
     ]

@@ -5,14 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.plan_source import Asked, open_source
+from stressor.cli.plan_source import PlanOptions, load_plan_source
 from stressor.config.phases import load_suite
 from stressor.config.planfile import PlanFile, read_plan, write_plan
 from stressor.errors import ConfigError
 from stressor.journal import encode
 from stressor.model import Toleration
 from stressor.report.past import digest
-from stressor.report.plan import Outlook, as_json, as_text
+from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
 
 SUITE = """\
 suite: s
@@ -34,12 +34,12 @@ def write_suite(tmp_path, tolerations="", role="worker"):
 
 
 def plan_suite(path):
-    options = Asked(inventory="inventories/example.yaml", image="load:1")
-    return open_source(path, options, {"HOME": str(path.parent)})
+    options = PlanOptions(inventory="inventories/example.yaml", image="load:1")
+    return load_plan_source(path, options, {"HOME": str(path.parent)})
 
 
 def save_plan(source, path):
-    plan = PlanFile(0.0, source.phasefile, source.inventory_path, (), None, source.footing)
+    plan = PlanFile(0.0, source.phasefile, source.inventory_path, (), None, source.inputs)
     write_plan(path, plan)
     return path
 
@@ -94,7 +94,7 @@ def test_plan_file_keeps_tolerations_without_drift(tmp_path, tolerations, role, 
     source = plan_suite(write_suite(tmp_path, tolerations, role))
     path = save_plan(source, tmp_path / "plan.json")
     assert json.loads(path.read_text())["stressor_plan"] == version
-    reopened = open_source(path, Asked(), {})
+    reopened = load_plan_source(path, PlanOptions(), {})
     assert (reopened.plan.steps, reopened.notes) == (source.plan.steps, ())
 
 
@@ -102,17 +102,17 @@ def test_version_1_plan_for_the_control_plane_reports_no_change(tmp_path):
     source = plan_suite(write_suite(tmp_path, role="control_plane"))
     phase = replace(source.suite.phases[0], control_plane_nodes=())
     step = replace(source.plan.steps[0], control_plane_nodes=())
-    footing = replace(source.footing, suite=replace(source.suite, phases=(phase,)), steps=(step,))
-    path = save_plan(replace(source, footing=footing), tmp_path / "plan.json")
+    inputs = replace(source.inputs, suite=replace(source.suite, phases=(phase,)), steps=(step,))
+    path = save_plan(replace(source, inputs=inputs), tmp_path / "plan.json")
     assert json.loads(path.read_text())["stressor_plan"] == 1
-    assert open_source(path, Asked(), {}).notes == ()
+    assert load_plan_source(path, PlanOptions(), {}).notes == ()
 
 
 def test_plan_file_may_not_tolerate_what_a_phase_file_may_not(tmp_path):
-    footing = plan_suite(write_suite(tmp_path)).footing
-    phase = replace(footing.suite.phases[0], tolerations=(Toleration("", "Exists"),))
-    footing = replace(footing, suite=replace(footing.suite, phases=(phase,)))
-    write_plan(tmp_path / "plan.json", PlanFile(0.0, "/p", "/i", (), None, footing))
+    inputs = plan_suite(write_suite(tmp_path)).inputs
+    phase = replace(inputs.suite.phases[0], tolerations=(Toleration("", "Exists"),))
+    inputs = replace(inputs, suite=replace(inputs.suite, phases=(phase,)))
+    write_plan(tmp_path / "plan.json", PlanFile(0.0, "/p", "/i", (), None, inputs))
     with pytest.raises(ConfigError, match="would tolerate every taint"):
         read_plan(tmp_path / "plan.json")
 
@@ -126,9 +126,9 @@ def test_tolerations_do_not_split_the_history_of_a_suite(tmp_path):
 
 def test_plan_shows_the_tolerations(tmp_path):
     source = plan_suite(write_suite(tmp_path, "{key: k, value: v}", "control_plane"))
-    outlook = Outlook(source.plan, source.inventory, source.path, (), storage=False)
+    preview = PlanPreview(source.plan, source.inventory, source.path, (), storage=False)
     (host,) = source.plan.steps[0].nodes
-    assert "tolerates: k=v:*" in as_text(outlook)
-    assert f"tolerates on {host}, if set: node-role.kubernetes.io/control-plane" in as_text(outlook)
-    tolerations = json.loads(as_json(outlook))["steps"][0]["tolerations"][host]
+    assert "tolerates: k=v:*" in render_plan_text(preview)
+    assert f"tolerates on {host}, if set: node-role.kubernetes.io/control-plane" in render_plan_text(preview)
+    tolerations = json.loads(render_plan_json(preview))["steps"][0]["tolerations"][host]
     assert tolerations[-1] == {"key": "k", "operator": "Equal", "value": "v", "effect": ""}

@@ -26,60 +26,62 @@ phases:
 """
 
 
-def load(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> Phase:
+def load_phase(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> Phase:
     path = path / "p.yaml"
     path.write_text(text)
     return load_suite(path, inventory=inventory).phases[0]
 
 
-def test_each_node_gets_its_part_of_the_total(tmp_path: Path) -> None:
-    assert load(tmp_path, GOOD).turns == Turns(6, 0, {"workers": 2})
-    seeded = load(tmp_path, GOOD.replace("turns: 6", "turns: 6, seed: 12, count: 2"))
+def test_load_is_split_equally_across_nodes(tmp_path: Path) -> None:
+    assert load_phase(tmp_path, GOOD).turns == Turns(6, 0, {"workers": 2})
+    seeded = load_phase(tmp_path, GOOD.replace("turns: 6", "turns: 6, seed: 12, count: 2"))
     assert seeded.turns == Turns(6, 12, {"workers": 3})
-    named = load(tmp_path, GOOD.replace("role: control_plane", "nodes: [cp1, w1]"))
+    named = load_phase(tmp_path, GOOD.replace("role: control_plane", "nodes: [cp1, w1]"))
     assert named.turns == Turns(6, 0, {"workers": 3})
-    assert load(tmp_path, GOOD.replace(", turns: 6", "")).turns is None
+    assert load_phase(tmp_path, GOOD.replace(", turns: 6", "")).turns is None
 
 
 MOVED = GOOD.replace("turns: 6", "count: 1, turns: 6, move_leader: true")
 
 
-def test_the_load_may_stay_while_the_leader_moves(tmp_path: Path) -> None:
-    found = load(tmp_path, MOVED.replace("workers: 6", "workers: 5"))
-    assert (found.nodes, found.turns) == (("cp1",), Turns(6, 0, {}, move_leader=True))
-    assert load(tmp_path, MOVED, None).turns == Turns(6, 0, {}, move_leader=True)
-    assert load(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == Turns(6, 0, {"workers": 2})
+def test_move_leader_keeps_the_load_on_one_node(tmp_path: Path) -> None:
+    phase = load_phase(tmp_path, MOVED.replace("workers: 6", "workers: 5"))
+    assert (phase.nodes, phase.turns) == (("cp1",), Turns(6, 0, {}, move_leader=True))
+    assert load_phase(tmp_path, MOVED, None).turns == Turns(6, 0, {}, move_leader=True)
+    assert load_phase(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == Turns(
+        6, 0, {"workers": 2}
+    )
 
 
-ALONE = replace(INVENTORY, hosts=(INVENTORY.hosts[0], *INVENTORY.hosts[3:]))
+SINGLE_MEMBER = replace(INVENTORY, hosts=(INVENTORY.hosts[0], *INVENTORY.hosts[3:]))
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told", "inventory"),
+    ("old", "new", "expected", "inventory"),
     [
         ("count: 1, ", "", "`move_leader` needs exactly 1 node, but the phase has 3", INVENTORY),
         ("control_plane", "worker", "`move_leader`: w1 has no etcd member", INVENTORY),
-        ("turns", "turns", "`move_leader`: cp1 has the only etcd member", ALONE),
+        ("turns", "turns", "`move_leader`: cp1 has the only etcd member", SINGLE_MEMBER),
         ("turns: 6, ", "", "`move_leader` requires `turns`", INVENTORY),
         ("true", "1", "`move_leader` must be true or false", INVENTORY),
         ("turns: 6", "turns: 13", "`turns` is 13 (limit 12)", INVENTORY),
     ],
 )
-def test_what_keeps_the_leader_from_moving_is_told_with_its_line(
-    tmp_path: Path, old: str, new: str, told: str, inventory: Inventory
+def test_invalid_move_leader_is_reported_with_its_line(
+    tmp_path: Path, old: str, new: str, expected: str, inventory: Inventory
 ) -> None:
     with pytest.raises(ConfigError) as error:
-        load(tmp_path, MOVED.replace(old, new, 1), inventory)
-    (found,) = error.value.mistakes
-    assert found.startswith(f"{tmp_path}/p.yaml:5: {told}")
+        load_phase(tmp_path, MOVED.replace(old, new, 1), inventory)
+    (message,) = error.value.mistakes
+    assert message.startswith(f"{tmp_path}/p.yaml:5: {expected}")
 
 
-def test_without_an_inventory_nobody_knows_among_how_many(tmp_path: Path) -> None:
-    assert load(tmp_path, GOOD, None).turns == Turns(6, 0, {})
+def test_load_is_not_split_without_an_inventory(tmp_path: Path) -> None:
+    assert load_phase(tmp_path, GOOD, None).turns == Turns(6, 0, {})
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "expected"),
     [
         (
             "workers: 6",
@@ -119,13 +121,13 @@ def test_without_an_inventory_nobody_knows_among_how_many(tmp_path: Path) -> Non
         ),
     ],
 )
-def test_each_mistake_is_told_once_with_its_line(tmp_path: Path, old: str, new: str, told: str) -> None:
+def test_each_error_is_reported_once_with_its_line(tmp_path: Path, old: str, new: str, expected: str) -> None:
     text = GOOD.replace(old, new, 1)
     if "disk" in new:
         text = text.replace("{workers: 6, load: 30%}", "{}")
     if "count: 30" in new:
         text = text.replace("workers: 6", "workers: 30")
     with pytest.raises(ConfigError) as error:
-        load(tmp_path, text)
-    found = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in error.value.mistakes]
-    assert [line.startswith(told) for line in found] == [True], found
+        load_phase(tmp_path, text)
+    errors = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in error.value.mistakes]
+    assert [line.startswith(expected) for line in errors] == [True], errors

@@ -13,7 +13,7 @@ from stressor.core import events as ev
 from stressor.engine.api_load import ApiLoads
 from stressor.errors import KubeError
 from stressor.kube.load import Reply
-from stressor.kube.transport import Request
+from stressor.kube.transport import KubeRequest
 from stressor.model import LoadResult, Verdict
 from stressor.probes.api_requests import ApiPage
 from stressor.testing.clock import ManualClock
@@ -28,9 +28,9 @@ EMPTY = ApiPage({}, {}, 0, 7.0)
 class Server:
     """A fake connection. `answer` returns a status, or None for a timeout. It blocks until `open` is set."""
 
-    answer: Callable[[Request], int | None] = lambda request: 200
+    answer: Callable[[KubeRequest], int | None] = lambda request: 200
     open: threading.Event = field(default_factory=threading.Event)
-    requests: list[Request] = field(default_factory=list)
+    requests: list[KubeRequest] = field(default_factory=list)
     closed: int = 0
     severed: bool = False
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -38,7 +38,7 @@ class Server:
     def __post_init__(self) -> None:
         self.open.set()
 
-    def send(self, request: Request, deadline_s: float) -> Reply:
+    def send(self, request: KubeRequest, deadline_s: float) -> Reply:
         with self.lock:
             self.requests.append(request)
         assert self.open.wait(30.0)

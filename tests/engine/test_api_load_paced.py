@@ -11,7 +11,7 @@ from stressor.engine.api_load import ApiLoads
 from stressor.engine.loop import Loop
 from stressor.errors import ExitCode
 from stressor.kube.load import Reply
-from stressor.kube.transport import Request
+from stressor.kube.transport import KubeRequest
 from stressor.model import HostProof, HostState, Sample
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import a_plan, one_step
@@ -33,7 +33,7 @@ class Run:
     hang_after_s: float | None = None
     clock: ManualClock = field(default_factory=ManualClock)
     halted: threading.Event = field(default_factory=threading.Event)
-    asked: list[Request] = field(default_factory=list)
+    asked: list[KubeRequest] = field(default_factory=list)
     answering: threading.Event = field(default_factory=threading.Event)
     granted: int = 0
     during: tuple[int, int] | None = None
@@ -58,7 +58,7 @@ class Run:
 
     # Fake API server
 
-    def send(self, request: Request, deadline_s: float) -> Reply:
+    def send(self, request: KubeRequest, deadline_s: float) -> Reply:
         self.asked.append(request)
         self.answering.wait(5.0)
         return Reply(200, 0.01)

@@ -49,7 +49,7 @@ def test_a_node_that_is_down_keeps_nobody_waiting(api: MemoryApi) -> None:
     """The API server takes long to give up on such a node."""
     api.add_node("w-0", ready="False")
     # This is the submission order; the threads may start in any order.
-    asked = each(FakeKube(api), FakeKube(api).nodes(deadline_s=1.0), lambda n, _: n, 5.0)
+    asked = each(FakeKube(api), FakeKube(api).list_nodes(deadline_s=1.0), lambda n, _: n, 5.0)
     assert list(asked) == ["w-1", "w-2", "w-0"]
 
 

@@ -4,76 +4,76 @@ import threading
 
 import pytest
 
-from stressor.engine.doors import Doors
+from stressor.engine.doors import SshProbeCache
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
 
-GATE = Route("192.0.2.1", 2222)
+JUMP = Route("192.0.2.1", 2222)
 SILENT = UnreachableReason.SILENT
 
 
-def test_all_who_come_to_one_door_get_its_one_answer() -> None:
-    knocks, everybody = list[Route](), threading.Barrier(9)
-    answers: list[UnreachableReason | None] = []
+def test_concurrent_callers_share_one_probe() -> None:
+    probes, barrier = list[Route](), threading.Barrier(9)
+    results: list[UnreachableReason | None] = []
 
-    def knock(route: Route, _deadline_s: float) -> UnreachableReason:
-        knocks.append(route)
-        everybody.wait(30)
+    def probe(route: Route, _deadline_s: float) -> UnreachableReason:
+        probes.append(route)
+        barrier.wait(30)
         return UnreachableReason.REFUSED
 
-    doors = Doors(knock)
+    cache = SshProbeCache(probe)
 
-    def come(at: int) -> None:
-        if at:
-            everybody.wait(30)
-        answers.append(doors.knock(Route(f"10.0.0.{at}", jumps=(GATE,)), 30.0))
+    def call_probe(index: int) -> None:
+        if index:
+            barrier.wait(30)
+        results.append(cache.probe(Route(f"10.0.0.{index}", jumps=(JUMP,)), 30.0))
 
-    threads = [threading.Thread(target=come, args=(at,), daemon=True) for at in range(9)]
+    threads = [threading.Thread(target=call_probe, args=(index,), daemon=True) for index in range(9)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(30)
-    assert answers == [UnreachableReason.REFUSED] * 9
-    assert len(knocks) == 1
-    assert doors.knock(GATE, 1.0) is UnreachableReason.REFUSED
-    assert len(knocks) == 1
+    assert results == [UnreachableReason.REFUSED] * 9
+    assert len(probes) == 1
+    assert cache.probe(JUMP, 1.0) is UnreachableReason.REFUSED
+    assert len(probes) == 1
 
 
-def test_each_door_is_knocked_at() -> None:
-    knocks = list[Route]()
+def test_each_address_and_port_is_probed() -> None:
+    probes = list[Route]()
 
-    def knock(route: Route, _deadline_s: float) -> None:
-        knocks.append(route)
+    def probe(route: Route, _deadline_s: float) -> None:
+        probes.append(route)
 
-    doors = Doors(knock)
-    ways = (GATE, Route("192.0.2.1", 22), Route("192.0.2.2", 2222))
-    assert [doors.knock(way, 1.0) for way in ways] == [None] * 3
-    assert tuple(knocks) == ways
+    cache = SshProbeCache(probe)
+    routes = (JUMP, Route("192.0.2.1", 22), Route("192.0.2.2", 2222))
+    assert [cache.probe(route_to_probe, 1.0) for route_to_probe in routes] == [None] * 3
+    assert tuple(probes) == routes
 
 
-def test_nobody_waits_longer_for_an_answer_than_he_would_for_the_door() -> None:
+def test_waiting_for_a_shared_probe_respects_the_deadline() -> None:
     entered, over = threading.Event(), threading.Event()
 
-    def knock(_route: Route, _deadline_s: float) -> UnreachableReason:
+    def probe(_route: Route, _deadline_s: float) -> UnreachableReason:
         entered.set()
         over.wait(30)
         return UnreachableReason.REFUSED
 
-    doors = Doors(knock)
-    first = threading.Thread(target=doors.knock, args=(GATE, 30.0), daemon=True)
+    cache = SshProbeCache(probe)
+    first = threading.Thread(target=cache.probe, args=(JUMP, 30.0), daemon=True)
     first.start()
     assert entered.wait(30)
-    assert doors.knock(GATE, 0.01) is SILENT
+    assert cache.probe(JUMP, 0.01) is SILENT
     over.set()
     first.join(30)
-    assert doors.knock(GATE, 1.0) is UnreachableReason.REFUSED
+    assert cache.probe(JUMP, 1.0) is UnreachableReason.REFUSED
 
 
-def test_a_knock_that_breaks_breaks_for_everybody() -> None:
-    def knock(_route: Route, _deadline_s: float) -> None:
+def test_probe_exception_reaches_all_callers() -> None:
+    def probe(_route: Route, _deadline_s: float) -> None:
         raise ValueError("probe failed")
 
-    doors = Doors(knock)
+    cache = SshProbeCache(probe)
     for _ in range(2):
         with pytest.raises(ValueError, match="probe failed"):
-            doors.knock(GATE, 1.0)
+            cache.probe(JUMP, 1.0)

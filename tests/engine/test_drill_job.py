@@ -11,7 +11,7 @@ from stressor.engine.drill_trial import Backstop, Evidence, Rehearsal
 from stressor.kube.base import Kube
 from stressor.model import Host, Route
 from stressor.testing.kube import FakeKube, Fault
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 from tests.engine.drill_site import HOST, DrillSite, InOrder
 from tests.tolerations import list_posted_tolerations
 
@@ -40,7 +40,7 @@ class Cluster:
             self.site.sleeps[RUN] = [len(self.site.dies_at_s)]
             self.site.dies_at_s.append(self.site.clock.at_s + 75.0)
         if self.exit_code is not None and self.site.clock.at_s > QUICK.entry_s:
-            ending = job_name(RUN, ENDING, "node-1")
+            ending = build_job_name(RUN, ENDING, "node-1")
             self.kube.api.finish(ending, exit_code=self.exit_code)
 
     def drill(self, **changes: object) -> JobDrill:
@@ -72,7 +72,7 @@ def cluster() -> Cluster:
 
 
 def nothing_left(kube: Kube) -> bool:
-    return kube.leftovers(RUN, deadline_s=1.0) == ()
+    return kube.list_leftovers(RUN, deadline_s=1.0) == ()
 
 
 def test_jobs_tolerate_the_taints_of_their_node(cluster):
@@ -100,7 +100,7 @@ def test_i2_the_jobs_have_a_namespace_and_deadlines_of_their_own(cluster: Cluste
     assert {r.path.split("/")[5] for r in made} == {f"stressor-{RUN}"}
     bodies: list[Any] = [r.body for r in made]
     names = {body["metadata"]["name"] for body in bodies}
-    assert names == {job_name(RUN, step, "node-1") for step in (KILLED, ENDING)}
+    assert names == {build_job_name(RUN, step, "node-1") for step in (KILLED, ENDING)}
     for body in bodies:
         assert body["spec"]["activeDeadlineSeconds"] == 75
         assert body["spec"]["template"]["spec"]["activeDeadlineSeconds"] == 75

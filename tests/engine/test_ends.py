@@ -10,14 +10,14 @@ from stressor.core import events as ev
 from stressor.engine.ends import causes, judged
 from stressor.engine.results import Results
 from stressor.kube.base import PodFacts
-from stressor.kube.facts import pod_facts
+from stressor.kube.facts import parse_pod
 from stressor.model import LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import a_plan, one_step
 from stressor.workloads import cpu
-from stressor.workloads.job import job_manifest, job_name, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 
 NORMAL = (Path(__file__).parents[1] / "workloads/fixtures/stress_ng/normal.txt").read_text()
 LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 98Mi."
@@ -32,7 +32,7 @@ DISRUPTED = {
 def pod(exit_code: int, why: str, /, **status: Any) -> PodFacts:
     ended = {"terminated": {"exitCode": exit_code, "reason": why}}
     containers = [{"name": "load", "state": ended}]
-    return pod_facts({"metadata": {}, "status": {"containerStatuses": containers, **status}})
+    return parse_pod({"metadata": {}, "status": {"containerStatuses": containers, **status}})
 
 
 def result(own: PodFacts) -> LoadResult:
@@ -60,7 +60,7 @@ def test_complaint_44_an_evicted_pod_is_called_evicted_whatever_its_container_sa
 
 
 def test_a_pod_without_a_container_is_told_once() -> None:
-    evicted = pod_facts({"metadata": {}, "status": {"reason": "Evicted", "message": LOW}})
+    evicted = parse_pod({"metadata": {}, "status": {"reason": "Evicted", "message": LOW}})
     assert causes(evicted) == (f"Evicted: {LOW}",)
 
 
@@ -80,10 +80,10 @@ def test_a_disrupted_pod_is_told_by_its_condition_where_it_has_no_reason() -> No
 def test_a_run_is_told_the_cause_of_each_end() -> None:
     plan = a_plan(one_step(kind="cpu", nodes=("n1", "n2"), hold_s=2.0))
     kube, run, space = FakeKube(), plan.run, plan.namespace
-    spaces = namespace_manifests(run=run, namespace=space, jobs=2, host_path=False)
+    spaces = build_namespace_manifests(run=run, namespace=space, jobs=2, host_path=False)
     kube.apply_namespace(spaces, deadline_s=1.0)
     for node in plan.steps[0].nodes:
-        manifest = job_manifest(
+        manifest = build_job_manifest(
             run=run,
             namespace=space,
             image="i",
@@ -93,11 +93,11 @@ def test_a_run_is_told_the_cause_of_each_end() -> None:
             start_by_unix_s=1,
             end_by_unix_s=2,
             deadline_s=30.0,
-            needs=Needs(),
+            needs=LoadRequirements(),
         )
         kube.create_job(manifest, deadline_s=1.0)
-    kube.api.finish(job_name(run, 0, "n1"), exit_code=0, log=NORMAL, reason="OOMKilled")
-    kube.api.finish(job_name(run, 0, "n2"), exit_code=137, evicted=LOW)
+    kube.api.finish(build_job_name(run, 0, "n1"), exit_code=0, log=NORMAL, reason="OOMKilled")
+    kube.api.finish(build_job_name(run, 0, "n2"), exit_code=137, evicted=LOW)
     events: queue.SimpleQueue[ev.Event] = queue.SimpleQueue()
 
     def nobody(*_: object) -> None: ...

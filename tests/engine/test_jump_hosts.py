@@ -5,9 +5,9 @@ from shutil import which
 
 import pytest
 
-from stressor.checks.base import Finding, Level, worst
-from stressor.checks.blast_radius import Own
-from stressor.engine.preflight import Inspector
+from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level
+from stressor.checks.blast_radius import LocalMachine
+from stressor.engine.preflight import HostInspector
 from stressor.model import Host, Transport
 from stressor.remote.connect import connect
 from tests.sshd import running_sshd
@@ -16,20 +16,22 @@ pytestmark = [pytest.mark.ssh, pytest.mark.timeout(120)]
 BACKENDS = (Transport.PARAMIKO, Transport.OPENSSH)
 
 
-def findings(folder: Path, transport: Transport, *options: str, become: bool = False) -> dict[tuple[str, str], Level]:
+def inspect_through_jump(
+    folder: Path, transport: Transport, *options: str, become: bool = False
+) -> dict[tuple[str, str], CheckLevel]:
     """Return the worst level of each check, for the host and the jump host."""
-    with running_sshd(folder / "gate", *options) as gate, running_sshd(folder / "host") as sshd:
-        host = Host("n1", (sshd.route(jumps=(gate.route(),)),), transport=transport, become=become)
-        asked = Inspector(
-            lambda one, route: connect(one, route=route),
+    with running_sshd(folder / "gate", *options) as jump_host, running_sshd(folder / "host") as sshd:
+        host = Host("n1", (sshd.route(jumps=(jump_host.route(),)),), transport=transport, become=become)
+        inspector = HostInspector(
+            lambda item, route: connect(item, route=route),
             frozenset({"login", "sshd", "clock", "guard", "privileges", "orchestrator"}),
-            Own("elsewhere", "ext4", "/dev/vda"),
+            LocalMachine("elsewhere", "ext4", "/dev/vda"),
         )
-        found: dict[tuple[str, str], list[Finding]] = {}
-        for who, some in asked.inspect([host]):
-            for one in some:
-                found.setdefault((who.name.split()[0], one.check), []).append(one)
-        return {key: worst(some) for key, some in found.items()}
+        levels: dict[tuple[str, str], list[CheckFinding]] = {}
+        for checked_host, host_findings in inspector.inspect_hosts([host]):
+            for item in host_findings:
+                levels.setdefault((checked_host.name.split()[0], item.check), []).append(item)
+        return {key: get_worst_level(host_findings) for key, host_findings in levels.items()}
 
 
 @pytest.mark.parametrize("transport", BACKENDS)
@@ -38,26 +40,26 @@ def findings(folder: Path, transport: Transport, *options: str, become: bool = F
     [False, pytest.param(True, marks=pytest.mark.skipif(not which("sudo"), reason="no sudo"))],
 )
 @pytest.mark.ci
-def test_a_host_behind_a_jump_host_is_asked_over_it(tmp_path: Path, transport: Transport, become: bool) -> None:
-    found = findings(tmp_path, transport, become=become)
-    assert {key for key, level in found.items() if level is Level.FAIL} == set()
-    assert found["jump", "sshd"] is Level.PASS
-    assert found["n1", "clock"] is Level.PASS
-    assert found["n1", "guard"] is Level.PASS
-    assert ("n1", "privileges") in found
+def test_host_behind_a_jump_host_is_checked_through_it(tmp_path: Path, transport: Transport, become: bool) -> None:
+    levels = inspect_through_jump(tmp_path, transport, become=become)
+    assert {key for key, level in levels.items() if level is CheckLevel.FAIL} == set()
+    assert levels["jump", "sshd"] is CheckLevel.PASS
+    assert levels["n1", "clock"] is CheckLevel.PASS
+    assert levels["n1", "guard"] is CheckLevel.PASS
+    assert ("n1", "privileges") in levels
 
 
 @pytest.mark.parametrize("transport", BACKENDS)
-def test_a_jump_host_that_runs_nothing_lets_through(tmp_path: Path, transport: Transport) -> None:
-    found = findings(tmp_path, transport, "ForceCommand /usr/sbin/nologin")
-    assert found["jump", "sshd"] is Level.WARN
-    assert ("jump", "login") not in found
-    assert found["n1", "clock"] is Level.PASS
+def test_jump_host_without_a_shell_still_forwards(tmp_path: Path, transport: Transport) -> None:
+    levels = inspect_through_jump(tmp_path, transport, "ForceCommand /usr/sbin/nologin")
+    assert levels["jump", "sshd"] is CheckLevel.WARN
+    assert ("jump", "login") not in levels
+    assert levels["n1", "clock"] is CheckLevel.PASS
 
 
 @pytest.mark.parametrize("transport", BACKENDS)
-def test_a_jump_host_that_forbids_forwarding_is_named(tmp_path: Path, transport: Transport) -> None:
+def test_jump_host_without_forwarding_fails_the_login(tmp_path: Path, transport: Transport) -> None:
     # `sshd -T` reads /etc/ssh/sshd_config, not this server's file, so only the host's result is checked.
-    found = findings(tmp_path, transport, "AllowTcpForwarding no")
-    assert found["n1", "login"] is Level.FAIL
-    assert ("n1", "clock") not in found
+    levels = inspect_through_jump(tmp_path, transport, "AllowTcpForwarding no")
+    assert levels["n1", "login"] is CheckLevel.FAIL
+    assert ("n1", "clock") not in levels

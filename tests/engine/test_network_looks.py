@@ -22,7 +22,7 @@ from stressor.remote.base import Completed, Outcome
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import NODES, Story, a_plan, one_step
-from stressor.workloads.job import RUN_LABEL, job_name
+from stressor.workloads.job import RUN_LABEL, build_job_name
 from tests.findings import phases
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "network"
@@ -96,7 +96,7 @@ def test_each_is_asked_for_the_way_to_the_other_and_to_its_pod() -> None:
     for number, name in enumerate(NODES, 1):
         node = site.kube.api.objects[f"/api/v1/nodes/{name}"]
         node["status"]["addresses"] = [{"type": "InternalIP", "address": f"10.0.0.{number}"}]
-        job = {RUN_LABEL: "r1", "batch.kubernetes.io/job-name": job_name("r1", 0, name)}
+        job = {RUN_LABEL: "r1", "batch.kubernetes.io/job-name": build_job_name("r1", 0, name)}
         pod = {"metadata": {"name": name, "labels": job}, "status": {"podIP": f"10.244.0.{number}"}}
         site.kube.api.add("/api/v1/namespaces/x/pods", {"kind": "Pod", **pod})
     site.looked()
@@ -177,9 +177,9 @@ def test_felix_is_read_for_each_node_and_unknown_where_it_cannot_be(lacks: str) 
     }
     for name, spec in specs.items():
         thing = {"kind": "FelixConfiguration", "metadata": {"name": name}, "spec": spec}
-        site.kube.api.add(calico.FELIX, thing)
+        site.kube.api.add(calico.FELIX_PATH, thing)
     if lacks != "calico":
-        site.kube.api.groups.add(calico.GROUP)
+        site.kube.api.groups.add(calico.CALICO_GROUP)
     if lacks == "right":
         site.kube.api.denied.add(("list", "felixconfigurations"))
     looks = site.looks()
@@ -188,4 +188,4 @@ def test_felix_is_read_for_each_node_and_unknown_where_it_cannot_be(lacks: str) 
     fact = Fact(1.0, *site.written.get(timeout=10.0)[1:])
     found = [end.felix for end, _ in facts_of(replace(phases.step(0, NODES), facts=(fact,)))]
     assert found == ([None, None] if lacks else [Felix(True, 1450), Felix(False, 1450)])
-    assert sum(one.path == calico.FELIX for one in site.kube.api.requests) == 1
+    assert sum(one.path == calico.FELIX_PATH for one in site.kube.api.requests) == 1

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.base import Answer, Level, judge
+from stressor.checks.base import CheckLevel, ScriptOutput, evaluate_check
 from stressor.core.node_config import Kubelet
 from stressor.engine.node_config import NodeCheck, live_kubelets
 from stressor.model import Host, Inventory
@@ -37,7 +37,7 @@ def test_nobody_is_asked_where_that_is_not_allowed(api: MemoryApi) -> None:
 def test_another_cluster_says_nothing_of_these_nodes(api: MemoryApi) -> None:
     kube = FakeKube(api)
     assert live_kubelets(kube, replace(SITE, cluster_uid="another"), 5.0) == {}
-    own = replace(SITE, cluster_uid=kube.cluster_uid(deadline_s=1.0))
+    own = replace(SITE, cluster_uid=kube.get_cluster_uid(deadline_s=1.0))
     assert len(live_kubelets(kube, own, 5.0)) == 2
 
 
@@ -49,9 +49,9 @@ def test_an_answer_that_is_missing_leaves_the_others(api: MemoryApi, path: str, 
 
 def test_the_check_puts_both_words_together() -> None:
     text = "stressor-facts node-config\nprocess=7 kubelet /k\nswap=none\nend node-config\n"
-    answer = Answer("w-1", text, 0.0, 0.0)
-    assert "no memory.available" in judge(NodeCheck(), answer)[0].text
+    answer = ScriptOutput("w-1", text, 0.0, 0.0)
+    assert "no memory.available" in evaluate_check(NodeCheck(), answer)[0].text
     live = {"w-1": Kubelet(HARD)}
-    found = judge(NodeCheck(live.get), answer)
+    found = evaluate_check(NodeCheck(live.get), answer)
     assert not any("no memory.available" in one.text for one in found)
-    assert Level.FAIL not in {one.level for one in found}
+    assert CheckLevel.FAIL not in {one.level for one in found}

@@ -1,19 +1,19 @@
 """The component versions that a node reports."""
 
-from stressor.kube.facts import node_facts
+from stressor.kube.facts import parse_node
 
 
-def test_a_node_tells_its_versions_and_none_that_the_api_does_not_know() -> None:
-    told = {
+def test_versions_include_only_reported_components() -> None:
+    node_info = {
         "kubeletVersion": "v1.34.0",
         "kernelVersion": "6.1.0",
         "osImage": "Debian 12",
         "containerRuntimeVersion": "containerd://1.7.2",
     }
-    assert node_facts({"status": {"nodeInfo": told}}).versions == {
+    assert parse_node({"status": {"nodeInfo": node_info}}).versions == {
         "kubelet": "v1.34.0",
         "kernel": "6.1.0",
         "os": "Debian 12",
         "runtime": "containerd://1.7.2",
     }
-    assert node_facts({"status": {}}).versions == {}
+    assert parse_node({"status": {}}).versions == {}

@@ -16,12 +16,12 @@ from stressor.report.fold import fold
 from stressor.testing.kube import Fault
 from stressor.testing.story import Story, a_plan, one_step
 from stressor.workloads import WORKLOADS, on_host
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 from tests.engine.test_pod_monitor import TAINT, unschedulable
 from tests.engine.test_results import Bench
 from tests.report.journals import journal
 
-JOB = job_name("r1", 0, "n2")
+JOB = build_job_name("r1", 0, "n2")
 UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
 
 
@@ -167,7 +167,7 @@ def test_i11_marked_pod_out_of_the_guards_sight_is_not_proven(change, seconds, c
     run = Run()
     run.pod["spec"] |= change
     run.poll(seconds).api.finish(JOB, exit_code=0)
-    run.api.finish(job_name("r1", 0, "n1"), exit_code=0)
+    run.api.finish(build_job_name("r1", 0, "n1"), exit_code=0)
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
     assert cause in run.story.said[-1].summary
     assert run.get_last_kill().unverified_s > 0

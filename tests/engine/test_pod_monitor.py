@@ -9,10 +9,10 @@ from stressor.core.state import Stage
 from stressor.engine.pod_monitor import JobInspector
 from stressor.testing.kube import Fault
 from stressor.testing.story import Story, a_plan, one_step
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 from tests.engine.test_results import Bench
 
-JOB = job_name("r1", 0, "n2")
+JOB = build_job_name("r1", 0, "n2")
 TAINT = "0/3 nodes are available: 1 node(s) had untolerated taint {a: b}. preemption: not helpful"
 FULL = "0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {cp: }."
 REJECTED = {"phase": "Failed", "reason": "OutOfcpu", "message": "Pod was rejected"}
@@ -195,15 +195,15 @@ def test_density_step_is_not_stopped_by_pods_beyond_the_ceiling():
 def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
     cluster = Cluster()
     monitor, (old,) = cluster.bench.results.monitor, cluster.pods.values()
-    labels = old["metadata"]["labels"] | {"batch.kubernetes.io/job-name": job_name("r1", 1, "n2")}
+    labels = old["metadata"]["labels"] | {"batch.kubernetes.io/job-name": build_job_name("r1", 1, "n2")}
     pod = {"kind": "Pod", "metadata": {"name": "new", "labels": labels}}
     cluster.api.add("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
     plan = a_plan(one_step(kind="cpu"), one_step(1, kind="cpu"))
     monitor.observe(replace(cluster.story.state, plan=plan, step_index=1))
-    monitor.report(cluster.bench.kube.pods("r1", deadline_s=1.0))
+    monitor.report(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     assert cluster.bench.events.empty()
     cluster.api.finish(JOB, exit_code=0)
-    monitor.report(cluster.bench.kube.pods("r1", deadline_s=1.0))
+    monitor.report(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     event = cluster.bench.events.get_nowait()
     assert isinstance(event, ev.PodsPending)
     assert event.pods[0].blocked

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import CHECKS
-from stressor.checks.base import Finding, Level
-from stressor.checks.blast_radius import Own
-from stressor.engine.preflight import HOST_DEADLINE_S, WORKING, Inspector, jump_hosts
+from stressor.checks import HOST_CHECKS
+from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.checks.blast_radius import LocalMachine
+from stressor.engine.preflight import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, HostInspector, count_hosts_behind_jumps
 from stressor.engine.turns import Turns
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import (
@@ -22,19 +22,19 @@ from stressor.remote.base import (
 )
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from tests.checks.test_key_life import keygen
+from tests.checks.test_key_life import run_keygen
 
 HOST = Host("n1", (Route("127.0.0.1"),))
-HERE = Own("boot-here", "ext4", "/dev/vda")
+LOCAL = LocalMachine("boot-here", "ext4", "/dev/vda")
 DONE = Completed(0, b"", b"", 0.0)
 EMPTY: dict[tuple[str, ...], Outcome] = {("true",): DONE, ("sudo", "-n", "--", "true"): DONE}
 
 
-def spoken(_route: Route, _deadline_s: float) -> None:
+def probe_ok(_route: Route, _deadline_s: float) -> None:
     """An SSH probe that always succeeds."""
 
 
-def inspector(*machines: FakeHost, only: frozenset[str] = frozenset()) -> Inspector:
+def make_inspector(*machines: FakeHost, only: frozenset[str] = frozenset()) -> HostInspector:
     by_name = {machine.host.name: machine for machine in machines}
     clock = ManualClock()
 
@@ -42,172 +42,183 @@ def inspector(*machines: FakeHost, only: frozenset[str] = frozenset()) -> Inspec
         # As in the real backends, the Host decides whether commands run under sudo.
         return FakeRemote(replace(by_name[host.name], host=host))
 
-    return Inspector(connect, only, HERE, knock=spoken, unix_s=clock.now_s, now_s=clock.now_s)
+    return HostInspector(connect, only, LOCAL, probe=probe_ok, unix_s=clock.now_s, now_s=clock.now_s)
 
 
-def levels(found: tuple[Finding, ...]) -> dict[str, Level]:
-    return {one.check: one.level for one in found}
+def get_levels(findings: tuple[CheckFinding, ...]) -> dict[str, CheckLevel]:
+    return {finding.check: finding.level for finding in findings}
 
 
-def test_i4_a_host_that_answers_nothing_useful_passes_no_check_but_its_login() -> None:
-    found = inspector(FakeHost(HOST, commands=EMPTY)).host(HOST)
-    assert levels(found) == {
-        "login": Level.PASS,
-        **{check.NAME: Level.FAIL for check in CHECKS},
-        "sshd": Level.WARN,
-        "orchestrator": Level.FAIL,
-        "guard": Level.FAIL,
+def test_i4_host_without_useful_output_passes_only_the_login() -> None:
+    findings = make_inspector(FakeHost(HOST, commands=EMPTY)).inspect_host(HOST)
+    assert get_levels(findings) == {
+        "login": CheckLevel.PASS,
+        **{check.NAME: CheckLevel.FAIL for check in HOST_CHECKS},
+        "sshd": CheckLevel.WARN,
+        "orchestrator": CheckLevel.FAIL,
+        "guard": CheckLevel.FAIL,
     }
-    assert all(one.unknown for one in found if one.check != "login")
+    assert all(finding.unknown for finding in findings if finding.check != "login")
 
 
-def test_a_host_that_is_not_reached_is_said_once_and_nothing_else_is_claimed() -> None:
-    found = inspector(FakeHost(HOST, fault=FakeFault.UNREACHABLE)).host(HOST)
-    assert levels(found) == {"login": Level.FAIL, "host": Level.SKIP}
+def test_unreachable_host_fails_login_and_skips_other_checks() -> None:
+    findings = make_inspector(FakeHost(HOST, fault=FakeFault.UNREACHABLE)).inspect_host(HOST)
+    assert get_levels(findings) == {"login": CheckLevel.FAIL, "host": CheckLevel.SKIP}
 
 
 def test_sudo_that_asks_for_a_password_is_a_failure_of_the_route() -> None:
     host = replace(HOST, become=True)
     denied = Completed(1, b"", b"sudo: a password is required\n", 0.0)
     machine = FakeHost(host, commands={**EMPTY, ("sudo", "-n", "--", "true"): denied})
-    (login, *_) = inspector(machine).host(host)
-    assert (login.check, login.level) == ("login", Level.FAIL)
+    (login, *_) = make_inspector(machine).inspect_host(host)
+    assert (login.check, login.level) == ("login", CheckLevel.FAIL)
     assert "sudo" in login.text
 
 
 def test_noise_of_a_login_is_a_warning() -> None:
     noisy = replace(DONE, noise_bytes=12)
-    (login, *_) = inspector(FakeHost(HOST, commands={("true",): noisy})).host(HOST)
-    assert (login.level, "12 bytes" in login.text) == (Level.WARN, True)
+    (login, *_) = make_inspector(FakeHost(HOST, commands={("true",): noisy})).inspect_host(HOST)
+    assert (login.level, "12 bytes" in login.text) == (CheckLevel.WARN, True)
 
 
-def test_only_asks_for_what_was_named() -> None:
+def test_only_selected_checks_run() -> None:
     machine = FakeHost(HOST, commands=EMPTY)
-    found = inspector(machine, only=frozenset({"clock"})).host(HOST)
-    assert set(levels(found)) == {"clock"}
+    findings = make_inspector(machine, only=frozenset({"clock"})).inspect_host(HOST)
+    assert set(get_levels(findings)) == {"clock"}
     assert len([call for call in machine.calls if call[0] == "sh"]) == 1
 
 
 def test_the_second_route_is_used_when_the_first_is_dead() -> None:
     host = replace(HOST, routes=(Route("127.0.0.1"), Route("127.0.0.2")))
-    ways = (FakeHost(host, fault=FakeFault.UNREACHABLE), FakeHost(host, commands=EMPTY))
-    found = Inspector(lambda one, route: FakeRemote(replace(ways[route], host=one)), knock=spoken).host(host)
-    assert [one.level for one in found if one.check == "login"] == [Level.FAIL, Level.PASS]
-    assert "clock" in levels(found)
-    assert "sh" not in [call[0] for call in ways[0].calls]
-    assert "sh" in [call[0] for call in ways[1].calls]
+    machines = (FakeHost(host, fault=FakeFault.UNREACHABLE), FakeHost(host, commands=EMPTY))
+    findings = HostInspector(
+        lambda target, route: FakeRemote(replace(machines[route], host=target)), probe=probe_ok
+    ).inspect_host(host)
+    assert [finding.level for finding in findings if finding.check == "login"] == [CheckLevel.FAIL, CheckLevel.PASS]
+    assert "clock" in get_levels(findings)
+    assert "sh" not in [call[0] for call in machines[0].calls]
+    assert "sh" in [call[0] for call in machines[1].calls]
 
 
 @pytest.mark.parametrize(
-    ("said", "code", "level", "text"),
+    ("output", "code", "level", "text"),
     [
-        (b"1 err beat not-armed\n2 ok quit\n", 0, Level.PASS, "started, responded and exited"),
-        (b"2 ok quit\n", 0, Level.FAIL, "unknown: the guard did not start: output: 2 ok quit"),
-        (b"", 0, Level.FAIL, "output: none (exit 0)"),
-        (b"sh: 1: Syntax error\n", 2, Level.FAIL, "Syntax error (exit 2)"),
+        (b"1 err beat not-armed\n2 ok quit\n", 0, CheckLevel.PASS, "started, responded and exited"),
+        (b"2 ok quit\n", 0, CheckLevel.FAIL, "unknown: the guard did not start: output: 2 ok quit"),
+        (b"", 0, CheckLevel.FAIL, "output: none (exit 0)"),
+        (b"sh: 1: Syntax error\n", 2, CheckLevel.FAIL, "Syntax error (exit 2)"),
     ],
 )
-def test_a_guard_that_does_not_answer_as_one_is_none(said: bytes, code: int, level: Level, text: str) -> None:
-    answer = Completed(code, said, b"", 0.0)
-    machine = FakeHost(HOST, commands={**EMPTY, ("sh",): answer})
-    found = inspector(machine, only=frozenset({"guard"})).host(HOST)
-    (guard,) = [one for one in found if one.check == "guard"]
+def test_guard_must_respond_according_to_the_protocol(output: bytes, code: int, level: CheckLevel, text: str) -> None:
+    outcome = Completed(code, output, b"", 0.0)
+    machine = FakeHost(HOST, commands={**EMPTY, ("sh",): outcome})
+    findings = make_inspector(machine, only=frozenset({"guard"})).inspect_host(HOST)
+    (guard,) = [finding for finding in findings if finding.check == "guard"]
     assert guard.level is level
     assert text in guard.text
 
 
-def test_i4_a_script_that_hangs_is_unknown_and_says_so() -> None:
+def test_i4_hung_script_is_unknown() -> None:
     hung = TimedOut("n1", 8.0)
-    found = inspector(FakeHost(HOST, commands={**EMPTY, ("sh",): hung})).host(HOST)
-    asked = [one for one in found if one.check not in ("login", "guard")]
-    assert {(one.unknown, one.text) for one in asked} == {(True, "unknown: silent")}
-    assert [one.text for one in found if one.check == "guard"] == ["unknown: the guard did not start: silent"]
-
-
-def test_this_machine_has_no_login_to_try() -> None:
-    host = replace(HOST, transport=Transport.LOCAL)
-    found = levels(inspector(FakeHost(host, commands=EMPTY)).host(host))
-    assert (found["login"], "sshd" in found) == (Level.SKIP, False)
-
-
-GATE = Route("192.0.2.1", 2222, "gate", "/k")
-INNER = Route("192.0.2.2", 22, "inner", "/k")
-
-
-def test_every_machine_that_somebody_jumps_over_is_a_host_of_its_own() -> None:
-    hosts = (
-        replace(HOST, routes=(Route("10.0.0.1", jumps=(GATE, INNER)), Route("10.0.0.2"))),
-        replace(HOST, name="n2", routes=(Route("10.0.0.3", jumps=(GATE,)),), become=True),
-    )
-    found = {host.name: (host.routes, behind) for host, behind in jump_hosts(hosts).items()}
-    assert found == {
-        "jump 192.0.2.1": ((GATE,), 2),
-        "jump 192.0.2.2": ((replace(INNER, jumps=(GATE,)),), 1),
-    }
-    assert jump_hosts((HOST,)) == {}
-
-
-@pytest.mark.parametrize(("setting", "level"), [("local", Level.PASS), ("no", Level.FAIL), ("remote", Level.FAIL)])
-def test_a_jump_host_must_let_others_through(setting: str, level: Level) -> None:
-    gate = Host("jump 192.0.2.1", (GATE,))
-    lines = ("port=22", "maxstartups=10:30:60", "maxsessions=10", f"allowtcpforwarding={setting}")
-    said = "\n".join(("stressor-facts sshd", *lines, "end sshd", "")).encode()
-    machine = FakeHost(gate, commands={**EMPTY, ("sh",): Completed(0, said, b"", 0.0)})
-    behind = replace(HOST, routes=(Route("10.0.0.1", jumps=(GATE,)),))
-    machines = (machine, FakeHost(behind, commands=EMPTY))
-    found = {host.name: levels(some) for host, some in inspector(*machines).inspect([behind])}
-    assert found["jump 192.0.2.1"] == {"login": Level.PASS, "sshd": level}
-
-
-MANY = [replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}", jumps=(GATE,)),)) for at in range(64)]
-
-
-def asked_of_the_gate(commands: dict[tuple[str, ...], Outcome]) -> list[Finding]:
-    """Return the findings of a jump host with 64 hosts behind it, each with two routes."""
-    hosts = [replace(host, routes=(*host.routes, *host.routes)) for host in MANY]
-    gate = FakeHost(Host("jump 192.0.2.1", (GATE,)), commands=commands)
-    machines = (gate, *(FakeHost(host, commands=EMPTY) for host in hosts))
-    found = inspector(*machines).inspect(hosts)
-    return [one for host, some in found for one in some if host.name == gate.host.name]
-
-
-def test_a_jump_host_is_dialled_by_all_hosts_behind_it_at_once() -> None:
-    lines = ("port=22", "maxstartups=10:30:100", "maxsessions=10", "allowtcpforwarding=yes")
-    said = "\n".join(("stressor-facts sshd", *lines, "end sshd", "")).encode()
-    found = asked_of_the_gate({**EMPTY, ("sh",): Completed(0, said, b"", 0.0)})
-    assert [(one.check, one.level, one.text) for one in found] == [
-        ("login", Level.PASS, "gate@192.0.2.1:2222: login 0.00 s"),
-        ("sshd", Level.WARN, "MaxStartups 10:30:100: drops some of 64 logins"),
+    findings = make_inspector(FakeHost(HOST, commands={**EMPTY, ("sh",): hung})).inspect_host(HOST)
+    selected = [finding for finding in findings if finding.check not in ("login", "guard")]
+    assert {(finding.unknown, finding.text) for finding in selected} == {(True, "unknown: silent")}
+    assert [finding.text for finding in findings if finding.check == "guard"] == [
+        "unknown: the guard did not start: silent"
     ]
 
 
-def test_a_jump_host_is_knocked_at_once_for_all_behind_it() -> None:
-    knocks = list[Route]()
+def test_local_host_skips_login_and_sshd_checks() -> None:
+    host = replace(HOST, transport=Transport.LOCAL)
+    findings = get_levels(make_inspector(FakeHost(host, commands=EMPTY)).inspect_host(host))
+    assert (findings["login"], "sshd" in findings) == (CheckLevel.SKIP, False)
 
-    def door(route: Route, _deadline_s: float) -> None:
-        knocks.append(route)
+
+JUMP = Route("192.0.2.1", 2222, "gate", "/k")
+INNER = Route("192.0.2.2", 22, "inner", "/k")
+
+
+def test_each_jump_host_is_listed_with_its_host_count() -> None:
+    hosts = (
+        replace(HOST, routes=(Route("10.0.0.1", jumps=(JUMP, INNER)), Route("10.0.0.2"))),
+        replace(HOST, name="n2", routes=(Route("10.0.0.3", jumps=(JUMP,)),), become=True),
+    )
+    jumps = {host.name: (host.routes, behind) for host, behind in count_hosts_behind_jumps(hosts).items()}
+    assert jumps == {
+        "jump 192.0.2.1": ((JUMP,), 2),
+        "jump 192.0.2.2": ((replace(INNER, jumps=(JUMP,)),), 1),
+    }
+    assert count_hosts_behind_jumps((HOST,)) == {}
+
+
+@pytest.mark.parametrize(
+    ("setting", "level"), [("local", CheckLevel.PASS), ("no", CheckLevel.FAIL), ("remote", CheckLevel.FAIL)]
+)
+def test_jump_host_must_allow_forwarding(setting: str, level: CheckLevel) -> None:
+    jump_host = Host("jump 192.0.2.1", (JUMP,))
+    lines = ("port=22", "maxstartups=10:30:60", "maxsessions=10", f"allowtcpforwarding={setting}")
+    output = "\n".join(("stressor-facts sshd", *lines, "end sshd", "")).encode()
+    machine = FakeHost(jump_host, commands={**EMPTY, ("sh",): Completed(0, output, b"", 0.0)})
+    behind = replace(HOST, routes=(Route("10.0.0.1", jumps=(JUMP,)),))
+    machines = (machine, FakeHost(behind, commands=EMPTY))
+    findings = {
+        host.name: get_levels(host_findings)
+        for host, host_findings in make_inspector(*machines).inspect_hosts([behind])
+    }
+    assert findings["jump 192.0.2.1"] == {"login": CheckLevel.PASS, "sshd": level}
+
+
+MANY = [replace(HOST, name=f"n{index}", routes=(Route(f"10.0.0.{index}", jumps=(JUMP,)),)) for index in range(64)]
+
+
+def inspect_busy_jump_host(commands: dict[tuple[str, ...], Outcome]) -> list[CheckFinding]:
+    """Return the findings of a jump host with 64 hosts behind it, each with two routes."""
+    hosts = [replace(host, routes=(*host.routes, *host.routes)) for host in MANY]
+    jump_host = FakeHost(Host("jump 192.0.2.1", (JUMP,)), commands=commands)
+    machines = (jump_host, *(FakeHost(host, commands=EMPTY) for host in hosts))
+    findings = make_inspector(*machines).inspect_hosts(hosts)
+    return [
+        finding for host, host_findings in findings for finding in host_findings if host.name == jump_host.host.name
+    ]
+
+
+def test_jump_host_must_accept_logins_for_all_hosts_behind_it() -> None:
+    lines = ("port=22", "maxstartups=10:30:100", "maxsessions=10", "allowtcpforwarding=yes")
+    output = "\n".join(("stressor-facts sshd", *lines, "end sshd", "")).encode()
+    findings = inspect_busy_jump_host({**EMPTY, ("sh",): Completed(0, output, b"", 0.0)})
+    assert [(finding.check, finding.level, finding.text) for finding in findings] == [
+        ("login", CheckLevel.PASS, "gate@192.0.2.1:2222: login 0.00 s"),
+        ("sshd", CheckLevel.WARN, "MaxStartups 10:30:100: drops some of 64 logins"),
+    ]
+
+
+def test_jump_host_is_probed_only_once() -> None:
+    probes = list[Route]()
+
+    def probe(route: Route, _deadline_s: float) -> None:
+        probes.append(route)
 
     machines = [FakeHost(host, commands=EMPTY) for host in MANY]
-    gate = FakeHost(Host("jump 192.0.2.1", (GATE,)), commands=EMPTY)
-    found = list(replace(inspector(gate, *machines), knock=door).inspect(MANY))
-    assert len(found) == len(MANY) + 1
-    assert len(knocks) == 1
+    jump_host = FakeHost(Host("jump 192.0.2.1", (JUMP,)), commands=EMPTY)
+    findings = list(replace(make_inspector(jump_host, *machines), probe=probe).inspect_hosts(MANY))
+    assert len(findings) == len(MANY) + 1
+    assert len(probes) == 1
 
 
 @pytest.mark.parametrize("reason", [UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN])
-def test_a_jump_host_that_runs_nothing_is_as_it_should_be(reason: UnreachableReason) -> None:
-    (found,) = asked_of_the_gate({("true",): Unreachable("jump", reason, "nologin")})
-    assert (found.check, found.level, found.unknown) == ("sshd", Level.WARN, True)
-    assert "MaxStartups 128:30:256" in found.remedy
+def test_jump_host_without_a_shell_only_warns(reason: UnreachableReason) -> None:
+    (finding,) = inspect_busy_jump_host({("true",): Unreachable("jump", reason, "nologin")})
+    assert (finding.check, finding.level, finding.unknown) == ("sshd", CheckLevel.WARN, True)
+    assert "MaxStartups 128:30:256" in finding.remedy
 
 
-def on_kernel(boot: str) -> dict[tuple[str, ...], Outcome]:
+def with_boot_id(boot: str) -> dict[tuple[str, ...], Outcome]:
     lines = ("stressor-facts orchestrator", f"boot={boot}", "end orchestrator", "")
     return {**EMPTY, ("sh",): Completed(0, "\n".join(lines).encode(), b"", 0.0)}
 
 
 @pytest.mark.parametrize(
-    ("boot", "disposable", "told", "caught"),
+    ("boot", "disposable", "warns", "fails"),
     [
         ("b-1", False, True, True),
         ("b-1", True, True, False),
@@ -215,49 +226,49 @@ def on_kernel(boot: str) -> dict[tuple[str, ...], Outcome]:
         ("", False, False, False),
     ],
 )
-def test_a_jump_host_that_is_a_node_under_another_address_is_told(
-    boot: str, disposable: bool, told: bool, caught: bool
+def test_jump_host_that_is_a_node_under_another_address_is_reported(
+    boot: str, disposable: bool, warns: bool, fails: bool
 ) -> None:
-    gate = Host("jump 192.0.2.1", (GATE,))
+    jump_host = Host("jump 192.0.2.1", (JUMP,))
     node = replace(HOST, name="node1")
-    behind = replace(HOST, name="n2", routes=(Route("10.0.0.1", jumps=(GATE,)),))
+    behind = replace(HOST, name="n2", routes=(Route("10.0.0.1", jumps=(JUMP,)),))
     machines = (
-        FakeHost(gate, commands=on_kernel(boot)),
-        FakeHost(node, commands=on_kernel("b-1")),
-        FakeHost(behind, commands=on_kernel("b-9")),
+        FakeHost(jump_host, commands=with_boot_id(boot)),
+        FakeHost(node, commands=with_boot_id("b-1")),
+        FakeHost(behind, commands=with_boot_id("b-9")),
     )
-    asking = replace(inspector(*machines), disposable=disposable)
-    found = [
-        (one.host, one.level, one.text)
-        for host, some in asking.inspect([node, behind])
-        for one in some
-        if one.check in ("orchestrator", "routes") and one.level is not Level.PASS
+    host_inspector = replace(make_inspector(*machines), disposable=disposable)
+    findings = [
+        (finding.host, finding.level, finding.text)
+        for host, host_findings in host_inspector.inspect_hosts([node, behind])
+        for finding in host_findings
+        if finding.check in ("orchestrator", "routes") and finding.level is not CheckLevel.PASS
     ]
-    same = (gate.name, Level.WARN, "the same machine as node1, a node of the cluster under test")
-    only = ("n2", Level.FAIL, "every route goes through the cluster under test: node1")
-    assert found == [same] * told + [only] * caught
+    same = (jump_host.name, CheckLevel.WARN, "the same machine as node1, a node of the cluster under test")
+    only = ("n2", CheckLevel.FAIL, "every route goes through the cluster under test: node1")
+    assert findings == [same] * warns + [only] * fails
 
 
-def test_dead_hosts_do_not_keep_the_living_waiting() -> None:
+def test_dead_hosts_do_not_delay_live_ones() -> None:
     """Each of many dead hosts holds its thread until the live host has been reported."""
-    dead, heard = 100, threading.Event()
-    hosts = [replace(HOST, name=f"n{at}", routes=(Route(f"10.0.0.{at}"),)) for at in range(dead + 1)]
+    dead, reported = 100, threading.Event()
+    hosts = [replace(HOST, name=f"n{index}", routes=(Route(f"10.0.0.{index}"),)) for index in range(dead + 1)]
     living = FakeHost(hosts[-1], commands=EMPTY)
 
     def connect(host: Host, _route: int) -> Remote:
         assert host.name == living.host.name, "no login is attempted after a failed probe"
         return FakeRemote(living)
 
-    def door(route: Route, _deadline_s: float) -> UnreachableReason | None:
+    def probe(route: Route, _deadline_s: float) -> UnreachableReason | None:
         if route == living.host.routes[0]:
             return None
-        assert heard.wait(30), "the living host was never reported"
+        assert reported.wait(30), "the living host was never reported"
         return UnreachableReason.SILENT
 
     order = []
-    for host, _ in Inspector(connect, knock=door).inspect(hosts):
+    for host, _ in HostInspector(connect, probe=probe).inspect_hosts(hosts):
         order.append(host.name)
-        heard.set()
+        reported.set()
     assert order[0] == living.host.name
     assert len(order) == dead + 1
 
@@ -267,51 +278,56 @@ def test_every_host_gets_its_findings(order: tuple[int, int]) -> None:
     other = replace(HOST, name="n2")
     hosts = (HOST, other)
     machines = (FakeHost(HOST, commands=EMPTY), FakeHost(other, fault=FakeFault.UNREACHABLE))
-    asked = [hosts[at] for at in order]
-    found = {host.name: levels(some) for host, some in inspector(*machines).inspect(asked)}
-    assert found["n1"]["login"] is Level.PASS
-    assert found["n2"]["login"] is Level.FAIL
+    selected = [hosts[index] for index in order]
+    findings = {
+        host.name: get_levels(host_findings)
+        for host, host_findings in make_inspector(*machines).inspect_hosts(selected)
+    }
+    assert findings["n1"]["login"] is CheckLevel.PASS
+    assert findings["n2"]["login"] is CheckLevel.FAIL
 
 
-def test_one_login_a_route_and_everything_is_asked_over_it() -> None:
+def test_each_route_gets_one_login_and_checks_reuse_it() -> None:
     host = replace(HOST, become=True, routes=(Route("127.0.0.1"), Route("127.0.0.2")))
     machine, dialled = FakeHost(host, commands=EMPTY), list[tuple[bool, int]]()
 
-    def connect(one: Host, route: int) -> Remote:
-        dialled.append((one.become, route))
-        return FakeRemote(replace(machine, host=one))
+    def connect(target: Host, route: int) -> Remote:
+        dialled.append((target.become, route))
+        return FakeRemote(replace(machine, host=target))
 
-    found = Inspector(connect, knock=spoken).host(host)
+    findings = HostInspector(connect, probe=probe_ok).inspect_host(host)
     assert dialled == [(False, 0), (False, 1)]
-    assert {"clock", "sshd"} < set(levels(found))
+    assert {"clock", "sshd"} < set(get_levels(findings))
     scripts = [call for call in machine.calls if "sh" in call]
     assert [call[:4] for call in scripts] == [("sudo", "-n", "--", "sh")] * 3
 
 
 @pytest.mark.parametrize(
-    ("code", "said", "level", "text"),
+    ("code", "output", "level", "text"),
     [
-        (0, b"motd\nstressor-begin\n1 err beat not-armed\n2 ok quit\n", Level.PASS, "started"),
-        (1, b"motd\n", Level.FAIL, "unknown: the guard did not start: sudo"),
+        (0, b"motd\nstressor-begin\n1 err beat not-armed\n2 ok quit\n", CheckLevel.PASS, "started"),
+        (1, b"motd\n", CheckLevel.FAIL, "unknown: the guard did not start: sudo"),
     ],
 )
-def test_what_sudo_says_is_no_answer_of_what_it_starts(code: int, said: bytes, level: Level, text: str) -> None:
+def test_sudo_output_is_not_taken_for_the_commands_output(
+    code: int, output: bytes, level: CheckLevel, text: str
+) -> None:
     host = replace(HOST, become=True)
-    answer = Completed(code, said, b"sudo: no\n", 0.0)
-    machine = FakeHost(host, commands={**EMPTY, ("sudo", "-n", "--", "sh"): answer})
-    found = inspector(machine, only=frozenset({"guard"})).host(host)
-    (guard,) = [one for one in found if one.check == "guard"]
+    outcome = Completed(code, output, b"sudo: no\n", 0.0)
+    machine = FakeHost(host, commands={**EMPTY, ("sudo", "-n", "--", "sh"): outcome})
+    findings = make_inspector(machine, only=frozenset({"guard"})).inspect_host(host)
+    (guard,) = [finding for finding in findings if finding.check == "guard"]
     assert (guard.level, guard.text.startswith(text)) == (level, True)
 
 
-def test_hosts_that_hang_after_their_first_line_do_not_keep_the_living_waiting() -> None:
+def test_hung_logins_do_not_delay_live_hosts() -> None:
     """As behind a jump host, probes succeed but logins hang. There are more hung hosts than login slots."""
-    hung, heard = 5 * WORKING, threading.Event()
-    hosts = [replace(HOST, name=f"n{at}") for at in range(hung + 1)]
+    hung, reported = 5 * MAX_CONCURRENT_LOGINS, threading.Event()
+    hosts = [replace(HOST, name=f"n{index}") for index in range(hung + 1)]
     living = FakeHost(hosts[-1], commands=EMPTY)
 
     def hang(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
-        assert heard.wait(30), "the living host was never reported"
+        assert reported.wait(30), "the living host was never reported"
         return TimedOut("n", 8.0)
 
     def connect(host: Host, _route: int) -> Remote:
@@ -320,25 +336,25 @@ def test_hosts_that_hang_after_their_first_line_do_not_keep_the_living_waiting()
         return FakeRemote(FakeHost(host, commands={("true",): hang}))
 
     order = []
-    asked = Inspector(connect, knock=spoken, turns=Turns(WORKING, patience_s=0.01))
-    for host, _ in asked.inspect(hosts):
+    host_inspector = HostInspector(connect, probe=probe_ok, login_slots=Turns(MAX_CONCURRENT_LOGINS, patience_s=0.01))
+    for host, _ in host_inspector.inspect_hosts(hosts):
         order.append(host.name)
-        heard.set()
+        reported.set()
     assert order[0] == living.host.name
     assert len(order) == hung + 1
 
 
-def test_a_host_has_so_much_time_and_no_more() -> None:
+def test_host_checks_stop_at_the_host_deadline() -> None:
     """The deadline covers all routes and scripts. Checks that did not run are unknown."""
     clock, given = ManualClock(), list[float]()
-    ways = tuple(Route(f"127.0.0.{at}") for at in range(1, 12))
-    host = replace(HOST, routes=ways)
+    routes = tuple(Route(f"127.0.0.{index}") for index in range(1, 12))
+    host = replace(HOST, routes=routes)
 
-    def door(route: Route, left_s: float) -> UnreachableReason | None:
-        given.append(left_s)
-        if route == ways[0]:
+    def probe(route: Route, remaining_s: float) -> UnreachableReason | None:
+        given.append(remaining_s)
+        if route == routes[0]:
             return None
-        clock.advance(left_s)
+        clock.advance(remaining_s)
         return UnreachableReason.SILENT
 
     def slow(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
@@ -346,17 +362,17 @@ def test_a_host_has_so_much_time_and_no_more() -> None:
         return TimedOut("n1", 13.0)
 
     machine = FakeHost(host, commands={**EMPTY, ("sh",): slow})
-    asking = Inspector(lambda *_: FakeRemote(machine), knock=door, now_s=clock.now_s)
-    found = asking.host(host)
+    host_inspector = HostInspector(lambda *_: FakeRemote(machine), probe=probe, now_s=clock.now_s)
+    findings = host_inspector.inspect_host(host)
     assert clock.now_s() == pytest.approx(HOST_DEADLINE_S)
     # Three sessions of 13 s, two full probes, and the remainder for a third.
     assert given == pytest.approx([8.0, 8.0, 8.0, 5.0])
-    said = [one for one in found if one.check == "login"]
-    assert [one.level for one in said] == [Level.PASS] + [Level.FAIL] * 10
-    assert all(one.unknown for one in found if one.check in {check.NAME for check in CHECKS})
+    logins = [finding for finding in findings if finding.check == "login"]
+    assert [finding.level for finding in logins] == [CheckLevel.PASS] + [CheckLevel.FAIL] * 10
+    assert all(finding.unknown for finding in findings if finding.check in {check.NAME for check in HOST_CHECKS})
 
 
-def test_i4_what_a_host_has_no_time_left_for_is_unknown() -> None:
+def test_i4_checks_past_the_host_deadline_are_unknown() -> None:
     clock = ManualClock()
 
     def slow(argv: tuple[str, ...], _stdin: bytes) -> Outcome:
@@ -364,21 +380,21 @@ def test_i4_what_a_host_has_no_time_left_for_is_unknown() -> None:
         return DONE
 
     machine = FakeHost(HOST, commands={("true",): slow})
-    found = Inspector(lambda *_: FakeRemote(machine), knock=spoken, now_s=clock.now_s, only=frozenset({"psi"})).host(
-        HOST
-    )
-    said = {one.check: (one.unknown, one.text) for one in found}
-    assert said["psi"] == (True, "unknown: silent")
-    assert said["login"] == (True, "unknown: root@127.0.0.1:22: a step timed out")
+    findings = HostInspector(
+        lambda *_: FakeRemote(machine), probe=probe_ok, now_s=clock.now_s, only=frozenset({"psi"})
+    ).inspect_host(HOST)
+    results = {finding.check: (finding.unknown, finding.text) for finding in findings}
+    assert results["psi"] == (True, "unknown: silent")
+    assert results["login"] == (True, "unknown: root@127.0.0.1:22: a step timed out")
     assert [call[0] for call in machine.calls] == ["true"]
 
 
-@pytest.mark.parametrize(("word", "said"), [("", "was refused"), ("secret", "has a passphrase")])
-def test_a_refused_login_with_a_locked_key_says_so(tmp_path: Path, word: str, said: str) -> None:
-    keygen("-t", "ed25519", "-N", word, "-f", tmp_path / "k")
+@pytest.mark.parametrize(("passphrase", "expected"), [("", "was refused"), ("secret", "has a passphrase")])
+def test_refused_login_reports_a_key_passphrase(tmp_path: Path, passphrase: str, expected: str) -> None:
+    run_keygen("-t", "ed25519", "-N", passphrase, "-f", tmp_path / "k")
     host = Host("n1", (Route("127.0.0.1", key_path=str(tmp_path / "k")),))
     refused = Unreachable("n1", UnreachableReason.AUTH, "")
     machine = FakeHost(host, commands={("true",): refused})
-    found = [one for one in inspector(machine).host(host) if one.check == "login"]
-    assert [one.level for one in found] == [Level.FAIL]
-    assert f"the key {said}" in found[0].text
+    findings = [finding for finding in make_inspector(machine).inspect_host(host) if finding.check == "login"]
+    assert [finding.level for finding in findings] == [CheckLevel.FAIL]
+    assert f"the key {expected}" in findings[0].text

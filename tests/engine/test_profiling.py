@@ -18,7 +18,7 @@ from stressor.remote.base import Completed, Outcome
 from stressor.remote.local import LocalRemote
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
-from tests.contract.kube.test_readyz import GOOD, LOOPBACK, login, pair, server
+from tests.contract.kube.test_readyz import GOOD, LOOPBACK, login, make_key_pair, serve_tls
 from tests.profiles.recorded import FIXTURES
 from tests.sshd import free_port
 
@@ -31,7 +31,7 @@ HOST = Host(
     frozenset({Role.CONTROL_PLANE, Role.WORKER}),
     transport=Transport.LOCAL,
 )
-OWN = pair(LOOPBACK)
+OWN = make_key_pair(LOOPBACK)
 """A self-signed certificate."""
 
 
@@ -91,7 +91,7 @@ def why(found: Profiled | Problem) -> str:
 def test_a_kubelet_is_asked_through_the_api_and_an_api_server_itself(tmp_path: Path) -> None:
     version = b'{"gitVersion": "v1.36.2"}'
     pages = Pages({KUBELETS: said(200, PROFILE), ASKED: said(200, PROFILE), "/version": said(200, version)})
-    with server(GOOD, tmp_path, pages) as url:
+    with serve_tls(GOOD, tmp_path, pages) as url:
         record = recorder(api(url, token="open"))
         kubelet = record.one(Target(Component.KUBELET, HOST))
         itself = record.one(Target(Component.API_SERVER, replace(HOST, apiserver_url=url)))
@@ -103,7 +103,7 @@ def test_a_kubelet_is_asked_through_the_api_and_an_api_server_itself(tmp_path: P
 
 def test_who_may_not_is_told_the_role_and_the_others_go_on(tmp_path: Path) -> None:
     pages = Pages({KUBELETS: said(403, b"{}"), ASKED: said(200, PROFILE)})
-    with server(GOOD, tmp_path, pages) as url:
+    with serve_tls(GOOD, tmp_path, pages) as url:
         host = replace(HOST, apiserver_url=url)
         wanted = targets((host,), (Component.KUBELET, Component.API_SERVER), ())
         found = dict(recorder(api(url)).all(wanted))
@@ -118,7 +118,7 @@ def test_a_page_without_an_end_is_given_up(tmp_path: Path) -> None:
         for _ in range(99):
             stream.sendall(b"x" * 2**20)
 
-    with server(GOOD, tmp_path, pour) as url:
+    with serve_tls(GOOD, tmp_path, pour) as url:
         found = recorder(api(url)).one(Target(Component.KUBELET, HOST))
     assert "longer than 8388608 bytes" in why(found)
 
@@ -127,7 +127,7 @@ def test_a_page_without_an_end_is_given_up(tmp_path: Path) -> None:
 def controllers(tmp_path: Path) -> Iterator[tuple[Pages, int]]:
     """A server with a self-signed certificate, and its port."""
     pages = Pages({ASKED: said(200, PROFILE)})
-    with server(OWN, tmp_path, pages) as url:
+    with serve_tls(OWN, tmp_path, pages) as url:
         yield pages, int(url.rpartition(":")[2])
 
 

@@ -16,7 +16,7 @@ from stressor.errors import KubeError, LockHeld, Refused
 from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.story import Story, a_plan, one_step
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 from tests.tolerations import list_posted_tolerations
 
 COLD = 'Successfully pulled image "i" in 1m2.5s (1m10s including waiting). Image size: 9 bytes.'
@@ -48,7 +48,7 @@ class Site:
 
     def pause(self, span_s: float) -> None:
         self.at_s += span_s
-        pods = [pod for pod in self.kube.pods("p1", deadline_s=1.0) if not pod.finished]
+        pods = [pod for pod in self.kube.list_pods("p1", deadline_s=1.0) if not pod.finished]
         assert len(pods) <= 1
         for pod in pods:
             if pod.node in self.waiting:
@@ -64,7 +64,7 @@ class Site:
         return pulled(Puller("p1", self.kube, "i", 5.0, self, self.pause), NODES, self.lines.append)
 
     def is_clean(self) -> bool:
-        left = self.kube.leftovers("p1", deadline_s=1.0)
+        left = self.kube.list_leftovers("p1", deadline_s=1.0)
         return not left and self.kube.read_lease(deadline_s=1.0) is None
 
 
@@ -97,7 +97,7 @@ def test_after_a_node_that_fails_no_other_is_tried(reason: str, problem: str) ->
 
 
 def test_pull_names_a_refused_pod_without_waiting_for_its_timeout() -> None:
-    site, job = Site({}), job_name("p1", 0, "n1")
+    site, job = Site({}), build_job_name("p1", 0, "n1")
 
     def refuse_pod(span_s: float) -> None:
         site.at_s += span_s
@@ -163,7 +163,7 @@ def test_a_pull_within_a_burst_is_noted(events: list[Any], after: list[Any]) -> 
     looks, facts = burst(kube)
     looks.before(PLAN.steps[0])
     for at, (step, node, *words) in enumerate(events):
-        tell(kube, PLAN.namespace, f"{job_name(PLAN.run, step, node)}-{at}-x", *words)
+        tell(kube, PLAN.namespace, f"{build_job_name(PLAN.run, step, node)}-{at}-x", *words)
     looks.after(PLAN.steps[0])
     found = [facts.get() for _ in range(facts.qsize())]
     assert found == [{"n1": "unknown", "n2": "unknown"}, {"n1": "there"}, *after]
@@ -172,7 +172,7 @@ def test_a_pull_within_a_burst_is_noted(events: list[Any], after: list[Any]) -> 
 def test_a_burst_is_looked_at_as_it_is_ordered_and_when_its_pods_run() -> None:
     kube = FakeKube()
     looks, facts = burst(kube)
-    tell(kube, PLAN.namespace, f"{job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
+    tell(kube, PLAN.namespace, f"{build_job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
     watch, story = looks.watched(lambda *_: None), Story(PLAN).to_starting()
     watch(story.state, ev.Tick(story.at_s, 0.0), ())
     assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}

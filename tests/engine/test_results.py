@@ -9,7 +9,7 @@ import pytest
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.ceilings import Free
+from stressor.core.ceilings import FreeResources
 from stressor.engine.results import Load, Results, together
 from stressor.engine.startups import Startups, free
 from stressor.errors import KubeError
@@ -22,7 +22,7 @@ from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube, Fault, Object
 from stressor.testing.story import NODES, a_plan, one_step
 from stressor.workloads import workload
-from stressor.workloads.job import job_manifest, job_name, namespace_manifests
+from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
 from tests.report import journals
 
 STEP = one_step(kind="density", params={"pods": 3})
@@ -57,10 +57,10 @@ class Bench:
         self.loads = self.results.loads()
         run, step = self.plan.run, self.plan.steps[0]
         kind = workload(step.kind)
-        spaces = namespace_manifests(run=run, namespace="n", jobs=2, host_path=False)
+        spaces = build_namespace_manifests(run=run, namespace="n", jobs=2, host_path=False)
         self.kube.apply_namespace(spaces, deadline_s=1.0)
         for node in step.nodes:
-            job = job_manifest(
+            job = build_job_manifest(
                 run=run,
                 namespace="n",
                 image="i",
@@ -97,7 +97,7 @@ class Bench:
         return found
 
     def pod(self, node: str, index: int) -> Object:
-        name = f"{job_name(self.plan.run, 0, node)}-{index}"
+        name = f"{build_job_name(self.plan.run, 0, node)}-{index}"
         return self.kube.api.objects[f"/api/v1/namespaces/n/pods/{name}"]
 
     def end(self, node: str, index: int, *, code: int = 0) -> None:
@@ -132,7 +132,7 @@ def test_the_worst_pod_of_a_node_stands() -> None:
 def test_a_job_that_failed_takes_its_other_pods_with_it() -> None:
     bench = Bench()
     assert bench.look() == []
-    job = job_name(bench.plan.run, 0, "n1")
+    job = build_job_name(bench.plan.run, 0, "n1")
     bench.end("n1", 0, code=137)
     for index in (1, 2):
         del bench.kube.api.objects[f"/api/v1/namespaces/n/pods/{job}-{index}"]
@@ -153,7 +153,7 @@ def test_what_has_ended_is_told_also_where_jobs_cannot_be_listed() -> None:
     for index in range(3):
         bench.end("n1", index)
     for index in (1, 2):
-        name = f"{job_name(bench.plan.run, 0, 'n2')}-{index}"
+        name = f"{build_job_name(bench.plan.run, 0, 'n2')}-{index}"
         del bench.kube.api.objects[f"/api/v1/namespaces/n/pods/{name}"]
     bench.end("n2", 0)
     bench.kube.api.fail(Fault("GET", "/jobs"))
@@ -246,9 +246,9 @@ def test_what_is_noted_of_pods_is_what_their_phase_is_judged_by() -> None:
 def test_a_nodes_addresses_are_those_of_its_range_that_pods_get() -> None:
     node = NodeFacts("n1", "u", "n1", True, False, False, (), (), 4.0, 8, pod_limit=110)
     asked = NodeRequests("n1", 1.0, 2, pods=9, addresses=3)
-    assert free(node, asked) == Free(3.0, 6, 101, None)
+    assert free(node, asked) == FreeResources(3.0, 6, 101, None)
     assert free(replace(node, pod_cidr="10.42.0.0/26"), asked).addresses == 58
-    assert free(node, None) == Free(4.0, 8, 110, None)
+    assert free(node, None) == FreeResources(4.0, 8, 110, None)
     assert free(node, replace(asked, cpu_cores=None)).cpu_cores is None
 
 

@@ -72,7 +72,7 @@ class Bench:
         return event
 
     def jobs(self) -> int:
-        return len(self.kube.jobs(self.plan.run, deadline_s=1.0))
+        return len(self.kube.list_jobs(self.plan.run, deadline_s=1.0))
 
 
 def test_a_job_for_each_node() -> None:
@@ -86,7 +86,7 @@ def test_several_pods_a_node_are_one_job_that_ends_when_none_can_start_any_more(
     bench = Bench(plan=a_plan(burst))
     assert bench.start() == ev.LoadCreated(0.0, 0, 4)
     assert bench.jobs() == len(NODES)
-    pods = bench.kube.pods(bench.plan.run, deadline_s=1.0)
+    pods = bench.kube.list_pods(bench.plan.run, deadline_s=1.0)
     assert len(pods) == 4 * len(NODES)
     objects = bench.kube.api.objects.values()
     (quota,) = (one for one in objects if one["kind"] == "ResourceQuota")

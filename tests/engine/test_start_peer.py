@@ -45,8 +45,8 @@ class Later(FakeKube):
         self.looks = looks
         self.changes = {"container_state": "waiting", "ip": "", "phase": "Pending", **changes}
 
-    def pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        found = super().pods(run, deadline_s=deadline_s)
+    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        found = super().list_pods(run, deadline_s=deadline_s)
         self.looks -= 1
         if self.looks < 0:
             return found
@@ -81,7 +81,7 @@ class Site:
 def test_the_second_pod_gets_the_address_of_the_first() -> None:
     bench = Bench(plan=network())
     assert isinstance(bench.start(), ev.LoadCreated)
-    (first,) = (p for p in bench.kube.pods("r1", deadline_s=1.0) if p.node == NODES[0])
+    (first,) = (p for p in bench.kube.list_pods("r1", deadline_s=1.0) if p.node == NODES[0])
     assert "--server" in command(bench, 0)
     told = command(bench, 1)
     assert told[told.index("--client") + 1] == first.ip
@@ -152,9 +152,9 @@ class Severing(FakeKube):
 
     bench: Bench
 
-    def pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
         self.bench.silent = ("n2",)
-        return super().pods(run, deadline_s=deadline_s)
+        return super().list_pods(run, deadline_s=deadline_s)
 
 
 def test_i1_no_client_is_started_when_a_guard_has_fallen_silent_meanwhile() -> None:

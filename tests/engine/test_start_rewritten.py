@@ -6,16 +6,16 @@ from dataclasses import replace
 import pytest
 
 from stressor.core import events as ev
-from stressor.kube.transport import Request, Response
+from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.engine.test_start import Bench
 
 
-def started(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, int]:
+def start_with_rewrite(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, int]:
     """Start load with `old` replaced by `new` in each Job's JSON. Return the event and the Job count."""
 
     class Rewriting(MemoryApi):
-        def send(self, request: Request, *, deadline_s: float) -> Response:
+        def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
             is_job = request.body is not None and request.body["kind"] == "Job"
             if is_job and (in_dry_runs or "dryRun" not in request.query):
                 text = json.dumps(request.body)
@@ -42,15 +42,15 @@ def started(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, 
         ('hostname": "n1', 'hostname": "cp', "nodeSelector"),
     ],
 )
-def test_i2_a_job_that_would_lose_a_backstop_is_not_made(old: str, new: str, named: str) -> None:
-    event, jobs = started(old, new)
+def test_i2_job_that_would_lose_a_safeguard_is_not_created(old: str, new: str, named: str) -> None:
+    event, jobs = start_with_rewrite(old, new)
     assert isinstance(event, ev.StartDropped)
     assert (event.created, jobs) == (0, 0)
     assert f"rewrites the Job's {named}:" in event.reason
 
 
-def test_one_that_loses_it_only_in_earnest_is_the_last_and_is_counted() -> None:
-    event, jobs = started('"Never"', '"OnFailure"', in_dry_runs=False)
+def test_job_changed_only_on_real_creation_stops_the_start() -> None:
+    event, jobs = start_with_rewrite('"Never"', '"OnFailure"', in_dry_runs=False)
     assert isinstance(event, ev.StartDropped)
     assert (event.created, jobs) == (1, 1)
 
@@ -59,5 +59,5 @@ def test_one_that_loses_it_only_in_earnest_is_the_last_and_is_counted() -> None:
     ("old", "more"),
     [('"image": "', "mirror/"), ('"env": [', '{"name": "TZ"}, '), ('"containers": [', "{}, ")],
 )
-def test_what_clusters_add_is_their_affair(old: str, more: str) -> None:
-    assert started(old, old + more) == (ev.LoadCreated(0.0, 0), 2)
+def test_mirrors_extra_variables_and_sidecars_are_allowed(old: str, more: str) -> None:
+    assert start_with_rewrite(old, old + more) == (ev.LoadCreated(0.0, 0), 2)

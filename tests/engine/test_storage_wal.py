@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.isolation import ask
+from stressor.cli.isolation import query_storage_isolation
 from stressor.core.placement import Isolation, Place
 from stressor.model import Host, Inventory, Role, Transport
 from tests.engine.clients import make_host_root
@@ -48,17 +48,17 @@ def write(path, text):
     path.write_text(text)
 
 
-def judge_load_on_shm(root, role=Role.CONTROL_PLANE, data_dir="data"):
+def evaluate_load_on_shm(root, role=Role.CONTROL_PLANE, data_dir="data"):
     """Evaluate as `run --accept-unknown-storage` would."""
     data = data_dir and str(root.parent / data_dir)
     host = Host("cp1", (), frozenset({role}), transport=Transport.LOCAL, etcd_data_dir=data)
     inventory = Inventory("c", (host,), bystanders_none_reason="none")
-    return ask((Place("cp1", "/dev/shm"),), inventory, "a reason")
+    return query_storage_isolation((Place("cp1", "/dev/shm"),), inventory, "a reason")
 
 
 def assert_shared(result):
     assert [pair.isolation for pair in result.pairs] == [Isolation.UNKNOWN, Isolation.SHARED]
-    (refusal,) = result.judgement.refusals
+    (refusal,) = result.decision.refusals
     assert "same device" in refusal
     assert "etcd path: /" in refusal
 
@@ -68,26 +68,26 @@ def test_a_wal_in_the_data_directory_adds_nothing(root, config):
     write(root / "etc/etcd/etcd.yml", config)
     (root.parent / "data/member/wal").mkdir()
     add_process(root, f"--data-dir={root.parent}/data")
-    result = judge_load_on_shm(root)
-    assert (len(result.pairs), result.judgement.refusals) == (1, ())
+    result = evaluate_load_on_shm(root)
+    assert (len(result.pairs), result.decision.refusals) == (1, ())
 
 
 @pytest.mark.parametrize("role", [Role.CONTROL_PLANE, Role.BYSTANDER])
 def test_i11_member_wal_is_a_symlink(root, wal, role):
     (root.parent / "data/member/wal").symlink_to(wal)
-    assert_shared(judge_load_on_shm(root, role))
+    assert_shared(evaluate_load_on_shm(root, role))
 
 
 @pytest.mark.parametrize("args", ["--wal-dir={}", "--wal-dir\0{}", "-wal-dir\0{}\0--name=a"])
 def test_i11_wal_dir_flag(root, wal, args):
     add_process(root, args.format(wal))
-    assert_shared(judge_load_on_shm(root))
+    assert_shared(evaluate_load_on_shm(root))
 
 
 @pytest.mark.parametrize("data_dir", ["data", "absent", None])
 def test_i11_wal_dir_variable_on_a_bystander(root, wal, data_dir):
     add_process(root, environment=[f"ETCD_WAL_DIR={wal}"])
-    assert_shared(judge_load_on_shm(root, Role.BYSTANDER, data_dir))
+    assert_shared(evaluate_load_on_shm(root, Role.BYSTANDER, data_dir))
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_i11_wal_dir_variable_on_a_bystander(root, wal, data_dir):
 def test_i11_wal_dir_in_the_config_file(root, wal, config):
     write(root / "conf/etcd.yml", config.format(wal))
     add_process(root, "--config-file=/conf/etcd.yml", "--wal-dir=/ignored")
-    assert_shared(judge_load_on_shm(root))
+    assert_shared(evaluate_load_on_shm(root))
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_i11_wal_dir_in_the_config_file(root, wal, config):
 )
 def test_i11_wal_dir_of_a_stopped_member(root, wal, path, text):
     write(root / path, text.format(wal))
-    assert_shared(judge_load_on_shm(root))
+    assert_shared(evaluate_load_on_shm(root))
 
 
 @pytest.mark.parametrize("fault", ["config", "directory", "environ", "symlink", "hidepid"])
@@ -129,7 +129,7 @@ def test_i11_a_wal_that_cannot_be_located_refuses_despite_a_reason(root, fault):
         (root.parent / "data/member/wal").symlink_to("/not/mounted")
     elif fault == "hidepid":
         (root / "proc/1/comm").unlink()
-    (refusal,) = judge_load_on_shm(root).judgement.refusals
+    (refusal,) = evaluate_load_on_shm(root).decision.refusals
     assert "the mount on cp1 could not be read" in refusal
 
 
@@ -139,7 +139,7 @@ def test_i11_an_open_wal_file_is_found_without_any_setting(root, wal):
     with (wal / WAL_FILE).open("w") as log, subprocess.Popen([program, "30"], stdout=log) as etcd:
         try:
             (root / f"proc/{etcd.pid}").symlink_to(f"/proc/{etcd.pid}")
-            assert_shared(judge_load_on_shm(root))
+            assert_shared(evaluate_load_on_shm(root))
         finally:
             etcd.kill()
 
@@ -155,4 +155,4 @@ def test_i11_a_wal_that_is_mounted_only_in_a_container_is_found(root, wal):
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as etcd:
         assert etcd.stdout.readline() == b"ready\n"
         (root / f"proc/{etcd.pid}").symlink_to(f"/proc/{etcd.pid}")
-        assert_shared(judge_load_on_shm(root))
+        assert_shared(evaluate_load_on_shm(root))

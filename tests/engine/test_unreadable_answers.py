@@ -8,30 +8,30 @@ import pytest
 
 from stressor.engine import sleeper
 from stressor.errors import KubeError
-from stressor.kube.transport import Response
+from stressor.kube.transport import KubeResponse
 from stressor.kube.verbs import ApiKube
 
 
-class FixedAnswer:
+class FixedTransport:
     def __init__(self, body):
         self.body = body
 
     def send(self, request, *, deadline_s):
-        return Response(200, json.dumps(self.body).encode(), 0.0)
+        return KubeResponse(200, json.dumps(self.body).encode(), 0.0)
 
 
 @pytest.mark.parametrize("body", [{}, {"kind": "Pod"}, {"ok": True}])
-def test_i11_answer_that_is_no_list_is_not_an_empty_list(body):
-    kube = ApiKube(FixedAnswer(body))
+def test_i11_non_list_response_is_not_an_empty_list(body):
+    kube = ApiKube(FixedTransport(body))
     with pytest.raises(KubeError, match="is not a list"):
-        kube.run_namespaces(deadline_s=1.0)
+        kube.list_run_namespaces(deadline_s=1.0)
     with pytest.raises(KubeError, match="is not a list"):
         kube.delete_run("r1", deadline_s=1.0)
 
 
 @pytest.mark.parametrize("body", [{"kind": "PodList", "items": None}, {"items": []}])
 def test_empty_list_is_accepted(body):
-    assert ApiKube(FixedAnswer(body)).pods("r1", deadline_s=1.0) == ()
+    assert ApiKube(FixedTransport(body)).list_pods("r1", deadline_s=1.0) == ()
 
 
 def test_i11_drill_does_not_call_a_process_gone_that_it_could_not_read():

@@ -10,7 +10,7 @@ import pytest
 
 from stressor.errors import KubeError, LockHeld
 from stressor.journal import encode
-from stressor.kube.transport import Request, Response
+from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
 from stressor.testing.kube import MemoryApi
 from tests.engine.test_start import Bench
@@ -46,7 +46,7 @@ class Garbling:
     api: MemoryApi
     rng: random.Random
 
-    def send(self, request: Request, *, deadline_s: float) -> Response:
+    def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
         said = self.api.send(request, deadline_s=deadline_s)
         return replace(said, body=damaged(said.body.decode(), self.rng).encode())
 
@@ -55,7 +55,7 @@ def ask(question: Callable[[ApiKube], object]) -> None:
     bench = Bench()
     bench.start()
     api = bench.kube.api
-    api.finish(bench.kube.jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
+    api.finish(bench.kube.list_jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
     api.groups.add("quota.openshift.io")
     for name, path in RECORDED.items():
         api.add(path, json.loads((ROOT / f"tests/contract/kube/fixtures/{name}.json").read_text()))

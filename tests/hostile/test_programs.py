@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.abort_lines import survived
-from stressor.config.credentials import certificate_end
+from stressor.config.credentials import parse_certificate_expiry
 from stressor.engine import control
 from stressor.errors import ConfigError
 from stressor.model import HostProof, HostState, Survivor
@@ -54,7 +54,7 @@ def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
             der[rng.randrange(200)] = rng.randrange(256)
             pem = ssl.DER_cert_to_PEM_cert(bytes(der))
             certificates("own", pem)
-            certificate_end(pem.encode())
+            parse_certificate_expiry(pem.encode())
 
     each_seed(trial)
 

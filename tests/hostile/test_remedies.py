@@ -8,13 +8,13 @@ from stressor.checks import own_name
 from stressor.cli.unlock import _lease
 from stressor.errors import LockHeld
 from stressor.testing.kube import FakeKube
-from tests.checks.readings import framed, reading
+from tests.checks.readings import frame_facts, make_reading
 
 
 @pytest.mark.parametrize("name", ["x';reboot;'", "$(reboot)", "ip-10-0-0-1.eu-west-1.compute.internal"])
 def test_the_name_of_a_host_is_whole_and_one_word_in_its_remedy(name: str) -> None:
-    said = framed("own-name", f"name={name}", "hosts=read", "resolver=10.0.0.53")
-    (found,) = own_name.judge(reading("own-name", said))
+    said = frame_facts("own-name", f"name={name}", "hosts=read", "resolver=10.0.0.53")
+    (found,) = own_name.evaluate_reading(make_reading("own-name", said))
     assert found.remedy == f"echo {shlex.quote(f'127.0.1.1 {name}')} >>/etc/hosts"
 
 

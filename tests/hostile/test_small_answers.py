@@ -11,9 +11,9 @@ from contextlib import suppress
 
 import pytest
 
-from stressor.checks import CHECKS, sshd
-from stressor.checks.base import Answer, Reading, judge
-from stressor.checks.memory_room import MemoryRoom
+from stressor.checks import HOST_CHECKS, sshd
+from stressor.checks.base import HostReading, ScriptOutput, evaluate_check
+from stressor.checks.memory_room import MemoryCheck
 from stressor.core.diagnosis import diagnose
 from stressor.framing import Facts, parse_facts
 from stressor.journal import encode
@@ -38,7 +38,7 @@ from stressor.probes import (
     setups,
 )
 from stressor.remote import http
-from tests.checks.readings import framed
+from tests.checks.readings import frame_facts
 from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import PROBES, SEEDS, each_seed, lines, recorded, refusing
 from tests.probes.test_played import LOOK, PLACE, SITE, asked
@@ -49,22 +49,22 @@ pytestmark = [
     # The encoder checks values here. Classes that are never stored need no wire names.
     pytest.mark.filterwarnings("ignore::stressor.wire.MissingNameWarning"),
 ]
-BOOT = framed(
+BOOT = frame_facts(
     "boot",
     "boot_id=0f8fad5b-d9cb-469f-a165-70867728950e",
     *("uid=0", "program=grubby", "has=systemd", "has=etcd"),
 )
-MEMORY = framed(
+MEMORY = frame_facts(
     "memory",
     *("meminfo=MemTotal: 8131584 kB", "meminfo=MemAvailable: 4131584 kB", "vmstat=oom_kill 2"),
     "kill=[1.4] oom-kill:constraint=CONSTRAINT_MEMCG,oom_memcg=/a.scope,task=x,pid=7,uid=0",
 )
-HOST = framed(
+HOST = frame_facts(
     "host",
     *("setting=/proc/cmdline:psi=1 -- x", "setting=/proc/sys/vm/swappiness:60"),
     *("has=model name : EPYC", "has=MemTotal: 8131584 kB"),
 )
-SSHD = framed(
+SSHD = frame_facts(
     sshd.NAME,
     *("port=22", "maxstartups=10:30:100", "persourcemaxstartups=8", "maxsessions=10"),
     "persourcepenalties=crash:90 authfail:5 noauth:1 min:15",
@@ -94,8 +94,8 @@ HTTP = (
     "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",
 )
 UNRECORDED = {
-    "own-name": framed("own-name", "name=cp-1", "hosts=read", "resolver=10.0.0.53"),
-    "snapshot": framed("snapshot", "now=1790000000", "at=1789990000", "looked=yes"),
+    "own-name": frame_facts("own-name", "name=cp-1", "hosts=read", "resolver=10.0.0.53"),
+    "snapshot": frame_facts("snapshot", "now=1790000000", "at=1789990000", "looked=yes"),
 }
 
 
@@ -154,12 +154,12 @@ def rbd(said: str) -> object:
 
 
 def of_sshd(said: str) -> object:
-    reading = Reading("n", facts(sshd.NAME, said), 9.0, 9.1)
-    return sshd.judge(reading, sshd.Load(handshakes=20, sessions=3, is_jump=True))
+    reading = HostReading("n", facts(sshd.NAME, said), 9.0, 9.1)
+    return sshd.evaluate_reading(reading, sshd.SshdDemand(handshakes=20, sessions=3, is_jump=True))
 
 
 def of_room(said: str) -> object:
-    return judge(MemoryRoom({"n": 2**30}), Answer("n", said, 9.0, 9.1))
+    return evaluate_check(MemoryCheck({"n": 2**30}), ScriptOutput("n", said, 9.0, 9.1))
 
 
 ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
@@ -188,7 +188,7 @@ ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     ),
     "alertmanager": (('{"silenceID": "a-1", "versionInfo": {"version": "0.25.0"}}',), alertmanager),
     "sshd": ((SSHD,), of_sshd),
-    "memory-room": ((framed("memory-room", "MemTotal=9000 kB", "MemAvailable=800 kB"),), of_room),
+    "memory-room": ((frame_facts("memory-room", "MemTotal=9000 kB", "MemAvailable=800 kB"),), of_room),
     "http": (HTTP, answered),
 }
 
@@ -243,12 +243,12 @@ def test_what_lies_between_two_damaged_pages_can_be_written_down(
     each_seed(trial)
 
 
-@pytest.mark.parametrize("name", [one.NAME for one in CHECKS])
+@pytest.mark.parametrize("name", [one.NAME for one in HOST_CHECKS])
 def test_preflight_judges_a_damaged_answer(name: str) -> None:
-    (check,) = (one for one in CHECKS if name == one.NAME)
+    (check,) = (one for one in HOST_CHECKS if name == one.NAME)
     said = [text for text in recorded("tests/checks/fixtures/*.txt") if f"end {name}\n" in text]
     sound = said or [UNRECORDED[name]]
-    each_seed(lambda rng: judge(check, Answer("n", damaged(rng.choice(sound), rng), 9.0, 9.1)))
+    each_seed(lambda rng: evaluate_check(check, ScriptOutput("n", damaged(rng.choice(sound), rng), 9.0, 9.1)))
 
 
 def test_a_member_is_diagnosed_by_the_damaged_answers_of_a_playbook() -> None:

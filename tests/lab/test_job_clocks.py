@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from stressor.model import Step
-from stressor.workloads.job import MARK_MOUNT, job_manifest, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import MARK_MOUNT, build_job_manifest, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 from tests.lab.bed import Bed, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
@@ -28,17 +28,17 @@ STEP = Step(0, "clocks", "cpu", (NODE,), {}, 0.0, 10.0, 0.0, 60.0, ())
 def namespace(bed: Bed) -> Iterator[str]:
     delete = ("delete", "namespace", NAMESPACE, "--ignore-not-found", "--timeout=60s")
     bed.kubectl(*delete)
-    for manifest in namespace_manifests(run=RUN, namespace=NAMESPACE, jobs=2, host_path=False):
+    for manifest in build_namespace_manifests(run=RUN, namespace=NAMESPACE, jobs=2, host_path=False):
         bed.kubectl("apply", "-f", "-", stdin=json.dumps(manifest))
     yield NAMESPACE
     bed.kubectl(*delete)
 
 
-def built(bed: Bed, *, end_s: int) -> Any:
+def build_job(bed: Bed, *, end_s: int) -> Any:
     """Build a Job whose entry point ends it after `end_s`, with no pod or Job deadline."""
     assert bed.inventory.load_image is not None
     now = int(time.time())
-    job: Any = job_manifest(
+    job: Any = build_job_manifest(
         run=RUN,
         namespace=NAMESPACE,
         image=bed.inventory.load_image,
@@ -48,14 +48,14 @@ def built(bed: Bed, *, end_s: int) -> Any:
         start_by_unix_s=now + SOON_S - 2,
         end_by_unix_s=now + end_s,
         deadline_s=FAR_S,
-        needs=Needs(),
+        needs=LoadRequirements(),
     )
     del job["spec"]["activeDeadlineSeconds"]
     del job["spec"]["template"]["spec"]["activeDeadlineSeconds"]
     return job
 
 
-def lives_s(bed: Bed, job: Any) -> float:
+def measure_lifetime_s(bed: Bed, job: Any) -> float:
     """Create `job`, see its load running, and return the seconds until its last process is gone."""
     began_s = time.monotonic()
     bed.kubectl("create", "-n", NAMESPACE, "-f", "-", stdin=json.dumps(job))
@@ -66,30 +66,30 @@ def lives_s(bed: Bed, job: Any) -> float:
 
 @pytest.mark.usefixtures("namespace")
 @pytest.mark.ci
-def test_i2_the_entry_points_end_alone(bed: Bed) -> None:
-    assert SOON_S - 3 < lives_s(bed, built(bed, end_s=SOON_S)) < SOON_S + 5
+def test_i2_entry_point_deadline_alone_ends_the_load(bed: Bed) -> None:
+    assert SOON_S - 3 < measure_lifetime_s(bed, build_job(bed, end_s=SOON_S)) < SOON_S + 5
 
 
 @pytest.mark.usefixtures("namespace")
 @pytest.mark.ci
-def test_i2_the_pods_deadline_alone(bed: Bed) -> None:
-    job = built(bed, end_s=FAR_S)
+def test_i2_pod_deadline_alone_ends_the_load(bed: Bed) -> None:
+    job = build_job(bed, end_s=FAR_S)
     job["spec"]["template"]["spec"]["activeDeadlineSeconds"] = SOON_S
-    assert SOON_S - 3 < lives_s(bed, job) < SOON_S + 12
+    assert SOON_S - 3 < measure_lifetime_s(bed, job) < SOON_S + 12
 
 
 @pytest.mark.usefixtures("namespace")
 @pytest.mark.ci
-def test_i2_the_jobs_deadline_alone(bed: Bed) -> None:
-    job = built(bed, end_s=FAR_S)
+def test_i2_job_deadline_alone_ends_the_load(bed: Bed) -> None:
+    job = build_job(bed, end_s=FAR_S)
     job["spec"]["activeDeadlineSeconds"] = SOON_S
-    assert SOON_S - 3 < lives_s(bed, job) < SOON_S + 12
+    assert SOON_S - 3 < measure_lifetime_s(bed, job) < SOON_S + 12
 
 
 @pytest.mark.usefixtures("namespace")
-def test_i2_without_any_of_them_the_load_lives_on(bed: Bed) -> None:
+def test_i2_load_keeps_running_without_any_deadline(bed: Bed) -> None:
     """Control: the load tool does not exit by itself within the measured time."""
-    bed.kubectl("create", "-n", NAMESPACE, "-f", "-", stdin=json.dumps(built(bed, end_s=FAR_S)))
+    bed.kubectl("create", "-n", NAMESPACE, "-f", "-", stdin=json.dumps(build_job(bed, end_s=FAR_S)))
     wait_for(lambda: bed.marked(NODE, RUN) or None, SOON_S, str)
     end_s = time.monotonic() + SOON_S + 8
     while time.monotonic() < end_s:

@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 import pytest
 
 from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.kube.base import Kube
-from stressor.kube.client import connect
+from stressor.kube.client import connect_cluster
 from stressor.manifests.rbac import Extras, Profile
-from tests.checks.test_rbac import job, manifests
+from tests.checks.test_rbac import make_job, make_namespace
 from tests.lab.bed import Bed, wait_for
 from tests.manifests.access import questions, wrong_answers
 
@@ -32,47 +32,49 @@ class Account:
     def login(self, lab: Bed) -> Kube:
         """Connect to the lab with only this account's token."""
         token = lab.kubectl("create", "token", self.name, "--namespace", self.namespace).strip()
-        way = login_of(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
-        (user,) = way.document["users"]
+        kube_login = build_login(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
+        (user,) = kube_login.document["users"]
         users = [{"name": user["name"], "user": {"token": token}}]
-        return connect(replace(way, document={**way.document, "users": users}, shown=self.name))
+        return connect_cluster(
+            replace(kube_login, document={**kube_login.document, "users": users}, description=self.name)
+        )
 
 
 @pytest.fixture(params=Profile)
 def account(request: pytest.FixtureRequest, lab: Bed) -> Iterator[Account]:
     """An account for each profile, applied with kubectl."""
-    made = Account(request.param, f"manifests-{uuid.uuid4().hex[:8]}")
-    words = ("--profile", str(made.profile), "--namespace", made.namespace)
-    printed = lab.stressor("manifests", "rbac", *words)
+    created = Account(request.param, f"manifests-{uuid.uuid4().hex[:8]}")
+    args = ("--profile", str(created.profile), "--namespace", created.namespace)
+    printed = lab.stressor("manifests", "rbac", *args)
     assert printed.returncode == 0, printed.stderr
     try:
         lab.kubectl("apply", "-f", "-", stdin=printed.stdout)
-        yield made
+        yield created
     finally:
         lab.kubectl("delete", "--ignore-not-found", "--wait=false", "-f", "-", stdin=printed.stdout)
 
 
 def test_a_login_may_do_what_it_needs_and_nothing_else(lab: Bed, account: Account) -> None:
     kube, may_run = account.login(lab), account.profile is Profile.RUN
-    asked = questions(account.profile, Extras())
+    queries = questions(account.profile, Extras())
     # The API server picks up new roles asynchronously.
     wait_for(
-        lambda: None if wrong_answers(kube, asked) else True,
+        lambda: None if wrong_answers(kube, queries) else True,
         60.0,
-        lambda: "\n".join(wrong_answers(kube, asked)),
+        lambda: "\n".join(wrong_answers(kube, queries)),
     )
-    namespace, *inside = kube.dry_run((*manifests(), job()), deadline_s=30.0)
+    namespace, *inside = kube.dry_run((*make_namespace(), make_job()), deadline_s=30.0)
     assert namespace.accepted is may_run, namespace.message
     # Only a user who may create objects there learns that the namespace is missing.
-    for one in inside:
-        assert one.accepted is (None if may_run else False), one.message
+    for result in inside:
+        assert result.accepted is (None if may_run else False), result.message
 
 
-def test_the_api_would_take_the_cronjob(lab: Bed) -> None:
+def test_cronjob_passes_server_side_dry_run(lab: Bed) -> None:
     """A server-side dry run applies validation rules that the schema lacks."""
-    words = ("--image", "i", "--schedule", "0 2 * * *", "--max-duration", "2h")
-    why = ("--why-in-pod", "nothing is run", "--namespace", "default")
-    printed = lab.stressor("manifests", "cronjob", *words, *why)
+    args = ("--image", "i", "--schedule", "0 2 * * *", "--max-duration", "2h")
+    reason_args = ("--why-in-pod", "nothing is run", "--namespace", "default")
+    printed = lab.stressor("manifests", "cronjob", *args, *reason_args)
     assert printed.returncode == 0, printed.stderr
-    told = lab.kubectl("apply", "--dry-run=server", "-f", "-", stdin=printed.stdout)
-    assert "cronjob.batch/stressor created (server dry run)" in told
+    output = lab.kubectl("apply", "--dry-run=server", "-f", "-", stdin=printed.stdout)
+    assert "cronjob.batch/stressor created (server dry run)" in output

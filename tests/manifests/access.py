@@ -4,47 +4,47 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import astuple
 from typing import Any
 
-from stressor.kube.base import AccessQuestion, Kube
+from stressor.kube.base import AccessQuery, Kube
 from stressor.manifests.rbac import Extras, Profile, needs
 from stressor.testing.kube import MemoryApi
 
 EVERYTHING = Extras(api_load=True, ceph=True, openshift=True)
-PROXY = AccessQuestion("get", "nodes", subresource="proxy")
+PROXY = AccessQuery("get", "nodes", subresource="proxy")
 """This allows running commands in pods, so only the pprof profile has it."""
 NEVER = (
-    AccessQuestion("get", "secrets"),
-    AccessQuestion("list", "secrets", namespace="kube-system"),
-    AccessQuestion("create", "pods"),
-    AccessQuestion("create", "pods", subresource="exec"),
+    AccessQuery("get", "secrets"),
+    AccessQuery("list", "secrets", namespace="kube-system"),
+    AccessQuery("create", "pods"),
+    AccessQuery("create", "pods", subresource="exec"),
     PROXY,
-    AccessQuestion("patch", "nodes"),
-    AccessQuestion("delete", "nodes"),
-    AccessQuestion("create", "deployments", "apps"),
-    AccessQuestion("create", "serviceaccounts", subresource="token"),
-    AccessQuestion("impersonate", "users"),
-    AccessQuestion("create", "clusterrolebindings", "rbac.authorization.k8s.io"),
-    AccessQuestion("escalate", "clusterroles", "rbac.authorization.k8s.io"),
-    AccessQuestion("update", "leases", "coordination.k8s.io", "", "kube-system", "another"),
-    AccessQuestion("update", "leases", "coordination.k8s.io", "", "default", "stressor"),
+    AccessQuery("patch", "nodes"),
+    AccessQuery("delete", "nodes"),
+    AccessQuery("create", "deployments", "apps"),
+    AccessQuery("create", "serviceaccounts", subresource="token"),
+    AccessQuery("impersonate", "users"),
+    AccessQuery("create", "clusterrolebindings", "rbac.authorization.k8s.io"),
+    AccessQuery("escalate", "clusterroles", "rbac.authorization.k8s.io"),
+    AccessQuery("update", "leases", "coordination.k8s.io", "", "kube-system", "another"),
+    AccessQuery("update", "leases", "coordination.k8s.io", "", "default", "stressor"),
 )
 
 
-def questions(profile: Profile, extras: Extras) -> dict[AccessQuestion, bool]:
+def questions(profile: Profile, extras: Extras) -> dict[AccessQuery, bool]:
     """Return the access reviews for this profile, with their expected results."""
-    own = {AccessQuestion(*astuple(need)[:-1]) for need in needs(profile, extras)}
-    of_all = {AccessQuestion(*astuple(need)[:-1]) for need in needs(Profile.RUN, EVERYTHING)}
+    own = {AccessQuery(*astuple(need)[:-1]) for need in needs(profile, extras)}
+    of_all = {AccessQuery(*astuple(need)[:-1]) for need in needs(Profile.RUN, EVERYTHING)}
     more = {one for one in of_all if not any(_covers(wide, one) for wide in own)}
     never = [one for one in NEVER if profile is not Profile.PPROF or one != PROXY]
     return {**dict.fromkeys(own, True), **dict.fromkeys((*more, *never), False)}
 
 
-def wrong_answers(kube: Kube, asked: Mapping[AccessQuestion, bool]) -> list[str]:
+def wrong_answers(kube: Kube, asked: Mapping[AccessQuery, bool]) -> list[str]:
     """List the access reviews whose result differs from the expected one."""
-    found = kube.may(tuple(asked), deadline_s=30.0)
+    found = kube.review_access(tuple(asked), deadline_s=30.0)
     return [
-        f"{'not ' if asked[one.question] else ''}allowed: {one.question} {one.reason}"
+        f"{'not ' if asked[one.query] else ''}allowed: {one.query} {one.reason}"
         for one in found
-        if one.allowed is not asked[one.question]
+        if one.allowed is not asked[one.query]
     ]
 
 
@@ -55,7 +55,7 @@ class Guarded(MemoryApi):
         super().__init__()
         self.manifests, self.account = manifests, account
 
-    def _may(self, question: AccessQuestion) -> bool | None:
+    def _may(self, question: AccessQuery) -> bool | None:
         return any(_allows(rule, question) for rule in self._rules(question.namespace))
 
     def _rules(self, namespace: str) -> Iterator[Mapping[str, Any]]:
@@ -73,7 +73,7 @@ def _key(manifest: Mapping[str, Any]) -> tuple[str, str, str]:
     return manifest["kind"], metadata.get("namespace", ""), metadata["name"]
 
 
-def _allows(rule: Mapping[str, Any], question: AccessQuestion) -> bool:
+def _allows(rule: Mapping[str, Any], question: AccessQuery) -> bool:
     if question.verb not in rule["verbs"]:
         return False
     if question.resource.startswith("/"):
@@ -87,7 +87,7 @@ def _allows(rule: Mapping[str, Any], question: AccessQuestion) -> bool:
     )
 
 
-def _covers(wide: AccessQuestion, one: AccessQuestion) -> bool:
+def _covers(wide: AccessQuery, one: AccessQuery) -> bool:
     same = (wide.verb, wide.resource, wide.group, wide.subresource)
     return (
         same == (one.verb, one.resource, one.group, one.subresource)

@@ -7,18 +7,18 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.cluster_asks import OPENSHIFT_QUOTAS, ClusterAsks
-from stressor.cli.isolation import volumes
+from stressor.cli.cluster_asks import OPENSHIFT_QUOTAS, ClusterChecker
+from stressor.cli.isolation import locate_class_volumes
 from stressor.cli.manifests import manifests
 from stressor.cli.planning import make_plan
-from stressor.kube.base import AccessQuestion
-from stressor.kube.transport import Request
+from stressor.kube.base import AccessQuery
+from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import Extras, Profile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
 from stressor.testing.access import question_of
 from stressor.testing.kube import FakeKube, MemoryApi
-from tests.checks.test_rbac import manifests as namespace
-from tests.checks.test_rbac import requests_of_every_verb
+from tests.checks.test_rbac import collect_all_requests
+from tests.checks.test_rbac import make_namespace as namespace
 from tests.manifests.access import EVERYTHING, Guarded, questions, wrong_answers
 from tests.manifests.schema import understood
 
@@ -47,7 +47,7 @@ def test_a_login_may_do_what_it_needs_and_nothing_else(profile: Profile, extras:
     assert wrong_answers(kube, asked) == []
 
 
-def asked_in(requests: list[Request]) -> Iterator[AccessQuestion]:
+def asked_in(requests: list[KubeRequest]) -> Iterator[AccessQuery]:
     """Yield the access reviews for `requests`, except dry runs, which need a run's permissions."""
     for request in requests:
         question = question_of(request)
@@ -57,11 +57,11 @@ def asked_in(requests: list[Request]) -> Iterator[AccessQuestion]:
 
 def test_every_request_of_a_run_is_granted() -> None:
     api = Guarded(printed(Profile.RUN), "stressor-run")
-    for question in asked_in(requests_of_every_verb()):
+    for question in asked_in(collect_all_requests()):
         assert api._may(question), question
 
 
-def preflight_requests() -> list[Request]:
+def preflight_requests() -> list[KubeRequest]:
     """Return the requests of all checks on a cluster with every optional feature."""
     api = MemoryApi()
     api.add_node("w1")
@@ -70,8 +70,8 @@ def preflight_requests() -> list[Request]:
     api.groups.add(OPENSHIFT_QUOTAS)
     suite = Suite("s", 0.0, (Phase("warm", "cpu", ("w1",), 10.0, 60.0),))
     plan = make_plan(suite, SITE, run="planned", image=None, election_timeout_s=1.0)
-    ClusterAsks(SITE, plan, lambda _: True).of(FakeKube(api))
-    volumes(("any",), FakeKube(api))
+    ClusterChecker(SITE, plan, lambda _: True).check_cluster(FakeKube(api))
+    locate_class_volumes(("any",), FakeKube(api))
     return api.requests
 
 

@@ -11,7 +11,7 @@ import yaml
 from click.testing import CliRunner
 
 from stressor.cli.aftercare import OVERRUN_S
-from stressor.cli.inspection import accepted
+from stressor.cli.inspection import parse_accept_options
 from stressor.cli.manifests import manifests
 from stressor.cli.nightly import nightly
 from stressor.cli.run import run
@@ -107,7 +107,7 @@ def test_a_cronjob_calls_nightly_as_it_is(cronjob: dict[str, Any], tmp_path: Pat
     assert (program, verb, found["max_duration"]) == ("stressor", "nightly", "2h")
     # Kubernetes turns $$( back into $( and expands no variable.
     assert all("$$(other)" in one for one in found["accept"])
-    told = accepted(tuple(one.replace("$$(", "$(") for one in found["accept"]))
+    told = parse_accept_options(tuple(one.replace("$$(", "$(") for one in found["accept"]))
     assert told == {"orchestrator": CRONJOB["--why-in-pod"]}
 
 

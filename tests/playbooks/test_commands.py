@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 import yaml
 
-from stressor.checks import CHECKS, clock, sshd
-from stressor.checks.audit import commands as audit_commands
+from stressor.checks import HOST_CHECKS, clock, sshd
+from stressor.checks.audit import build_audit_commands as audit_commands
 from stressor.core.ladder import SCRIPT_PATH, Action, Plan, Until
 from stressor.core.member import Distro, MemberFacts
 from stressor.engine.diagnose import Diagnoser
@@ -138,7 +138,7 @@ def _inner(script: str) -> str:
 
 def test_an_audit_has_the_scripts_of_preflights_checks() -> None:
     everything = " ".join(audit_commands().values())
-    for check in CHECKS:
+    for check in HOST_CHECKS:
         assert (f"stressor-facts {check.NAME}" in everything) is (check is not clock)
     assert f"stressor-facts {sshd.NAME}" in everything
 

@@ -7,15 +7,15 @@ from dataclasses import replace
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.checks.base import Finding, Level, unknown
+from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core import schedule
-from stressor.core.drift import ClusterFooting
+from stressor.core.drift import PlannedCluster
 from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite, Transport, Turns
 from stressor.probes import SIGNALS
 from stressor.report.lines import WIDTH
-from stressor.report.plan import Outlook, as_json, as_text
+from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
 from stressor.workloads.gates import safety_gates
-from stressor.workloads.job import job_name
+from stressor.workloads.job import build_job_name
 from tests.footings import NODE
 
 ETCD, API = "http://127.0.0.1:2381/metrics", "https://192.0.2.1:6443"
@@ -48,7 +48,7 @@ DISK = Phase(
 EMPTY_DIR = replace(DISK, name="inside", params={"size": "64MiB"})
 
 
-def planned(*phases: Phase, inventory: Inventory = INVENTORY) -> Plan:
+def build_plan(*phases: Phase, inventory: Inventory = INVENTORY) -> Plan:
     return schedule.plan(
         Suite("s", 30.0, phases),
         inventory,
@@ -59,21 +59,21 @@ def planned(*phases: Phase, inventory: Inventory = INVENTORY) -> Plan:
     )
 
 
-def outlook(*phases: Phase) -> Outlook:
-    return Outlook(planned(*phases or (CPU, DISK)), INVENTORY, "p.yaml", (), storage=True)
+def make_preview(*phases: Phase) -> PlanPreview:
+    return PlanPreview(build_plan(*phases or (CPU, DISK)), INVENTORY, "p.yaml", (), storage=True)
 
 
-MOVED = Outlook(
-    planned(CPU),
+REFUSED_PREVIEW = PlanPreview(
+    build_plan(CPU),
     INVENTORY,
     "p.yaml",
     ("the worst-case end is too late",),
     False,
-    words=("--phases", "warm", "--max-duration", "1h"),
+    args=("--phases", "warm", "--max-duration", "1h"),
     findings=(
-        unknown("cluster", "", Level.FAIL, "no answer within 5 s", "kubectl get nodes"),
-        Finding("placement", "w1", Level.WARN, "small", "a smaller load"),
-        Finding("placement", "cp1", Level.PASS, "takes it"),
+        make_unknown_finding("cluster", "", CheckLevel.FAIL, "no answer within 5 s", "kubectl get nodes"),
+        CheckFinding("placement", "w1", CheckLevel.WARN, "small", "a smaller load"),
+        CheckFinding("placement", "cp1", CheckLevel.PASS, "takes it"),
     ),
     notes=("p.yaml says otherwise by now",),
 )
@@ -81,94 +81,94 @@ MOVED = Outlook(
 
 @pytest.mark.parametrize("name", ["sound", "refused"])
 def test_text(name: str, snapshot: SnapshotAssertion) -> None:
-    shown = as_text({"sound": outlook(), "refused": MOVED}[name])
-    assert shown == snapshot
-    assert shown.isascii()
-    *lines, last = shown.splitlines()
+    output = render_plan_text({"sound": make_preview(), "refused": REFUSED_PREVIEW}[name])
+    assert output == snapshot
+    assert output.isascii()
+    *lines, last = output.splitlines()
     assert max(map(len, lines)) <= WIDTH
     assert last.startswith("NEXT      stressor ")
 
 
 @pytest.mark.parametrize("name", ["sound", "refused"])
 def test_json(name: str, snapshot: SnapshotAssertion) -> None:
-    shown = as_json({"sound": outlook(), "refused": MOVED}[name])
-    assert shown == snapshot
+    output = render_plan_json({"sound": make_preview(), "refused": REFUSED_PREVIEW}[name])
+    assert output == snapshot
     first = ["schema_version", "verdict", "exit_code", "next_command"]
-    assert list(json.loads(shown))[:4] == first
+    assert list(json.loads(output))[:4] == first
 
 
-def test_a_step_that_comes_again_takes_one_line() -> None:
-    asked = replace(CPU, steps=({},), params={"workers": 2}, turns=Turns(2, 0, {"workers": 1}))
-    shown = as_text(outlook(asked))
-    assert shown.count("  runs: stress-ng") == 3
-    again = re.findall(r"^STEP      (\d+) same as step (\d+); ends by \d+ s \(", shown, re.MULTILINE)
-    assert len(again) == 12 - 3
-    steps = planned(asked).steps
-    for one, first in again:
-        assert steps[int(one)].nodes == steps[int(first)].nodes
-        assert int(first) < int(one)
-    assert "all load (12 steps) ends" in shown
+def test_repeated_step_takes_one_line() -> None:
+    phase = replace(CPU, steps=({},), params={"workers": 2}, turns=Turns(2, 0, {"workers": 1}))
+    output = render_plan_text(make_preview(phase))
+    assert output.count("  runs: stress-ng") == 3
+    repeats = re.findall(r"^STEP      (\d+) same as step (\d+); ends by \d+ s \(", output, re.MULTILINE)
+    assert len(repeats) == 12 - 3
+    steps = build_plan(phase).steps
+    for index, first in repeats:
+        assert steps[int(index)].nodes == steps[int(first)].nodes
+        assert int(first) < int(index)
+    assert "all load (12 steps) ends" in output
 
 
-def test_a_leader_that_is_moved_is_shown_with_its_undo() -> None:
-    asked = replace(CPU, nodes=("cp1",), steps=({},), params={}, turns=Turns(1, 0, {}, move_leader=True))
+def test_leader_transfer_is_shown_with_its_undo() -> None:
+    phase = replace(CPU, nodes=("cp1",), steps=({},), params={}, turns=Turns(1, 0, {}, move_leader=True))
     first = INVENTORY.host("cp1")
     plane = replace(INVENTORY, hosts=(first, replace(first, name="cp2")))
-    one = Outlook(planned(asked, inventory=plane), plane, "p.yaml", (), storage=False)
-    shown = " ".join(as_text(one).split())
+    preview = PlanPreview(build_plan(phase, inventory=plane), plane, "p.yaml", (), storage=False)
+    output = " ".join(render_plan_text(preview).split())
     for name in ("cp1", "cp2"):
-        assert shown.count(f"etcd leadership is moved to {name} first") == 1
-    assert "LEADER etcd's leadership is moved up to 4 times, while no load is on." in shown
-    assert "etcd's leadership goes back to whoever had it before, by itself" in shown
-    assert "leadership" not in as_text(outlook(CPU))
+        assert output.count(f"etcd leadership is moved to {name} first") == 1
+    assert "LEADER etcd's leadership is moved up to 4 times, while no load is on." in output
+    assert "etcd's leadership goes back to whoever had it before, by itself" in output
+    assert "leadership" not in render_plan_text(make_preview(CPU))
 
 
 def test_every_job_is_named_as_the_run_will_name_it() -> None:
-    document = json.loads(as_json(outlook()))
-    wanted = [
-        job_name("r", step, node).replace("stressor-r-", "stressor-RUN-")
+    document = json.loads(render_plan_json(make_preview()))
+    expected = [
+        build_job_name("r", step, node).replace("stressor-r-", "stressor-RUN-")
         for step in (0, 1, 2)
         for node in ("cp1", "w1")
     ]
-    assert [name for step in document["steps"] for name in step["jobs"]] == wanted
+    assert [name for step in document["steps"] for name in step["jobs"]] == expected
     assert [text.split(":")[0] for text in document["objects"] if text.startswith("Job ")] == [
-        f"Job stressor-RUN/{name}" for name in wanted
+        f"Job stressor-RUN/{name}" for name in expected
     ]
     assert document["node_names_are_of"] == "inventory"
 
 
-def test_the_api_knows_better_how_nodes_are_called() -> None:
+def test_job_names_use_hostnames_from_the_api() -> None:
     node = replace(NODE, name="other", hostname="cp1.example", addresses=("192.0.2.1",))
-    known = replace(outlook(CPU), cluster=ClusterFooting("u", (node,)))
-    (first, second), _ = [step["jobs"] for step in json.loads(as_json(known))["steps"]]
-    assert first.endswith(job_name("r", 0, "cp1.example")[-9:])
-    assert second.endswith(job_name("r", 0, "w1")[-9:])
-    assert "assume that node names match the inventory" not in as_text(known)
-    assert "assume that node names match the inventory" in as_text(outlook(CPU))
+    with_cluster = replace(make_preview(CPU), cluster=PlannedCluster("u", (node,)))
+    (first, second), _ = [step["jobs"] for step in json.loads(render_plan_json(with_cluster))["steps"]]
+    assert first.endswith(build_job_name("r", 0, "cp1.example")[-9:])
+    assert second.endswith(build_job_name("r", 0, "w1")[-9:])
+    assert "assume that node names match the inventory" not in render_plan_text(with_cluster)
+    assert "assume that node names match the inventory" in render_plan_text(make_preview(CPU))
 
 
-def test_ceilings_of_disk_load_are_said_in_bytes_and_writes() -> None:
-    said = " ".join(as_text(outlook(DISK)).split())
-    assert "I/O: at most 400 per second, repeatedly on the same 4096 MiB" in said
-    assert "hostPath /scratch at /scratch, at most 4096 MiB in files stressor-RUN.*" in said
-    said = " ".join(as_text(outlook(EMPTY_DIR)).split())
-    assert "I/O: unlimited rate, repeatedly on the same 80 MiB" in said
-    assert "emptyDir stressor-RUN of 80 MiB at /stressor stop:" in said
+def test_disk_load_limits_are_shown_as_size_and_rate() -> None:
+    output = " ".join(render_plan_text(make_preview(DISK)).split())
+    assert "I/O: at most 400 per second, repeatedly on the same 4096 MiB" in output
+    assert "hostPath /scratch at /scratch, at most 4096 MiB in files stressor-RUN.*" in output
+    output = " ".join(render_plan_text(make_preview(EMPTY_DIR)).split())
+    assert "I/O: unlimited rate, repeatedly on the same 80 MiB" in output
+    assert "emptyDir stressor-RUN of 80 MiB at /stressor stop:" in output
 
 
-def test_what_cleanup_would_leave_is_said_with_the_line_that_changes_it() -> None:
-    said = " ".join(as_text(outlook(DISK)).split())
-    assert "files in /scratch on w1; to have cleanup remove them, set scratch_dir: /scratch" in said
-    assert "/scratch on cp1" not in said
-    assert "a kill leaves" not in as_text(outlook(EMPTY_DIR))
+def test_files_that_cleanup_misses_are_shown_with_the_fix() -> None:
+    output = " ".join(render_plan_text(make_preview(DISK)).split())
+    assert "files in /scratch on w1; to have cleanup remove them, set scratch_dir: /scratch" in output
+    assert "/scratch on cp1" not in output
+    assert "a kill leaves" not in render_plan_text(make_preview(EMPTY_DIR))
 
 
-def test_each_guarded_host_has_a_line_with_its_ways_in() -> None:
-    said = as_text(outlook(CPU))
-    assert "  w1 (root@192.0.2.2:22, openssh): worker, runs load\n" in said
-    assert "  mgmt (root@192.0.2.9:22, paramiko): bystander\n" in said
-    assert "  w2 (" not in said
-    guards = json.loads(as_json(outlook(CPU)))["guards"]
+def test_each_guarded_host_is_listed_with_its_routes() -> None:
+    output = render_plan_text(make_preview(CPU))
+    assert "  w1 (root@192.0.2.2:22, openssh): worker, runs load\n" in output
+    assert "  mgmt (root@192.0.2.9:22, paramiko): bystander\n" in output
+    assert "  w2 (" not in output
+    guards = json.loads(render_plan_json(make_preview(CPU)))["guards"]
     assert [(g["name"], g["load"]) for g in guards] == [
         ("cp1", True),
         ("w1", True),
@@ -176,8 +176,8 @@ def test_each_guarded_host_has_a_line_with_its_ways_in() -> None:
     ]
 
 
-def test_each_steps_end_comes_before_the_end_of_all() -> None:
-    document = json.loads(as_json(outlook()))
+def test_steps_end_in_order_before_the_plan_deadline() -> None:
+    document = json.loads(render_plan_json(make_preview()))
     ends_s = [step["gone_by_s"] for step in document["steps"]]
     assert ends_s == sorted(ends_s)
     assert ends_s == [
@@ -186,38 +186,38 @@ def test_each_steps_end_comes_before_the_end_of_all() -> None:
         60 + 30 + 2 * (60 + 900 + 30) + 60 + 120,
     ]
     assert ends_s[-1] < document["plan"]["deadline_s"]
-    assert "1050 s (17m30s) after the run starts" in as_text(outlook())
+    assert "1050 s (17m30s) after the run starts" in render_plan_text(make_preview())
 
 
-def test_i4_an_api_that_did_not_answer_is_no_sound_plan() -> None:
-    silent = replace(MOVED, flaws=(), notes=())
+def test_i4_unreachable_api_refuses_the_plan() -> None:
+    silent = replace(REFUSED_PREVIEW, errors=(), notes=())
     assert silent.exit_code == 3
     assert silent.next_command == "stressor plan p.yaml --phases warm --max-duration 1h"
-    said = as_text(silent)
-    assert "REFUSED   the plan failed its checks" in said
-    assert "PLANNED" not in said
+    output = render_plan_text(silent)
+    assert "REFUSED   the plan failed its checks" in output
+    assert "PLANNED" not in output
 
 
-def test_who_brings_the_quorum_back_is_said() -> None:
-    assert "RECOVER   off: " in as_text(outlook(CPU))
-    shown = replace(outlook(CPU), plan=replace(planned(CPU), recover_s=600.0))
-    assert "RECOVER   auto: " in as_text(shown)
-    assert json.loads(as_json(shown))["plan"]["recover_s"] == 600.0
+def test_recovery_policy_is_shown() -> None:
+    assert "RECOVER   off: " in render_plan_text(make_preview(CPU))
+    preview = replace(make_preview(CPU), plan=replace(build_plan(CPU), recover_s=600.0))
+    assert "RECOVER   auto: " in render_plan_text(preview)
+    assert json.loads(render_plan_json(preview))["plan"]["recover_s"] == 600.0
 
 
 def test_warnings_alone_do_not_refuse() -> None:
-    warned = replace(MOVED, flaws=(), findings=MOVED.findings[1:])
+    warned = replace(REFUSED_PREVIEW, errors=(), findings=REFUSED_PREVIEW.findings[1:])
     assert warned.exit_code == 0
-    assert "PLANNED   nothing was started; the API was read, no host was contacted" in as_text(warned)
+    assert "PLANNED   nothing was started; the API was read, no host was contacted" in render_plan_text(warned)
     assert warned.next_command == "stressor run p.yaml --phases warm --max-duration 1h"
 
 
-def test_a_written_plan_is_what_is_run_next() -> None:
-    written = replace(outlook(), written_to="a plan.json", words=("--phases", "warm"))
+def test_next_command_runs_the_saved_plan() -> None:
+    written = replace(make_preview(), written_to="a plan.json", args=("--phases", "warm"))
     assert written.next_command == "stressor run 'a plan.json'"
-    assert "WRITTEN   a plan.json" in as_text(written)
+    assert "WRITTEN   a plan.json" in render_plan_text(written)
 
 
-def test_what_a_file_or_the_api_said_moves_no_cursor() -> None:
-    odd = replace(MOVED, notes=("\x1b[2J",), flaws=("\x1b[1m",))
-    assert "\x1b" not in as_text(odd)
+def test_terminal_escapes_are_stripped() -> None:
+    odd = replace(REFUSED_PREVIEW, notes=("\x1b[2J",), errors=("\x1b[1m",))
+    assert "\x1b" not in render_plan_text(odd)

@@ -23,7 +23,7 @@ import pytest
 from bench.abort.hosts import Bed, up
 from bench.abort.processes import cpu_s, down, on_its_own_machine
 from bench.abort.trees import planted, population
-from stressor.checks.journal_room import journal_bytes
+from stressor.checks.journal_room import estimate_journal_bytes
 from stressor.cli.planning import make_plan
 from stressor.engine.lifeline_update import publish
 from stressor.journal import Journal, read
@@ -86,7 +86,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
         assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[-2000:]
         assert not any(population(host.tree) for host in bed.hosts)
     path = journal_path(state, plan.run)
-    sizes = {"journal_bytes": path.stat().st_size, "foretold_bytes": journal_bytes(plan)}
+    sizes = {"journal_bytes": path.stat().st_size, "foretold_bytes": estimate_journal_bytes(plan)}
     seen = {
         "hosts": count,
         "exit_code": run.returncode,

@@ -116,7 +116,7 @@ def _join(api: Plane, kube: Kube, names: list[str]) -> None:
 
     def all_ready() -> bool | None:
         time.sleep(2.0)
-        return all(one.ready and not one.taints for one in kube.nodes(deadline_s=60.0)) or None
+        return all(one.ready and not one.taints for one in kube.list_nodes(deadline_s=60.0)) or None
 
     wait_for(all_ready, 300.0, lambda: str(api.folder))
 

@@ -23,13 +23,13 @@ STEP = one_step(3, kind="api")
     ],
 )
 def test_each_mistake_names_its_parameter(params: dict[str, ParamValue], text: str) -> None:
-    (found,) = api.mistakes(params)
+    (found,) = api.validate_params(params)
     assert found.startswith(text)
 
 
 def test_the_defaults_are_sound() -> None:
-    assert api.mistakes(api.DEFAULTS) == ()
-    assert api.mistakes({"lists": "0%", "watches": "0%"}) == ()
+    assert api.validate_params(api.DEFAULTS) == ()
+    assert api.validate_params({"lists": "0%", "watches": "0%"}) == ()
     assert api.shares({}) == "60% list, 10% watch, 30% create or delete"
 
 

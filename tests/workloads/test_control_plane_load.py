@@ -44,11 +44,11 @@ def parsed(text: str, exit_code: int | None) -> LoadResult:
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert control_plane.mistakes(params) == (text,)
+    assert control_plane.validate_params(params) == (text,)
 
 
 def test_good_parameters_have_no_mistakes() -> None:
-    assert control_plane.mistakes(control_plane.DEFAULTS) == ()
+    assert control_plane.validate_params(control_plane.DEFAULTS) == ()
     assert control_plane.argv({"load": "xl"}, 60.0) == ("etcdctl", "check", "perf", "--load=xl")
     assert control_plane.needs({}).on_host
 

@@ -30,13 +30,13 @@ def recorded(name: str) -> str:
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert cpu.mistakes(params) == (text,)
+    assert cpu.validate_params(params) == (text,)
 
 
 def test_good_parameters_have_no_mistakes() -> None:
-    assert cpu.mistakes({}) == ()
-    assert cpu.mistakes({"workers": 1024, "load": "100%"}) == ()
-    assert cpu.mistakes(cpu.DEFAULTS) == ()
+    assert cpu.validate_params({}) == ()
+    assert cpu.validate_params({"workers": 1024, "load": "100%"}) == ()
+    assert cpu.validate_params(cpu.DEFAULTS) == ()
 
 
 def test_a_total_is_shared_equally_or_not_at_all() -> None:
@@ -46,7 +46,7 @@ def test_a_total_is_shared_equally_or_not_at_all() -> None:
 
 
 def test_every_mistake_is_told_at_once() -> None:
-    assert len(cpu.mistakes({"workers": 0, "load": 1, "x": 1})) == 3
+    assert len(cpu.validate_params({"workers": 0, "load": 1, "x": 1})) == 3
 
 
 def test_the_command_line() -> None:

@@ -19,12 +19,12 @@ from stressor.workloads import density
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert density.mistakes(params) == (text,)
+    assert density.validate_params(params) == (text,)
 
 
 def test_good_parameters_have_no_mistakes() -> None:
-    assert density.mistakes(density.DEFAULTS) == ()
-    assert density.mistakes({"cpu_request": 0.25, "startup_limit_s": 30}) == ()
+    assert density.validate_params(density.DEFAULTS) == ()
+    assert density.validate_params({"cpu_request": 0.25, "startup_limit_s": 30}) == ()
 
 
 def test_pods_request_what_is_asked_and_are_let_start() -> None:

@@ -63,19 +63,19 @@ def recorded(name: str) -> str:
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert disk.mistakes(params) == (text,)
+    assert disk.validate_params(params) == (text,)
 
 
 @pytest.mark.parametrize("path", ["/", "/a/../etc", "/a/", "//a", "/a/./b"])
 def test_a_host_path_is_plain(path: str) -> None:
-    (text,) = disk.mistakes({"host_path": path})
+    (text,) = disk.validate_params({"host_path": path})
     assert text.startswith("`host_path` must be a plain path")
 
 
 def test_good_parameters_have_no_mistakes() -> None:
-    assert disk.mistakes({}) == ()
-    assert disk.mistakes(disk.DEFAULTS) == ()
-    assert disk.mistakes({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
+    assert disk.validate_params({}) == ()
+    assert disk.validate_params(disk.DEFAULTS) == ()
+    assert disk.validate_params({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
 
 
 def test_the_command_line_is_bounded_in_time_and_size() -> None:
@@ -145,7 +145,7 @@ def test_the_volume_holds_the_files_of_all_jobs() -> None:
 
 def test_a_storage_class_gives_a_volume_with_room_for_the_files() -> None:
     params: dict[str, ParamValue] = {"storage_class": "fast.ssd", "size": "4GiB", "jobs": 2}
-    assert disk.mistakes(params) == ()
+    assert disk.validate_params(params) == ()
     assert "--directory=/scratch" in disk.argv(params, 1.0)
     needs = disk.needs(params)
     assert (needs.storage_class, needs.host_path) == ("fast.ssd", None)

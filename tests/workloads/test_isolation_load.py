@@ -39,9 +39,9 @@ def test_a_pulse_is_no_more_than_the_probe() -> None:
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert isolation.mistakes(params) == (text,)
+    assert isolation.validate_params(params) == (text,)
 
 
 def test_good_parameters_have_no_mistakes() -> None:
-    assert isolation.mistakes({}) == ()
-    assert isolation.mistakes({"arm": "sham", "storage_class": "fast"}) == ()
+    assert isolation.validate_params({}) == ()
+    assert isolation.validate_params({"arm": "sham", "storage_class": "fast"}) == ()

@@ -11,13 +11,13 @@ from stressor.model import Step
 from stressor.workloads import WORKLOADS, workload
 from stressor.workloads.job import (
     Manifest,
-    ephemeral_limit_bytes,
-    job_manifest,
-    job_name,
-    lease_manifest,
-    namespace_manifests,
+    build_job_manifest,
+    build_job_name,
+    build_lease_manifest,
+    build_namespace_manifests,
+    get_ephemeral_limit_bytes,
 )
-from stressor.workloads.needs import Needs
+from stressor.workloads.needs import LoadRequirements
 
 IN_PODS = [one.KIND for one in WORKLOADS if not one.needs(one.DEFAULTS).on_host]
 STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())
@@ -35,9 +35,9 @@ def built(**changes: Any) -> Any:
         "start_by_unix_s": 1000,
         "end_by_unix_s": 1060,
         "deadline_s": 59.2,
-        "needs": Needs(),
+        "needs": LoadRequirements(),
     }
-    return job_manifest(**(arguments | changes))
+    return build_job_manifest(**(arguments | changes))
 
 
 def pod(manifest: Any) -> Any:
@@ -70,7 +70,7 @@ def test_both_marks_are_there() -> None:
 
 
 def test_i2_of_several_pods_each_starts_once_and_one_that_fails_ends_all() -> None:
-    job = built(needs=Needs(pods=8))
+    job = built(needs=LoadRequirements(pods=8))
     spec = job["spec"]
     assert (spec["completions"], spec["parallelism"], spec["completionMode"]) == (8, 8, "Indexed")
     assert spec["backoffLimit"] == 0
@@ -112,7 +112,7 @@ def test_the_pod_is_restricted() -> None:
 
 
 def test_requests_and_limits_are_set() -> None:
-    needs = Needs(cpu_limit_cores=2.5, memory_limit_bytes=1000)
+    needs = LoadRequirements(cpu_limit_cores=2.5, memory_limit_bytes=1000)
     resources = container(built(needs=needs))["resources"]
     assert resources["limits"]["cpu"] == "2500m"
     assert resources["limits"]["memory"] == "1000"
@@ -120,14 +120,14 @@ def test_requests_and_limits_are_set() -> None:
 
 
 def test_what_may_stay_on_the_node_is_bounded_by_more_than_the_volume() -> None:
-    needs = Needs(scratch_bytes=1 << 30)
-    bound = ephemeral_limit_bytes(needs)
+    needs = LoadRequirements(scratch_bytes=1 << 30)
+    bound = get_ephemeral_limit_bytes(needs)
     assert container(built(needs=needs))["resources"]["limits"]["ephemeral-storage"] == str(bound)
     assert needs.scratch_bytes < bound < 2 * needs.scratch_bytes
 
 
 def test_a_host_path_must_exist() -> None:
-    job = built(needs=Needs(host_path="/var/scratch"))
+    job = built(needs=LoadRequirements(host_path="/var/scratch"))
     assert pod(job)["volumes"][1] == {
         "name": "scratch",
         "hostPath": {"path": "/var/scratch", "type": "Directory"},
@@ -136,7 +136,7 @@ def test_a_host_path_must_exist() -> None:
 
 
 def test_a_storage_class_gives_each_pod_a_volume_that_goes_with_it() -> None:
-    job = built(needs=Needs(storage_class="fast", claim_bytes=3 << 30))
+    job = built(needs=LoadRequirements(storage_class="fast", claim_bytes=3 << 30))
     assert pod(job)["volumes"][1] == {
         "name": "scratch",
         "ephemeral": {
@@ -157,7 +157,7 @@ def test_a_storage_class_gives_each_pod_a_volume_that_goes_with_it() -> None:
 
 def test_scratch_has_one_place() -> None:
     with pytest.raises(ValueError, match="not both"):
-        built(needs=Needs(host_path="/var/scratch", storage_class="fast"))
+        built(needs=LoadRequirements(host_path="/var/scratch", storage_class="fast"))
 
 
 @pytest.mark.parametrize(
@@ -181,10 +181,10 @@ def test_complaint_46_load_without_a_bound_or_a_name_is_refused(changes: dict[st
 
 @given(st.text(min_size=1, max_size=253), st.integers(0, 9999))
 def test_names_are_short_and_distinct_for_any_node(node: str, step: int) -> None:
-    name = job_name("r" * 40, step, node)
+    name = build_job_name("r" * 40, step, node)
     assert len(name) <= 63
-    assert name != job_name("r" * 40, step, node + "x")
-    assert name != job_name("r" * 40, step + 1, node)
+    assert name != build_job_name("r" * 40, step, node + "x")
+    assert name != build_job_name("r" * 40, step + 1, node)
 
 
 def kinds(manifests: tuple[Manifest, ...]) -> Any:
@@ -192,7 +192,7 @@ def kinds(manifests: tuple[Manifest, ...]) -> Any:
 
 
 def test_the_namespace_is_restricted_and_allows_jobs_only() -> None:
-    made = kinds(namespace_manifests(run="r1", namespace="n", jobs=4, host_path=False))
+    made = kinds(build_namespace_manifests(run="r1", namespace="n", jobs=4, host_path=False))
     assert made["Namespace"]["metadata"]["labels"] == {
         "app.kubernetes.io/name": "stressor",
         "stressor.dev/run": "r1",
@@ -206,27 +206,27 @@ def test_the_namespace_is_restricted_and_allows_jobs_only() -> None:
 
 
 def test_the_namespace_has_room_for_every_pod_of_its_jobs() -> None:
-    made = kinds(namespace_manifests(run="r1", namespace="n", jobs=3, host_path=False, pods=24))
+    made = kinds(build_namespace_manifests(run="r1", namespace="n", jobs=3, host_path=False, pods=24))
     hard = made["ResourceQuota"]["spec"]["hard"]
     assert (hard["count/jobs.batch"], hard["pods"]) == ("3", "24")
 
 
 def test_only_a_host_path_lifts_the_security_level() -> None:
-    made = kinds(namespace_manifests(run="r1", namespace="n", jobs=1, host_path=True))
+    made = kinds(build_namespace_manifests(run="r1", namespace="n", jobs=1, host_path=True))
     labels = made["Namespace"]["metadata"]["labels"]
     assert labels["pod-security.kubernetes.io/enforce"] == "privileged"
 
 
 def test_the_nodes_network_lifts_it_too_and_is_for_that_pod_alone() -> None:
     arguments: Any = {"run": "r1", "namespace": "n", "jobs": 1, "host_path": False}
-    labels = kinds(namespace_manifests(**arguments, host_network=True))["Namespace"]["metadata"]
+    labels = kinds(build_namespace_manifests(**arguments, host_network=True))["Namespace"]["metadata"]
     assert labels["labels"]["pod-security.kubernetes.io/enforce"] == "privileged"
-    assert pod(built(needs=Needs(host_network=True)))["hostNetwork"] is True
+    assert pod(built(needs=LoadRequirements(host_network=True)))["hostNetwork"] is True
     assert "hostNetwork" not in pod(built())
 
 
 def test_the_lease_says_who_and_how_to_abort() -> None:
-    lease: Any = lease_manifest(
+    lease: Any = build_lease_manifest(
         namespace="kube-system",
         holder="ann@desk",
         run="r1",
@@ -271,7 +271,7 @@ def test_complaint_14_whoever_deletes_a_pod_gets_no_other(kind: str) -> None:
 def test_complaint_18_a_phase_chooses_no_stressor_and_no_option(kind: str) -> None:
     one = workload(kind)
     for name in ("io-uring", "io_uring", "ioengine", "stressor", "options", "args"):
-        (told,) = one.mistakes({name: "4"})
+        (told,) = one.validate_params({name: "4"})
         assert told.startswith(f"unknown parameter `{name}`")
     assert not any("uring" in word for word in one.argv(one.DEFAULTS, 10.0))
 

@@ -34,12 +34,12 @@ def recorded(name: str) -> str:
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert memory.mistakes(params) == (text,)
+    assert memory.validate_params(params) == (text,)
 
 
 @pytest.mark.parametrize("share", ["40%", "40 %", "100% "])
 def test_a_share_is_refused_with_the_reason(share: str) -> None:
-    (told,) = memory.mistakes({"bytes": share})
+    (told,) = memory.validate_params({"bytes": share})
     assert told.startswith("`bytes` must be absolute, like 4GiB")
     assert "each node's free memory" in told
 

@@ -32,13 +32,13 @@ def recorded(name: str) -> str:
     ],
 )
 def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
-    assert network.mistakes(params) == (text,)
+    assert network.validate_params(params) == (text,)
 
 
 def test_good_parameters_have_no_mistakes() -> None:
-    assert network.mistakes({}) == ()
-    assert network.mistakes(network.DEFAULTS) == ()
-    assert network.mistakes({"protocol": "udp", "datagram": "100B", "rate_pps": 5}) == ()
+    assert network.validate_params({}) == ()
+    assert network.validate_params(network.DEFAULTS) == ()
+    assert network.validate_params({"protocol": "udp", "datagram": "100B", "rate_pps": 5}) == ()
 
 
 def test_the_sender_is_bounded_and_its_beginning_does_not_count() -> None:

@@ -38,7 +38,7 @@ def test_its_pod_may_use_what_both_loads_may() -> None:
 
 
 def test_mistakes_of_both_are_told_at_once() -> None:
-    told = soak.mistakes({"workers": 0, "bytes": "40%", "rate_iops": 10})
+    told = soak.validate_params({"workers": 0, "bytes": "40%", "rate_iops": 10})
     assert len(told) == 3
     assert "unknown parameter `rate_iops`" in told[2]
 
@@ -79,9 +79,9 @@ def test_its_writes_keep_to_a_pace_whoever_gives_none() -> None:
 
 def test_mistakes_of_its_disk_part() -> None:
     both: dict[str, ParamValue] = {"host_path": "/a", "storage_class": "b"}
-    assert soak_disk.mistakes(both) == ("`storage_class` and `host_path` are mutually exclusive",)
-    assert soak_disk.mistakes({"size": "1B"}) == ("`size` must be 1MiB to 64GiB: '1B'",)
-    assert len(soak_disk.mistakes({"profile": "write"})) == 1
+    assert soak_disk.validate_params(both) == ("`storage_class` and `host_path` are mutually exclusive",)
+    assert soak_disk.validate_params({"size": "1B"}) == ("`size` must be 1MiB to 64GiB: '1B'",)
+    assert len(soak_disk.validate_params({"profile": "write"})) == 1
 
 
 def test_both_tools_have_their_own_command_line() -> None:

@@ -96,7 +96,7 @@ class RealSite:
     def cluster(self) -> Cluster:
         nodes: tuple[Node, ...] | str
         try:
-            nodes = tuple(map(_node, self.kube.nodes(deadline_s=LOOK_S)))
+            nodes = tuple(map(_node, self.kube.list_nodes(deadline_s=LOOK_S)))
         except KubeError as error:
             nodes = str(error)
         etcd, _ = self.diagnose(etcd_hosts(self.hosts))

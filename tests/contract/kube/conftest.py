@@ -12,12 +12,12 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import login_of
+from stressor.config.login import build_login
 from stressor.errors import KubeError
 from stressor.kube.base import Kube
-from stressor.kube.client import connect
-from stressor.kube.login import Login
-from stressor.kube.transport import Request
+from stressor.kube.client import connect_cluster
+from stressor.kube.login import KubeLogin
+from stressor.kube.transport import KubeRequest
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.lab.bed import Bed
 
@@ -45,7 +45,7 @@ def serve(api: MemoryApi) -> ThreadingHTTPServer:
             body = json.loads(raw) if raw else None
             query = dict(parse_qsl(url.query))
             kind = self.headers.get("Content-Type", "")
-            request = Request(self.command, url.path, query, body, kind)
+            request = KubeRequest(self.command, url.path, query, body, kind)
             try:
                 response = api.send(request, deadline_s=1.0)
             except KubeError:
@@ -70,9 +70,9 @@ def serve(api: MemoryApi) -> ThreadingHTTPServer:
     return server
 
 
-def login(server: str, *, token: str = "sesame") -> Login:
+def login(server: str, *, token: str = "sesame") -> KubeLogin:
     """Build a login for `server`."""
-    return Login(
+    return KubeLogin(
         {
             "current-context": "c",
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
@@ -116,14 +116,14 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield Cluster(FakeKube(api), FakeKube(api), run, "w-1")
         return
     if request.param == "http":
-        way = login(request.getfixturevalue("http_url"))
-        yield Cluster(connect(way), connect(way), run, "w-1")
+        kube_login = login(request.getfixturevalue("http_url"))
+        yield Cluster(connect_cluster(kube_login), connect_cluster(kube_login), run, "w-1")
         return
     lab: Bed = request.getfixturevalue("lab")
-    way = login_of(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
-    kube = connect(way)
-    node = next(n.hostname for n in kube.nodes(deadline_s=10.0) if not n.taints)
-    yield Cluster(kube, connect(way), run, node)
+    kube_login = build_login(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
+    kube = connect_cluster(kube_login)
+    node = next(n.hostname for n in kube.list_nodes(deadline_s=10.0) if not n.taints)
+    yield Cluster(kube, connect_cluster(kube_login), run, node)
     kube.delete_run(run, deadline_s=40.0)
     # A test that failed half way may have left its lock behind.
     lease = kube.read_lease(deadline_s=10.0)

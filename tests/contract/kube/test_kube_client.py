@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube.client import connect
-from stressor.kube.login import Login
+from stressor.kube.client import connect_cluster
+from stressor.kube.login import KubeLogin
 
 from .conftest import login
 
 
-def peer(answer: Callable[[socket.socket], None]) -> Iterator[tuple[str, list[int]]]:
+def serve_connections(handler: Callable[[socket.socket], None]) -> Iterator[tuple[str, list[int]]]:
     """Serve each loopback connection with `handler`. Yield the URL and a list with one item per connection."""
     listener = socket.create_server(("127.0.0.1", 0))
     seen: list[int] = []
@@ -32,7 +32,7 @@ def peer(answer: Callable[[socket.socket], None]) -> Iterator[tuple[str, list[in
             except OSError:
                 return
             seen.append(1)
-            threading.Thread(target=answer, args=(connection,), daemon=True).start()
+            threading.Thread(target=handler, args=(connection,), daemon=True).start()
 
     threading.Thread(target=accept, daemon=True).start()
     yield f"http://127.0.0.1:{listener.getsockname()[1]}", seen
@@ -67,27 +67,27 @@ def keep_silent(connection: socket.socket) -> None:
 def trickle(connection: socket.socket) -> None:
     """Send a header byte by byte, faster than any read time-out."""
     with connection, contextlib.suppress(OSError):
-        go_on(lambda: connection.sendall(b"H"))
+        repeat_send(lambda: connection.sendall(b"H"))
 
 
-def go_on(say: Callable[[], None]) -> None:
+def repeat_send(send: Callable[[], None]) -> None:
     """Call `send` repeatedly."""
     end_s = time.monotonic() + LONG_S
     while time.monotonic() < end_s:
-        say()
+        send()
         time.sleep(0.03)
 
 
 @pytest.fixture
 def silent() -> Iterator[tuple[str, list[int]]]:
     """A server that accepts and never answers."""
-    yield from peer(keep_silent)
+    yield from serve_connections(keep_silent)
 
 
 @pytest.fixture
 def trickling() -> Iterator[tuple[str, list[int]]]:
     """A server whose response never ends."""
-    yield from peer(trickle)
+    yield from serve_connections(trickle)
 
 
 @pytest.mark.slow
@@ -96,45 +96,45 @@ def test_complaint_39_a_silent_server_costs_the_deadline_once(
     silent: tuple[str, list[int]],
 ) -> None:
     url, seen = silent
-    kube = connect(login(url))
+    kube = connect_cluster(login(url))
     started_s = time.monotonic()
     with pytest.raises(KubeError, match=r"GET /api/v1/namespaces/kube-system: .*0\.2 s"):
-        kube.cluster_uid(deadline_s=0.2)
+        kube.get_cluster_uid(deadline_s=0.2)
     assert 0.15 < time.monotonic() - started_s < SOON_S
     time.sleep(0.3)
     assert len(seen) == 1, "a retry would have waited for the deadline again"
 
 
 def test_a_trickling_server_is_cut_off_by_the_wall_clock(trickling: tuple[str, list[int]]) -> None:
-    kube = connect(login(trickling[0]))
+    kube = connect_cluster(login(trickling[0]))
     started_s = time.monotonic()
     with pytest.raises(KubeError, match=r"no response within|0\.2 s"):
-        kube.cluster_uid(deadline_s=0.2)
+        kube.get_cluster_uid(deadline_s=0.2)
     assert time.monotonic() - started_s < SOON_S
 
 
 def test_a_closed_port_is_an_error_at_once() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
-    kube = connect(login(f"http://127.0.0.1:{port}"))
+    kube = connect_cluster(login(f"http://127.0.0.1:{port}"))
     with pytest.raises(KubeError, match="refused") as error:
-        kube.nodes(deadline_s=5.0)
+        kube.list_nodes(deadline_s=5.0)
     assert error.value.__cause__ is not None
 
 
 def test_the_token_of_the_kubeconfig_is_sent() -> None:
-    heard: list[bytes] = []
+    requests: list[bytes] = []
 
     def listen(connection: socket.socket) -> None:
         with connection:
-            heard.append(read_request(connection))
+            requests.append(read_request(connection))
             connection.sendall(b"HTTP/1.1 401 No\r\nContent-Length: 2\r\n\r\nno")
 
-    for url, _ in peer(listen):
-        kube = connect(login(url, token="open"))
+    for url, _ in serve_connections(listen):
+        kube = connect_cluster(login(url, token="open"))
         with pytest.raises(KubeError, match="401 no"):
-            kube.nodes(deadline_s=ANSWER_S)
-    assert b"\r\nauthorization: bearer open\r\n" in heard[0].lower()
+            kube.list_nodes(deadline_s=ANSWER_S)
+    assert b"\r\nauthorization: bearer open\r\n" in requests[0].lower()
 
 
 def test_a_redirect_is_not_followed() -> None:
@@ -144,31 +144,31 @@ def test_a_redirect_is_not_followed() -> None:
             away = b"Location: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n"
             connection.sendall(b"HTTP/1.1 302 Found\r\n" + away)
 
-    for url, _ in peer(send_away):
+    for url, _ in serve_connections(send_away):
         with pytest.raises(KubeError, match="302"):
-            connect(login(url)).nodes(deadline_s=ANSWER_S)
+            connect_cluster(login(url)).list_nodes(deadline_s=ANSWER_S)
 
 
 @pytest.mark.parametrize("document", [{}, {"clusters": []}, {"current-context": "c", "contexts": [], "clusters": []}])
-def test_a_login_that_is_none_is_named(document: dict[str, object]) -> None:
+def test_unusable_login_is_named_in_the_error(document: dict[str, object]) -> None:
     with pytest.raises(KubeError, match="context c of k cannot be used"):
-        connect(Login(document, "context c of k"))
+        connect_cluster(KubeLogin(document, "context c of k"))
 
 
 def test_impersonation_goes_with_each_request_group_by_group() -> None:
-    heard: list[bytes] = []
+    requests: list[bytes] = []
 
     def listen(connection: socket.socket) -> None:
         with connection:
-            heard.append(read_request(connection))
+            requests.append(read_request(connection))
             connection.sendall(b"HTTP/1.1 401 No\r\nContent-Length: 2\r\n\r\nno")
 
-    asked = (("Impersonate-User", "ann"), ("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
-    for url, _ in peer(listen):
+    headers = (("Impersonate-User", "ann"), ("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
+    for url, _ in serve_connections(listen):
         with pytest.raises(KubeError, match="401 no"):
-            connect(replace(login(url), headers=asked)).nodes(deadline_s=ANSWER_S)
-    lines = heard[0].split(b"\r\n")
-    assert b"\r\nUser-Agent: stressor/" in heard[0]
+            connect_cluster(replace(login(url), headers=headers)).list_nodes(deadline_s=ANSWER_S)
+    lines = requests[0].split(b"\r\n")
+    assert b"\r\nUser-Agent: stressor/" in requests[0]
     assert [line for line in lines if line.startswith(b"Impersonate-")] == [
         b"Impersonate-User: ann",
         b"Impersonate-Group: a",
@@ -177,11 +177,11 @@ def test_impersonation_goes_with_each_request_group_by_group() -> None:
 
 
 @pytest.mark.slow
-def test_threads_that_connect_at_once_share_one_whole_file_of_the_authority(tmp_path: Path) -> None:
+def test_concurrent_connects_get_a_complete_ca_file(tmp_path: Path) -> None:
     """Regression: the second thread got the CA file before it was written. Runs in a subprocess with slow writes."""
     env = {**os.environ, "TMPDIR": str(tmp_path)}
-    said = subprocess.check_output((sys.executable, "-c", _AT_ONCE), env=env, text=True, timeout=60)
-    assert said.split() == ["authority"] * 2
+    output = subprocess.check_output((sys.executable, "-c", _AT_ONCE), env=env, text=True, timeout=60)
+    assert output.split() == ["authority"] * 2
     assert not list(tmp_path.iterdir())
 
 

@@ -10,8 +10,8 @@ import pytest
 from stressor.errors import LockHeld
 from stressor.kube.base import Kube, KubeRefused, Lease
 from stressor.model import Step
-from stressor.workloads.job import job_manifest, job_name, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 
 from .conftest import Cluster
 
@@ -19,15 +19,15 @@ BUDGET_S = 20.0
 T = TypeVar("T")
 
 
-def namespace_of(cluster: Cluster) -> str:
+def get_namespace(cluster: Cluster) -> str:
     return f"stressor-{cluster.run}"
 
 
-def job_of(cluster: Cluster, index: int = 0) -> dict[str, object]:
+def make_job(cluster: Cluster, index: int = 0) -> dict[str, object]:
     now_s = int(time.time())
-    return job_manifest(
+    return build_job_manifest(
         run=cluster.run,
-        namespace=namespace_of(cluster),
+        namespace=get_namespace(cluster),
         image="stressor.invalid/nothing:0",
         step=Step(index, "p", "cpu", (cluster.node,), {}, 0.0, 5.0, 0.0, 30.0, ()),
         node=cluster.node,
@@ -35,27 +35,27 @@ def job_of(cluster: Cluster, index: int = 0) -> dict[str, object]:
         start_by_unix_s=now_s + 20,
         end_by_unix_s=now_s + 30,
         deadline_s=30.0,
-        needs=Needs(),
+        needs=LoadRequirements(),
     )
 
 
-def prepare(cluster: Cluster) -> None:
-    manifests = namespace_manifests(run=cluster.run, namespace=namespace_of(cluster), jobs=5, host_path=False)
+def create_namespace(cluster: Cluster) -> None:
+    manifests = build_namespace_manifests(run=cluster.run, namespace=get_namespace(cluster), jobs=5, host_path=False)
     cluster.kube.apply_namespace(manifests, deadline_s=BUDGET_S)
 
 
-def eventually(ask: Callable[[], T], good: Callable[[T], bool]) -> T:
+def poll_until(fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
     end_s = time.monotonic() + BUDGET_S
     while True:
-        answer = ask()
-        if good(answer) or time.monotonic() > end_s:
-            return answer
+        result = fetch()
+        if is_done(result) or time.monotonic() > end_s:
+            return result
         time.sleep(0.1)
 
 
-def take(kube: Kube, who: str, run: str, expires_s: int = 30) -> Lease:
+def acquire_lock(kube: Kube, holder: str, run: str, expires_s: int = 30) -> Lease:
     return kube.acquire_lease(
-        holder=who,
+        holder=holder,
         run=run,
         abort_command=f"stressor abort --run {run}",
         expires_s=expires_s,
@@ -64,13 +64,13 @@ def take(kube: Kube, who: str, run: str, expires_s: int = 30) -> Lease:
 
 
 def test_a_cluster_has_one_uid(cluster: Cluster) -> None:
-    uid = cluster.kube.cluster_uid(deadline_s=BUDGET_S)
+    uid = cluster.kube.get_cluster_uid(deadline_s=BUDGET_S)
     assert uid
-    assert cluster.other.cluster_uid(deadline_s=BUDGET_S) == uid
+    assert cluster.other.get_cluster_uid(deadline_s=BUDGET_S) == uid
 
 
 def test_nodes_are_described(cluster: Cluster) -> None:
-    (node,) = [n for n in cluster.kube.nodes(deadline_s=BUDGET_S) if n.hostname == cluster.node]
+    (node,) = [n for n in cluster.kube.list_nodes(deadline_s=BUDGET_S) if n.hostname == cluster.node]
     assert node.ready is True
     assert node.addresses
     assert node.cpu_cores is not None
@@ -80,30 +80,30 @@ def test_nodes_are_described(cluster: Cluster) -> None:
 
 
 def test_a_job_makes_a_pod_on_its_node(cluster: Cluster) -> None:
-    prepare(cluster)
-    made = cluster.kube.create_job(job_of(cluster, 4), deadline_s=BUDGET_S)
-    assert (made.run, made.step, made.node) == (cluster.run, "4", cluster.node)
-    assert made.name == job_name(cluster.run, 4, cluster.node)
-    pods = eventually(lambda: cluster.kube.pods(cluster.run, deadline_s=BUDGET_S), bool)
+    create_namespace(cluster)
+    created = cluster.kube.create_job(make_job(cluster, 4), deadline_s=BUDGET_S)
+    assert (created.run, created.step, created.node) == (cluster.run, "4", cluster.node)
+    assert created.name == build_job_name(cluster.run, 4, cluster.node)
+    pods = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
     (pod,) = pods
-    assert (pod.job, pod.step, pod.namespace) == (made.name, "4", namespace_of(cluster))
-    (job,) = cluster.kube.jobs(cluster.run, deadline_s=BUDGET_S)
-    assert job.uid == made.uid
+    assert (pod.job, pod.step, pod.namespace) == (created.name, "4", get_namespace(cluster))
+    (job,) = cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)
+    assert job.uid == created.uid
     assert (job.suspended, job.condition) == (False, "")
 
 
 def test_repeating_a_creation_is_safe(cluster: Cluster) -> None:
-    prepare(cluster)
-    prepare(cluster)
-    manifest = job_of(cluster)
+    create_namespace(cluster)
+    create_namespace(cluster)
+    manifest = make_job(cluster)
     first = cluster.kube.create_job(manifest, deadline_s=BUDGET_S)
     again = cluster.other.create_job(manifest, deadline_s=BUDGET_S)
     assert again.uid == first.uid
-    assert len(cluster.kube.jobs(cluster.run, deadline_s=BUDGET_S)) == 1
+    assert len(cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)) == 1
 
 
-def test_a_namespace_of_somebody_else_is_refused(cluster: Cluster) -> None:
-    manifests = namespace_manifests(run=cluster.run, namespace="default", jobs=1, host_path=False)
+def test_existing_foreign_namespace_is_refused(cluster: Cluster) -> None:
+    manifests = build_namespace_manifests(run=cluster.run, namespace="default", jobs=1, host_path=False)
     with pytest.raises(KubeRefused) as refused:
         cluster.kube.apply_namespace(manifests, deadline_s=BUDGET_S)
     assert refused.value.status == 409
@@ -111,74 +111,74 @@ def test_a_namespace_of_somebody_else_is_refused(cluster: Cluster) -> None:
 
 def test_a_job_without_its_namespace_is_refused(cluster: Cluster) -> None:
     with pytest.raises(KubeRefused) as refused:
-        cluster.kube.create_job(job_of(cluster), deadline_s=BUDGET_S)
+        cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
     assert refused.value.status == 404
 
 
 def test_suspended_jobs_lose_their_pods(cluster: Cluster) -> None:
-    prepare(cluster)
-    name = cluster.kube.create_job(job_of(cluster), deadline_s=BUDGET_S).name
-    eventually(lambda: cluster.kube.pods(cluster.run, deadline_s=BUDGET_S), bool)
+    create_namespace(cluster)
+    name = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S).name
+    poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
     assert cluster.kube.suspend_jobs(cluster.run, deadline_s=BUDGET_S) == (name,)
-    assert cluster.kube.jobs(cluster.run, deadline_s=BUDGET_S)[0].suspended is True
-    gone = eventually(lambda: cluster.kube.pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p)
+    assert cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)[0].suspended is True
+    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p)
     assert gone == ()
 
 
 def test_unfinished_pods_can_be_deleted_alone(cluster: Cluster) -> None:
-    prepare(cluster)
-    name = cluster.kube.create_job(job_of(cluster), deadline_s=BUDGET_S).name
-    (pod,) = eventually(lambda: cluster.kube.pods(cluster.run, deadline_s=BUDGET_S), bool)
+    create_namespace(cluster)
+    name = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S).name
+    (pod,) = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
     cluster.kube.suspend_jobs(cluster.run, deadline_s=BUDGET_S)
     assert cluster.kube.delete_pods(cluster.run, deadline_s=BUDGET_S) in ((), (pod.name,))
-    gone = eventually(lambda: cluster.kube.pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p)
+    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p)
     assert gone == ()
-    assert [job.name for job in cluster.kube.jobs(cluster.run, deadline_s=BUDGET_S)] == [name]
+    assert [job.name for job in cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)] == [name]
 
 
-def test_complaint_26_deleting_a_run_takes_everything_of_it(cluster: Cluster) -> None:
-    prepare(cluster)
-    cluster.kube.create_job(job_of(cluster), deadline_s=BUDGET_S)
-    eventually(lambda: cluster.kube.pods(cluster.run, deadline_s=BUDGET_S), bool)
-    kinds = {one.kind for one in cluster.kube.leftovers(cluster.run, deadline_s=BUDGET_S)}
+def test_complaint_26_deleting_a_run_removes_all_its_objects(cluster: Cluster) -> None:
+    create_namespace(cluster)
+    cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
+    poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    kinds = {leftover.kind for leftover in cluster.kube.list_leftovers(cluster.run, deadline_s=BUDGET_S)}
     assert kinds == {"Job", "Pod", "Namespace"}
     deletion = cluster.kube.delete_run(cluster.run, deadline_s=40.0)
-    assert (deletion.found, deletion.left) == (3, ())
-    assert cluster.kube.leftovers(cluster.run, deadline_s=BUDGET_S) == ()
+    assert (deletion.object_count, deletion.remaining) == (3, ())
+    assert cluster.kube.list_leftovers(cluster.run, deadline_s=BUDGET_S) == ()
 
 
-def test_deleting_what_is_not_there_says_so(cluster: Cluster) -> None:
+def test_deleting_an_absent_run_reports_zero_objects(cluster: Cluster) -> None:
     deletion = cluster.kube.delete_run(cluster.run, deadline_s=BUDGET_S)
-    assert (deletion.found, deletion.left) == (0, ())
+    assert (deletion.object_count, deletion.remaining) == (0, ())
 
 
 def test_another_run_is_left_alone(cluster: Cluster) -> None:
-    prepare(cluster)
-    cluster.kube.create_job(job_of(cluster), deadline_s=BUDGET_S)
-    assert cluster.kube.jobs(cluster.run + "0", deadline_s=BUDGET_S) == ()
-    assert cluster.kube.delete_run(cluster.run + "0", deadline_s=BUDGET_S).found == 0
-    assert len(cluster.kube.jobs(cluster.run, deadline_s=BUDGET_S)) == 1
+    create_namespace(cluster)
+    cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
+    assert cluster.kube.list_jobs(cluster.run + "0", deadline_s=BUDGET_S) == ()
+    assert cluster.kube.delete_run(cluster.run + "0", deadline_s=BUDGET_S).object_count == 0
+    assert len(cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)) == 1
 
 
 @pytest.mark.parametrize("run", ["", "a,b", "a=b", "A", "!x"])
-def test_complaint_03_what_is_no_run_id_selects_nothing(cluster: Cluster, run: str) -> None:
-    for verb in (cluster.kube.delete_run, cluster.kube.suspend_jobs, cluster.kube.pods):
-        call: Any = verb
+def test_complaint_03_invalid_run_id_is_rejected(cluster: Cluster, run: str) -> None:
+    for method in (cluster.kube.delete_run, cluster.kube.suspend_jobs, cluster.kube.list_pods):
+        call: Any = method
         with pytest.raises(ValueError, match="invalid run ID"):
             call(run, deadline_s=BUDGET_S)
 
 
 def test_a_missing_pod_has_no_log(cluster: Cluster) -> None:
     with pytest.raises(KubeRefused) as refused:
-        cluster.kube.pod_log("default", "no-such-pod", limit_bytes=10, deadline_s=BUDGET_S)
+        cluster.kube.read_pod_log("default", "no-such-pod", limit_bytes=10, deadline_s=BUDGET_S)
     assert refused.value.status == 404
 
 
 def test_the_lock_names_its_holder_to_others(cluster: Cluster) -> None:
-    lease = take(cluster.kube, "ann@desk", cluster.run)
+    lease = acquire_lock(cluster.kube, "ann@desk", cluster.run)
     try:
         with pytest.raises(LockHeld) as held:
-            take(cluster.other, "bob@desk", "r2")
+            acquire_lock(cluster.other, "bob@desk", "r2")
         assert "ann@desk" in str(held.value)
         assert cluster.run in str(held.value)
         assert f"stressor abort --run {cluster.run}" in str(held.value)
@@ -187,15 +187,15 @@ def test_the_lock_names_its_holder_to_others(cluster: Cluster) -> None:
 
 
 def test_the_lock_can_be_taken_again_by_its_holder(cluster: Cluster) -> None:
-    first = take(cluster.kube, "ann@desk", cluster.run)
-    again = take(cluster.other, "ann@desk", cluster.run)
+    first = acquire_lock(cluster.kube, "ann@desk", cluster.run)
+    again = acquire_lock(cluster.other, "ann@desk", cluster.run)
     assert again.uid == first.uid
     assert again.expires_unix_s >= first.expires_unix_s
     cluster.kube.release_lease(again, deadline_s=BUDGET_S)
 
 
 def test_a_renewed_lock_lasts_longer(cluster: Cluster) -> None:
-    lease = take(cluster.kube, "ann@desk", cluster.run)
+    lease = acquire_lock(cluster.kube, "ann@desk", cluster.run)
     renewed = cluster.kube.renew_lease(lease, expires_s=900, deadline_s=BUDGET_S)
     assert renewed.expires_unix_s > lease.expires_unix_s + 800
     assert (renewed.holder, renewed.run) == (lease.holder, lease.run)
@@ -205,12 +205,12 @@ def test_a_renewed_lock_lasts_longer(cluster: Cluster) -> None:
 
 
 def test_a_released_lock_is_free(cluster: Cluster) -> None:
-    lease = take(cluster.kube, "ann@desk", cluster.run)
+    lease = acquire_lock(cluster.kube, "ann@desk", cluster.run)
     cluster.kube.release_lease(lease, deadline_s=BUDGET_S)
     assert cluster.kube.read_lease(deadline_s=BUDGET_S) is None
     with pytest.raises(KubeRefused):
         cluster.kube.renew_lease(lease, expires_s=30, deadline_s=BUDGET_S)
-    taken = take(cluster.other, "bob@desk", "r2")
+    taken = acquire_lock(cluster.other, "bob@desk", "r2")
     # The former holder cannot release the new holder's lock.
     cluster.kube.release_lease(lease, deadline_s=BUDGET_S)
     assert cluster.kube.read_lease(deadline_s=BUDGET_S) == taken
@@ -219,10 +219,10 @@ def test_a_released_lock_is_free(cluster: Cluster) -> None:
     cluster.other.release_lease(taken, deadline_s=BUDGET_S)
 
 
-def test_of_many_that_race_for_the_lock_one_wins(cluster: Cluster) -> None:
+def test_exactly_one_concurrent_acquirer_wins(cluster: Cluster) -> None:
     def race(number: int) -> Lease | None:
         try:
-            return take(cluster.kube, f"racer-{number}", f"r{number}")
+            return acquire_lock(cluster.kube, f"racer-{number}", f"r{number}")
         except LockHeld:
             return None
 

@@ -6,17 +6,17 @@ import pytest
 
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import KubeRefused, Lease
-from stressor.kube.transport import Request, Response, document
+from stressor.kube.transport import KubeRequest, KubeResponse, parse_response
 from stressor.model import Step
 from stressor.testing.kube import FakeKube, Fault, MemoryApi
-from stressor.workloads.job import job_manifest, namespace_manifests
-from stressor.workloads.needs import Needs
+from stressor.workloads.job import build_job_manifest, build_namespace_manifests
+from stressor.workloads.needs import LoadRequirements
 
 RUN = "r1"
 
 
-def job(index: int = 0) -> dict[str, object]:
-    return job_manifest(
+def make_job(index: int = 0) -> dict[str, object]:
+    return build_job_manifest(
         run=RUN,
         namespace="n",
         image="i",
@@ -26,58 +26,58 @@ def job(index: int = 0) -> dict[str, object]:
         start_by_unix_s=1,
         end_by_unix_s=2,
         deadline_s=30.0,
-        needs=Needs(),
+        needs=LoadRequirements(),
     )
 
 
 @pytest.fixture
 def kube(api: MemoryApi) -> FakeKube:
     fake = FakeKube(api)
-    manifests = namespace_manifests(run=RUN, namespace="n", jobs=5, host_path=False)
+    manifests = build_namespace_manifests(run=RUN, namespace="n", jobs=5, host_path=False)
     fake.apply_namespace(manifests, deadline_s=1.0)
     return fake
 
 
-def take(kube: FakeKube, holder: str = "ann", run: str = RUN) -> Lease:
+def acquire_lock(kube: FakeKube, holder: str = "ann", run: str = RUN) -> Lease:
     return kube.acquire_lease(holder=holder, run=run, abort_command="a", expires_s=30, deadline_s=1.0)
 
 
 def test_an_error_names_verb_object_status_and_deadline(kube: FakeKube) -> None:
     kube.api.fail(Fault("POST", "jobs", status=403))
     with pytest.raises(KubeRefused) as refused:
-        kube.create_job(job(), deadline_s=7.0)
+        kube.create_job(make_job(), deadline_s=7.0)
     assert refused.value.status == 403
     assert str(refused.value) == ("POST /apis/batch/v1/namespaces/n/jobs: 403 scripted (deadline 7 s)")
 
 
-def test_silence_is_an_error_and_never_an_empty_answer(kube: FakeKube) -> None:
-    for verb in (kube.pods, kube.jobs, kube.leftovers, kube.delete_run):
+def test_no_response_is_an_error_not_an_empty_list(kube: FakeKube) -> None:
+    for method in (kube.list_pods, kube.list_jobs, kube.list_leftovers, kube.delete_run):
         kube.api.fail(Fault("GET", "/"))
         with pytest.raises(KubeError, match="no answer"):
-            verb(RUN, deadline_s=1.0)
+            method(RUN, deadline_s=1.0)
 
 
-def test_a_creation_whose_answer_got_lost_can_be_repeated(kube: FakeKube) -> None:
+def test_creation_can_be_repeated_after_a_lost_response(kube: FakeKube) -> None:
     kube.api.fail(Fault("POST", "jobs", lands=True))
     with pytest.raises(KubeError):
-        kube.create_job(job(), deadline_s=1.0)
-    again = kube.create_job(job(), deadline_s=1.0)
-    assert [one.uid for one in kube.jobs(RUN, deadline_s=1.0)] == [again.uid]
+        kube.create_job(make_job(), deadline_s=1.0)
+    again = kube.create_job(make_job(), deadline_s=1.0)
+    assert [item.uid for item in kube.list_jobs(RUN, deadline_s=1.0)] == [again.uid]
 
 
 def test_a_job_of_another_run_under_the_same_name_is_refused(kube: FakeKube) -> None:
-    kube.create_job(job(), deadline_s=1.0)
+    kube.create_job(make_job(), deadline_s=1.0)
     (theirs,) = [o for o in kube.api.objects.values() if o["kind"] == "Job"]
     theirs["metadata"]["labels"] = {"stressor.dev/run": "r2"}
     with pytest.raises(KubeRefused) as refused:
-        kube.create_job(job(), deadline_s=1.0)
+        kube.create_job(make_job(), deadline_s=1.0)
     assert refused.value.status == 409
 
 
 def test_lists_are_read_to_their_last_page(kube: FakeKube, api: MemoryApi) -> None:
     for number in range(1100):
         api.add_node(f"n-{number:04}")
-    assert len(kube.nodes(deadline_s=5.0)) == 1101
+    assert len(kube.list_nodes(deadline_s=5.0)) == 1101
     assert [r.query["limit"] for r in api.requests if r.path == "/api/v1/nodes"] == ["500"] * 3
 
 
@@ -86,74 +86,74 @@ def test_a_list_that_expired_half_way_is_read_again(kube: FakeKube, api: MemoryA
         api.add_node(f"n-{number:04}")
     seen = len(api.requests)
     api.fail(Fault("GET", "/api/v1/nodes", status=410))
-    assert len(kube.nodes(deadline_s=5.0)) == 601
+    assert len(kube.list_nodes(deadline_s=5.0)) == 601
     assert len(api.requests) - seen == 3
     api.fail(Fault("GET", "/api/v1/nodes", status=410, times=2))
     with pytest.raises(KubeRefused):
-        kube.nodes(deadline_s=5.0)
+        kube.list_nodes(deadline_s=5.0)
 
 
-def test_a_finished_pod_tells_its_exit_code_and_log(kube: FakeKube, api: MemoryApi) -> None:
-    name = kube.create_job(job(), deadline_s=1.0).name
-    (running,) = kube.pods(RUN, deadline_s=1.0)
+def test_finished_pod_reports_exit_code_and_log(kube: FakeKube, api: MemoryApi) -> None:
+    name = kube.create_job(make_job(), deadline_s=1.0).name
+    (running,) = kube.list_pods(RUN, deadline_s=1.0)
     assert (running.container_state, running.exit_code, running.node) == ("running", None, "w-1")
     api.finish(name, exit_code=137, log="some words", reason="OOMKilled")
-    (pod,) = kube.pods(RUN, deadline_s=1.0)
+    (pod,) = kube.list_pods(RUN, deadline_s=1.0)
     assert (pod.phase, pod.container_state, pod.exit_code) == ("Failed", "terminated", 137)
     assert pod.reason == "OOMKilled"
-    assert kube.pod_log("n", pod.name, limit_bytes=4, deadline_s=1.0) == "some"
-    (ended,) = kube.jobs(RUN, deadline_s=1.0)
+    assert kube.read_pod_log("n", pod.name, limit_bytes=4, deadline_s=1.0) == "some"
+    (ended,) = kube.list_jobs(RUN, deadline_s=1.0)
     assert (ended.condition, ended.failed, ended.active) == ("Failed", 1, 0)
 
 
-def test_one_job_that_cannot_be_suspended_keeps_no_other(kube: FakeKube, api: MemoryApi) -> None:
+def test_one_failed_suspend_does_not_block_other_jobs(kube: FakeKube, api: MemoryApi) -> None:
     for index in range(3):
-        kube.create_job(job(index), deadline_s=1.0)
+        kube.create_job(make_job(index), deadline_s=1.0)
     api.fail(Fault("PATCH", "jobs", status=500))
     with pytest.raises(KubeError, match="suspended 2, failed 1"):
         kube.suspend_jobs(RUN, deadline_s=1.0)
-    assert sorted(j.suspended for j in kube.jobs(RUN, deadline_s=1.0)) == [False, True, True]
+    assert sorted(j.suspended for j in kube.list_jobs(RUN, deadline_s=1.0)) == [False, True, True]
 
 
 def test_a_finished_job_is_not_suspended(kube: FakeKube, api: MemoryApi) -> None:
-    api.finish(kube.create_job(job(), deadline_s=1.0).name, exit_code=0)
+    api.finish(kube.create_job(make_job(), deadline_s=1.0).name, exit_code=0)
     assert kube.suspend_jobs(RUN, deadline_s=1.0) == ()
 
 
-def test_pods_go_though_their_jobs_controller_is_away(kube: FakeKube, api: MemoryApi) -> None:
+def test_pods_are_deleted_without_the_job_controller(kube: FakeKube, api: MemoryApi) -> None:
     """Without its controller a Job keeps its pod, and the pod's kubelet may come back."""
-    kube.create_job(job(0), deadline_s=1.0)
-    ended = kube.create_job(job(1), deadline_s=1.0).name
+    kube.create_job(make_job(0), deadline_s=1.0)
+    ended = kube.create_job(make_job(1), deadline_s=1.0).name
     api.finish(ended, exit_code=0)
-    (waiting,) = (pod for pod in kube.pods(RUN, deadline_s=1.0) if not pod.finished)
+    (waiting,) = (pod for pod in kube.list_pods(RUN, deadline_s=1.0) if not pod.finished)
     assert kube.delete_pods(RUN, deadline_s=1.0) == (waiting.name,)
-    assert [pod.job for pod in kube.pods(RUN, deadline_s=1.0)] == [ended]
+    assert [pod.job for pod in kube.list_pods(RUN, deadline_s=1.0)] == [ended]
 
 
-def test_one_pod_that_cannot_be_deleted_keeps_no_other(kube: FakeKube, api: MemoryApi) -> None:
+def test_one_failed_deletion_does_not_block_other_pods(kube: FakeKube, api: MemoryApi) -> None:
     for index in range(3):
-        kube.create_job(job(index), deadline_s=1.0)
+        kube.create_job(make_job(index), deadline_s=1.0)
     api.fail(Fault("DELETE", "pods", status=500))
     with pytest.raises(KubeError, match="1 of 3 failed"):
         kube.delete_pods(RUN, deadline_s=1.0)
-    assert len(kube.pods(RUN, deadline_s=1.0)) == 1
+    assert len(kube.list_pods(RUN, deadline_s=1.0)) == 1
 
 
 @pytest.mark.slow
-def test_what_does_not_go_away_is_named_with_its_cause(kube: FakeKube, api: MemoryApi) -> None:
-    kube.create_job(job(), deadline_s=1.0)
+def test_remaining_objects_are_reported_with_their_cause(kube: FakeKube, api: MemoryApi) -> None:
+    kube.create_job(make_job(), deadline_s=1.0)
     api.keep("Namespace")
     api.fail(Fault("DELETE", "/jobs/", status=403, times=9))
     deletion = kube.delete_run(RUN, deadline_s=0.5)
-    assert deletion.found == 3
-    details = {one.kind: one.detail for one in deletion.left}
+    assert deletion.object_count == 3
+    details = {item.kind: item.detail for item in deletion.remaining}
     assert set(details) == {"Job", "Namespace"}
     assert "403 scripted" in details["Job"]
     assert "terminating since" in details["Namespace"]
 
 
-def test_deletion_is_bound_to_what_was_listed(kube: FakeKube, api: MemoryApi) -> None:
-    kube.create_job(job(), deadline_s=1.0)
+def test_deletions_have_uid_preconditions(kube: FakeKube, api: MemoryApi) -> None:
+    kube.create_job(make_job(), deadline_s=1.0)
     kube.delete_run(RUN, deadline_s=1.0)
     bodies = [r.body or {} for r in api.requests if r.method == "DELETE"]
     assert len(bodies) == 3
@@ -165,70 +165,72 @@ def test_deletion_is_bound_to_what_was_listed(kube: FakeKube, api: MemoryApi) ->
 @pytest.mark.slow
 def test_a_namespace_is_ready_when_pods_can_start_in_it(api: MemoryApi) -> None:
     api.fail(Fault("GET", "serviceaccounts", status=404, times=2))
-    FakeKube(api).apply_namespace(namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False), deadline_s=2.0)
+    FakeKube(api).apply_namespace(
+        build_namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False), deadline_s=2.0
+    )
     assert len([r for r in api.requests if "serviceaccounts" in r.path]) == 3
     api.fail(Fault("GET", "serviceaccounts", status=404, times=99))
     with pytest.raises(KubeError, match=r"not ready in 0\.3 s"):
         FakeKube(api).apply_namespace(
-            namespace_manifests(run=RUN, namespace="m", jobs=1, host_path=False), deadline_s=0.3
+            build_namespace_manifests(run=RUN, namespace="m", jobs=1, host_path=False), deadline_s=0.3
         )
 
 
 def test_an_expired_lock_is_free_by_the_servers_clock(kube: FakeKube, api: MemoryApi) -> None:
-    first = take(kube)
+    first = acquire_lock(kube)
     assert first.expires_unix_s == api.unix_s + 30
     api.unix_s += 29
     with pytest.raises(LockHeld):
-        take(kube, "bob", "r2")
+        acquire_lock(kube, "bob", "r2")
     api.unix_s += 1
-    assert take(kube, "bob", "r2").holder == "bob"
+    assert acquire_lock(kube, "bob", "r2").holder == "bob"
     with pytest.raises(LockHeld, match="bob"):
         kube.renew_lease(first, expires_s=30, deadline_s=1.0)
 
 
 @pytest.mark.parametrize("field", ["renewTime", "leaseDurationSeconds"])
 def test_a_lock_without_a_readable_end_never_expires(kube: FakeKube, api: MemoryApi, field: str) -> None:
-    take(kube)
+    acquire_lock(kube)
     (lease,) = [o for o in api.objects.values() if o["kind"] == "Lease"]
     lease["spec"][field] = None
     api.unix_s += 1e6
     with pytest.raises(LockHeld, match="with no expiry"):
-        take(kube, "bob", "r2")
+        acquire_lock(kube, "bob", "r2")
 
 
-def test_a_lock_whose_taking_lost_its_answer_is_still_ours(kube: FakeKube, api: MemoryApi) -> None:
+def test_lock_can_be_reacquired_after_a_lost_response(kube: FakeKube, api: MemoryApi) -> None:
     api.fail(Fault("POST", "leases", lands=True))
     with pytest.raises(KubeError):
-        take(kube)
-    assert take(kube).holder == "ann"
+        acquire_lock(kube)
+    assert acquire_lock(kube).holder == "ann"
 
 
-def test_who_loses_the_race_is_told_the_winner(kube: FakeKube, api: MemoryApi) -> None:
-    take(kube, "bob", "r2")
+def test_losing_the_creation_race_reports_the_winner(kube: FakeKube, api: MemoryApi) -> None:
+    acquire_lock(kube, "bob", "r2")
     # The loser saw no lock, so its creation conflicts with the winner's.
     api.fail(Fault("GET", "leases", status=404))
     with pytest.raises(LockHeld, match="bob for run r2"):
-        take(kube)
+        acquire_lock(kube)
 
 
-def test_who_loses_an_expired_lock_to_another_is_told(kube: FakeKube, api: MemoryApi) -> None:
+def test_losing_the_race_for_an_expired_lock_reports_the_winner(kube: FakeKube, api: MemoryApi) -> None:
     class Overtaken(MemoryApi):
-        def send(self, request: Request, *, deadline_s: float) -> Response:
+        def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
             if request.method == "PUT":
-                take(FakeKube(api), "carl", "r3")
+                acquire_lock(FakeKube(api), "carl", "r3")
             return api.send(request, deadline_s=deadline_s)
 
-    take(kube, "bob", "r2")
+    acquire_lock(kube, "bob", "r2")
     api.unix_s += 60
     with pytest.raises(LockHeld, match="carl for run r3"):
-        take(FakeKube(Overtaken()))
+        acquire_lock(FakeKube(Overtaken()))
     lease = kube.read_lease(deadline_s=1.0)
     assert lease is not None
     assert lease.holder == "carl"
 
 
-def test_release_leaves_what_was_taken_over(kube: FakeKube, api: MemoryApi) -> None:
-    lease = take(kube)
+def test_release_ignores_a_conflict_but_not_other_errors(kube: FakeKube, api: MemoryApi) -> None:
+    lease = acquire_lock(kube)
     api.fail(Fault("DELETE", "leases", status=409))
     kube.release_lease(lease, deadline_s=1.0)
     api.fail(Fault("DELETE", "leases", status=403))
@@ -242,48 +244,48 @@ def test_an_unknown_kind_is_never_created(kube: FakeKube) -> None:
 
 
 @pytest.mark.parametrize("body", [b"<html>", b"", b"[]", b'{"items": [1'])
-def test_an_answer_that_is_no_object_is_an_error(body: bytes) -> None:
+def test_response_that_is_not_a_json_object_is_an_error(body: bytes) -> None:
     with pytest.raises(KubeError, match="the response is not"):
-        document(Request("GET", "/x"), Response(200, body), deadline_s=1.0)
+        parse_response(KubeRequest("GET", "/x"), KubeResponse(200, body), deadline_s=1.0)
 
 
-def test_a_budget_that_is_spent_is_an_error(kube: FakeKube) -> None:
+def test_expired_deadline_is_an_error(kube: FakeKube) -> None:
     with pytest.raises(KubeError, match="did not finish within 0 s"):
-        kube.pods(RUN, deadline_s=0.0)
+        kube.list_pods(RUN, deadline_s=0.0)
 
 
 def test_an_unknown_node_state_is_unknown(kube: FakeKube, api: MemoryApi) -> None:
     api.add_node("lost", ready="Unknown")
     api.add_node("sick", ready="False", control_plane=True)
-    ready = {node.name: node.ready for node in kube.nodes(deadline_s=1.0)}
+    ready = {node.name: node.ready for node in kube.list_nodes(deadline_s=1.0)}
     assert ready == {"w-1": True, "lost": None, "sick": False}
-    cores = {node.cpu_cores for node in kube.nodes(deadline_s=1.0)}
+    cores = {node.cpu_cores for node in kube.list_nodes(deadline_s=1.0)}
     assert cores == {1.9}
-    assert math.isclose(kube.nodes(deadline_s=1.0)[0].memory_bytes or 0, 4 * 2**30)
-    assert [n.name for n in kube.nodes(deadline_s=1.0) if n.control_plane] == ["sick"]
+    assert math.isclose(kube.list_nodes(deadline_s=1.0)[0].memory_bytes or 0, 4 * 2**30)
+    assert [n.name for n in kube.list_nodes(deadline_s=1.0) if n.control_plane] == ["sick"]
 
 
-def test_a_fault_happens_as_often_as_it_says() -> None:
+def test_injected_fault_repeats_the_given_number_of_times() -> None:
     fault = Fault("GET", "x", 500, times=3)
     api = MemoryApi()
     api.fail(fault)
-    request = Request("GET", "/x/y/z/x")
+    request = KubeRequest("GET", "/x/y/z/x")
     statuses = [api.send(request, deadline_s=1.0).status for _ in range(4)]
     assert statuses[:3] == [500] * 3
     assert statuses[3] != 500
 
 
 @pytest.mark.slow
-def test_a_quota_that_does_not_count_yet_is_waited_for() -> None:
+def test_namespace_creation_waits_for_quota_status() -> None:
     class Late(MemoryApi):
-        def send(self, request: Request, *, deadline_s: float) -> Response:
-            asked = [r for r in self.requests if "resourcequotas/" in r.path]
-            if "resourcequotas/" in request.path and len(asked) < 2:
+        def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
+            quota_requests = [r for r in self.requests if "resourcequotas/" in r.path]
+            if "resourcequotas/" in request.path and len(quota_requests) < 2:
                 self.requests.append(request)
-                return Response(200, b'{"kind": "ResourceQuota", "status": {}}')
+                return KubeResponse(200, b'{"kind": "ResourceQuota", "status": {}}')
             return super().send(request, deadline_s=deadline_s)
 
     api = Late()
-    manifests = namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False)
+    manifests = build_namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False)
     FakeKube(api).apply_namespace(manifests, deadline_s=2.0)
     assert len([r for r in api.requests if "resourcequotas/" in r.path]) == 3

@@ -13,19 +13,21 @@ import pytest
 from stressor.errors import KubeError
 from stressor.kube import load
 from stressor.kube.load import Line, request_of
-from stressor.kube.readyz import credentials
+from stressor.kube.readyz import load_credentials
 from stressor.model import ApiVerb
 
 from .test_kube_client import ANSWER_S, read_request
 from .test_readyz import GOOD, login, server
 
-THING = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": "stressor-r1"}, "data": {}}
+CONFIG_MAP = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": "stressor-r1"}, "data": {}}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
 @contextmanager
-def asked(tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[tuple[Line, list[list[bytes]]]]:
+def open_connection(
+    tmp_path: Path, respond: Callable[[ssl.SSLSocket], None]
+) -> Iterator[tuple[Line, list[list[bytes]]]]:
     """Yield a connection to a server that uses `respond` for every request, and the requests per connection."""
     connections = list[list[bytes]]()
 
@@ -37,7 +39,7 @@ def asked(tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[t
             while size and len(text.partition(b"\r\n\r\n")[2]) < int(size[1]):
                 text += stream.recv(4096)
             requests.append(text)
-            answer(stream)
+            respond(stream)
 
     headers = (
         ("Authorization", "Bearer t"),
@@ -45,36 +47,36 @@ def asked(tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[t
         ("Impersonate-Group", "b"),
     )
     with server(GOOD, tmp_path, serve) as url:
-        line = Line(url, credentials(login(GOOD)), headers)
+        connection = Line(url, load_credentials(login(GOOD)), headers)
         try:
-            yield line, connections
+            yield connection, connections
         finally:
-            line.close()
+            connection.close()
 
 
-def test_requests_share_a_connection_and_say_who_asks(tmp_path: Path) -> None:
-    with asked(tmp_path, lambda stream: stream.sendall(OK)) as (line, connections):
-        replies = [line.send(request_of(verb, THING), ANSWER_S) for verb in ApiVerb]
+def test_requests_share_a_connection_and_carry_credentials(tmp_path: Path) -> None:
+    with open_connection(tmp_path, lambda stream: stream.sendall(OK)) as (connection, connections):
+        replies = [connection.send(request_of(verb, CONFIG_MAP), ANSWER_S) for verb in ApiVerb]
     assert [reply.status for reply in replies] == [200] * 4
     assert all(0 < reply.took_s < ANSWER_S for reply in replies)
     (requests,) = connections
-    where = b"/api/v1/namespaces/stressor-r1/configmaps"
-    assert [one.splitlines()[0] for one in requests] == [
-        b"GET %b?limit=500 HTTP/1.1" % where,
-        b"GET %b?watch=1&resourceVersion=0&timeoutSeconds=1 HTTP/1.1" % where,
-        b"POST %b HTTP/1.1" % where,
-        b"DELETE %b/one HTTP/1.1" % where,
+    path = b"/api/v1/namespaces/stressor-r1/configmaps"
+    assert [item.splitlines()[0] for item in requests] == [
+        b"GET %b?limit=500 HTTP/1.1" % path,
+        b"GET %b?watch=1&resourceVersion=0&timeoutSeconds=1 HTTP/1.1" % path,
+        b"POST %b HTTP/1.1" % path,
+        b"DELETE %b/one HTTP/1.1" % path,
     ]
     assert b"Bearer t" in requests[0]
     assert all(b"\r\nUser-Agent: stressor/" in request for request in requests)
     assert requests[0].count(b"Impersonate-Group") == 2
 
 
-def test_any_status_is_an_answer(tmp_path: Path) -> None:
+def test_error_status_is_returned_without_retry(tmp_path: Path) -> None:
     busy = b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 1\r\nContent-Length: 2\r\n\r\nno"
-    with asked(tmp_path, lambda stream: stream.sendall(busy)) as (line, connections):
-        assert line.send(request_of(ApiVerb.LIST, THING), ANSWER_S).status == 429
-    assert [len(one) for one in connections] == [1]
+    with open_connection(tmp_path, lambda stream: stream.sendall(busy)) as (connection, connections):
+        assert connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S).status == 429
+    assert [len(item) for item in connections] == [1]
 
 
 @pytest.mark.slow
@@ -85,12 +87,12 @@ def test_a_watch_is_timed_until_it_begins_and_read_until_it_ends(tmp_path: Path)
         time.sleep(1.0)
         stream.sendall(b"2\r\n{}\r\n0\r\n\r\n")
 
-    with asked(tmp_path, watch) as (line, connections):
+    with open_connection(tmp_path, watch) as (connection, connections):
         began_s = time.monotonic()
-        reply = line.send(request_of(ApiVerb.WATCH, THING), ANSWER_S)
+        reply = connection.send(request_of(ApiVerb.WATCH, CONFIG_MAP), ANSWER_S)
         assert reply.took_s < 1.0 <= time.monotonic() - began_s
-        assert line.send(request_of(ApiVerb.LIST, THING), ANSWER_S).took_s >= 1.0
-    assert [len(one) for one in connections] == [2]
+        assert connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S).took_s >= 1.0
+    assert [len(item) for item in connections] == [2]
 
 
 def trickle(stream: ssl.SSLSocket) -> None:
@@ -104,36 +106,36 @@ def silence(stream: ssl.SSLSocket) -> None:
     stream.recv(1)
 
 
-def after_one(answer: Callable[[ssl.SSLSocket], None]) -> Callable[[ssl.SSLSocket], None]:
+def respond_after_first(respond: Callable[[ssl.SSLSocket], None]) -> Callable[[ssl.SSLSocket], None]:
     """Respond normally to the first request, and with `respond` to all others."""
-    answers = iter((lambda stream: stream.sendall(OK),))
-    return lambda stream: next(answers, answer)(stream)
+    responders = iter((lambda stream: stream.sendall(OK),))
+    return lambda stream: next(responders, respond)(stream)
 
 
-@pytest.mark.parametrize("answer", [trickle, silence])
+@pytest.mark.parametrize("respond", [trickle, silence])
 def test_i2_a_request_ends_with_its_deadline_and_is_not_sent_again(
-    tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]
+    tmp_path: Path, respond: Callable[[ssl.SSLSocket], None]
 ) -> None:
-    with asked(tmp_path, after_one(answer)) as (line, connections):
-        line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
+    with open_connection(tmp_path, respond_after_first(respond)) as (connection, connections):
+        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
         began_s = time.monotonic()
         with pytest.raises(KubeError, match="GET /api/v1/namespaces/stressor-r1/configmaps"):
-            line.send(request_of(ApiVerb.LIST, THING), 0.2)
+            connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), 0.2)
         assert time.monotonic() - began_s < 2.0
-        assert [len(one) for one in connections] == [2]
+        assert [len(item) for item in connections] == [2]
 
 
-def test_i3_a_line_that_is_severed_gives_up_its_request_and_sends_no_other(tmp_path: Path) -> None:
-    with asked(tmp_path, after_one(silence)) as (line, connections):
-        line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
-        timer = threading.Timer(0.1, line.sever)
+def test_i3_severed_connection_aborts_its_request_and_sends_no_more(tmp_path: Path) -> None:
+    with open_connection(tmp_path, respond_after_first(silence)) as (connection, connections):
+        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+        timer = threading.Timer(0.1, connection.sever)
         timer.start()
         began_s = time.monotonic()
         with pytest.raises(KubeError):
-            line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
+            connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
         assert time.monotonic() - began_s < 2.0
         with pytest.raises(KubeError, match="the run was stopped"):
-            line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
+            connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
     assert sum(map(len, connections)) == 2
 
 
@@ -142,21 +144,21 @@ def test_a_connection_that_has_failed_is_replaced_by_the_next_request(tmp_path: 
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nno")
         stream.close()
 
-    with asked(tmp_path, cut) as (line, connections):
+    with open_connection(tmp_path, cut) as (connection, connections):
         for _ in range(2):
             with pytest.raises(KubeError):
-                line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
-    assert [len(one) for one in connections] == [1, 1]
+                connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+    assert [len(item) for item in connections] == [1, 1]
 
 
-def test_a_connection_that_was_idle_for_long_is_not_trusted(tmp_path: Path) -> None:
-    with asked(tmp_path, lambda stream: stream.sendall(OK)) as (line, connections):
-        line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
-        line._used_s -= load.IDLE_S + 1
-        line.send(request_of(ApiVerb.LIST, THING), ANSWER_S)
-    assert [len(one) for one in connections] == [1, 1]
+def test_long_idle_connection_is_replaced(tmp_path: Path) -> None:
+    with open_connection(tmp_path, lambda stream: stream.sendall(OK)) as (connection, connections):
+        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+        connection._used_s -= load.IDLE_S + 1
+        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+    assert [len(item) for item in connections] == [1, 1]
 
 
-def test_an_address_that_is_none_is_an_error() -> None:
+def test_empty_address_is_an_error() -> None:
     with pytest.raises(KubeError, match="not an https"):
-        Line("", credentials(login(GOOD))).send(request_of(ApiVerb.LIST, THING), 0.2)
+        Line("", load_credentials(login(GOOD))).send(request_of(ApiVerb.LIST, CONFIG_MAP), 0.2)

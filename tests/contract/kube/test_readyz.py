@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from stressor.errors import KubeError
-from stressor.kube.login import Login
-from stressor.kube.readyz import credentials, readyz
+from stressor.kube.login import KubeLogin
+from stressor.kube.readyz import fetch_readyz, load_credentials
 
 from .test_kube_client import ANSWER_S, LONG_S, SOON_S, go_on, read_request
 
@@ -30,14 +30,14 @@ BAD = b"HTTP/1.1 500 Oops\r\nContent-Length: 15\r\n\r\n[-]etcd failed\n"
 
 
 @dataclass(frozen=True)
-class Pair:
+class KeyPair:
     """A self-signed certificate that is its own CA, and its key, as PEM."""
 
     certificate: bytes
     key: bytes
 
 
-def pair(*names: x509.GeneralName) -> Pair:
+def make_key_pair(*names: x509.GeneralName) -> KeyPair:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "test")])
     now = datetime.datetime.now(datetime.UTC)
@@ -55,16 +55,16 @@ def pair(*names: x509.GeneralName) -> Pair:
     )
     pem = serialization.Encoding.PEM
     pkcs8, plain = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    return Pair(built.public_bytes(pem), key.private_bytes(pem, pkcs8, plain))
+    return KeyPair(built.public_bytes(pem), key.private_bytes(pem, pkcs8, plain))
 
 
 LOOPBACK = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
-GOOD = pair(LOOPBACK, x509.DNSName("localhost"))
-OTHER_NAME = pair(x509.DNSName("api.example"))
+GOOD = make_key_pair(LOOPBACK, x509.DNSName("localhost"))
+OTHER_NAME = make_key_pair(x509.DNSName("api.example"))
 
 
 @contextmanager
-def server(identity: Pair, tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]) -> Iterator[str]:
+def serve_tls(identity: KeyPair, tmp_path: Path, respond: Callable[[ssl.SSLSocket], None]) -> Iterator[str]:
     """A TLS server on loopback; its https URL."""
     both = tmp_path / "server.pem"
     both.write_bytes(identity.certificate + identity.key)
@@ -76,7 +76,7 @@ def server(identity: Pair, tmp_path: Path, answer: Callable[[ssl.SSLSocket], Non
         try:
             plain.settimeout(LONG_S)
             with context.wrap_socket(plain, server_side=True) as stream:
-                answer(stream)
+                respond(stream)
         except OSError:
             plain.close()
 
@@ -96,11 +96,11 @@ def server(identity: Pair, tmp_path: Path, answer: Callable[[ssl.SSLSocket], Non
         listener.close()
 
 
-def login(authority: Pair, *, server: str = "https://127.0.0.1:6443", **more: Any) -> Login:
+def login(authority: KeyPair, *, server: str = "https://127.0.0.1:6443", **more: Any) -> KubeLogin:
     """Build a login that trusts `authority`. `more` adds `user` and `cluster` fields."""
     data = base64.b64encode(authority.certificate).decode()
     cluster = {"server": server, "certificate-authority-data": data, **more.get("cluster", {})}
-    return Login(
+    return KubeLogin(
         {
             "current-context": "c",
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
@@ -111,7 +111,7 @@ def login(authority: Pair, *, server: str = "https://127.0.0.1:6443", **more: An
     )
 
 
-def say(text: bytes) -> Callable[[ssl.SSLSocket], None]:
+def respond_with(text: bytes) -> Callable[[ssl.SSLSocket], None]:
     def answer(stream: ssl.SSLSocket) -> None:
         read_request(stream)
         stream.sendall(text)
@@ -119,18 +119,18 @@ def say(text: bytes) -> Callable[[ssl.SSLSocket], None]:
     return answer
 
 
-def test_status_body_and_time_are_told(tmp_path: Path) -> None:
-    trust = credentials(login(GOOD))
-    with server(GOOD, tmp_path, say(OK)) as url:
-        status, body, took_s = readyz(url, trust, ANSWER_S)
+def test_status_body_and_duration_are_returned(tmp_path: Path) -> None:
+    server_credentials = load_credentials(login(GOOD))
+    with serve_tls(GOOD, tmp_path, respond_with(OK)) as url:
+        status, body, took_s = fetch_readyz(url, server_credentials, ANSWER_S)
     assert (status, body) == (200, b"ok")
     assert 0 < took_s < ANSWER_S
 
 
-def test_an_unready_server_is_an_answer(tmp_path: Path) -> None:
-    trust = credentials(login(GOOD))
-    with server(GOOD, tmp_path, say(BAD)) as url:
-        assert readyz(url, trust, ANSWER_S)[:2] == (500, b"[-]etcd failed\n")
+def test_unready_status_is_returned_not_raised(tmp_path: Path) -> None:
+    server_credentials = load_credentials(login(GOOD))
+    with serve_tls(GOOD, tmp_path, respond_with(BAD)) as url:
+        assert fetch_readyz(url, server_credentials, ANSWER_S)[:2] == (500, b"[-]etcd failed\n")
 
 
 def test_a_body_that_comes_after_its_headers_is_read(tmp_path: Path) -> None:
@@ -141,41 +141,41 @@ def test_a_body_that_comes_after_its_headers_is_read(tmp_path: Path) -> None:
         stream.sendall(b"HTTP/1.1 500 Oops\r\nConnection: close\r\nContent-Length: 15\r\n\r\n")
         stream.sendall(b"[-]etcd failed\n")
 
-    trust = credentials(login(GOOD))
-    with server(GOOD, tmp_path, answer) as url:
-        assert readyz(url, trust, ANSWER_S)[:2] == (500, b"[-]etcd failed\n")
+    server_credentials = load_credentials(login(GOOD))
+    with serve_tls(GOOD, tmp_path, answer) as url:
+        assert fetch_readyz(url, server_credentials, ANSWER_S)[:2] == (500, b"[-]etcd failed\n")
 
 
 def test_a_certificate_of_another_ca_is_refused(tmp_path: Path) -> None:
-    trust = credentials(login(pair(LOOPBACK)))
-    with server(GOOD, tmp_path, say(OK)) as url, pytest.raises(KubeError, match="CERTIFICATE"):
-        readyz(url, trust, ANSWER_S)
+    server_credentials = load_credentials(login(make_key_pair(LOOPBACK)))
+    with serve_tls(GOOD, tmp_path, respond_with(OK)) as url, pytest.raises(KubeError, match="CERTIFICATE"):
+        fetch_readyz(url, server_credentials, ANSWER_S)
 
 
 def test_a_certificate_without_the_address_must_carry_the_clusters_name(tmp_path: Path) -> None:
-    with server(OTHER_NAME, tmp_path, say(OK)) as url:
-        known = credentials(login(OTHER_NAME, server="https://api.example:6443"))
-        assert readyz(url, known, ANSWER_S).status == 200
-        unknown = credentials(login(OTHER_NAME, server="https://db.example:6443"))
+    with serve_tls(OTHER_NAME, tmp_path, respond_with(OK)) as url:
+        known = load_credentials(login(OTHER_NAME, server="https://api.example:6443"))
+        assert fetch_readyz(url, known, ANSWER_S).status == 200
+        unknown = load_credentials(login(OTHER_NAME, server="https://db.example:6443"))
         with pytest.raises(KubeError, match="CERTIFICATE"):
-            readyz(url, unknown, ANSWER_S)
+            fetch_readyz(url, unknown, ANSWER_S)
 
 
-def test_a_fixed_server_name_is_the_only_one(tmp_path: Path) -> None:
+def test_tls_server_name_is_the_only_accepted_name(tmp_path: Path) -> None:
     fixed: Any = {"cluster": {"tls-server-name": "api.example"}}
-    trust = credentials(login(OTHER_NAME, **fixed))
-    with server(OTHER_NAME, tmp_path, say(OK)) as url:
-        assert readyz(url, trust, ANSWER_S).status == 200
-    wrong = credentials(login(GOOD, **fixed))
-    with server(GOOD, tmp_path, say(OK)) as url, pytest.raises(KubeError, match="CERTIFICATE"):
-        readyz(url, wrong, ANSWER_S)
+    server_credentials = load_credentials(login(OTHER_NAME, **fixed))
+    with serve_tls(OTHER_NAME, tmp_path, respond_with(OK)) as url:
+        assert fetch_readyz(url, server_credentials, ANSWER_S).status == 200
+    wrong = load_credentials(login(GOOD, **fixed))
+    with serve_tls(GOOD, tmp_path, respond_with(OK)) as url, pytest.raises(KubeError, match="CERTIFICATE"):
+        fetch_readyz(url, wrong, ANSWER_S)
 
 
 def test_token_and_client_certificate_are_used(tmp_path: Path) -> None:
-    heard: list[bytes] = []
+    requests: list[bytes] = []
 
     def listen(stream: ssl.SSLSocket) -> None:
-        heard.append(read_request(stream))
+        requests.append(read_request(stream))
         stream.sendall(OK)
 
     encoded = {
@@ -183,11 +183,11 @@ def test_token_and_client_certificate_are_used(tmp_path: Path) -> None:
         "client-key-data": base64.b64encode(GOOD.key).decode(),
         "token": "open",
     }
-    trust = credentials(login(GOOD, user=encoded))
-    with server(GOOD, tmp_path, listen) as url:
-        readyz(url, trust, ANSWER_S)
-    assert heard[0].startswith(b"GET /readyz HTTP/1.1\r\n")
-    assert b"\r\nAuthorization: Bearer open\r\n" in heard[0]
+    server_credentials = load_credentials(login(GOOD, user=encoded))
+    with serve_tls(GOOD, tmp_path, listen) as url:
+        fetch_readyz(url, server_credentials, ANSWER_S)
+    assert requests[0].startswith(b"GET /readyz HTTP/1.1\r\n")
+    assert b"\r\nAuthorization: Bearer open\r\n" in requests[0]
 
 
 def trickle_headers(stream: ssl.SSLSocket) -> None:
@@ -210,46 +210,46 @@ def keep_silent(stream: ssl.SSLSocket) -> None:
 def test_no_complete_answer_within_the_deadline_is_an_error(
     tmp_path: Path, answer: Callable[[ssl.SSLSocket], None]
 ) -> None:
-    trust = credentials(login(GOOD))
-    with server(GOOD, tmp_path, answer) as url:
+    server_credentials = load_credentials(login(GOOD))
+    with serve_tls(GOOD, tmp_path, answer) as url:
         started_s = time.monotonic()
         with pytest.raises(KubeError, match=r"/readyz: .*deadline 0\.2 s"):
-            readyz(url, trust, 0.2)
+            fetch_readyz(url, server_credentials, 0.2)
         assert time.monotonic() - started_s < SOON_S
 
 
-def test_a_server_that_never_shakes_hands_is_an_error(tmp_path: Path) -> None:
-    trust = credentials(login(GOOD))
+def test_missing_tls_handshake_times_out(tmp_path: Path) -> None:
+    server_credentials = load_credentials(login(GOOD))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         started_s = time.monotonic()
         with pytest.raises(KubeError, match="timed out"):
-            readyz(f"https://127.0.0.1:{listener.getsockname()[1]}", trust, 0.2)
+            fetch_readyz(f"https://127.0.0.1:{listener.getsockname()[1]}", server_credentials, 0.2)
         assert time.monotonic() - started_s < SOON_S
 
 
 @pytest.mark.parametrize("text", [b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok", b"SSH-2.0-x\r\n", b""])
-def test_a_broken_answer_is_an_error(tmp_path: Path, text: bytes) -> None:
-    trust = credentials(login(GOOD))
-    with server(GOOD, tmp_path, say(text)) as url, pytest.raises(KubeError):
-        readyz(url, trust, 1.0)
+def test_malformed_response_is_an_error(tmp_path: Path, text: bytes) -> None:
+    server_credentials = load_credentials(login(GOOD))
+    with serve_tls(GOOD, tmp_path, respond_with(text)) as url, pytest.raises(KubeError):
+        fetch_readyz(url, server_credentials, 1.0)
 
 
 @pytest.mark.parametrize("url", ["http://127.0.0.1:1", "127.0.0.1:6443", "https://"])
-def test_only_https_is_spoken(tmp_path: Path, url: str) -> None:
+def test_non_https_url_is_rejected(tmp_path: Path, url: str) -> None:
     with pytest.raises(KubeError, match="not an https"):
-        readyz(url, credentials(login(GOOD)), 1.0)
+        fetch_readyz(url, load_credentials(login(GOOD)), 1.0)
 
 
-def test_a_kubeconfig_that_forgoes_verification_is_refused(tmp_path: Path) -> None:
-    way = login(GOOD, cluster={"insecure-skip-tls-verify": True})
+def test_insecure_skip_tls_verify_is_refused(tmp_path: Path) -> None:
+    kube_login = login(GOOD, cluster={"insecure-skip-tls-verify": True})
     with pytest.raises(KubeError, match="set certificate-authority instead"):
-        credentials(way)
+        load_credentials(kube_login)
 
 
 @pytest.mark.parametrize("document", [{}, {"clusters": []}, {"clusters": [{"cluster": {}}]}])
-def test_a_login_that_is_none_is_named(document: dict[str, object]) -> None:
+def test_unusable_login_is_named_in_the_error(document: dict[str, object]) -> None:
     with pytest.raises(KubeError, match="context c of k cannot be used"):
-        credentials(Login(document, "context c of k"))
+        load_credentials(KubeLogin(document, "context c of k"))
 
 
 def test_authority_and_token_are_read_from_their_files(tmp_path: Path) -> None:
@@ -259,10 +259,10 @@ def test_authority_and_token_are_read_from_their_files(tmp_path: Path) -> None:
         "certificate-authority-data": None,
         "certificate-authority": str(tmp_path / "ca.pem"),
     }
-    trust = credentials(login(GOOD, cluster=by_file, user={"tokenFile": str(tmp_path / "token")}))
-    assert trust.token == "open"
-    with server(GOOD, tmp_path, say(OK)) as url:
-        assert readyz(url, trust, ANSWER_S).status == 200
+    server_credentials = load_credentials(login(GOOD, cluster=by_file, user={"tokenFile": str(tmp_path / "token")}))
+    assert server_credentials.token == "open"
+    with serve_tls(GOOD, tmp_path, respond_with(OK)) as url:
+        assert fetch_readyz(url, server_credentials, ANSWER_S).status == 200
 
 
 def test_the_probe_names_stressor_as_its_user_agent(tmp_path):
@@ -272,6 +272,6 @@ def test_the_probe_names_stressor_as_its_user_agent(tmp_path):
         requests.append(read_request(stream))
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
-    with server(GOOD, tmp_path, answer) as url:
-        readyz(url, credentials(login(GOOD)), ANSWER_S)
+    with serve_tls(GOOD, tmp_path, answer) as url:
+        fetch_readyz(url, load_credentials(login(GOOD)), ANSWER_S)
     assert b"\r\nUser-Agent: stressor/" in requests[0]

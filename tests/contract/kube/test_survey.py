@@ -5,25 +5,25 @@ from typing import Any
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuestion, KubeRefused, RunNamespace
-from stressor.kube.client import connect
+from stressor.kube.base import AccessQuery, KubeRefused, RunNamespace
+from stressor.kube.client import connect_cluster
 from stressor.kube.pods import NodeRequests
 from stressor.kube.survey_facts import (
-    limit_range,
-    node_requests,
-    quota,
-    run_namespace,
-    selects,
+    is_selected_by_quota,
+    parse_limit_range,
+    parse_quota,
+    parse_run_namespace,
+    sum_node_requests,
 )
-from stressor.kube.transport import Request
+from stressor.kube.transport import KubeRequest
 from stressor.kube.volumes import FreeVolume
 from stressor.testing.kube import FakeKube, Fault, MemoryApi
-from stressor.workloads.job import namespace_manifests
+from stressor.workloads.job import build_namespace_manifests
 
 from .conftest import login
 
-LIST_PODS = AccessQuestion("list", "pods")
-NAMESPACE = namespace_manifests(run="r1", namespace="n", jobs=1, host_path=False)[0]
+LIST_PODS = AccessQuery("list", "pods")
+NAMESPACE = build_namespace_manifests(run="r1", namespace="n", jobs=1, host_path=False)[0]
 LABEL = "stressor.dev/run"
 
 
@@ -32,14 +32,14 @@ def kube(api: MemoryApi) -> FakeKube:
     return FakeKube(api)
 
 
-def allowed(kube: FakeKube, question: AccessQuestion = LIST_PODS) -> tuple[bool | None, str]:
-    (answer,) = kube.may((question,), deadline_s=1.0)
-    return answer.allowed, answer.reason
+def check_access(kube: FakeKube, query: AccessQuery = LIST_PODS) -> tuple[bool | None, str]:
+    (result,) = kube.review_access((query,), deadline_s=1.0)
+    return result.allowed, result.reason
 
 
-def test_a_review_asks_for_what_the_question_says(kube: FakeKube, api: MemoryApi) -> None:
-    question = AccessQuestion("get", "pods", "", "log", "n", "p")
-    kube.may((question,), deadline_s=1.0)
+def test_access_review_contains_the_query_fields(kube: FakeKube, api: MemoryApi) -> None:
+    query = AccessQuery("get", "pods", "", "log", "n", "p")
+    kube.review_access((query,), deadline_s=1.0)
     body: Any = api.requests[-1].body
     assert body["spec"]["resourceAttributes"] == {
         "verb": "get",
@@ -50,42 +50,42 @@ def test_a_review_asks_for_what_the_question_says(kube: FakeKube, api: MemoryApi
     }
 
 
-def test_a_path_of_the_server_is_no_resource(kube: FakeKube, api: MemoryApi) -> None:
+def test_path_is_reviewed_as_a_non_resource_url(kube: FakeKube, api: MemoryApi) -> None:
     api.denied.add(("get", "/metrics"))
-    assert allowed(kube, AccessQuestion("get", "/metrics"))[0] is False
+    assert check_access(kube, AccessQuery("get", "/metrics"))[0] is False
     body: Any = api.requests[-1].body
     assert body["spec"] == {"nonResourceAttributes": {"verb": "get", "path": "/metrics"}}
 
 
-def test_a_no_is_a_no(kube: FakeKube, api: MemoryApi) -> None:
+def test_denied_permission_is_reported_and_enforced(kube: FakeKube, api: MemoryApi) -> None:
     api.denied.add(("list", "pods"))
-    assert allowed(kube)[0] is False
+    assert check_access(kube)[0] is False
     with pytest.raises(KubeRefused):
-        kube.pods("r1", deadline_s=1.0)
+        kube.list_pods("r1", deadline_s=1.0)
 
 
-def test_i4_a_no_of_an_authorizer_that_erred_is_unknown(kube: FakeKube, api: MemoryApi) -> None:
+def test_i4_denial_with_authorizer_error_is_unknown(kube: FakeKube, api: MemoryApi) -> None:
     api.unsure.add(("list", "pods"))
-    assert allowed(kube) == (None, "webhook authorizer: connection refused")
+    assert check_access(kube) == (None, "webhook authorizer: connection refused")
 
 
 @pytest.mark.parametrize("status", [0, 403, 500])
-def test_i4_a_review_without_an_answer_is_unknown(kube: FakeKube, api: MemoryApi, status: int) -> None:
+def test_i4_failed_access_review_is_unknown(kube: FakeKube, api: MemoryApi, status: int) -> None:
     api.fail(Fault("POST", "selfsubjectaccessreviews", status=status))
-    answer, why = allowed(kube)
-    assert (answer, "selfsubjectaccessreviews" in why) == (None, True)
+    result, reason = check_access(kube)
+    assert (result, "selfsubjectaccessreviews" in reason) == (None, True)
 
 
-def test_i4_what_the_deadline_cuts_off_is_unknown(kube: FakeKube) -> None:
-    answers = kube.may((LIST_PODS, LIST_PODS), deadline_s=0.0)
-    assert [answer.allowed for answer in answers] == [None, None]
+def test_i4_reviews_past_the_deadline_are_unknown(kube: FakeKube) -> None:
+    results = kube.review_access((LIST_PODS, LIST_PODS), deadline_s=0.0)
+    assert [result.allowed for result in results] == [None, None]
 
 
-def test_a_refusal_is_told_in_the_servers_words(kube: FakeKube, api: MemoryApi) -> None:
+def test_rejected_dry_run_carries_the_servers_message(kube: FakeKube, api: MemoryApi) -> None:
     api.refusals["Namespace"] = (403, 'admission webhook "validate.kyverno.svc" denied the request')
-    (said,) = kube.dry_run((NAMESPACE,), deadline_s=1.0)
-    assert said.accepted is False
-    assert "denied the request" in said.message
+    (result,) = kube.dry_run((NAMESPACE,), deadline_s=1.0)
+    assert result.accepted is False
+    assert "denied the request" in result.message
 
 
 @pytest.mark.parametrize(
@@ -97,36 +97,36 @@ def test_a_refusal_is_told_in_the_servers_words(kube: FakeKube, api: MemoryApi) 
         (500, 'failed calling webhook "w"'),
     ],
 )
-def test_i4_what_did_not_judge_the_object_leaves_it_undecided(
+def test_i4_error_before_admission_leaves_dry_run_undecided(
     kube: FakeKube, api: MemoryApi, status: int, message: str
 ) -> None:
     api.refusals["Namespace"] = (status, message)
-    (said,) = kube.dry_run((NAMESPACE,), deadline_s=1.0)
-    assert (said.accepted, message in said.message) == (None, True)
+    (result,) = kube.dry_run((NAMESPACE,), deadline_s=1.0)
+    assert (result.accepted, message in result.message) == (None, True)
 
 
-def test_i4_silence_leaves_one_object_undecided_and_the_next_is_asked(kube: FakeKube, api: MemoryApi) -> None:
+def test_i4_timeout_affects_only_one_dry_run(kube: FakeKube, api: MemoryApi) -> None:
     api.fail(Fault("POST", "namespaces"))
-    said = kube.dry_run((NAMESPACE, NAMESPACE), deadline_s=1.0)
-    assert [one.accepted for one in said] == [None, True]
+    result = kube.dry_run((NAMESPACE, NAMESPACE), deadline_s=1.0)
+    assert [item.accepted for item in result] == [None, True]
 
 
-def test_complaint_49_every_dry_run_says_so_to_the_server(kube: FakeKube, api: MemoryApi) -> None:
+def test_complaint_49_dry_run_sets_the_dry_run_parameter(kube: FakeKube, api: MemoryApi) -> None:
     kube.dry_run((NAMESPACE,), deadline_s=1.0)
     assert [r.query for r in api.requests if r.method == "POST"] == [{"dryRun": "All"}]
 
 
 def test_warnings_arrive_through_the_real_client(api: MemoryApi, http_url: str) -> None:
-    told = ('would violate PodSecurity "restricted:latest": unrestricted', 'a "quoted\\" one')
-    api.warnings["Namespace"] = told
-    (said,) = connect(login(http_url)).dry_run((NAMESPACE,), deadline_s=5.0)
-    assert said.warnings == told
+    warnings = ('would violate PodSecurity "restricted:latest": unrestricted', 'a "quoted\\" one')
+    api.warnings["Namespace"] = warnings
+    (result,) = connect_cluster(login(http_url)).dry_run((NAMESPACE,), deadline_s=5.0)
+    assert result.warnings == warnings
 
 
 def test_names_of_images_are_counted_by_image(kube: FakeKube, api: MemoryApi) -> None:
     both = ("docker.io/library/stressor-load:1", "docker.io/library/stressor-load@sha256:0a")
     api.add_node("w-2", images=(both, ("registry.k8s.io/pause:3.9",)))
-    first, second = kube.node_images(deadline_s=1.0)
+    first, second = kube.list_node_images(deadline_s=1.0)
     assert (first.node, first.listed) == ("w-1", 0)
     assert (second.names, second.listed) == ((*both, "registry.k8s.io/pause:3.9"), 2)
 
@@ -144,19 +144,19 @@ def test_storage_classes_are_described(kube: FakeKube, api: MemoryApi) -> None:
     }
     api.add(path, fast)
     api.add(path, {**fast, "metadata": {"name": "bare"}, "volumeBindingMode": None})
-    bare, found = kube.storage_classes(deadline_s=1.0)
+    bare, parsed = kube.list_storage_classes(deadline_s=1.0)
     assert (bare.name, bare.binding, bare.default) == ("bare", "", False)
-    assert (found.name, found.provisioner, found.binding, found.reclaim, found.default) == (
+    assert (parsed.name, parsed.provisioner, parsed.binding, parsed.reclaim, parsed.default) == (
         "fast",
         "csi.example",
         "WaitForFirstConsumer",
         "Delete",
         True,
     )
-    assert (bare.parameters, found.parameters) == ({"pool": "bench"}, {"pool": "bench"})
+    assert (bare.parameters, parsed.parameters) == ({"pool": "bench"}, {"pool": "bench"})
 
 
-def test_only_volumes_that_a_claim_may_still_get_are_free(kube: FakeKube, api: MemoryApi) -> None:
+def test_only_available_unclaimed_volumes_are_free(kube: FakeKube, api: MemoryApi) -> None:
     attributes = {"clusterID": "rook-ceph", "pool": "bench", "imageName": "csi-vol-1"}
     csi = {"driver": "rbd.csi.ceph.com", "volumeAttributes": attributes}
     spec: dict[str, Any] = {"storageClassName": "fast", "csi": csi}
@@ -169,7 +169,7 @@ def test_only_volumes_that_a_claim_may_still_get_are_free(kube: FakeKube, api: M
     ):
         volume = {"metadata": {"name": name}, "spec": spec | more, "status": {"phase": phase}}
         api.add("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
-    assert kube.free_volumes(deadline_s=1.0) == (
+    assert kube.list_free_volumes(deadline_s=1.0) == (
         FreeVolume("a", "fast", "", {}),
         FreeVolume("b", "fast", "rbd.csi.ceph.com", attributes),
     )
@@ -207,33 +207,33 @@ def cluster_quota(**selector: object) -> dict[str, Any]:
     ],
 )
 def test_a_cluster_quota_counts_where_it_selects_the_namespace(selector: dict[str, object], *, chosen: bool) -> None:
-    assert selects(cluster_quota(**selector), {LABEL: "r1"}) is chosen
+    assert is_selected_by_quota(cluster_quota(**selector), {LABEL: "r1"}) is chosen
 
 
-def test_cluster_quotas_are_asked_for_where_the_api_has_them(kube: FakeKube, api: MemoryApi) -> None:
+def test_cluster_quotas_are_listed_only_if_the_api_group_exists(kube: FakeKube, api: MemoryApi) -> None:
     api.denied.add(("list", "clusterresourcequotas"))
-    assert kube.cluster_quotas({}, deadline_s=1.0) == ()
+    assert kube.list_cluster_quotas({}, deadline_s=1.0) == ()
     api.groups.add("quota.openshift.io")
     with pytest.raises(KubeRefused):
-        kube.cluster_quotas({}, deadline_s=1.0)
+        kube.list_cluster_quotas({}, deadline_s=1.0)
     api.denied.clear()
     api.add("/apis/quota.openshift.io/v1/clusterresourcequotas", cluster_quota())
-    (found,) = kube.cluster_quotas({}, deadline_s=1.0)
-    assert (found.namespace, found.hard, found.used) == (
+    (parsed,) = kube.list_cluster_quotas({}, deadline_s=1.0)
+    assert (parsed.namespace, parsed.hard, parsed.used) == (
         "",
         {"limits.cpu": 1.5},
         {"limits.cpu": 1.0},
     )
 
 
-def test_i4_an_api_that_names_no_groups_is_an_error(kube: FakeKube, api: MemoryApi) -> None:
+def test_i4_response_without_api_groups_is_an_error(kube: FakeKube, api: MemoryApi) -> None:
     api.objects["/apis"] = {"kind": "Status"}
     with pytest.raises(KubeError, match="returned no API groups"):
-        kube.cluster_quotas({}, deadline_s=1.0)
+        kube.list_cluster_quotas({}, deadline_s=1.0)
 
 
-def test_a_quota_tells_scopes_and_what_it_cannot_read() -> None:
-    found = quota(
+def test_quota_has_scopes_and_none_for_unparsable_values() -> None:
+    parsed = parse_quota(
         {
             "metadata": {"namespace": "n", "name": "q"},
             "spec": {
@@ -246,13 +246,13 @@ def test_a_quota_tells_scopes_and_what_it_cannot_read() -> None:
             "status": {"hard": {"pods": "3", "requests.memory": "lots"}, "used": {"pods": "1"}},
         }
     )
-    assert found.hard == {"pods": 3.0, "requests.memory": None}
-    assert found.used == {"pods": 1.0}
-    assert found.scopes == ("NotTerminating", "PriorityClass In high")
+    assert parsed.hard == {"pods": 3.0, "requests.memory": None}
+    assert parsed.used == {"pods": 1.0}
+    assert parsed.scopes == ("NotTerminating", "PriorityClass In high")
 
 
-def test_a_limit_range_tells_its_bounds() -> None:
-    (limit,) = limit_range(
+def test_limit_range_bounds_are_parsed() -> None:
+    (limit,) = parse_limit_range(
         {
             "metadata": {"namespace": "n", "name": "l"},
             "spec": {
@@ -269,11 +269,11 @@ def test_a_limit_range_tells_its_bounds() -> None:
         }
     ).limits
     assert limit.kind == "Container"
-    assert limit.most == {"cpu": 0.5, "memory": float(1 << 30)}
-    assert (limit.least, limit.most_ratio) == ({"cpu": 0.01}, {"cpu": 4.0})
+    assert limit.maximum == {"cpu": 0.5, "memory": float(1 << 30)}
+    assert (limit.minimum, limit.max_ratio) == ({"cpu": 0.01}, {"cpu": 4.0})
 
 
-def test_a_terminating_namespace_says_what_keeps_it(kube: FakeKube, api: MemoryApi) -> None:
+def test_terminating_namespace_reports_what_blocks_it(kube: FakeKube, api: MemoryApi) -> None:
     kube.apply_namespace((NAMESPACE,), deadline_s=1.0)
     api.objects["/api/v1/namespaces/n"] |= {
         "spec": {"finalizers": ["kubernetes"]},
@@ -286,8 +286,8 @@ def test_a_terminating_namespace_says_what_keeps_it(kube: FakeKube, api: MemoryA
         },
     }
     api.keep("Namespace")
-    api.send(Request("DELETE", "/api/v1/namespaces/n"), deadline_s=1.0)
-    assert kube.run_namespaces(deadline_s=1.0) == (
+    api.send(KubeRequest("DELETE", "/api/v1/namespaces/n"), deadline_s=1.0)
+    assert kube.list_run_namespaces(deadline_s=1.0) == (
         RunNamespace(
             name="n",
             run="r1",
@@ -311,62 +311,65 @@ def test_a_terminating_namespace_says_what_keeps_it(kube: FakeKube, api: MemoryA
         ({"conditions": [{"type": "Failed", "status": "True"}]}, False, 0),
     ],
 )
-def test_a_job_lives_until_it_ended_or_is_suspended_without_pods(
+def test_job_is_live_until_finished_or_suspended_without_pods(
     status: dict[str, Any], *, suspend: bool, live: int
 ) -> None:
     job = {"metadata": {"namespace": "n"}, "spec": {"suspend": suspend}, "status": status}
     elsewhere = {"metadata": {"namespace": "m"}, "status": {"active": 1}}
-    space = {"metadata": {"name": "n", "labels": {LABEL: "r1"}}}
-    assert run_namespace(space, [job, elsewhere]).live_jobs == live
+    namespace = {"metadata": {"name": "n", "labels": {LABEL: "r1"}}}
+    assert parse_run_namespace(namespace, [job, elsewhere]).live_jobs == live
 
 
-def pod(*containers: object, **spec: object) -> dict[str, Any]:
+def make_pod(*containers: object, **spec: object) -> dict[str, Any]:
     return {"spec": {"containers": list(containers), **spec}}
 
 
-def asks(cpu: str, memory: str = "1Mi", **more: str) -> dict[str, Any]:
+def make_container(cpu: str, memory: str = "1Mi", **more: str) -> dict[str, Any]:
     return {"resources": {"requests": {"cpu": cpu, "memory": memory}}, **more}
 
 
 @pytest.mark.parametrize(
-    ("one", "cpu_cores"),
+    ("item", "cpu_cores"),
     [
-        (pod(asks("100m"), asks("200m")), 0.3),
-        (pod({"name": "free"}), 0.0),
-        (pod(asks("100m"), initContainers=[asks("700m"), asks("200m")]), 0.7),
-        (pod(asks("100m"), initContainers=[asks("50m", restartPolicy="Always")]), 0.15),
+        (make_pod(make_container("100m"), make_container("200m")), 0.3),
+        (make_pod({"name": "free"}), 0.0),
+        (make_pod(make_container("100m"), initContainers=[make_container("700m"), make_container("200m")]), 0.7),
+        (make_pod(make_container("100m"), initContainers=[make_container("50m", restartPolicy="Always")]), 0.15),
         (
-            pod(
-                asks("100m"),
-                initContainers=[asks("50m", restartPolicy="Always"), asks("400m")],
+            make_pod(
+                make_container("100m"),
+                initContainers=[make_container("50m", restartPolicy="Always"), make_container("400m")],
             ),
             0.45,
         ),
-        (pod(asks("100m"), overhead={"cpu": "250m"}), 0.35),
-        (pod(asks("100m"), resources={"requests": {"cpu": "1"}}), 1.0),
-        (pod(asks("some")), None),
-        (pod(asks("100m"), initContainers=[asks("some")]), None),
+        (make_pod(make_container("100m"), overhead={"cpu": "250m"}), 0.35),
+        (make_pod(make_container("100m"), resources={"requests": {"cpu": "1"}}), 1.0),
+        (make_pod(make_container("some")), None),
+        (make_pod(make_container("100m"), initContainers=[make_container("some")]), None),
     ],
 )
-def test_requests_are_counted_as_the_scheduler_does(one: dict[str, Any], cpu_cores: float | None) -> None:
-    found = node_requests("n", [one])
-    assert found.cpu_cores == (None if cpu_cores is None else pytest.approx(cpu_cores))
-    assert found.pods == 1
+def test_requests_are_counted_as_the_scheduler_does(item: dict[str, Any], cpu_cores: float | None) -> None:
+    parsed = sum_node_requests("n", [item])
+    assert parsed.cpu_cores == (None if cpu_cores is None else pytest.approx(cpu_cores))
+    assert parsed.pods == 1
 
 
-def test_containers_are_those_that_stay_as_long_as_their_pod() -> None:
-    first = [asks("50m", restartPolicy="Always"), asks("400m")]
-    pods = [pod(asks("100m"), asks("100m"), initContainers=first), pod(asks("100m"))]
-    assert node_requests("n", pods).containers == 4
+def test_container_count_includes_sidecars_but_not_init_containers() -> None:
+    first = [make_container("50m", restartPolicy="Always"), make_container("400m")]
+    pods = [
+        make_pod(make_container("100m"), make_container("100m"), initContainers=first),
+        make_pod(make_container("100m")),
+    ]
+    assert sum_node_requests("n", pods).containers == 4
 
 
-def test_ended_and_unplaced_pods_ask_for_nothing(kube: FakeKube, api: MemoryApi) -> None:
+def test_finished_and_unscheduled_pods_are_not_counted(kube: FakeKube, api: MemoryApi) -> None:
     for number, (phase, node) in enumerate(
         (("Running", "w-1"), ("Pending", "w-1"), ("Succeeded", "w-1"), ("Pending", ""))
     ):
         meta = {"name": f"p-{number}", "namespace": "default"}
-        spec = {"nodeName": node, "containers": [asks("1", "2Mi")]}
-        thing = {"kind": "Pod", "metadata": meta, "spec": spec, "status": {"phase": phase}}
-        api.add("/api/v1/namespaces/default/pods", thing)
+        spec = {"nodeName": node, "containers": [make_container("1", "2Mi")]}
+        manifest = {"kind": "Pod", "metadata": meta, "spec": spec, "status": {"phase": phase}}
+        api.add("/api/v1/namespaces/default/pods", manifest)
     expected = NodeRequests("w-1", 2.0, float(4 << 20), pods=2, addresses=2, containers=2)
-    assert kube.node_requests(deadline_s=1.0) == (expected,)
+    assert kube.list_node_requests(deadline_s=1.0) == (expected,)

@@ -12,8 +12,8 @@ import pytest
 from stressor.errors import ConfigError, RemoteError
 from stressor.remote.prometheus import prometheus
 from stressor.remote.web import LIMIT_BYTES
-from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, go_on
-from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, say, server
+from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
+from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
 from tests.prometheuses import Played, playing, recorded
 
 QUERY = {"query": 'up{a="ä & b"}'}
@@ -58,7 +58,7 @@ def test_who_trickles_is_given_up_on() -> None:
     def trickle() -> None:
         peer, _ = listener.accept()
         with peer, contextlib.suppress(OSError):
-            go_on(lambda: peer.sendall(b"H"))
+            repeat_send(lambda: peer.sendall(b"H"))
 
     threading.Thread(target=trickle, daemon=True).start()
     began_s = time.monotonic()
@@ -84,7 +84,7 @@ def test_only_who_is_vouched_for_gets_the_token(tmp_path: Path) -> None:
         seen.append(stream.recv(4096))
         stream.sendall(OK)
 
-    with server(GOOD, tmp_path, answer) as url:
+    with serve_tls(GOOD, tmp_path, answer) as url:
         assert prometheus(url, token, authority).ask("/x", QUERY, ANSWER_S).body == b"ok"
         with pytest.raises(RemoteError, match=r"not trusted: self-signed certificate.*--ca-file"):
             prometheus(url, token).ask("/x", QUERY, ANSWER_S)
@@ -94,7 +94,7 @@ def test_only_who_is_vouched_for_gets_the_token(tmp_path: Path) -> None:
 
 def test_another_name_than_that_of_the_address_is_not_trusted(tmp_path: Path) -> None:
     authority = written(tmp_path / "ca.pem", OTHER_NAME.certificate)
-    with server(OTHER_NAME, tmp_path, say(OK)) as url, pytest.raises(RemoteError, match="mismatch"):
+    with serve_tls(OTHER_NAME, tmp_path, respond_with(OK)) as url, pytest.raises(RemoteError, match="mismatch"):
         prometheus(url, None, authority).ask("/x", QUERY, ANSWER_S)
 
 
