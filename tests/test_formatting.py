@@ -5,7 +5,7 @@ import math
 import pytest
 
 from stressor.checks.baseline import _format_latency
-from stressor.findings.part import span
+from stressor.findings.part import format_latency
 from stressor.formatting import format_duration, format_number
 from stressor.report.lines import number
 from stressor.report.psi import size
@@ -32,7 +32,7 @@ def test_format_number(value, digits, text):
     assert format_number(value, digits) == text
 
 
-@pytest.mark.parametrize("render", [format_duration, _format_latency, span])
+@pytest.mark.parametrize("render", [format_duration, _format_latency, format_latency])
 @pytest.mark.parametrize(
     ("seconds", "text"),
     [(2.05, "2.05 s"), (0.9997, "1 s"), (0.038, "38 ms"), (0.00042, "0.42 ms"), (1800, "1800 s")],

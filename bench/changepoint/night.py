@@ -17,7 +17,7 @@ from bench.changepoint.measure import Figures
 from bench.changepoint.series import mended
 from stressor.cli import nights_kept, nights_store
 from stressor.core.changepoint import Rules
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import PastFigure, PastPhase, PastRun
 from stressor.core.tonight import tonight
 from stressor.history.store import Store, open_store
@@ -86,7 +86,7 @@ def _run(at: int, values: Sequence[float]) -> PastRun:
             "",
             "",
             tuple(
-                PastFigure(Figure(f"m{one}_s", value, "node1's clock"), "the clock of *")
+                PastFigure(Measurement(f"m{one}_s", value, "node1's clock"), "the clock of *")
                 for one, value in list(enumerate(values))[number::PHASES]
             ),
         )

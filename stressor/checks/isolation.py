@@ -4,8 +4,8 @@ together."""
 from collections.abc import Iterator, Sequence
 
 from stressor.checks.base import CheckFinding, CheckLevel
-from stressor.core.placement import FAILED_QUERY_HINT, Isolation, bystander_flaws
-from stressor.core.placement import Finding as Pair
+from stressor.core.placement import FAILED_QUERY_HINT, Isolation, check_bystanders_declared
+from stressor.core.placement import IsolationFinding as Pair
 from stressor.model import Inventory
 
 ISOLATION_CHECK = "storage"
@@ -31,7 +31,7 @@ def check_storage_isolation(
             "add a bystanders group, or set stressor_bystanders_none",
             code="bystanders-not-configured",
         )
-        for problem in bystander_flaws(inventory)
+        for problem in check_bystanders_declared(inventory)
     )
     findings = (*findings, *_report_by_cause(pairs, inventory, level, unknown_reason))
     return findings or (CheckFinding(ISOLATION_CHECK, "", CheckLevel.SKIP, "no etcd and no load in the inventory"),)
@@ -40,8 +40,8 @@ def check_storage_isolation(
 def _report_by_cause(
     pairs: Sequence[Pair], inventory: Inventory, level: CheckLevel, unknown_reason: str | None
 ) -> Iterator[CheckFinding]:
-    for isolation, reason in dict.fromkeys((pair.isolation, pair.why) for pair in pairs):
-        group = [pair for pair in pairs if (pair.isolation, pair.why) == (isolation, reason)]
+    for isolation, reason in dict.fromkeys((pair.isolation, pair.reason) for pair in pairs):
+        group = [pair for pair in pairs if (pair.isolation, pair.reason) == (isolation, reason)]
         load, etcd = _format_hosts(p.load_host for p in group), _format_hosts(p.etcd_host for p in group)
         text = f"load on {load}, etcd on {etcd}: {isolation} ({reason})"
         if isolation is Isolation.DISJOINT:

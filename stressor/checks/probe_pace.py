@@ -2,7 +2,12 @@ import math
 from collections.abc import Mapping, Sequence
 
 from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.etcd_disk import MOST_SHARE, commits_per_s, gentle_per_s, share
+from stressor.core.etcd_disk import (
+    MAX_PROBE_SHARE,
+    compute_safe_probe_rate,
+    estimate_commits_per_s,
+    estimate_probe_share,
+)
 from stressor.model import Sample
 
 PROBE_RATE_CHECK = "probe-pace"
@@ -47,17 +52,17 @@ def _get_last_mean_s(windows: SampleWindows) -> float | None:
 def _check_phase_rate(
     phase: str, rate: int, means_s: Mapping[str, float], level: CheckLevel, suffix: str
 ) -> CheckFinding | None:
-    usage = share(rate, means_s)
+    usage = estimate_probe_share(rate, means_s)
     if usage is None:
         return None
     host, fraction = usage
-    max_rate, capacity = gentle_per_s(means_s[host]), commits_per_s(means_s[host])
+    max_rate, capacity = compute_safe_probe_rate(means_s[host]), estimate_commits_per_s(means_s[host])
     text = (
         f"phase {phase}: {rate} fsyncs/s is {fraction:.0%} of the {capacity:.0f}/s that etcd's disk on {host} sustains"
     )
     if rate <= max_rate:
         return CheckFinding(PROBE_RATE_CHECK, "", CheckLevel.PASS, text)
     remedy = f"set rate_iops: {max_rate}" if max_rate else "remove the probe and rely on etcd's metrics"
-    text = f"{text} (limit {MOST_SHARE:.0%}){suffix}"
+    text = f"{text} (limit {MAX_PROBE_SHARE:.0%}){suffix}"
     remedy = f"{remedy}; or, if the probe uses another disk, {_ACCEPT_HINT}"
     return CheckFinding(PROBE_RATE_CHECK, "", level, text, remedy, code="probe-rate-too-high")

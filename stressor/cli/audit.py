@@ -8,7 +8,7 @@ from stressor.checks import sshd
 from stressor.checks.audit import build_audit_commands, evaluate_audit_outputs
 from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems
 from stressor.cli.answers import read
-from stressor.engine.node_config import NodeCheck
+from stressor.engine.node_config import NodeConfigCheck
 from stressor.engine.played import told
 from stressor.engine.preflight import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS
 from stressor.errors import ExitCode
@@ -17,7 +17,7 @@ from stressor.remote.base import Completed, Unreachable
 from stressor.report.preflight import render_finding
 
 AUDIT_SSHD_DEMAND = sshd.SshdDemand(CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS[Transport.PARAMIKO])
-AUDIT_EXTRA_CHECKS = (NodeCheck(),)
+AUDIT_EXTRA_CHECKS = (NodeConfigCheck(),)
 _NOT_CHECKED_NOTE = "Not checked: logins, the guard, the clock, the API. Run stressor preflight for those."
 
 

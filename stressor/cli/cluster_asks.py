@@ -30,7 +30,7 @@ from stressor.cli.setups import Notebook
 from stressor.core.api_load import asks_api_servers
 from stressor.core.nodes import match_nodes
 from stressor.core.quorum import etcd_hosts
-from stressor.engine.startups import free
+from stressor.engine.startups import compute_free_capacity
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import calico
 from stressor.kube.base import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
@@ -280,7 +280,7 @@ class ClusterChecker:
                 # A node without unfinished pods has no entry, and no requests.
                 requests[node.name].cpu_cores if node.name in requests else 0.0,
                 requests[node.name].memory_bytes if node.name in requests else 0.0,
-                free(node, requests.get(node.name)),
+                compute_free_capacity(node, requests.get(node.name)),
             )
             for host, node in self._list_load_nodes(kube)
         )

@@ -3,7 +3,7 @@ from collections.abc import Iterator, Mapping
 from stressor.checks.quotas import PodDemand, StepDemand
 from stressor.core.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
-from stressor.workloads import disk, on_host, pods_of, workload
+from stressor.workloads import count_step_pods, disk, get_workload, is_podless_step
 from stressor.workloads.job import build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
 from stressor.workloads.needs import LoadRequirements
 
@@ -11,12 +11,12 @@ DRY_RUN_WINDOW_S = 3600
 
 
 def get_step_requirements(step: Step) -> LoadRequirements:
-    return workload(step.kind).needs(step.params)
+    return get_workload(step.kind).get_requirements(step.params)
 
 
 def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
     """Return each step's demand on quotas and nodes. Steps without pods have none."""
-    return tuple(_build_step_demand(step) for step in plan.steps if not on_host(step))
+    return tuple(_build_step_demand(step) for step in plan.steps if not is_podless_step(step))
 
 
 def _build_step_demand(step: Step) -> StepDemand:
@@ -55,7 +55,7 @@ def get_probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
     """Return the highest fsync probe rate of each phase that has a probe."""
     rates: dict[str, int] = {}
     for step in () if plan is None else plan.steps:
-        if step.kind == disk.KIND and step.params.get("profile") == disk.Profile.FSYNC:
+        if step.kind == disk.KIND and step.params.get("profile") == disk.DiskProfile.FSYNC:
             rates[step.phase] = max(rates.get(step.phase, 0), get_step_requirements(step).ios_per_s or 0)
     return rates
 
@@ -68,14 +68,14 @@ def build_dry_run_manifests(
     `taints` are those of each host's node.
     """
     needs = [get_step_requirements(step) for step in plan.steps]
-    jobs = sum(len(step.nodes) for step in plan.steps if not on_host(step))
+    jobs = sum(len(step.nodes) for step in plan.steps if not is_podless_step(step))
     namespace_manifest, *_ = build_namespace_manifests(
         run=plan.run,
         namespace=plan.namespace,
         jobs=jobs,
         host_path=any(step_needs.host_path for step_needs in needs),
         host_network=any(step_needs.host_network for step_needs in needs),
-        pods=pods_of(plan.steps),
+        pods=count_step_pods(plan.steps),
     )
     return (dict(namespace_manifest), *_build_dry_run_jobs(plan, namespace, taints))
 
@@ -85,9 +85,9 @@ def _build_dry_run_jobs(
 ) -> Iterator[dict[str, object]]:
     far_unix_s = 4_000_000_000
     for step in plan.steps:
-        if on_host(step):
+        if is_podless_step(step):
             continue
-        kind = workload(step.kind)
+        kind = get_workload(step.kind)
         # Try the Job with the most tolerations, which admission may refuse.
         tolerations = {name: list_tolerations(step, name, taints.get(name)) for name in step.nodes}
         node = max(tolerations, key=lambda name: len(tolerations[name]))
@@ -98,11 +98,11 @@ def _build_dry_run_jobs(
                 image=plan.image,
                 step=step,
                 node=node,
-                argv=kind.argv(step.params, step.warm_up_s + step.hold_s),
+                argv=kind.build_command(step.params, step.warm_up_s + step.hold_s),
                 start_by_unix_s=far_unix_s - DRY_RUN_WINDOW_S,
                 end_by_unix_s=far_unix_s,
                 deadline_s=step.deadline_s,
-                needs=kind.needs(step.params),
+                needs=kind.get_requirements(step.params),
                 tolerations=tolerations[node],
             )
         )

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 from stressor.cli.errand import Said, follow
 from stressor.core.effects import Finish
-from stressor.engine.host_load import writing
+from stressor.engine.host_load import list_etcd_write_steps
 from stressor.errors import ExitCode, StressorError
-from stressor.findings.etcd_room import DB_GIVEN_BACK
+from stressor.findings.etcd_room import DB_RECLAIMED_TOPIC
 from stressor.model import Plan
 from stressor.remote.deadline import Overrun
 from stressor.report import read
@@ -34,13 +34,13 @@ class GivingBack:
     def attend(self, finish: Finish) -> None:
         """Compact, defragment and record the database sizes. Skipped after a stop, whose cause needs attention
         first."""
-        steps = [step.index for step in writing(self.plan) if step.params.get("defrag") is True]
+        steps = [step.index for step in list_etcd_write_steps(self.plan) if step.params.get("defrag") is True]
         if not steps or finish.exit_code != ExitCode.PASS:
             return
         try:
             if all(self._done(verb) for verb in ("compact", "defrag")):
                 members = list(_sizes(self._asked("status").stdout))
-                self.note(steps[-1], DB_GIVEN_BACK, {"members": members})
+                self.note(steps[-1], DB_RECLAIMED_TOPIC, {"members": members})
         except (StressorError, Overrun, OSError, RuntimeError) as error:
             self.say(f"space was not reclaimed: {type(error).__name__} {error}".rstrip())
 

@@ -9,13 +9,13 @@ from typing import TypeVar
 from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.core.member import MemberFacts
 from stressor.core.quorum import etcd_hosts
-from stressor.core.write_capacity import by_gateway
+from stressor.core.write_capacity import is_gateway_client
 from stressor.engine import api_load, gateway
-from stressor.engine.etcdctl import Etcdctl, Lack, emptied, locate
-from stressor.engine.gateway import Gateway
-from stressor.engine.host_load import flaws, on_hosts, prefix, writing
+from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
+from stressor.engine.gateway import EtcdGateway
+from stressor.engine.host_load import build_key_prefix, list_etcd_write_steps, list_host_steps, validate_etcd_write_plan
 from stressor.errors import JournalError, Refused
-from stressor.findings.etcd_room import left_keys
+from stressor.findings.etcd_room import count_leftover_keys
 from stressor.journal import parse
 from stressor.model import Host, Inventory, Plan
 from stressor.remote.base import Remote
@@ -34,25 +34,25 @@ def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
 
     Raises Refused if a host lacks a requirement, including those for API load.
     """
-    _refuse_if_any(api_load.flaws(plan, inventory))
+    _refuse_if_any(api_load.validate_api_plan(plan, inventory))
     hosts = _list_etcdctl_hosts(plan, inventory)
     if not hosts:
         return {}
-    _refuse_if_any(flaws(plan, inventory))
+    _refuse_if_any(validate_etcd_write_plan(plan, inventory))
     clients = locate_etcdctls(hosts, _list_loaded_nodes(plan))
-    _refuse_if_any(str(client) for client in clients.values() if isinstance(client, Lack))
+    _refuse_if_any(str(client) for client in clients.values() if isinstance(client, EtcdAccessProblem))
     return {name: client for name, client in clients.items() if isinstance(client, Etcdctl)}
 
 
-def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, Gateway]:
+def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, EtcdGateway]:
     """Locate the gateway of each responding member if stressor writes to one. Raises Refused if a target has none."""
     nodes = _list_gateway_nodes(plan)
     if not nodes:
         return {}
-    _refuse_if_any(flaws(plan, inventory))
-    clients = _map_members(etcd_hosts(inventory.hosts), gateway.locate)
-    _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], Lack))
-    return {name: client for name, client in clients.items() if isinstance(client, Gateway)}
+    _refuse_if_any(validate_etcd_write_plan(plan, inventory))
+    clients = _map_members(etcd_hosts(inventory.hosts), gateway.locate_gateway)
+    _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], EtcdAccessProblem))
+    return {name: client for name, client in clients.items() if isinstance(client, EtcdGateway)}
 
 
 def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFinding, ...]:
@@ -60,17 +60,17 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     if plan is None:
         return ()
     ctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
-    gateways = _map_members([inventory.host(node) for node in _list_gateway_nodes(plan)], gateway.locate)
+    gateways = _map_members([inventory.host(node) for node in _list_gateway_nodes(plan)], gateway.locate_gateway)
     return tuple(map(_make_finding, (*ctls.items(), *gateways.items())))
 
 
-def _make_finding(entry: tuple[str, Etcdctl | Gateway | Lack]) -> CheckFinding:
+def _make_finding(entry: tuple[str, Etcdctl | EtcdGateway | EtcdAccessProblem]) -> CheckFinding:
     host, client = entry
-    if isinstance(client, Lack):
+    if isinstance(client, EtcdAccessProblem):
         return CheckFinding(
-            ETCDCTL_CHECK, host, CheckLevel.FAIL, client.why, client.remedy, code="etcd-client-unavailable"
+            ETCDCTL_CHECK, host, CheckLevel.FAIL, client.reason, client.remedy, code="etcd-client-unavailable"
         )
-    if isinstance(client, Gateway):
+    if isinstance(client, EtcdGateway):
         return CheckFinding(ETCDCTL_CHECK, host, CheckLevel.PASS, "not needed: etcd's JSON gateway responds")
     return CheckFinding(ETCDCTL_CHECK, host, CheckLevel.PASS, f"{client.program} can reach etcd")
 
@@ -81,12 +81,12 @@ def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:
 
 
 def _list_loaded_nodes(plan: Plan) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(node for step in on_hosts(plan) for node in step.nodes))
+    return tuple(dict.fromkeys(node for step in list_host_steps(plan) for node in step.nodes))
 
 
 def _list_gateway_nodes(plan: Plan) -> tuple[str, ...]:
     """List the nodes whose etcd gateway stressor writes to."""
-    steps = (step for step in writing(plan) if by_gateway(step.params))
+    steps = (step for step in list_etcd_write_steps(plan) if is_gateway_client(step.params))
     return tuple(dict.fromkeys(node for step in steps for node in step.nodes))
 
 
@@ -97,14 +97,14 @@ def remove_leftover_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tupl
     """
     nodes = _find_nodes_with_keys(journal)
     pending_hosts = [host for host in hosts if host.name in nodes]
-    key_prefix = prefix(run)
+    key_prefix = build_key_prefix(run)
     lines = []
 
-    def locate_client(remote: Remote, member: MemberFacts) -> Etcdctl | Gateway | Lack:
-        return gateway.locate(remote, member) if nodes[remote.host.name] else locate(remote, member)
+    def locate_client(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdGateway | EtcdAccessProblem:
+        return gateway.locate_gateway(remote, member) if nodes[remote.host.name] else locate_etcdctl(remote, member)
 
     for name, ctl in _map_members(pending_hosts, locate_client).items():
-        if isinstance(ctl, Lack):
+        if isinstance(ctl, EtcdAccessProblem):
             lines.append(f"etcd: keys under {key_prefix} may remain: {ctl}")
         elif (remaining := _delete_prefix(ctl, key_prefix)) != 0:
             count = "an unknown number of" if remaining is None else remaining
@@ -122,23 +122,25 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
     except (JournalError, OSError, ValueError):
         return {}
     steps = (step for phase in phases if phase.kind == control_plane.KIND for step in phase.steps)
-    unclean = (step for step in steps if left_keys(step) != 0)
-    return {node: by_gateway(step.params) for step in unclean for node in step.nodes}
+    unclean = (step for step in steps if count_leftover_keys(step) != 0)
+    return {node: is_gateway_client(step.params) for step in unclean for node in step.nodes}
 
 
-def _delete_prefix(ctl: Etcdctl | Gateway, key_prefix: str) -> int | None:
+def _delete_prefix(ctl: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
     remote = connect_any(ctl.host)
     try:
-        if isinstance(ctl, Gateway):
-            return gateway.emptied(remote, ctl, key_prefix)
-        return emptied(remote, ctl, key_prefix)
+        if isinstance(ctl, EtcdGateway):
+            return gateway.delete_gateway_keys(remote, ctl, key_prefix)
+        return delete_keys(remote, ctl, key_prefix)
     finally:
         remote.close()
 
 
-def locate_etcdctls(hosts: Sequence[Host], loaded: Collection[str]) -> dict[str, Etcdctl | Lack]:
+def locate_etcdctls(hosts: Sequence[Host], loaded: Collection[str]) -> dict[str, Etcdctl | EtcdAccessProblem]:
     """Locate etcdctl on each host, or report what is missing. `loaded` hosts have more requirements."""
-    return _map_members(hosts, lambda remote, member: locate(remote, member, loads=remote.host.name in loaded))
+    return _map_members(
+        hosts, lambda remote, member: locate_etcdctl(remote, member, for_load=remote.host.name in loaded)
+    )
 
 
 def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:

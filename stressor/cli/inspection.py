@@ -44,7 +44,7 @@ from stressor.cli.planning import has_soak_phase, list_storage_kinds
 from stressor.cli.readers import scrape_of
 from stressor.cli.setups import Notebook
 from stressor.config.credentials import list_credential_expiries
-from stressor.core.node_config import Kubelet
+from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
 from stressor.core.quorum import etcd_hosts
 from stressor.core.room import Room, room_of
@@ -54,7 +54,7 @@ from stressor.engine.baseline import BaselineSampler
 from stressor.engine.drill_dates import expected
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.engine.keys import read_route_validities
-from stressor.engine.node_config import NodeCheck, Note, live_kubelets
+from stressor.engine.node_config import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
 from stressor.engine.snapshot_notes import folder_of, newest_unix_s
@@ -76,7 +76,7 @@ HOST_CHECK_NAMES = (
     guard_trip.GUARD_CHECK,
     login.LOGIN_CHECK,
     memory_room.MEMORY_CHECK,
-    node_config.NAME,
+    node_config.NODE_CONFIG_CHECK,
     sshd.NAME,
 )
 CLUSTER_CHECK_NAMES = (
@@ -120,7 +120,7 @@ class PreflightRequest:
     updates_lifeline: bool = False
 
     @property
-    def note(self) -> Note | None:
+    def note(self) -> SettingsRecorder | None:
         """The callback that records configuration, if any."""
         return None if self.notebook is None else self.notebook.note
 
@@ -140,7 +140,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
     if request.notebook is not None:
         request.notebook.ask_api_servers(request.inventory)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
-        is_enabled = request.is_selected(node_config.NAME)
+        is_enabled = request.is_selected(node_config.NODE_CONFIG_CHECK)
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.note, is_enabled=is_enabled)
         memory_check = memory_room.MemoryCheck(demand.get_peak_memory_by_host(request.plan))
         inspector = HostInspector(
@@ -150,7 +150,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             request.inventory.disposable,
             request.get_guard_limits(),
             (
-                NodeCheck(partial(_get_live_kubelet, kubelets), request.note),
+                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.note),
                 memory_check,
                 EtcdMetricsCheck(request.inventory),
             ),
@@ -192,15 +192,17 @@ def _collect_findings(futures: Iterable[Future[tuple[CheckFinding, ...]]]) -> It
         yield from future.result()
 
 
-def _read_live_kubelets(hosts: Inventory, note: Note | None, *, is_enabled: bool) -> Mapping[str, Kubelet]:
+def _read_live_kubelets(
+    hosts: Inventory, note: SettingsRecorder | None, *, is_enabled: bool
+) -> Mapping[str, KubeletConfig]:
     """Read live kubelet configurations. If that fails, the check uses the files on the hosts."""
     try:
-        return live_kubelets(open_cluster(hosts), hosts, API_DEADLINE_S, note) if is_enabled else {}
+        return fetch_kubelet_configs(open_cluster(hosts), hosts, API_DEADLINE_S, note) if is_enabled else {}
     except (ConfigError, KubeError):
         return {}
 
 
-def _get_live_kubelet(kubelets: Future[Mapping[str, Kubelet]], host: str) -> Kubelet | None:
+def _get_live_kubelet(kubelets: Future[Mapping[str, KubeletConfig]], host: str) -> KubeletConfig | None:
     """Return the host's live kubelet configuration, without waiting long for a hung API."""
     try:
         return kubelets.result(2 * API_DEADLINE_S).get(host)
@@ -364,7 +366,7 @@ def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     )
 
 
-def _check_db_sizes(hosts: Inventory, note: Note | None) -> tuple[CheckFinding, ...]:
+def _check_db_sizes(hosts: Inventory, note: SettingsRecorder | None) -> tuple[CheckFinding, ...]:
     """Check the database size of all members that have a metrics URL, concurrently."""
     members = [host for host in etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
     if not members:
@@ -375,7 +377,7 @@ def _check_db_sizes(hosts: Inventory, note: Note | None) -> tuple[CheckFinding, 
         )
 
 
-def _read_db_usage(host: Host, note: Note | None) -> Room | None:
+def _read_db_usage(host: Host, note: SettingsRecorder | None) -> Room | None:
     try:
         metrics = scrape_of(host)(API_DEADLINE_S)
     except RemoteError:

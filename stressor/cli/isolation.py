@@ -13,9 +13,9 @@ from stressor.engine.storage import read_etcd_mounts, read_load_mounts
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Role, Suite
-from stressor.probes.csi import CsiVolume, made_volume, rbd_volume
+from stressor.probes.csi import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.remote.connect import connect_any as connect
-from stressor.workloads import workload
+from stressor.workloads import get_workload
 
 KUBELET_DIR = "/var/lib/kubelet"
 STORAGE_API_DEADLINE_S = 5.0
@@ -25,45 +25,45 @@ STORAGE_API_DEADLINE_S = 5.0
 class IsolationResult:
     """The comparison of each load location with each etcd, and the resulting decision."""
 
-    pairs: tuple[placement.Finding, ...]
-    decision: placement.Judgement
+    pairs: tuple[placement.IsolationFinding, ...]
+    decision: placement.StorageLoadDecision
 
 
-def list_load_locations(suite: Suite) -> tuple[placement.Place, ...]:
+def list_load_locations(suite: Suite) -> tuple[placement.StorageLocation, ...]:
     """List the locations that the suite's storage load writes to."""
     kinds = list_storage_kinds()
     return tuple(
-        placement.Place(node, needs.host_path, needs.storage_class)
+        placement.StorageLocation(node, needs.host_path, needs.storage_class)
         for phase in suite.phases
         if phase.kind in kinds
         for step in phase.steps
-        for needs in (workload(phase.kind).needs({**phase.params, **step}),)
+        for needs in (get_workload(phase.kind).get_requirements({**phase.params, **step}),)
         for node in phase.nodes
     )
 
 
-def list_possible_load_locations(inventory: Inventory) -> tuple[placement.Place, ...]:
+def list_possible_load_locations(inventory: Inventory) -> tuple[placement.StorageLocation, ...]:
     """List where storage load could write: each load node's scratch directory, or else the kubelet's."""
     nodes = (h for h in inventory.hosts if h.roles & {Role.WORKER, Role.CONTROL_PLANE})
-    return tuple(placement.Place(host.name, host.scratch_dir) for host in nodes)
+    return tuple(placement.StorageLocation(host.name, host.scratch_dir) for host in nodes)
 
 
 def query_storage_isolation(
-    load: tuple[placement.Place, ...], inventory: Inventory, unknown_reason: str | None
+    load: tuple[placement.StorageLocation, ...], inventory: Inventory, unknown_reason: str | None
 ) -> IsolationResult:
     """Compare load and etcd storage, using SSH and any configured storage backend. Unreadable facts are unknown."""
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
         backends = pool.submit(_query_backends, load, inventory)
-        pairs = backing.compare(
+        pairs = backing.compare_storage(
             read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect),
-            read_etcd_mounts(placement.etcd_places(inventory), inventory.hosts, connect),
+            read_etcd_mounts(placement.list_etcd_locations(inventory), inventory.hosts, connect),
             backends.result(),
         )
-    decision = placement.judge(pairs, inventory, unknown_reason=unknown_reason)
+    decision = placement.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)
     return IsolationResult(pairs, decision)
 
 
-def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage.Volumes:
+def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage.VolumesByClass:
     """Locate the new and unclaimed volumes that a claim of each StorageClass could get. Raises KubeError."""
     classes = {item.name: item for item in kube.list_storage_classes(deadline_s=STORAGE_API_DEADLINE_S)}
     free = kube.list_free_volumes(deadline_s=STORAGE_API_DEADLINE_S)
@@ -71,35 +71,35 @@ def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage.Volumes:
     for name in names:
         class_facts = classes.get(name)
         unclaimed = (volume for volume in free if volume.storage_class == name)
-        existing = tuple(made_volume(v.driver, v.attributes, v.handle) for v in unclaimed)
+        existing = tuple(parse_persistent_volume(v.driver, v.attributes, v.handle) for v in unclaimed)
         if class_facts is None:
             volumes_by_class[name] = (None,)
         elif class_facts.provisioner == NO_PROVISIONER:
             volumes_by_class[name] = existing
         else:
-            volumes_by_class[name] = (rbd_volume(class_facts.provisioner, class_facts.parameters), *existing)
+            volumes_by_class[name] = (parse_storage_class(class_facts.provisioner, class_facts.parameters), *existing)
     return volumes_by_class
 
 
-def _query_backends(load: tuple[placement.Place, ...], inventory: Inventory) -> backing.Storage:
+def _query_backends(load: tuple[placement.StorageLocation, ...], inventory: Inventory) -> backing.StorageTopology:
     """Query the storage backends, only for hosts that run this load or etcd."""
     classes = dict.fromkeys(location.storage_class for location in load if location.storage_class)
     locations = (
         *(load_location for load_location in load if not load_location.storage_class),
-        *placement.etcd_places(inventory),
+        *placement.list_etcd_locations(inventory),
     )
     host_names = {location.host for location in locations}
     hosts = tuple(host for host in inventory.hosts if host.name in host_names)
     relevant = replace(inventory, hosts=hosts)
     if not classes or inventory.ceph_conf_path is None:
-        return storage.ask(relevant, {})
+        return storage.query_storage(relevant, {})
     try:
-        return storage.ask(relevant, locate_class_volumes(classes, open_cluster(inventory)))
+        return storage.query_storage(relevant, locate_class_volumes(classes, open_cluster(inventory)))
     except (ConfigError, KubeError) as error:
         gap = f"the Kubernetes API did not list StorageClasses and PersistentVolumes: {error}"
-        failed = backing.Backing(gap=gap, query_failed=True)
-        return replace(storage.ask(relevant, {}), classes=dict.fromkeys(classes, failed))
+        failed = backing.StorageBacking(gap=gap, query_failed=True)
+        return replace(storage.query_storage(relevant, {}), classes=dict.fromkeys(classes, failed))
 
 
-def _default_to_kubelet_dir(locations: tuple[placement.Place, ...]) -> Iterator[placement.Place]:
+def _default_to_kubelet_dir(locations: tuple[placement.StorageLocation, ...]) -> Iterator[placement.StorageLocation]:
     return (replace(location, path=location.path or KUBELET_DIR) for location in locations)

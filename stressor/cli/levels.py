@@ -11,7 +11,7 @@ from stressor.report.borne import borne
 from stressor.report.facts import RunReport
 from stressor.report.fold import fold
 from stressor.report.scorecard import all_phases
-from stressor.workloads import SOAKS
+from stressor.workloads import SOAK_KINDS
 
 
 def apply_levels_from_runs(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
@@ -31,9 +31,9 @@ def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluste
         raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in errors))
     sustained = tuple(dict.fromkeys(entry for report in reports for entry in borne(report)))
     verdicts = {entry.phase: entry.verdict for report in reports for entry in all_phases(report)}
-    for soak in (phase for phase in suite.phases if phase.kind in SOAKS):
+    for soak in (phase for phase in suite.phases if phase.kind in SOAK_KINDS):
         phase_names = soak.stands_on or tuple(dict.fromkeys(o.phase for o in sources(soak, sustained)))
         if reason := held_back(replace(soak, stands_on=phase_names), verdicts):
             raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {reason}. Nothing was started.")
-    phases = (levelled(entry, sustained) if entry.kind in SOAKS else entry for entry in suite.phases)
+    phases = (levelled(entry, sustained) if entry.kind in SOAK_KINDS else entry for entry in suite.phases)
     return replace(suite, phases=tuple(phases))

@@ -21,7 +21,7 @@ from stressor.log import Screen
 from stressor.model import Breach
 from stressor.report.lines import ascii_only, folded
 from stressor.report.units import clock
-from stressor.workloads import on_host
+from stressor.workloads import is_podless_step
 
 PULSE_S = 5.0
 HEARTBEAT_S = 60.0
@@ -199,7 +199,7 @@ def _effect_line(effect: fx.Effect) -> str | None:
     match effect:
         case fx.StartLoad():
             step = effect.step
-            what = "without pods" if on_host(step) else f"{len(step.nodes)} jobs"
+            what = "without pods" if is_podless_step(step) else f"{len(step.nodes)} jobs"
             return f"START  phase {step.phase} ({step.kind}), {what}"
         case fx.MoveLeader():
             return f"LEADER transferring etcd leadership to {effect.to}; no load is running"

@@ -104,10 +104,10 @@ def _build_preview(
 ) -> planned.PlanPreview:
     storage = placement.touches_storage(source.suite, list_storage_kinds())
     needs_bystanders = storage or has_soak_phase(source.suite)
-    bystander_errors = placement.bystander_flaws(source.inventory) if needs_bystanders else ()
+    bystander_errors = placement.check_bystanders_declared(source.inventory) if needs_bystanders else ()
     cluster_changes = detect_cluster_drift(source.planned_cluster, cluster) if cluster is not None else ()
     planned_load = (source.plan, source.inventory)
-    podless_errors = (*host_load.flaws(*planned_load), *api_load.flaws(*planned_load))
+    podless_errors = (*host_load.validate_etcd_write_plan(*planned_load), *api_load.validate_api_plan(*planned_load))
     gaps = list_coverage_gaps(source.inventory)
     errors = (
         *describe_protection(source.inventory.cluster, source.inventory.hosts),

@@ -17,8 +17,8 @@ from stressor.model import Inventory, Plan, Route, Suite
 from stressor.probes import SIGNALS
 from stressor.remote.fault import Fault, hops
 from stressor.remote.trust import trust_of
-from stressor.workloads import SOAKS, WORKLOADS, workload
-from stressor.workloads.gates import safety_gates, slow_fsync_s
+from stressor.workloads import SOAK_KINDS, WORKLOADS, get_workload
+from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 
 
 def make_plan(
@@ -37,17 +37,17 @@ def make_plan(
     load_image = image or inventory.load_image
     if load_image is None:
         raise ConfigError(("no load image: use --image, or set stressor_load_image in the inventory",))
-    immediate, deferred = parted(suite.phases, SOAKS)
+    immediate, deferred = parted(suite.phases, SOAK_KINDS)
     plan = schedule.plan(
         replace(suite, phases=immediate),
         inventory,
         run=run,
         image=load_image,
         signals=SIGNALS,
-        safety_gates=safety_gates(election_timeout_s),
-        kind_gates={kind.KIND: kind.default_gates() for kind in WORKLOADS},
+        safety_gates=build_safety_gates(election_timeout_s),
+        kind_gates={kind.KIND: kind.get_default_gates() for kind in WORKLOADS},
         storage_notes=tuple(storage_notes),
-        slow_fsync_s=slow_fsync_s(election_timeout_s),
+        slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
     if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
@@ -58,7 +58,7 @@ def make_plan(
 def _validate_node_pairs(plan: Plan) -> Iterator[str]:
     """Yield an error for each client-server step that does not have exactly two nodes."""
     for step in plan.steps:
-        if workload(step.kind).needs(step.params).server and len(step.nodes) != 2:
+        if get_workload(step.kind).get_requirements(step.params).server and len(step.nodes) != 2:
             yield (
                 f"phase {step.phase}: {step.kind} load needs two nodes, but has {len(step.nodes)}: "
                 "change its `placement`, or leave the phase out with --phases"
@@ -71,7 +71,7 @@ def list_storage_kinds() -> frozenset[str]:
 
 
 def has_soak_phase(suite: Suite | None) -> bool:
-    return suite is not None and any(phase.kind in SOAKS for phase in suite.phases)
+    return suite is not None and any(phase.kind in SOAK_KINDS for phase in suite.phases)
 
 
 def parse_phase_names(text: str | None) -> tuple[str, ...]:

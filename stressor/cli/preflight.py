@@ -25,7 +25,7 @@ from stressor.lifeline import state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.report import preflight as preflight_report
 from stressor.report.quorum import rule
-from stressor.workloads.gates import slow_fsync_s
+from stressor.workloads.gates import compute_slow_fsync_s
 
 
 @click.command()
@@ -77,7 +77,7 @@ def preflight(
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes
     # are replaced only after the checks.
     lifeline = publish(state_dir(os.environ), hosts.cluster, hosts.hosts, time.time()).lifeline
-    slow_s = slow_fsync_s(target.election_timeout_s)
+    slow_s = compute_slow_fsync_s(target.election_timeout_s)
     inspection = PreflightRequest(
         hosts, lifeline, slow_s, frozenset(only), target.suite, target.plan, updates_lifeline=True
     )

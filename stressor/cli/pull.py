@@ -16,7 +16,7 @@ from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
 from stressor.config.settings import settings
 from stressor.core.nodes import match_nodes
-from stressor.core.pulls import Image
+from stressor.core.pulls import ImageState
 from stressor.engine.clock import BootClock
 from stressor.engine.lock import ClusterLock
 from stressor.engine.pull import API_DEADLINE_S, Pull, Puller
@@ -104,9 +104,9 @@ def pulled(
 def _words(one: Pull) -> str:
     if one.problem:
         return one.problem
-    if one.image is Image.THERE:
+    if one.image is ImageState.PRESENT:
         return "already present"
-    if one.image is Image.UNKNOWN:
+    if one.image is ImageState.UNKNOWN:
         return "present; no kubelet event shows whether it was pulled"
     return "pulled, duration unknown" if one.pull_s is None else f"pulled in {one.pull_s:.1f} s"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from stressor import wire
 from stressor.cli.private import private
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.queried import SOURCE, Queried
 from stressor.errors import JournalError
 from stressor.report import read
@@ -41,6 +41,6 @@ def load(journal: Path, run: str) -> tuple[Queried, ...]:
 def _queried(data: Data) -> Queried:
     its = read.part(data, "figure")
     counts = read.whole(its, "n"), read.whole(its, "expected")
-    figure = Figure(read.text(its, "name"), read.number(its, "value"), SOURCE, *counts)
+    figure = Measurement(read.text(its, "name"), read.number(its, "value"), SOURCE, *counts)
     told = read.text(data, "asked"), read.text(data, "problem")
     return Queried(read.text(data, "phase"), figure, *told)

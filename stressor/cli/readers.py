@@ -72,8 +72,8 @@ def _scrape_api(
     def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
         queues = list[bytes]()
         with closing(stream_metrics(url, login, deadline_s)) as lines:
-            found = apiserver_metrics.parse(api_requests.passing(lines, queues))
-        see(api_requests.waiting(queues))
+            found = apiserver_metrics.parse(api_requests.tee_queue_lines(lines, queues))
+        see(api_requests.parse_queue_lengths(queues))
         return found
 
     return scrape_api

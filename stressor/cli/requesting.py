@@ -3,34 +3,34 @@ from contextlib import closing
 from functools import partial
 
 from stressor.cli.giving_back import Note
-from stressor.engine.api_clients import Line as Client
-from stressor.engine.api_load import PAGE_S, ApiLoads
+from stressor.engine.api_clients import ApiConnection as Client
+from stressor.engine.api_load import METRICS_TIMEOUT_S, ApiLoadDriver
 from stressor.engine.clock import Clock
 from stressor.engine.loop import EventQueue
 from stressor.kube.client import get_auth_headers
-from stressor.kube.load import Line
+from stressor.kube.load import HttpsApiConnection
 from stressor.kube.login import KubeLogin
 from stressor.kube.metrics import stream_metrics
 from stressor.kube.readyz import load_credentials
 from stressor.model import Inventory, Plan
 from stressor.probes import api_requests
-from stressor.probes.api_requests import ApiPage
+from stressor.probes.api_requests import ApiMetricsScrape
 
 
-def api_loads(
-    plan: Plan, inventory: Inventory, login: KubeLogin, clock: Clock, events: EventQueue, note: Note
-) -> ApiLoads:
+def build_api_driver(
+    plan: Plan, inventory: Inventory, login: KubeLogin, clock: Clock, events: EventQueue, record_fact: Note
+) -> ApiLoadDriver:
     """Build the driver, which connects to each API server directly. Raise KubeError for unusable credentials."""
-    known = load_credentials(login)
+    tls_credentials = load_credentials(login)
 
-    def url(node: str) -> str:
+    def get_url(node: str) -> str:
         return inventory.host(node).apiserver_url or ""
 
-    def lines(node: str) -> Callable[[], Client]:
-        return partial(Line, url(node), known, get_auth_headers(login))
+    def make_connector(node: str) -> Callable[[], Client]:
+        return partial(HttpsApiConnection, get_url(node), tls_credentials, get_auth_headers(login))
 
-    def page(node: str) -> ApiPage | str:
-        with closing(stream_metrics(url(node), known, PAGE_S)) as found:
-            return api_requests.parse(found)
+    def fetch_metrics(node: str) -> ApiMetricsScrape | str:
+        with closing(stream_metrics(get_url(node), tls_credentials, METRICS_TIMEOUT_S)) as response:
+            return api_requests.parse_api_metrics(response)
 
-    return ApiLoads(plan, clock, events, lines, page, note)
+    return ApiLoadDriver(plan, clock, events, make_connector, fetch_metrics, record_fact)

@@ -17,7 +17,7 @@ from stressor.report.borne import borne
 from stressor.report.facts import RunReport
 from stressor.report.fold import fold
 from stressor.report.scorecard import all_phases
-from stressor.workloads import SOAKS
+from stressor.workloads import SOAK_KINDS
 
 
 def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Continued | None]:
@@ -63,7 +63,7 @@ def build_resume_command(run: str, source: PlanSource) -> str:
 
 def _apply_soak_levels(source: PlanSource, sustained: tuple[Borne, ...]) -> PlanSource:
     phases = (
-        levelled(phase, sustained) if phase.kind in SOAKS and phase.stands_on else phase
+        levelled(phase, sustained) if phase.kind in SOAK_KINDS and phase.stands_on else phase
         for phase in source.suite.phases
     )
     return replace(source, suite=replace(source.suite, phases=tuple(phases)))

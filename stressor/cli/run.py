@@ -59,7 +59,7 @@ from stressor.report.facts import RecoveryFact
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.lines import row
 from stressor.report.quorum import rule
-from stressor.workloads.gates import slow_fsync_s
+from stressor.workloads.gates import compute_slow_fsync_s
 
 API_DEADLINE_S = 10.0
 
@@ -170,7 +170,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSo
     lifeline = publish(state, hosts.cluster, hosts.hosts, time.time()).lifeline
     refuse_protected(hosts.cluster, hosts.hosts)
     refuse_held_hosts(hosts.hosts, connect)
-    slow_s = slow_fsync_s(source.election_timeout_s)
+    slow_s = compute_slow_fsync_s(source.election_timeout_s)
     checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
     notebook = Notebook()
     inspection = PreflightRequest(hosts, lifeline, slow_s, checks, suite, source.plan, notebook, updates_lifeline=True)
@@ -190,7 +190,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSo
         election_timeout_s=source.election_timeout_s,
         storage_notes=storage.decision.notes,
     )
-    plan = replace(plan, accepted=kept, storage_apart=placement.apart(storage.pairs))
+    plan = replace(plan, accepted=kept, storage_apart=placement.collect_isolation_proofs(storage.pairs))
     etcdctls, gateways = require_etcdctls(plan, hosts), require_gateways(plan, hosts)
     _announce(plan, continued)
     api = wiring.Api(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
@@ -206,7 +206,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSo
         etcdctls=etcdctls,
         gateways=gateways,
         continued=continued,
-        seats=openstack.seats(plan, hosts.hosts, _say),
+        seats=openstack.query_hypervisors(plan, hosts.hosts, _say),
         versions={node.name: node.versions for node in nodes},
         setup=notebook.close(hosts, nodes),
         taints={node.hostname: node.taints for node in nodes},
@@ -225,7 +225,7 @@ def _storage(suite: Suite, hosts: Inventory, unknown_reason: str | None) -> isol
     """Raise Refused if the suite has storage load that may share a device with etcd."""
     kinds = list_storage_kinds()
     if not placement.touches_storage(suite, kinds):
-        return isolation.IsolationResult((), placement.Judgement((), ()))
+        return isolation.IsolationResult((), placement.StorageLoadDecision((), ()))
     found = isolation.query_storage_isolation(isolation.list_load_locations(suite), hosts, unknown_reason)
     for note in found.decision.notes:
         _say("\n".join(row("STORAGE", note)))

@@ -9,7 +9,7 @@ from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host, Inventory, Plan, Role, Step
-from stressor.workloads import on_host, workload
+from stressor.workloads import get_workload, is_podless_step
 
 API_DEADLINE_S = 5.0
 CLUSTER_CHECK = "cluster"
@@ -78,7 +78,7 @@ def list_pod_placements(
 ) -> Iterator[tuple[Host, NodeFacts, tuple[Step, ...]]]:
     """Each host that runs load pods, with its node and the steps that create them."""
     node_by_host = map_hosts_to_nodes(inventory, nodes)
-    pod_steps = tuple(step for step in plan.steps if not on_host(step))
+    pod_steps = tuple(step for step in plan.steps if not is_podless_step(step))
     for name in dict.fromkeys(name for step in pod_steps for name in step.nodes):
         if name in node_by_host:
             steps = tuple(step for step in pod_steps if name in step.nodes)
@@ -106,7 +106,7 @@ def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> It
 def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
     """Yield warnings for limits above the node's size. An unknown size is fine, because requests are small."""
     for step in steps:
-        needs = workload(step.kind).needs(step.params)
+        needs = get_workload(step.kind).get_requirements(step.params)
         if node.cpu_cores is not None and needs.cpu_limit_cores > node.cpu_cores:
             yield f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
         if node.memory_bytes is not None and needs.memory_limit_bytes > node.memory_bytes:

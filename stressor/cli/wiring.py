@@ -19,7 +19,7 @@ from stressor.cli.giving_back import GivingBack, Note
 from stressor.cli.holder import holder
 from stressor.cli.narrate import Narrator, late_lines
 from stressor.cli.readers import start_readers
-from stressor.cli.requesting import api_loads
+from stressor.cli.requesting import build_api_driver
 from stressor.cli.run_log import logged
 from stressor.cli.signals import on_signals
 from stressor.cli.wiring_ssh import cold_killer, whence
@@ -35,15 +35,15 @@ from stressor.engine.control import socket_path
 from stressor.engine.control_server import Control
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.fleet import Fleet
-from stressor.engine.gateway import Gateway
-from stressor.engine.gateway_load import GatewayLoads
-from stressor.engine.host_load import HostLoads
-from stressor.engine.image_looks import ImageLooks
+from stressor.engine.gateway import EtcdGateway
+from stressor.engine.gateway_load import GatewayLoadDriver
+from stressor.engine.host_load import EtcdctlLoadDriver
+from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.leadership import Leadership
 from stressor.engine.lock import ClusterLock
-from stressor.engine.looks import Looks, Watch
+from stressor.engine.looks import MemoryCollector, RunObserver
 from stressor.engine.loop import EventQueue, Loop
-from stressor.engine.network_looks import NetworkLooks
+from stressor.engine.network_looks import NetworkCollector
 from stressor.engine.perform import Performer
 from stressor.engine.results import Results
 from stressor.engine.sampler import Sampler
@@ -94,7 +94,7 @@ class Request:
     hang_after_s: float | None = None
     log: Log = field(default_factory=Silent)
     etcdctls: Mapping[str, Etcdctl] = field(default_factory=dict)
-    gateways: Mapping[str, Gateway] = field(default_factory=dict)
+    gateways: Mapping[str, EtcdGateway] = field(default_factory=dict)
     continued: Continued | None = None
     seats: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -273,9 +273,9 @@ def _drive(
         taints=request.taints,
     )
     fact = _fact_noter(clock, journal)
-    requesting = api_loads(plan, request.inventory, request.api.login, clock, events, fact)
+    requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, fact)
     starter.requesting = requesting
-    starter.writing = GatewayLoads(plan, clock, events, request.gateways, connect_any, fact)
+    starter.writing = GatewayLoadDriver(plan, clock, events, request.gateways, connect_any, fact)
     aloud = _aloud(note, lambda text: narrator.say(clock.now_s(), text))
     results = Results(plan, clock, events, kube, hostname, aloud, fact)
     hosts = {host.name: host for host in request.inventory.hosts}
@@ -292,7 +292,7 @@ def _drive(
     fleet.start()
     asked = (host for host in hosts.values() if host.name in plan.guarded)
     login = load_credentials(request.api.login)
-    start_readers(asked, login, request.slow_fsync_s, sampler, accounts, requesting.see)
+    start_readers(asked, login, request.slow_fsync_s, sampler, accounts, requesting.observe_queues)
     results.start()
     try:
         code = loop.run()
@@ -306,14 +306,14 @@ def _drive(
         fleet.close()
 
 
-def _looking(request: Request, fact: Note, by: Starter, watch: Watch) -> Watch:
+def _looking(request: Request, fact: Note, by: Starter, watch: RunObserver) -> RunObserver:
     """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
-    watch = Looks(hosts, hostname, kube, connect_any, fact).watched(watch)
-    watch = ImageLooks(plan, hostname, kube, fact).watched(watch)
-    network = NetworkLooks(plan, hosts, hostname, kube, connect_any, fact, by.halted, request.seats)
-    return network.watched(watch)
+    watch = MemoryCollector(hosts, hostname, kube, connect_any, fact).wrap_observer(watch)
+    watch = ImagePullCollector(plan, hostname, kube, fact).wrap_observer(watch)
+    network = NetworkCollector(plan, hosts, hostname, kube, connect_any, fact, by.halted, request.seats)
+    return network.wrap_observer(watch)
 
 
 def _aloud(note: Callable[[str, str], None], say: Callable[[str], None]) -> Callable[[str, str], None]:
@@ -331,10 +331,10 @@ def _aloud(note: Callable[[str, str], None], say: Callable[[str], None]) -> Call
     return both
 
 
-def _on_hosts(request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter) -> HostLoads:
+def _on_hosts(request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter) -> EtcdctlLoadDriver:
     members = etcd_hosts(request.inventory.hosts)
     known = (request.plan, clock, events, request.etcdctls, members)
-    return HostLoads(*known, connect_any, _fact_noter(clock, journal))
+    return EtcdctlLoadDriver(*known, connect_any, _fact_noter(clock, journal))
 
 
 def _leadership(

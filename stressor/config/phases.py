@@ -59,7 +59,7 @@ from stressor.model import (
     Turns,
 )
 from stressor.probes import SIGNALS
-from stressor.workloads import COMING_S, WORKLOADS
+from stressor.workloads import STARTUP_ALLOWANCES_S, WORKLOADS
 
 
 class WorkloadValidator(Protocol):
@@ -353,7 +353,7 @@ class _SuiteValidator:
             yield self._make_error((*location, "hold"), "`hold` must be above 0")
         if deadline is None or hold is None or warm_up is None:
             return
-        startup_s = COMING_S.get(str(phase.get("kind")), 0.0)
+        startup_s = STARTUP_ALLOWANCES_S.get(str(phase.get("kind")), 0.0)
         if deadline < warm_up + hold + startup_s:
             late = f" + {format_number(startup_s)}s for late pods" if startup_s else ""
             need = f"warm_up + hold{late} = {format_number(warm_up + hold + startup_s)}s"

@@ -7,7 +7,7 @@ from stressor.core import leadership
 from stressor.core.quorum import etcd_hosts
 from stressor.core.schedule import SETTLING_S
 from stressor.model import Host, ParamValue, Phase, Turns
-from stressor.workloads import SHARED
+from stressor.workloads import LOAD_DIVIDERS
 
 MAX_TURN_BLOCKS = 12
 """Twelve blocks give p = 0.0005; the sign-flip test gains nothing from more."""
@@ -27,12 +27,12 @@ def build_turns(
 
     Nothing is split with `move_leader` or without nodes (a role without an inventory).
     """
-    if kind not in SHARED:
-        supported = ", ".join(f"`{name}`" for name in SHARED)
+    if kind not in LOAD_DIVIDERS:
+        supported = ", ".join(f"`{name}`" for name in LOAD_DIVIDERS)
         raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")
     if move_leader or not nodes:
         return Turns(blocks, seed, {}, move_leader)
-    return Turns(blocks, seed, SHARED[kind](params, nodes))
+    return Turns(blocks, seed, LOAD_DIVIDERS[kind](params, nodes))
 
 
 def validate_turn_limits(

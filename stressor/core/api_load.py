@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from stressor.core.effects import GrantRequests
 from stressor.core.state import RunState
-from stressor.core.write_capacity import LOADS, by_gateway, load_of
+from stressor.core.write_capacity import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import ApiVerb, ParamValue, Step
 
 KIND = "api"
@@ -21,7 +21,7 @@ CREDIT_S = 1.0
 
 def is_api(step: Step) -> bool:
     """Whether the step's load consists of granted requests, to either API."""
-    return asks_api_servers(step) or by_gateway(step.params)
+    return asks_api_servers(step) or is_gateway_client(step.params)
 
 
 def asks_api_servers(step: Step) -> bool:
@@ -30,8 +30,8 @@ def asks_api_servers(step: Step) -> bool:
 
 def rate_per_s(params: Mapping[str, ParamValue]) -> int:
     """Return requests per second per server."""
-    if by_gateway(params):
-        return LOADS[load_of(params)].writes_per_s
+    if is_gateway_client(params):
+        return PERF_LOADS[get_load_name(params)].writes_per_s
     return int(params.get("requests_per_s", RATE_PER_S))
 
 

@@ -6,18 +6,18 @@ from dataclasses import dataclass, field, replace
 from itertools import product
 
 from stressor.core import osds, placement
-from stressor.core.osds import Ceph
-from stressor.core.placement import Finding, Isolation, Mount, Place, Verdict
+from stressor.core.osds import CephState
+from stressor.core.placement import Isolation, IsolationFinding, IsolationVerdict, Mount, StorageLocation
 
-OF_OTHERS = ("/rbd", "/nbd", "/loop", "/drbd", "/ublk", "/session", "/rport-", "/nvme-fabrics")
+NON_LOCAL_DEVICE_MARKERS = ("/rbd", "/nbd", "/loop", "/drbd", "/ublk", "/session", "/rport-", "/nvme-fabrics")
 """Parts of the sysfs path of a device that the host created or reaches over a network (iSCSI, Fibre Channel)."""
-FABRICS = ("tcp", "rdma", "fc", "loop")
+NVME_FABRIC_TRANSPORTS = ("tcp", "rdma", "fc", "loop")
 """NVMe transports that are not a local bus (`transport` in /sys/class/nvme)."""
 POOL_LIST_HINT = "in stressor_ceph_pools, move pools that take no writes of load or etcd to `parents` or `other`"
 
 
 @dataclass(frozen=True, slots=True)
-class Disk:
+class BackingDisk:
     """A disk or volume. `data_pool` is the Ceph pool that takes its writes. `store` names a set of
     physical disks outside of Ceph's terms, such as a Cinder backend pool. Empty means unknown.
     `is_declared`: only the inventory names the pool, so it may be that of a parent image."""
@@ -28,7 +28,7 @@ class Disk:
 
 
 @dataclass(frozen=True, slots=True)
-class Backing:
+class StorageBacking:
     """The storage behind a host or a StorageClass.
 
     `disks` are alternatives: a path is on one of them, and which one is not known.
@@ -36,7 +36,7 @@ class Backing:
     SHARED. `gap` says why there may be more pools, and `query_failed` that a failure is the cause.
     """
 
-    disks: tuple[Disk, ...] = ()
+    disks: tuple[BackingDisk, ...] = ()
     secondary_pools: frozenset[str] = frozenset()
     gap: str = ""
     query_failed: bool = False
@@ -48,26 +48,26 @@ class Backing:
 
 
 @dataclass(frozen=True, slots=True)
-class Storage:
+class StorageTopology:
     """The answers of all storage systems. A host or class is absent, and `ceph` is None, if the
     inventory does not say where to query it."""
 
-    hosts: Mapping[str, Backing] = field(default_factory=dict)
-    classes: Mapping[str, Backing] = field(default_factory=dict)
-    ceph: Ceph | None = None
+    hosts: Mapping[str, StorageBacking] = field(default_factory=dict)
+    classes: Mapping[str, StorageBacking] = field(default_factory=dict)
+    ceph: CephState | None = None
 
-    def behind(self, place: Place) -> Backing | None:
+    def get_backing(self, location: StorageLocation) -> StorageBacking | None:
         """Return the storage behind `location`, if known."""
-        if place.storage_class is not None:
-            return self.classes.get(place.storage_class)
-        return self.hosts.get(place.host)
+        if location.storage_class is not None:
+            return self.classes.get(location.storage_class)
+        return self.hosts.get(location.host)
 
 
-def merge_backings(parts: Iterable[Backing]) -> Backing:
+def merge_backings(parts: Iterable[StorageBacking]) -> StorageBacking:
     """Combine alternatives. Of several gaps, that of a failed query is reported."""
     parts = tuple(parts)
     gaps = sorted((part for part in parts if part.gap), key=lambda part: not part.query_failed)
-    return Backing(
+    return StorageBacking(
         tuple(dict.fromkeys(disk for part in parts for disk in part.disks)),
         frozenset().union(*(part.secondary_pools for part in parts)),
         gaps[0].gap if gaps else "",
@@ -75,21 +75,21 @@ def merge_backings(parts: Iterable[Backing]) -> Backing:
     )
 
 
-def compare(
-    load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None], storage: Storage
-) -> tuple[Finding, ...]:
+def compare_storage(
+    load: Mapping[StorageLocation, Mount | None], etcd: Mapping[StorageLocation, Mount | None], storage: StorageTopology
+) -> tuple[IsolationFinding, ...]:
     """Compare the mounts, then refine each unknown pair with the answers of the storage systems."""
     findings = []
     pairs = product(load.items(), etcd.items())
-    for finding, (here, there) in zip(placement.compare(load, etcd), pairs, strict=True):
-        refined = _refine_finding(finding, *here, *there, storage)
-        if (place := there[0]).discovered:
-            refined = replace(refined, why=f"{refined.why}; etcd path: {place.path}")
+    for finding, (load_item, etcd_item) in zip(placement.compare_mounts(load, etcd), pairs, strict=True):
+        refined = _refine_finding(finding, *load_item, *etcd_item, storage)
+        if (location := etcd_item[0]).discovered:
+            refined = replace(refined, reason=f"{refined.reason}; etcd path: {location.path}")
         findings.append(refined)
     return tuple(findings)
 
 
-def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict:
+def compare_backings(load: StorageBacking, etcd: StorageBacking, ceph: CephState | None) -> IsolationVerdict:
     """SHARED if the writes share storage whichever disks are used, or every declared pool does.
     DISJOINT if nothing is missing and no pool of one side can share with a pool of the other."""
     by_pools = {pair: osds.compare_pools(*pair, ceph) for pair in product(sorted(load.pools), sorted(etcd.pools))}
@@ -98,37 +98,39 @@ def compare_backings(load: Backing, etcd: Backing, ceph: Ceph | None) -> Verdict
     if shared and len(shared) == len(writes):
         return shared[0]
     if shared and _is_every_pool_shared(load, etcd, by_pools):
-        why = f"every listed pool shares with the other host: {_join_reasons(shared, 'and')}"
-        return Verdict(Isolation.SHARED, f"{why}; {POOL_LIST_HINT}")
+        reason = f"every listed pool shares with the other host: {_join_reasons(shared, 'and')}"
+        return IsolationVerdict(Isolation.SHARED, f"{reason}; {POOL_LIST_HINT}")
     gaps = [
-        Verdict(Isolation.UNKNOWN, f"{side}: {backing.gap or 'none is known'}", backing.query_failed)
+        IsolationVerdict(Isolation.UNKNOWN, f"{side}: {backing.gap or 'none is known'}", backing.query_failed)
         for side, backing in (("the load's disks", load), ("etcd's disks", etcd))
         if backing.gap or not backing.disks
     ]
     if failures := [verdict for verdict in (*gaps, *writes) if verdict.query_failed]:
         return failures[0]
     if shared:
-        why = f"perhaps shared, depending on the disk: {_join_reasons(shared, 'or')}"
+        reason = f"perhaps shared, depending on the disk: {_join_reasons(shared, 'or')}"
         if _has_pool_list(load) or _has_pool_list(etcd):
-            why += f"; {POOL_LIST_HINT}"
-        return Verdict(Isolation.UNKNOWN, why)
+            reason += f"; {POOL_LIST_HINT}"
+        return IsolationVerdict(Isolation.UNKNOWN, reason)
     for verdict in (*gaps, *writes, *by_pools.values()):
         if verdict.isolation is Isolation.SHARED:
-            return Verdict(Isolation.UNKNOWN, f"parent images, metadata or other disks: {verdict.why}")
+            return IsolationVerdict(Isolation.UNKNOWN, f"parent images, metadata or other disks: {verdict.reason}")
         if verdict.isolation is Isolation.UNKNOWN:
-            return Verdict(Isolation.UNKNOWN, verdict.why)
+            return IsolationVerdict(Isolation.UNKNOWN, verdict.reason)
     return writes[0]
 
 
-def _join_reasons(verdicts: Iterable[Verdict], conjunction: str) -> str:
-    return f"; {conjunction} ".join(list(dict.fromkeys(verdict.why for verdict in verdicts))[:2])
+def _join_reasons(verdicts: Iterable[IsolationVerdict], conjunction: str) -> str:
+    return f"; {conjunction} ".join(list(dict.fromkeys(verdict.reason for verdict in verdicts))[:2])
 
 
-def _has_pool_list(backing: Backing) -> bool:
+def _has_pool_list(backing: StorageBacking) -> bool:
     return len(backing.disks) > 1 and all(disk.is_declared for disk in backing.disks)
 
 
-def _is_every_pool_shared(load: Backing, etcd: Backing, by_pools: Mapping[tuple[str, str], Verdict]) -> bool:
+def _is_every_pool_shared(
+    load: StorageBacking, etcd: StorageBacking, by_pools: Mapping[tuple[str, str], IsolationVerdict]
+) -> bool:
     """Whether neither side has a pool to itself. A list in the inventory does not say which pool takes the writes, and
     its pools are usually in use together: `[vms, images]`."""
     if any(len(side.disks) > 1 and not _has_pool_list(side) for side in (load, etcd)):
@@ -141,59 +143,65 @@ def _is_every_pool_shared(load: Backing, etcd: Backing, by_pools: Mapping[tuple[
     )
 
 
-def _compare_disks(load: Disk, etcd: Disk, by_pools: Mapping[tuple[str, str], Verdict]) -> Verdict:
+def _compare_disks(
+    load: BackingDisk, etcd: BackingDisk, by_pools: Mapping[tuple[str, str], IsolationVerdict]
+) -> IsolationVerdict:
     if load.store and load.store == etcd.store:
-        return Verdict(Isolation.SHARED, f"both on {load.store}")
-    unknown = Verdict(Isolation.UNKNOWN, "the Ceph pool of a disk is not known")
+        return IsolationVerdict(Isolation.SHARED, f"both on {load.store}")
+    unknown = IsolationVerdict(Isolation.UNKNOWN, "the Ceph pool of a disk is not known")
     return by_pools.get((load.data_pool, etcd.data_pool), unknown)
 
 
 def _refine_finding(
-    finding: Finding,
-    load_place: Place,
+    finding: IsolationFinding,
+    load_location: StorageLocation,
     load_mount: Mount | None,
-    etcd_place: Place,
+    etcd_location: StorageLocation,
     etcd_mount: Mount | None,
-    storage: Storage,
-) -> Finding:
+    storage: StorageTopology,
+) -> IsolationFinding:
     if finding.isolation is not Isolation.UNKNOWN or finding.query_failed:
         return finding
-    load, etcd = storage.behind(load_place), storage.behind(etcd_place)
-    if load is None and (etcd is None or load_place.storage_class is not None):
+    load, etcd = storage.get_backing(load_location), storage.get_backing(etcd_location)
+    if load is None and (etcd is None or load_location.storage_class is not None):
         return finding
     if load is None or etcd is None:
         side = "the load's disks" if load is None else "etcd's disks"
-        return replace(finding, why=f"{side}: no Ceph pool is named for them (stressor_ceph_pools)")
-    if etcd_place.path is None:
+        return replace(finding, reason=f"{side}: no Ceph pool is named for them (stressor_ceph_pools)")
+    if etcd_location.path is None:
         return finding
     verdict = compare_backings(load, etcd, storage.ceph)
-    mounts = ((load_place, load_mount), (etcd_place, etcd_mount))
+    mounts = ((load_location, load_mount), (etcd_location, etcd_mount))
     unreadable = [_is_unreadable(*pair) for pair in mounts]
-    if doubts := [doubt for pair in mounts if (doubt := _elsewhere(*pair))]:
+    if reasons := [reason for pair in mounts if (reason := _explain_non_local_mount(*pair))]:
         # A mount that could not be read may be on the host's own disks, where `verdict` holds.
         refused = verdict.isolation is Isolation.SHARED or verdict.query_failed
-        return replace(finding, why=doubts[0], query_failed=refused and any(unreadable))
-    return replace(finding, isolation=verdict.isolation, why=verdict.why, query_failed=verdict.query_failed)
+        return replace(finding, reason=reasons[0], query_failed=refused and any(unreadable))
+    return replace(finding, isolation=verdict.isolation, reason=verdict.reason, query_failed=verdict.query_failed)
 
 
-def _is_unreadable(place: Place, mount: Mount | None) -> bool:
+def _is_unreadable(location: StorageLocation, mount: Mount | None) -> bool:
     """Whether the host did not report the mount, or the disks below its block device."""
-    if place.storage_class is not None:
+    if location.storage_class is not None:
         return False
     return mount is None or (mount.source.startswith("/dev/") and not mount.below)
 
 
-def _elsewhere(place: Place, mount: Mount | None) -> str:
+def _explain_non_local_mount(location: StorageLocation, mount: Mount | None) -> str:
     """Return why the location may not be on the host's own disks, or an empty string if it is."""
-    if place.storage_class is not None:
+    if location.storage_class is not None:
         return ""
     if mount is None:
-        return f"the mount on {place.host} could not be read"
-    where = f"{mount.source} on {place.host}"
+        return f"the mount on {location.host} could not be read"
+    where = f"{mount.source} on {location.host}"
     if not mount.source.startswith("/dev/"):
         return f"{where} is not a local block device"
     if not mount.below:
         return f"lsblk does not report the disk behind {where}"
-    far = (one for one in mount.below if one in FABRICS or any(part in one for part in OF_OTHERS))
-    found = next(far, "")
-    return found and f"{where} is not a local block device: it is backed by {found}"
+    non_local = (
+        device
+        for device in mount.below
+        if device in NVME_FABRIC_TRANSPORTS or any(part in device for part in NON_LOCAL_DEVICE_MARKERS)
+    )
+    first = next(non_local, "")
+    return first and f"{where} is not a local block device: it is backed by {first}"

@@ -7,7 +7,7 @@ from enum import StrEnum
 from math import isfinite
 
 from stressor import wire
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import NOT_MEASURED, PastFigure, PastPhase, PastRun
 
 Key = tuple[str, str, str]
@@ -28,7 +28,7 @@ class Change(StrEnum):
 class Side:
     """A measurement in one of the two runs; None if that run lacks it."""
 
-    figure: Figure | None
+    figure: Measurement | None
     doubt: str
 
     @property
@@ -139,11 +139,11 @@ def _change(before: Side, after: Side) -> Change:
     return Change.PROVEN if _precise(old) and _precise(new) else Change.UNPROVEN
 
 
-def _precise(figure: Figure) -> bool:
+def _precise(figure: Measurement) -> bool:
     return figure.low is not None and figure.high is not None
 
 
-def _interval(figure: Figure) -> tuple[float, float]:
+def _interval(figure: Measurement) -> tuple[float, float]:
     """Without a known interval, return the value itself."""
     value = figure.value
     assert value is not None

@@ -12,7 +12,7 @@ from stressor.model import LoadResult
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class TimeWindow:
     """A time interval, including both ends."""
 
     from_s: float
@@ -24,7 +24,7 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
-class Series:
+class SignalSeries:
     """The readings of one signal at one source, in time order. None is a failed reading. One good value is expected
     every `period_s`."""
 
@@ -34,7 +34,7 @@ class Series:
     at_s: Sequence[float]
     values: Sequence[float | None]
 
-    def within(self, window: Window) -> tuple[tuple[float, float | None], ...]:
+    def get_readings(self, window: TimeWindow) -> tuple[tuple[float, float | None], ...]:
         """Return (time, value) for each reading in the window."""
         first = bisect_left(self.at_s, window.from_s)
         end = bisect_right(self.at_s, window.to_s)
@@ -42,7 +42,7 @@ class Series:
 
 
 @dataclass(frozen=True, slots=True)
-class Fact:
+class StepFact:
     """A record collected during a step. `topic` identifies the format of `data`."""
 
     at_s: float
@@ -64,13 +64,13 @@ class StepEvidence:
     nodes: tuple[str, ...]
     params: Mapping[str, object]
     ordered_s: float
-    held: Window | None
+    held: TimeWindow | None
     results: tuple[LoadResult, ...] = ()
     seen: Mapping[str, int] = field(default_factory=dict)
-    facts: tuple[Fact, ...] = ()
+    facts: tuple[StepFact, ...] = ()
     stopped: bool = False
     leader: str = ""
-    calm: Window | None = None
+    idle: TimeWindow | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,11 +81,11 @@ class PhaseEvidence:
     phase: str
     kind: str
     steps: tuple[StepEvidence, ...]
-    series: Mapping[tuple[str, str], Series]
-    before: Window | None = None
-    after: Window | None = None
-    apart: Mapping[str, str] = field(default_factory=dict)
+    series: Mapping[tuple[str, str], SignalSeries]
+    before: TimeWindow | None = None
+    after: TimeWindow | None = None
+    isolation_proofs: Mapping[str, str] = field(default_factory=dict)
 
-    def of(self, signal: str) -> tuple[Series, ...]:
+    def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""
-        return tuple(one for (name, _), one in self.series.items() if name == signal)
+        return tuple(series for (name, _), series in self.series.items() if name == signal)

@@ -11,7 +11,7 @@ from stressor.formatting import format_number
 
 @wire.names("host boot_id virtual hypervisor host_id maker seats")
 @dataclass(frozen=True, slots=True)
-class Machine:
+class MachineIdentity:
     """Evidence of where a node runs. `boot_id` identifies its kernel. `hypervisor` is from the inventory, and `host_id`
     from the cloud's label at node creation. `nova_hypervisors` has Nova's names by the scope in which they are
     comparable, such as `project 6f70`."""
@@ -22,58 +22,66 @@ class Machine:
     hypervisor: str | None = None
     host_id: str | None = None
     maker: str = ""
-    seats: Mapping[str, str] = field(default_factory=dict)
+    nova_hypervisors: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Fabric:
+class FabricResult:
     """`measured` is false both if disproven and if unproven; `evidence` says which."""
 
     measured: bool
     evidence: tuple[str, ...]
 
 
-def judge(one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None) -> Fabric:
+def evaluate_fabric(
+    first: MachineIdentity, second: MachineIdentity, underlay: Throughput | None, line_rate_bps: float | None
+) -> FabricResult:
     """Decide whether traffic between the nodes crossed the fabric. `line_rate_bps` is of the slower physical NIC."""
-    same = tuple(_same(one, other, underlay, line_rate_bps))
+    same = tuple(_find_same_machine_evidence(first, second, underlay, line_rate_bps))
     if same:
-        return Fabric(False, same)
-    apart = tuple(_apart(one, other))
-    if apart:
-        return Fabric(True, apart)
-    who = " and ".join(f"{m.host}{f' ({m.maker})' if m.maker else ''}" for m in (one, other))
-    return Fabric(False, (f"unknown: whether {who} are on one hypervisor",))
+        return FabricResult(False, same)
+    separate = tuple(_find_separate_machine_evidence(first, second))
+    if separate:
+        return FabricResult(True, separate)
+    names = " and ".join(f"{m.host}{f' ({m.maker})' if m.maker else ''}" for m in (first, second))
+    return FabricResult(False, (f"unknown: whether {names} are on one hypervisor",))
 
 
-def _same(one: Machine, other: Machine, underlay: Throughput | None, line_rate_bps: float | None) -> Iterator[str]:
+def _find_same_machine_evidence(
+    first: MachineIdentity, second: MachineIdentity, underlay: Throughput | None, line_rate_bps: float | None
+) -> Iterator[str]:
     """Yield evidence of one machine. Any of it overrides recorded names, because nodes can be live-migrated."""
-    if one.boot_id is not None and one.boot_id == other.boot_id:
+    if first.boot_id is not None and first.boot_id == second.boot_id:
         yield "both nodes share one kernel"
     if underlay is not None and line_rate_bps and underlay.median_bps > line_rate_bps:
-        fast, line = underlay.median_bps / 1e9, line_rate_bps / 1e9
-        yield (f"{format_number(fast, 3)} Gbit/s exceeds the line rate of {format_number(line, 3)} Gbit/s")
-    if one.hypervisor is not None and one.hypervisor == other.hypervisor:
-        yield f"both are on {one.hypervisor}, according to the inventory"
-    if one.host_id is not None and one.host_id == other.host_id:
+        measured, line_rate = underlay.median_bps / 1e9, line_rate_bps / 1e9
+        yield (f"{format_number(measured, 3)} Gbit/s exceeds the line rate of {format_number(line_rate, 3)} Gbit/s")
+    if first.hypervisor is not None and first.hypervisor == second.hypervisor:
+        yield f"both are on {first.hypervisor}, according to the inventory"
+    if first.host_id is not None and first.host_id == second.host_id:
         yield "both were created on one hypervisor, according to the cloud's label"
-    for where, mine, theirs in _seats(one, other):
-        if mine == theirs:
-            yield f"both are on hypervisor {mine}, according to Nova ({where})"
+    for scope, first_name, second_name in _match_nova_hypervisors(first, second):
+        if first_name == second_name:
+            yield f"both are on hypervisor {first_name}, according to Nova ({scope})"
 
 
-def _apart(one: Machine, other: Machine) -> Iterator[str]:
-    if one.hypervisor is not None and other.hypervisor is not None:
-        yield f"on {one.hypervisor} and {other.hypervisor}, according to the inventory"
-    if one.host_id is not None and other.host_id is not None:
+def _find_separate_machine_evidence(first: MachineIdentity, second: MachineIdentity) -> Iterator[str]:
+    if first.hypervisor is not None and second.hypervisor is not None:
+        yield f"on {first.hypervisor} and {second.hypervisor}, according to the inventory"
+    if first.host_id is not None and second.host_id is not None:
         yield "created on different hypervisors, according to the cloud's label"
-    for where, mine, theirs in _seats(one, other):
-        yield f"on hypervisors {mine} and {theirs}, according to Nova ({where})"
-    kernels = one.boot_id is not None and other.boot_id is not None
-    if kernels and one.virtual is False and other.virtual is False:
+    for scope, first_name, second_name in _match_nova_hypervisors(first, second):
+        yield f"on hypervisors {first_name} and {second_name}, according to Nova ({scope})"
+    kernels = first.boot_id is not None and second.boot_id is not None
+    if kernels and first.virtual is False and second.virtual is False:
         yield "two bare-metal machines"
 
 
-def _seats(one: Machine, other: Machine) -> Iterator[tuple[str, str, str]]:
+def _match_nova_hypervisors(first: MachineIdentity, second: MachineIdentity) -> Iterator[tuple[str, str, str]]:
     """Yield at most one (scope, name, name) that Nova reports for both. The shortest name is the most readable."""
-    common = [(where, mine, other.seats[where]) for where, mine in one.seats.items() if where in other.seats]
-    yield from sorted(common, key=lambda each: len(each[1]))[:1]
+    common = [
+        (scope, first_name, second.nova_hypervisors[scope])
+        for scope, first_name in first.nova_hypervisors.items()
+        if scope in second.nova_hypervisors
+    ]
+    yield from sorted(common, key=lambda entry: len(entry[1]))[:1]

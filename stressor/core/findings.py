@@ -8,7 +8,7 @@ from stressor.model import Verdict
 
 @wire.names("name value source n expected low high")
 @dataclass(frozen=True, slots=True)
-class Figure:
+class Measurement:
     """A measured value, or None if it was not measured. The name ends in the unit.
 
     `n` of `expected` observations were made. `low` and `high` bound the 95 % interval, or the tool's precision.
@@ -53,8 +53,8 @@ class PhaseResult:
     verdict: Verdict
     measured: str
     limit: str = ""
-    binds: str = ""
+    bottleneck: str = ""
     confidence: str = ""
-    figures: tuple[Figure, ...] = ()
+    measurements: tuple[Measurement, ...] = ()
     reasons: tuple[str, ...] = ()
     findings: tuple[Finding, ...] = ()

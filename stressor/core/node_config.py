@@ -11,10 +11,10 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor.core.member import Distro
-from stressor.core.node_fixes import Origin, kernel_fix, kubelet_fix
+from stressor.core.node_fixes import KubeletConfigSource, format_kubelet_fix, format_sysctl_fix
 from stressor.quantity import quantity
 
-UPSTREAM: Mapping[str, str] = MappingProxyType(
+UPSTREAM_EVICTION_HARD: Mapping[str, str] = MappingProxyType(
     {
         "memory.available": "100Mi",
         "nodefs.available": "10%",
@@ -24,16 +24,18 @@ UPSTREAM: Mapping[str, str] = MappingProxyType(
     }
 )
 """The kubelet's default evictionHard on Linux (eviction.DefaultEvictionHard). Setting one drops the others."""
-_RANCHER = MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"})
-SHIPPED: Mapping[Distro, Mapping[str, str]] = MappingProxyType({Distro.RKE2: _RANCHER, Distro.K3S: _RANCHER})
-IGNORED = frozenset({"0%", "100%"})
+_RANCHER_EVICTION_HARD = MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"})
+DISTRO_EVICTION_HARD: Mapping[Distro, Mapping[str, str]] = MappingProxyType(
+    {Distro.RKE2: _RANCHER_EVICTION_HARD, Distro.K3S: _RANCHER_EVICTION_HARD}
+)
+DISABLED_THRESHOLDS = frozenset({"0%", "100%"})
 """Values that disable a threshold."""
-MEMORY = "memory.available"
-RESERVE = "1Gi"
+MEMORY_SIGNAL = "memory.available"
+SUGGESTED_RESERVATION = "1Gi"
 """OpenShift's default systemReserved: a starting point until usage is measured."""
 
 
-class Severity(StrEnum):
+class SettingSeverity(StrEnum):
     """SERIOUS: running out of memory causes an outage. NOTE: unusual but harmless, or a deliberate choice."""
 
     GOOD = "good"
@@ -44,17 +46,17 @@ class Severity(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class SettingFinding:
     """The evaluation of one setting. `fix` says how to correct or inspect it on this distribution, if needed."""
 
-    severity: Severity
+    severity: SettingSeverity
     setting: str
     reason: str
     fix: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Kubelet:
+class KubeletConfig:
     """A kubelet's thresholds by signal and reservations by resource, as written in its configuration."""
 
     eviction_hard: Mapping[str, str]
@@ -63,158 +65,170 @@ class Kubelet:
     system_reserved: Mapping[str, str] = field(default_factory=dict)
     fail_swap_on: bool = True
     swap_behavior: str = ""
-    merges: bool = False
+    merges_default_eviction: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
     """The settings of a node. None means unknown; `problem` says why `kubelet` is. Unreadable sysctls are absent."""
 
-    kubelets: int | None
-    kubelet: Kubelet | None = None
-    origin: Origin = field(default_factory=Origin)
+    kubelet_count: int | None
+    kubelet: KubeletConfig | None = None
+    origin: KubeletConfigSource = field(default_factory=KubeletConfigSource)
     swap_kib: int | None = None
     sysctls: Mapping[str, int] = field(default_factory=dict)
     problem: str = ""
 
 
-def judge(config: NodeConfig) -> tuple[Finding, ...]:
+def audit_node_config(config: NodeConfig) -> tuple[SettingFinding, ...]:
     """Evaluate every setting, most severe first."""
-    order = (Severity.SERIOUS, Severity.UNKNOWN, Severity.MINOR, Severity.NOTE, Severity.GOOD)
-    found = (*_kubelet(config), *_swap(config), *_kernel(config))
-    return tuple(sorted(found, key=lambda one: order.index(one.severity)))
+    order = (
+        SettingSeverity.SERIOUS,
+        SettingSeverity.UNKNOWN,
+        SettingSeverity.MINOR,
+        SettingSeverity.NOTE,
+        SettingSeverity.GOOD,
+    )
+    findings = (*_audit_kubelet(config), *_audit_swap(config), *_audit_sysctls(config))
+    return tuple(sorted(findings, key=lambda finding: order.index(finding.severity)))
 
 
-def _kubelet(config: NodeConfig) -> Iterator[Finding]:
+def _audit_kubelet(config: NodeConfig) -> Iterator[SettingFinding]:
     kubelet = config.kubelet
     if kubelet is None:
         fix = "kubectl get --raw /api/v1/nodes/NODE/proxy/configz"
         reason = config.problem or "the kubelet's configuration"
-        yield Finding(Severity.UNKNOWN, "kubelet", reason, fix)
+        yield SettingFinding(SettingSeverity.UNKNOWN, "kubelet", reason, fix)
         return
-    hard = {signal: at for signal, at in kubelet.eviction_hard.items() if at not in IGNORED}
-    yield _eviction(config, kubelet, hard)
-    yield from _thresholds(hard)
-    if MEMORY not in kubelet.eviction_soft:
+    hard = {
+        signal: threshold for signal, threshold in kubelet.eviction_hard.items() if threshold not in DISABLED_THRESHOLDS
+    }
+    yield _audit_eviction(config, kubelet, hard)
+    yield from _audit_disk_thresholds(hard)
+    if MEMORY_SIGNAL not in kubelet.eviction_soft:
         reason = "no soft threshold for memory: pods are evicted without a grace period"
-        yield Finding(Severity.NOTE, "evictionSoft", reason)
-    yield _reserved(config, kubelet)
+        yield SettingFinding(SettingSeverity.NOTE, "evictionSoft", reason)
+    yield _audit_reservations(config, kubelet)
 
 
-def _eviction(config: NodeConfig, kubelet: Kubelet, hard: Mapping[str, str]) -> Finding:
+def _audit_eviction(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[str, str]) -> SettingFinding:
     """Check that the kubelet evicts pods before the OOM killer runs."""
-    missing = {signal: at for signal, at in UPSTREAM.items() if signal not in hard}
-    low = MEMORY in hard and _low(hard[MEMORY])
-    wanted = missing | ({MEMORY: UPSTREAM[MEMORY]} if low else {})
+    missing = {signal: threshold for signal, threshold in UPSTREAM_EVICTION_HARD.items() if signal not in hard}
+    is_too_low = MEMORY_SIGNAL in hard and _is_threshold_low(hard[MEMORY_SIGNAL])
+    wanted = missing | ({MEMORY_SIGNAL: UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]} if is_too_low else {})
     if not wanted:
-        return Finding(Severity.GOOD, "evictionHard", f"evicts below {MEMORY} {hard[MEMORY]}")
-    fix = kubelet_fix(config.origin, "evictionHard", wanted, {**hard, **wanted})
-    if MEMORY in missing:
-        return Finding(Severity.SERIOUS, "evictionHard", _why_missing(config, kubelet, hard), fix)
+        return SettingFinding(
+            SettingSeverity.GOOD, "evictionHard", f"evicts below {MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]}"
+        )
+    fix = format_kubelet_fix(config.origin, "evictionHard", wanted, {**hard, **wanted})
+    if MEMORY_SIGNAL in missing:
+        return SettingFinding(
+            SettingSeverity.SERIOUS, "evictionHard", _explain_missing_threshold(config, kubelet, hard), fix
+        )
     reason = f"no {', '.join(missing)}: no pods are evicted when a disk fills up"
-    if low:
-        reason = f"{MEMORY} {hard[MEMORY]} is below the upstream default of {UPSTREAM[MEMORY]}"
-    return Finding(Severity.MINOR, "evictionHard", reason, fix)
+    if is_too_low:
+        reason = f"{MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]} is below the upstream default of {UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]}"
+    return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix)
 
 
-def _why_missing(config: NodeConfig, kubelet: Kubelet, hard: Mapping[str, str]) -> str:
-    whose = config.origin.distro
-    shipped = whose is not None and hard == SHIPPED.get(whose)
-    said = f" (the {whose} default)" if shipped else ""
-    if kubelet.merges:
-        said = f"{said}; mergeDefaultEvictionSettings applies only in the --config file"
-    return f"no {MEMORY}{said}: the OOM killer runs before the kubelet evicts any pod"
+def _explain_missing_threshold(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[str, str]) -> str:
+    distro = config.origin.distro
+    is_default = distro is not None and hard == DISTRO_EVICTION_HARD.get(distro)
+    detail = f" (the {distro} default)" if is_default else ""
+    if kubelet.merges_default_eviction:
+        detail = f"{detail}; mergeDefaultEvictionSettings applies only in the --config file"
+    return f"no {MEMORY_SIGNAL}{detail}: the OOM killer runs before the kubelet evicts any pod"
 
 
-def _low(threshold: str) -> bool:
+def _is_threshold_low(threshold: str) -> bool:
     """Compare with the upstream default. A percentage counts as a deliberate choice."""
-    size, least = quantity(threshold), quantity(UPSTREAM[MEMORY])
-    return size is not None and least is not None and size < least
+    size, minimum = quantity(threshold), quantity(UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL])
+    return size is not None and minimum is not None and size < minimum
 
 
-def _thresholds(hard: Mapping[str, str]) -> Iterator[Finding]:
-    other = [
-        f"{signal} {hard[signal]} (upstream {at})"
-        for signal, at in UPSTREAM.items()
-        if signal != MEMORY and hard.get(signal, at) != at
+def _audit_disk_thresholds(hard: Mapping[str, str]) -> Iterator[SettingFinding]:
+    changed = [
+        f"{signal} {hard[signal]} (upstream {threshold})"
+        for signal, threshold in UPSTREAM_EVICTION_HARD.items()
+        if signal != MEMORY_SIGNAL and hard.get(signal, threshold) != threshold
     ]
-    if other:
-        yield Finding(Severity.NOTE, "evictionHard", ", ".join(other))
+    if changed:
+        yield SettingFinding(SettingSeverity.NOTE, "evictionHard", ", ".join(changed))
 
 
-def _reserved(config: NodeConfig, kubelet: Kubelet) -> Finding:
+def _audit_reservations(config: NodeConfig, kubelet: KubeletConfig) -> SettingFinding:
     """Check for reserved memory. Without it, pods together may use all memory."""
     parts = {"kubeReserved": kubelet.kube_reserved, "systemReserved": kubelet.system_reserved}
-    kept = [f"{n} {part['memory']}" for n, part in parts.items() if quantity(part.get("memory"))]
-    if kept:
-        return Finding(Severity.GOOD, "reserved", f"memory is reserved: {', '.join(kept)}")
-    wanted = {"memory": RESERVE}
-    fix = kubelet_fix(config.origin, "systemReserved", wanted, {**kubelet.system_reserved, **wanted})
+    reserved = [f"{n} {part['memory']}" for n, part in parts.items() if quantity(part.get("memory"))]
+    if reserved:
+        return SettingFinding(SettingSeverity.GOOD, "reserved", f"memory is reserved: {', '.join(reserved)}")
+    wanted = {"memory": SUGGESTED_RESERVATION}
+    fix = format_kubelet_fix(config.origin, "systemReserved", wanted, {**kubelet.system_reserved, **wanted})
     reason = "no memory is reserved: pods can starve the kubelet and system services"
-    return Finding(Severity.MINOR, "reserved", reason, fix)
+    return SettingFinding(SettingSeverity.MINOR, "reserved", reason, fix)
 
 
-def _swap(config: NodeConfig) -> Iterator[Finding]:
+def _audit_swap(config: NodeConfig) -> Iterator[SettingFinding]:
     kubelet, fix = config.kubelet, "swapoff -a, and remove the entry from /etc/fstab"
-    fails = None if kubelet is None else kubelet.fail_swap_on
+    fail_swap_on = None if kubelet is None else kubelet.fail_swap_on
     if config.swap_kib is None:
-        yield Finding(Severity.UNKNOWN, "swap", "whether swap is enabled", "cat /proc/swaps")
+        yield SettingFinding(SettingSeverity.UNKNOWN, "swap", "whether swap is enabled", "cat /proc/swaps")
     elif config.swap_kib == 0:
-        if fails is False:
+        if fail_swap_on is False:
             reason = "failSwapOn is false, which has no effect because swap is off"
-            yield Finding(Severity.NOTE, "swap", reason)
+            yield SettingFinding(SettingSeverity.NOTE, "swap", reason)
         else:
-            yield Finding(Severity.GOOD, "swap", "swap is off")
-    elif fails:
+            yield SettingFinding(SettingSeverity.GOOD, "swap", "swap is off")
+    elif fail_swap_on:
         reason = "swap is on and failSwapOn is true: the kubelet will fail at its next restart"
-        yield Finding(Severity.SERIOUS, "swap", reason, fix)
+        yield SettingFinding(SettingSeverity.SERIOUS, "swap", reason, fix)
     elif kubelet is not None and kubelet.swap_behavior == "LimitedSwap":
-        yield Finding(Severity.NOTE, "swap", "swap is on and pods may use it (LimitedSwap)")
+        yield SettingFinding(SettingSeverity.NOTE, "swap", "swap is on and pods may use it (LimitedSwap)")
     else:
         reason = "swap is on: etcd and the kubelet may be swapped out and respond slowly"
-        yield Finding(Severity.MINOR, "swap", reason, fix)
+        yield SettingFinding(SettingSeverity.MINOR, "swap", reason, fix)
 
 
 @dataclass(frozen=True, slots=True)
-class _Tunable:
+class _Sysctl:
     """A sysctl that the kubelet sets at startup, or requires with protectKernelDefaults."""
 
     name: str
-    wanted: int
-    worst: Mapping[int, tuple[Severity, str]]
+    expected: int
+    risks: Mapping[int, tuple[SettingSeverity, str]]
 
 
-_TUNABLES = (
-    _Tunable(
+_SYSCTLS = (
+    _Sysctl(
         "vm.overcommit_memory",
         1,
         {
-            0: (Severity.MINOR, "allocations may fail while memory is still free"),
-            2: (Severity.SERIOUS, "allocations fail while memory is still free"),
+            0: (SettingSeverity.MINOR, "allocations may fail while memory is still free"),
+            2: (SettingSeverity.SERIOUS, "allocations fail while memory is still free"),
         },
     ),
-    _Tunable(
+    _Sysctl(
         "vm.panic_on_oom",
         0,
         {
-            1: (Severity.SERIOUS, "running out of memory panics the node"),
-            2: (Severity.SERIOUS, "any OOM panics the node, even one at a pod's limit"),
+            1: (SettingSeverity.SERIOUS, "running out of memory panics the node"),
+            2: (SettingSeverity.SERIOUS, "any OOM panics the node, even one at a pod's limit"),
         },
     ),
-    _Tunable("kernel.panic", 10, {0: (Severity.MINOR, "after a panic the node stays down")}),
-    _Tunable("kernel.panic_on_oops", 1, {0: (Severity.MINOR, "the kernel keeps running after an oops")}),
+    _Sysctl("kernel.panic", 10, {0: (SettingSeverity.MINOR, "after a panic the node stays down")}),
+    _Sysctl("kernel.panic_on_oops", 1, {0: (SettingSeverity.MINOR, "the kernel keeps running after an oops")}),
 )
 
 
-def _kernel(config: NodeConfig) -> Iterator[Finding]:
-    for one in _TUNABLES:
-        value = config.sysctls.get(one.name)
+def _audit_sysctls(config: NodeConfig) -> Iterator[SettingFinding]:
+    for sysctl in _SYSCTLS:
+        value = config.sysctls.get(sysctl.name)
         if value is None:
-            yield Finding(Severity.UNKNOWN, one.name, one.name, f"sysctl {one.name}")
-        elif value == one.wanted:
-            yield Finding(Severity.GOOD, one.name, f"{value}, as the kubelet expects")
+            yield SettingFinding(SettingSeverity.UNKNOWN, sysctl.name, sysctl.name, f"sysctl {sysctl.name}")
+        elif value == sysctl.expected:
+            yield SettingFinding(SettingSeverity.GOOD, sysctl.name, f"{value}, as the kubelet expects")
         else:
-            severity, reason = one.worst.get(value, (Severity.NOTE, "a custom value"))
-            said = f"{value}: {reason}; the kubelet expects {one.wanted}"
-            fix = "" if severity is Severity.NOTE else kernel_fix(one.name, one.wanted)
-            yield Finding(severity, one.name, said, fix)
+            severity, reason = sysctl.risks.get(value, (SettingSeverity.NOTE, "a custom value"))
+            message = f"{value}: {reason}; the kubelet expects {sysctl.expected}"
+            fix = "" if severity is SettingSeverity.NOTE else format_sysctl_fix(sysctl.name, sysctl.expected)
+            yield SettingFinding(severity, sysctl.name, message, fix)

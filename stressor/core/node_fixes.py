@@ -9,34 +9,36 @@ from dataclasses import dataclass
 
 from stressor.core.member import Distro
 
-_KIND = "apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration"
-_FLAGS = {"evictionHard": ("eviction-hard", "<"), "systemReserved": ("system-reserved", "=")}
-_FILES = {"evictionHard": "50-eviction.conf", "systemReserved": "50-reserved.conf"}
+_KUBELET_CONFIG_HEADER = "apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration"
+_FLAG_BY_SETTING = {"evictionHard": ("eviction-hard", "<"), "systemReserved": ("system-reserved", "=")}
+_DROP_IN_BY_SETTING = {"evictionHard": "50-eviction.conf", "systemReserved": "50-reserved.conf"}
 """One file per setting, so that no fix overwrites another."""
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class KubeletConfigSource:
     """Where a kubelet reads its settings: its drop-in directory, if any, and its flags without dashes."""
 
     distro: Distro | None = None
-    drop_ins: str = ""
+    drop_in_dir: str = ""
     flags: frozenset[str] = frozenset()
 
 
-def kubelet_fix(origin: Origin, setting: str, missing: Mapping[str, str], whole: Mapping[str, str]) -> str:
+def format_kubelet_fix(
+    origin: KubeletConfigSource, setting: str, missing: Mapping[str, str], complete: Mapping[str, str]
+) -> str:
     """Return the change that adds `missing` to a setting, so that it becomes `complete`."""
-    name, sign = _FLAGS[setting]
+    name, separator = _FLAG_BY_SETTING[setting]
     # The kubelet accepts spaces after the commas, and they let a terminal wrap the line.
-    flag = f"{name}={', '.join(f'{key}{sign}{value}' for key, value in whole.items())}"
-    merged, replaced = f"{setting}: {_map(missing)}", f"{setting}: {_map(whole)}"
+    flag = f"{name}={', '.join(f'{key}{separator}{value}' for key, value in complete.items())}"
+    merged, replaced = f"{setting}: {_format_yaml_map(missing)}", f"{setting}: {_format_yaml_map(complete)}"
     match origin.distro:
         case Distro.RKE2 | Distro.K3S:
             server = "rke2-server" if origin.distro is Distro.RKE2 else "k3s"
             unit = f"restart {server} or {origin.distro}-agent"
-            if origin.drop_ins and name not in origin.flags:
-                file = f"{origin.drop_ins.rstrip('/')}/{_FILES[setting]}"
-                return f"{file}: {{{_KIND}, {merged}}}; {unit}"
+            if origin.drop_in_dir and name not in origin.flags:
+                file = f"{origin.drop_in_dir.rstrip('/')}/{_DROP_IN_BY_SETTING[setting]}"
+                return f"{file}: {{{_KUBELET_CONFIG_HEADER}, {merged}}}; {unit}"
             return f'/etc/rancher/{origin.distro}/config.yaml, to kubelet-arg: "{flag}"; {unit}'
         case Distro.OPENSHIFT:
             return f"a KubeletConfig with spec: {{kubeletConfig: {{{replaced}}}}}"
@@ -52,10 +54,10 @@ def kubelet_fix(origin: Origin, setting: str, missing: Mapping[str, str], whole:
             return f"in the kubelet's --config file: {replaced}; restart kubelet"
 
 
-def kernel_fix(name: str, value: int) -> str:
+def format_sysctl_fix(name: str, value: int) -> str:
     """Return the change that sets a sysctl now and after a reboot."""
     return f"/etc/sysctl.d/90-kubelet.conf: {name} = {value}; sysctl --system"
 
 
-def _map(values: Mapping[str, str]) -> str:
+def _format_yaml_map(values: Mapping[str, str]) -> str:
     return "{" + ", ".join(f"{key}: {value}" for key, value in values.items()) + "}"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.validity import LEAST_SHARE
+from stressor.core.validity import MIN_READINGS_RATIO
 from stressor.formatting import format_number
 
 NO_SERIES = "no series; check the job and label names (--set)"
@@ -130,7 +130,7 @@ def _problems(answer: Answer, n: int, expected: int) -> Iterator[str]:
         yield NO_SERIES
     elif not n:
         yield "all values are NaN or infinite"
-    elif n < LEAST_SHARE * expected:
+    elif n < MIN_READINGS_RATIO * expected:
         yield f"values at only {n} of {expected} evaluation times"
 
 

@@ -11,34 +11,34 @@ from types import MappingProxyType
 from stressor import wire
 from stressor.formatting import format_number
 
-LOW_RATIO = 0.45
+MIN_OVERLAY_RATIO = 0.45
 """Halfway between the measured share of the underlay with all offloads (0.70 and 0.88) and without the NIC's (0.18 and
 0.21)."""
-AT_LIMIT = 0.8
+NEAR_LIMIT_RATIO = 0.8
 """A rate limit explains a throughput that reaches this share of it."""
-FULL_CORE = 0.8
+SATURATED_SOFTIRQ_RATIO = 0.8
 """A core that spends this share in softirq cannot handle more packets."""
-SHAPERS = frozenset({"tbf", "htb", "hfsc", "cake", "netem"})
+SHAPING_QDISCS = frozenset({"tbf", "htb", "hfsc", "cake", "netem"})
 """Qdiscs that delay packets to enforce a rate. Others count no overlimits."""
 _GBIT = 1e9
 
 
 @dataclass(frozen=True, slots=True)
-class Tunnel:
+class TunnelKind:
     """An encapsulation: its overhead over IPv4, and the NIC features, any of which offloads its segmentation."""
 
     header_bytes: int
     features: tuple[str, ...]
 
 
-_UDP = ("tx-udp_tnl-segmentation", "tx-udp_tnl-csum-segmentation")
-TUNNELS: Mapping[str, Tunnel] = MappingProxyType(
+_UDP_TUNNEL_FEATURES = ("tx-udp_tnl-segmentation", "tx-udp_tnl-csum-segmentation")
+TUNNELS: Mapping[str, TunnelKind] = MappingProxyType(
     {
-        "vxlan": Tunnel(50, _UDP),
-        "geneve": Tunnel(50, _UDP),
-        "ipip": Tunnel(20, ("tx-ipxip4-segmentation",)),
-        "gre": Tunnel(24, ("tx-gre-segmentation", "tx-gre-csum-segmentation")),
-        "wireguard": Tunnel(60, ()),
+        "vxlan": TunnelKind(50, _UDP_TUNNEL_FEATURES),
+        "geneve": TunnelKind(50, _UDP_TUNNEL_FEATURES),
+        "ipip": TunnelKind(20, ("tx-ipxip4-segmentation",)),
+        "gre": TunnelKind(24, ("tx-gre-segmentation", "tx-gre-csum-segmentation")),
+        "wireguard": TunnelKind(60, ()),
     }
 )
 _CALICO_VXLAN = "vxlan.calico"
@@ -47,7 +47,7 @@ OVERLAY_FEATURES = ("tcp-segmentation-offload", _CHECKSUMS)
 """The offloads of the tunnel device itself."""
 
 
-class Cause(StrEnum):
+class OverlayCause(StrEnum):
     """Why an overlay is slower than its underlay. NONE: it is not."""
 
     NONE = "none"
@@ -62,13 +62,13 @@ class Throughput:
     """The median, minimum and maximum throughput of several runs, in bit/s."""
 
     median_bps: float
-    least_bps: float
-    most_bps: float
+    min_bps: float
+    max_bps: float
 
 
 @wire.names("name kind mtu tx_queues features line_rate_bps")
 @dataclass(frozen=True, slots=True)
-class Device:
+class NetworkDevice:
     """A network device. `kind` is as in `ip -d link`, and empty for a NIC. `features` uses ethtool's names. Missing
     features and None values are unknown."""
 
@@ -82,7 +82,7 @@ class Device:
 
 @wire.names("device kind overlimits drops rate_bps")
 @dataclass(frozen=True, slots=True)
-class Held:
+class QdiscStats:
     """A qdisc's counters. `rate_bps` is None if it reports no rate."""
 
     device: str
@@ -94,18 +94,18 @@ class Held:
 
 @wire.names("packets_per_s softirq_ratio held")
 @dataclass(frozen=True, slots=True)
-class Traffic:
+class NodeTraffic:
     """A node's activity between two snapshots. Packets are counted in both directions, and as bursts with segmentation
     offload. `softirq_ratio` is per core."""
 
     packets_per_s: Mapping[str, float]
     softirq_ratio: Mapping[int, float]
-    held: tuple[Held, ...] = ()
+    qdiscs: tuple[QdiscStats, ...] = ()
 
 
 @wire.names("offload_broken vxlan_mtu")
 @dataclass(frozen=True, slots=True)
-class Felix:
+class FelixSettings:
     """Calico's FelixConfiguration settings for a node. None means auto-detected."""
 
     offload_broken: bool | None = None
@@ -114,135 +114,141 @@ class Felix:
 
 @wire.names("host underlay overlay traffic felix")
 @dataclass(frozen=True, slots=True)
-class End:
+class NodeNetwork:
     """One node's devices toward the other node and its pods. `felix` is None if Calico is absent or unreadable."""
 
     host: str
-    underlay: Device | None
-    overlay: Device | None
-    traffic: Traffic | None = None
-    felix: Felix | None = None
+    underlay: NetworkDevice | None
+    overlay: NetworkDevice | None
+    traffic: NodeTraffic | None = None
+    felix: FelixSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Attribution:
-    cause: Cause
+class OverlayDiagnosis:
+    cause: OverlayCause
     evidence: tuple[str, ...]
 
 
-def attribute(underlay: Throughput | None, overlay: Throughput | None, ends: Sequence[End]) -> Attribution:
+def diagnose_overlay(
+    underlay: Throughput | None, overlay: Throughput | None, nodes: Sequence[NodeNetwork]
+) -> OverlayDiagnosis:
     """Explain why pods reach less throughput than their nodes. Traffic is from the overlay runs."""
-    if underlay is None or overlay is None or underlay.least_bps <= 0.0:
-        return Attribution(Cause.UNKNOWN, ("underlay and overlay were not both measured",))
-    least = overlay.least_bps / underlay.most_bps
-    most = overlay.most_bps / underlay.least_bps
+    if underlay is None or overlay is None or underlay.min_bps <= 0.0:
+        return OverlayDiagnosis(OverlayCause.UNKNOWN, ("underlay and overlay were not both measured",))
+    min_ratio = overlay.min_bps / underlay.max_bps
+    max_ratio = overlay.max_bps / underlay.min_bps
     share = overlay.median_bps / underlay.median_bps
-    said = (
+    summary = (
         f"overlay {format_number(overlay.median_bps / _GBIT, 3)} Gbit/s"
         f" of {format_number(underlay.median_bps / _GBIT, 3)}:"
-        f" {share:.2f} of the underlay ({least:.2f} to {most:.2f})"
+        f" {share:.2f} of the underlay ({min_ratio:.2f} to {max_ratio:.2f})"
     )
-    if most >= 1.0:
-        return Attribution(Cause.NONE, (said, "the difference is within the spread"))
-    limits = tuple(line for end in ends for line in _limits(end, overlay))
+    if max_ratio >= 1.0:
+        return OverlayDiagnosis(OverlayCause.NONE, (summary, "the difference is within the spread"))
+    limits = tuple(line for node in nodes for line in _describe_rate_limits(node, overlay))
     if limits:
-        return Attribution(Cause.RATE_LIMIT, (said, *limits))
-    cause, why = _by_offloads(least, most, ends)
-    felix = (line for end in ends for line in _told_to_felix(end))
-    return Attribution(cause, (said, *felix, *why, *(line for end in ends for line in _busy(end))))
+        return OverlayDiagnosis(OverlayCause.RATE_LIMIT, (summary, *limits))
+    cause, evidence = _diagnose_tunnel(min_ratio, max_ratio, nodes)
+    felix = (line for node in nodes for line in _describe_felix_settings(node))
+    return OverlayDiagnosis(
+        cause, (summary, *felix, *evidence, *(line for node in nodes for line in _describe_saturated_core(node)))
+    )
 
 
-def _limits(end: End, overlay: Throughput) -> Iterator[str]:
-    for one in end.traffic.held if end.traffic else ():
-        near = one.rate_bps is None or overlay.most_bps >= AT_LIMIT * one.rate_bps
-        if one.kind in SHAPERS and one.overlimits > 0 and near:
-            rate = "" if one.rate_bps is None else f" at {format_number(one.rate_bps / _GBIT, 3)} Gbit/s"
-            did = f"delayed packets {one.overlimits} times and dropped {one.drops}"
-            yield f"{end.host}: {one.kind} on {one.device}{rate} {did}"
+def _describe_rate_limits(node: NodeNetwork, overlay: Throughput) -> Iterator[str]:
+    for qdisc in node.traffic.qdiscs if node.traffic else ():
+        near = qdisc.rate_bps is None or overlay.max_bps >= NEAR_LIMIT_RATIO * qdisc.rate_bps
+        if qdisc.kind in SHAPING_QDISCS and qdisc.overlimits > 0 and near:
+            rate = "" if qdisc.rate_bps is None else f" at {format_number(qdisc.rate_bps / _GBIT, 3)} Gbit/s"
+            activity = f"delayed packets {qdisc.overlimits} times and dropped {qdisc.drops}"
+            yield f"{node.host}: {qdisc.kind} on {qdisc.device}{rate} {activity}"
 
 
-def _by_offloads(least: float, most: float, ends: Sequence[End]) -> tuple[Cause, tuple[str, ...]]:
+def _diagnose_tunnel(
+    min_ratio: float, max_ratio: float, nodes: Sequence[NodeNetwork]
+) -> tuple[OverlayCause, tuple[str, ...]]:
     """The tunnel header explains part of the penalty. A larger one needs another cause."""
-    kinds = {end.overlay.kind if end.overlay else "" for end in ends}
+    kinds = {node.overlay.kind if node.overlay else "" for node in nodes}
     if not kinds or not kinds <= TUNNELS.keys():
-        return Cause.UNKNOWN, ("no tunnel was detected between these nodes",)
-    squeezed = tuple(line for end in ends for line in _squeezed(end))
-    lacking = tuple(line for end in ends for line in _lacking(end))
-    unread = tuple(line for end in ends for line in _unread(end))
-    if least >= LOW_RATIO:
+        return OverlayCause.UNKNOWN, ("no tunnel was detected between these nodes",)
+    mtu_problems = tuple(line for node in nodes for line in _describe_mtu_problem(node))
+    disabled = tuple(line for node in nodes for line in _describe_disabled_offloads(node))
+    unknown = tuple(line for node in nodes for line in _describe_unknown_offloads(node))
+    if min_ratio >= MIN_OVERLAY_RATIO:
         header = f"each packet gets a second header: {', '.join(sorted(kinds))}"
-        return Cause.ENCAPSULATION, (header, *squeezed, *lacking)
-    if squeezed:
-        return Cause.UNKNOWN if lacking else Cause.ENCAPSULATION, (*squeezed, *lacking)
-    if lacking:
-        wide = () if most < LOW_RATIO else ("the spread is too wide to decide",)
-        return Cause.UNKNOWN if wide else Cause.OFFLOAD, (*lacking, *wide)
-    on = "all offloads are on; on some kernels that causes the slowdown (projectcalico/calico#11435)"
-    return Cause.UNKNOWN, unread or (on,)
+        return OverlayCause.ENCAPSULATION, (header, *mtu_problems, *disabled)
+    if mtu_problems:
+        return OverlayCause.UNKNOWN if disabled else OverlayCause.ENCAPSULATION, (*mtu_problems, *disabled)
+    if disabled:
+        wide = () if max_ratio < MIN_OVERLAY_RATIO else ("the spread is too wide to decide",)
+        return OverlayCause.UNKNOWN if wide else OverlayCause.OFFLOAD, (*disabled, *wide)
+    all_enabled = "all offloads are on; on some kernels that causes the slowdown (projectcalico/calico#11435)"
+    return OverlayCause.UNKNOWN, unknown or (all_enabled,)
 
 
-def _lacking(end: End) -> Iterator[str]:
+def _describe_disabled_offloads(node: NodeNetwork) -> Iterator[str]:
     """Yield the offloads that are off."""
-    nic, tunnel = end.underlay, end.overlay
+    nic, tunnel = node.underlay, node.overlay
     if tunnel is None:
         return
     wanted = TUNNELS[tunnel.kind].features
     if nic is not None and wanted and all(nic.features.get(name) is False for name in wanted):
-        yield f"{end.host}: {nic.name} does not segment {tunnel.kind} ({wanted[0]}: off)"
+        yield f"{node.host}: {nic.name} does not segment {tunnel.kind} ({wanted[0]}: off)"
     for name in OVERLAY_FEATURES:
         if tunnel.features.get(name) is False:
-            yield f"{end.host}: {tunnel.name} has {name}: off"
-    if _CHECKSUMS not in tunnel.features and _switched_off(end):
-        yield f"{end.host}: {tunnel.name} computes checksums in software, according to Felix"
+            yield f"{node.host}: {tunnel.name} has {name}: off"
+    if _CHECKSUMS not in tunnel.features and _is_offload_disabled_by_felix(node):
+        yield f"{node.host}: {tunnel.name} computes checksums in software, according to Felix"
 
 
-def _switched_off(end: End) -> bool:
+def _is_offload_disabled_by_felix(node: NodeNetwork) -> bool:
     """Felix disables checksum offload only on its VXLAN device."""
-    own = end.overlay is not None and end.overlay.name == _CALICO_VXLAN
-    return own and end.felix is not None and end.felix.offload_broken is True
+    is_calico_device = node.overlay is not None and node.overlay.name == _CALICO_VXLAN
+    return is_calico_device and node.felix is not None and node.felix.offload_broken is True
 
 
-def _told_to_felix(end: End) -> Iterator[str]:
+def _describe_felix_settings(node: NodeNetwork) -> Iterator[str]:
     """Describe Felix's settings for the tunnel. The device's actual state takes precedence."""
-    tunnel, felix = end.overlay, end.felix
+    tunnel, felix = node.overlay, node.felix
     if tunnel is None or tunnel.name != _CALICO_VXLAN:
         return
     if felix is None:
-        yield f"{end.host}: Felix's settings are unknown"
+        yield f"{node.host}: Felix's settings are unknown"
         return
     active = tunnel.features.get(_CHECKSUMS)
     if felix.offload_broken is not None:
-        said = f"ChecksumOffloadBroken={str(felix.offload_broken).lower()}"
-        but = f", but {tunnel.name} does not match it" if active is felix.offload_broken else ""
-        yield f"{end.host}: Felix's featureDetectOverride has {said}{but}"
+        override = f"ChecksumOffloadBroken={str(felix.offload_broken).lower()}"
+        mismatch = f", but {tunnel.name} does not match it" if active is felix.offload_broken else ""
+        yield f"{node.host}: Felix's featureDetectOverride has {override}{mismatch}"
     elif active is False:
-        yield f"{end.host}: no FelixConfiguration sets ChecksumOffloadBroken"
+        yield f"{node.host}: no FelixConfiguration sets ChecksumOffloadBroken"
     if felix.vxlan_mtu:
-        yield f"{end.host}: Felix's vxlanMTU is {felix.vxlan_mtu}"
+        yield f"{node.host}: Felix's vxlanMTU is {felix.vxlan_mtu}"
 
 
-def _unread(end: End) -> Iterator[str]:
-    for device in (end.underlay, end.overlay):
+def _describe_unknown_offloads(node: NodeNetwork) -> Iterator[str]:
+    for device in (node.underlay, node.overlay):
         if device is None or not device.features:
-            yield f"{end.host}: the offloads of {device.name if device else 'its NIC'} are unknown"
+            yield f"{node.host}: the offloads of {device.name if device else 'its NIC'} are unknown"
 
 
-def _squeezed(end: End) -> Iterator[str]:
+def _describe_mtu_problem(node: NodeNetwork) -> Iterator[str]:
     """Report an MTU that causes fragmentation once the tunnel header is added."""
-    nic, tunnel = end.underlay, end.overlay
+    nic, tunnel = node.underlay, node.overlay
     if nic is None or tunnel is None or nic.mtu is None or tunnel.mtu is None:
         return
-    most = nic.mtu - TUNNELS[tunnel.kind].header_bytes
-    if tunnel.mtu > most:
-        said = f"{tunnel.name} has an MTU of {tunnel.mtu}; {nic.name} allows at most {most}"
-        yield f"{end.host}: {said}"
+    max_mtu = nic.mtu - TUNNELS[tunnel.kind].header_bytes
+    if tunnel.mtu > max_mtu:
+        message = f"{tunnel.name} has an MTU of {tunnel.mtu}; {nic.name} allows at most {max_mtu}"
+        yield f"{node.host}: {message}"
 
 
-def _busy(end: End) -> Iterator[str]:
-    if end.traffic is None or not end.traffic.softirq_ratio:
+def _describe_saturated_core(node: NodeNetwork) -> Iterator[str]:
+    if node.traffic is None or not node.traffic.softirq_ratio:
         return
-    core, ratio = max(end.traffic.softirq_ratio.items(), key=lambda one: one[1])
-    if ratio >= FULL_CORE:
-        queues = end.overlay.tx_queues if end.overlay else None
-        said = f"; send queues of {end.overlay.name}: {queues}" if end.overlay and queues else ""
-        yield f"{end.host}: core {core} spends {ratio:.0%} in soft interrupts{said}"
+    core, ratio = max(node.traffic.softirq_ratio.items(), key=lambda entry: entry[1])
+    if ratio >= SATURATED_SOFTIRQ_RATIO:
+        queues = node.overlay.tx_queues if node.overlay else None
+        detail = f"; send queues of {node.overlay.name}: {queues}" if node.overlay and queues else ""
+        yield f"{node.host}: core {core} spends {ratio:.0%} in soft interrupts{detail}"

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.setups import Setup
 from stressor.model import Verdict
 
@@ -51,7 +51,7 @@ class PastFigure:
     The worst host differs between runs, but the series is the same.
     """
 
-    figure: Figure
+    figure: Measurement
     place: str
 
 

@@ -41,7 +41,7 @@ class Mount:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class StorageLocation:
     """A path on a host. A `path` of None is not configured, and counts as unknown.
 
     With `storage_class`, no mount is compared: the node's mounts say nothing about the class's disks. `discovered`: an
@@ -55,52 +55,56 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class IsolationVerdict:
     """The result of comparing two pools, disks or hosts. `query_failed` is as in `IsolationFinding`."""
 
     isolation: Isolation
-    why: str
+    reason: str
     query_failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class IsolationFinding:
     """The isolation of one pair of load storage and etcd. `query_failed`: it is unknown because an answer is missing,
     not because the answers are inconclusive."""
 
     load_host: str
     etcd_host: str
     isolation: Isolation
-    why: str
+    reason: str
     query_failed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class StorageLoadDecision:
     """Whether storage load may start: `refusals` forbid it, `notes` head the report."""
 
     refusals: tuple[str, ...]
     notes: tuple[str, ...]
 
 
-def compare(load: Mapping[Place, Mount | None], etcd: Mapping[Place, Mount | None]) -> tuple[Finding, ...]:
+def compare_mounts(
+    load: Mapping[StorageLocation, Mount | None], etcd: Mapping[StorageLocation, Mount | None]
+) -> tuple[IsolationFinding, ...]:
     """Compare each load mount with each etcd mount. An unreadable mount or a StorageClass is unknown."""
     return tuple(
-        _compare_mounts(here, mount, there, other)
-        if here.storage_class is None
-        else _classed(here.host, here.storage_class, there.host)
-        for here, mount in load.items()
-        for there, other in etcd.items()
+        _compare_mount_pair(load_location, mount, etcd_location, etcd_mount)
+        if load_location.storage_class is None
+        else _build_storage_class_finding(load_location.host, load_location.storage_class, etcd_location.host)
+        for load_location, mount in load.items()
+        for etcd_location, etcd_mount in etcd.items()
     )
 
 
-def judge(findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: str | None) -> Judgement:
+def decide_storage_load(
+    findings: Iterable[IsolationFinding], inventory: Inventory, *, unknown_reason: str | None
+) -> StorageLoadDecision:
     """Decide whether storage load may start. `unknown_reason` is the operator's written reason why storage that cannot
     be compared is not shared. It never overrides proven sharing or a failed query."""
-    refusals, notes = list(bystander_flaws(inventory)), []
+    refusals, notes = list(check_bystanders_declared(inventory)), []
     for finding in findings:
         pair = f"storage of load on {finding.load_host} and of etcd on {finding.etcd_host}"
-        text = f"{pair}: {finding.isolation} ({finding.why})"
+        text = f"{pair}: {finding.isolation} ({finding.reason})"
         if finding.isolation is Isolation.DISJOINT:
             notes.append(text)
         elif inventory.disposable:
@@ -111,23 +115,23 @@ def judge(findings: Iterable[Finding], inventory: Inventory, *, unknown_reason: 
             notes.append(f"{text}; allowed by the operator: {unknown_reason}")
         else:
             refusals.append(text)
-    return Judgement(tuple(refusals), tuple(notes))
+    return StorageLoadDecision(tuple(refusals), tuple(notes))
 
 
-def apart(findings: Iterable[Finding]) -> Mapping[str, str]:
+def collect_isolation_proofs(findings: Iterable[IsolationFinding]) -> Mapping[str, str]:
     """Return the proof of isolation by etcd host, or nothing unless every pair is disjoint."""
-    found = tuple(findings)
-    if any(one.isolation is not Isolation.DISJOINT for one in found):
+    all_findings = tuple(findings)
+    if any(finding.isolation is not Isolation.DISJOINT for finding in all_findings):
         return {}
-    return {one.etcd_host: one.why for one in found}
+    return {finding.etcd_host: finding.reason for finding in all_findings}
 
 
-def proven_apart(note: str) -> bool:
+def is_isolation_proof(note: str) -> bool:
     """Whether a note from `decide_storage_load` reports proven isolation rather than an override."""
     return note.partition(": ")[2].startswith(Isolation.DISJOINT)
 
 
-def etcd_places(inventory: Inventory) -> tuple[Place, ...]:
+def list_etcd_locations(inventory: Inventory) -> tuple[StorageLocation, ...]:
     """Return the data directory of each etcd that may share storage. A missing path is unknown.
 
     Hosts with `stressor_etcd_none`, and the control plane of a cluster with external etcd, count
@@ -135,7 +139,7 @@ def etcd_places(inventory: Inventory) -> tuple[Place, ...]:
     """
     roles = {Role.BYSTANDER, Role.ETCD if inventory.with_role(Role.ETCD) else Role.CONTROL_PLANE}
     return tuple(
-        Place(host.name, host.etcd_data_dir)
+        StorageLocation(host.name, host.etcd_data_dir)
         for host in inventory.hosts
         if (host.roles & roles and not host.no_etcd_reason) or host.etcd_data_dir or host.etcd_metrics_url
     )
@@ -146,7 +150,7 @@ def touches_storage(suite: Suite, storage_kinds: frozenset[str]) -> bool:
     return any(phase.kind in storage_kinds for phase in suite.phases)
 
 
-def bystander_flaws(inventory: Inventory) -> tuple[str, ...]:
+def check_bystanders_declared(inventory: Inventory) -> tuple[str, ...]:
     """Return a refusal unless the inventory lists bystanders or says why there are none."""
     if inventory.with_role(Role.BYSTANDER) or inventory.bystanders_none_reason:
         return ()
@@ -156,24 +160,26 @@ def bystander_flaws(inventory: Inventory) -> tuple[str, ...]:
     )
 
 
-def _classed(load_host: str, storage_class: str, etcd_host: str) -> Finding:
-    why = f"the disks behind StorageClass {storage_class} are unknown"
-    return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
+def _build_storage_class_finding(load_host: str, storage_class: str, etcd_host: str) -> IsolationFinding:
+    reason = f"the disks behind StorageClass {storage_class} are unknown"
+    return IsolationFinding(load_host, etcd_host, Isolation.UNKNOWN, reason)
 
 
-def _compare_mounts(load_place: Place, load: Mount | None, etcd_place: Place, etcd: Mount | None) -> Finding:
-    load_host, etcd_host = load_place.host, etcd_place.host
-    if load is not None and etcd_place.path is None:
-        why = f"etcd_data_dir of {etcd_host} is not set, or does not exist there"
-        return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
+def _compare_mount_pair(
+    load_location: StorageLocation, load: Mount | None, etcd_location: StorageLocation, etcd: Mount | None
+) -> IsolationFinding:
+    load_host, etcd_host = load_location.host, etcd_location.host
+    if load is not None and etcd_location.path is None:
+        reason = f"etcd_data_dir of {etcd_host} is not set, or does not exist there"
+        return IsolationFinding(load_host, etcd_host, Isolation.UNKNOWN, reason)
     if load is None or etcd is None:
-        why = f"the mount on {load_host if load is None else etcd_host} could not be read"
-        return Finding(load_host, etcd_host, Isolation.UNKNOWN, why, query_failed=True)
+        reason = f"the mount on {load_host if load is None else etcd_host} could not be read"
+        return IsolationFinding(load_host, etcd_host, Isolation.UNKNOWN, reason, query_failed=True)
     if load_host == etcd_host and load.device == etcd.device:
-        why = f"same device {load.device}"
-        return Finding(load_host, etcd_host, Isolation.SHARED, why)
+        reason = f"same device {load.device}"
+        return IsolationFinding(load_host, etcd_host, Isolation.SHARED, reason)
     if load.source == etcd.source and not load.source.startswith("/dev/"):
-        why = f"same source {load.source} on both hosts"
-        return Finding(load_host, etcd_host, Isolation.SHARED, why)
-    why = "different guest devices may be backed by the same disks"
-    return Finding(load_host, etcd_host, Isolation.UNKNOWN, why)
+        reason = f"same source {load.source} on both hosts"
+        return IsolationFinding(load_host, etcd_host, Isolation.SHARED, reason)
+    reason = "different guest devices may be backed by the same disks"
+    return IsolationFinding(load_host, etcd_host, Isolation.UNKNOWN, reason)

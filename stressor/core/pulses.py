@@ -10,78 +10,78 @@ from stressor.core.chance import orders
 from stressor.core.placement import Isolation
 from stressor.core.signflip import ALPHA, Ratio, compare, pairs_needed
 
-ROUNDS = 6
+PULSE_ROUNDS = 6
 """Enough for a two-sided p of 0.05. The test is one-sided, so one round may be lost."""
-_LEAST_ROUNDS = pairs_needed(2 * ALPHA)
-LEAST_EFFECT = 2.0
+_MIN_ROUNDS = pairs_needed(2 * ALPHA)
+MIN_EFFECT_RATIO = 2.0
 """The slowdown of the tail that counts as an effect. etcd's buckets are no finer."""
 
 
-class Arm(StrEnum):
+class PulseArm(StrEnum):
     REST = "rest"
     SHAM = "sham"
     PULSE = "pulse"
 
 
 @dataclass(frozen=True, slots=True)
-class Tail:
+class FsyncTail:
     """etcd's fsyncs during an arm: the bucket bound of the slowest, and how many exceeded the stop limit."""
 
     slowest_s: float
-    beyond_count: int = 0
+    over_limit_count: int = 0
 
 
-Round = Mapping[Arm, Tail | None]
+PulseRound = Mapping[PulseArm, FsyncTail | None]
 """None: unknown, or the arm did not run correctly."""
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class PulseResult:
     isolation: Isolation
-    why: str
+    reason: str
 
 
-def plan(seed: int, rounds: int = ROUNDS) -> tuple[tuple[Arm, ...], ...]:
+def plan_pulse_rounds(seed: int, rounds: int = PULSE_ROUNDS) -> tuple[tuple[PulseArm, ...], ...]:
     """Return the order of arms in each round, determined by `seed`."""
-    return orders(tuple(Arm), rounds, seed)
+    return orders(tuple(PulseArm), rounds, seed)
 
 
-def judge(rounds: Sequence[Round], apart: str = "") -> Judgement:
+def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> PulseResult:
     """Decide isolation. DISJOINT needs `proof` from the storage system, enough complete rounds, and no fsync over the
     limit during a pulse."""
-    pulses = _pulses(rounds)
+    pulses = _test_pulse_effect(rounds)
     if pulses.isolation is Isolation.SHARED:
         return pulses
-    slow = (pulse.beyond_count for each in rounds if (pulse := each.get(Arm.PULSE)))
+    slow = (pulse.over_limit_count for arms in rounds if (pulse := arms.get(PulseArm.PULSE)))
     if count := sum(slow):
-        why = f"{count} etcd fsyncs exceeded the limit during a pulse"
-        return Judgement(Isolation.UNKNOWN, why)
-    whole = sum(all(each.get(arm) for arm in Arm) for each in rounds)
-    if apart and whole >= _LEAST_ROUNDS:
-        return Judgement(Isolation.DISJOINT, apart)
+        reason = f"{count} etcd fsyncs exceeded the limit during a pulse"
+        return PulseResult(Isolation.UNKNOWN, reason)
+    complete = sum(all(arms.get(arm) for arm in PulseArm) for arms in rounds)
+    if proof and complete >= _MIN_ROUNDS:
+        return PulseResult(Isolation.DISJOINT, proof)
     return pulses
 
 
-def _pulses(rounds: Sequence[Round]) -> Judgement:
+def _test_pulse_effect(rounds: Sequence[PulseRound]) -> PulseResult:
     """Return SHARED or UNKNOWN from the pulses alone."""
-    sham, rest = _slower(rounds, Arm.SHAM), _slower(rounds, Arm.REST)
-    if sham is None or rest is None or min(sham.pairs, rest.pairs) < _LEAST_ROUNDS:
-        whole = min(0 if ratio is None else ratio.pairs for ratio in (sham, rest))
-        why = f"only {whole} complete rounds of pulses (minimum {_LEAST_ROUNDS})"
-        return Judgement(Isolation.UNKNOWN, why)
-    if _stands_out(sham) and _stands_out(rest):
-        why = f"pulses made etcd's fsyncs {sham.ratio:.1f} times slower than CPU work alone"
-        return Judgement(Isolation.SHARED, f"{why} (p = {sham.p_higher:.2g})")
-    if _stands_out(rest):
-        why = "CPU work alone also slows etcd's fsyncs, so the effect of the writes is unclear"
-        return Judgement(Isolation.UNKNOWN, why)
-    return Judgement(Isolation.UNKNOWN, "pulses did not slow etcd, which does not prove separate disks")
+    sham, rest = _compare_pulse_with(rounds, PulseArm.SHAM), _compare_pulse_with(rounds, PulseArm.REST)
+    if sham is None or rest is None or min(sham.pairs, rest.pairs) < _MIN_ROUNDS:
+        complete = min(0 if ratio is None else ratio.pairs for ratio in (sham, rest))
+        reason = f"only {complete} complete rounds of pulses (minimum {_MIN_ROUNDS})"
+        return PulseResult(Isolation.UNKNOWN, reason)
+    if _is_significant(sham) and _is_significant(rest):
+        reason = f"pulses made etcd's fsyncs {sham.ratio:.1f} times slower than CPU work alone"
+        return PulseResult(Isolation.SHARED, f"{reason} (p = {sham.p_higher:.2g})")
+    if _is_significant(rest):
+        reason = "CPU work alone also slows etcd's fsyncs, so the effect of the writes is unclear"
+        return PulseResult(Isolation.UNKNOWN, reason)
+    return PulseResult(Isolation.UNKNOWN, "pulses did not slow etcd, which does not prove separate disks")
 
 
-def _slower(rounds: Sequence[Round], than: Arm) -> Ratio | None:
-    found = ((each.get(Arm.PULSE), each.get(than)) for each in rounds)
-    return compare([(one.slowest_s, other.slowest_s) for one, other in found if one and other])
+def _compare_pulse_with(rounds: Sequence[PulseRound], arm: PulseArm) -> Ratio | None:
+    pairs = ((arms.get(PulseArm.PULSE), arms.get(arm)) for arms in rounds)
+    return compare([(pulse.slowest_s, other.slowest_s) for pulse, other in pairs if pulse and other])
 
 
-def _stands_out(ratio: Ratio) -> bool:
-    return ratio.ratio >= LEAST_EFFECT and ratio.p_higher <= ALPHA
+def _is_significant(ratio: Ratio) -> bool:
+    return ratio.ratio >= MIN_EFFECT_RATIO and ratio.p_higher <= ALPHA

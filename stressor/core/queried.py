@@ -7,7 +7,7 @@ from types import MappingProxyType
 
 from stressor import wire
 from stressor.core.changepoint import Worse
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.over_time import Measured
 from stressor.core.past import PastFigure, PastPhase, PastRun
 
@@ -25,7 +25,7 @@ class Queried:
     """The result of one query over one phase. `problem` says why it has no value."""
 
     phase: str
-    figure: Figure
+    figure: Measurement
     asked: str = ""
     problem: str = ""
 
@@ -37,7 +37,7 @@ def queried(one: Measured, worse: Worse) -> Queried:
     """
     means = [series.mean for series in one.figures]
     value = None if one.problems or not means else _of_all(means, worse)
-    figure = Figure(BEGINNINGS[worse] + one.name, value, SOURCE, one.n, one.expected)
+    figure = Measurement(BEGINNINGS[worse] + one.name, value, SOURCE, one.n, one.expected)
     return Queried(one.span, figure, one.asked, "; ".join(one.problems))
 
 

@@ -6,13 +6,13 @@ from enum import StrEnum
 
 from stressor.core.evidence import StepEvidence
 
-NODE, EVENTS, SETUP, LOAD = "node", "events", "setup", "load"
-OUT_OF_MEMORY = frozenset({"SystemOOM", "OOMKilling"})
+NODE_TOPIC, EVENTS_TOPIC, SETUP_TOPIC, LOAD_TOPIC = "node", "events", "setup", "load"
+OOM_EVENT_REASONS = frozenset({"SystemOOM", "OOMKilling"})
 """Node events for an OOM kill, from the kubelet and from node-problem-detector."""
 EVICTED = "Evicted"
 
 
-class When(StrEnum):
+class CollectionPoint(StrEnum):
     """When facts are collected. HELD is the middle of the load."""
 
     BEFORE = "before"
@@ -20,103 +20,107 @@ class When(StrEnum):
     AFTER = "after"
 
 
-def told(step: StepEvidence, node: str, when: When) -> Mapping[str, object]:
+def get_node_state(step: StepEvidence, node: str, when: CollectionPoint) -> Mapping[str, object]:
     """Merge all facts about a node at one point. Answers for BEFORE that arrived under load are ignored."""
-    found: dict[str, object] = {}
+    state: dict[str, object] = {}
     for fact in step.facts:
-        late = when is When.BEFORE and step.held is not None and fact.at_s > step.held.from_s
-        if (fact.topic, fact.data.get("node"), fact.data.get("when")) == (NODE, node, when):
-            known = {key: value for key, value in fact.data.items() if value is not None}
-            found |= {} if late else known
-    return found
+        late = when is CollectionPoint.BEFORE and step.held is not None and fact.at_s > step.held.from_s
+        if (fact.topic, fact.data.get("node"), fact.data.get("when")) == (NODE_TOPIC, node, when):
+            present = {key: value for key, value in fact.data.items() if value is not None}
+            state |= {} if late else present
+    return state
 
 
-def asked_bytes(step: StepEvidence) -> float | None:
+def get_requested_bytes(step: StepEvidence) -> float | None:
     """Return the amount that each node's load was to hold."""
-    found = (number(fact.data, "held_bytes") for fact in step.facts if fact.topic == LOAD)
-    return next(found, None)
+    values = (get_number(fact.data, "held_bytes") for fact in step.facts if fact.topic == LOAD_TOPIC)
+    return next(values, None)
 
 
-def ran_out(step: StepEvidence) -> tuple[str, ...]:
+def describe_memory_exhaustion(step: StepEvidence) -> tuple[str, ...]:
     """Return the evidence, if any, that a node ran out of memory."""
-    ends = (why for result in step.results for why in result.problems)
-    evicted = (why for why in ends if EVICTED in why and "memory" in why)
-    found = (*_nodes(step), *(text for _, text in _events(step)), *evicted)
-    return tuple(dict.fromkeys(found))
+    problems = (problem for result in step.results for problem in result.problems)
+    evicted = (problem for problem in problems if EVICTED in problem and "memory" in problem)
+    evidence = (*_check_node_states(step), *(text for _, text in _iter_oom_events(step)), *evicted)
+    return tuple(dict.fromkeys(evidence))
 
 
-def doubts(step: StepEvidence) -> tuple[str, ...]:
+def describe_missing_memory_facts(step: StepEvidence) -> tuple[str, ...]:
     """Return what is unknown about the step's nodes and the cluster's evictions."""
-    return tuple(_doubts(step))
+    return tuple(_iter_missing_facts(step))
 
 
-def kills(step: StepEvidence, node: str) -> int | None:
+def count_oom_kills(step: StepEvidence, node: str) -> int | None:
     """Return the number of OOM kills on the node during the step, at any limit."""
-    before = number(told(step, node, When.BEFORE), "oom_kills")
-    after = number(told(step, node, When.AFTER), "oom_kills")
+    before = get_number(get_node_state(step, node, CollectionPoint.BEFORE), "oom_kills")
+    after = get_number(get_node_state(step, node, CollectionPoint.AFTER), "oom_kills")
     # The counter starts at boot, so a decrease means a reboot.
     return None if before is None or after is None or after < before else int(after - before)
 
 
-def killed(step: StepEvidence, node: str) -> tuple[str, ...]:
+def list_oom_victims(step: StepEvidence, node: str) -> tuple[str, ...]:
     """Return the processes OOM-killed during the step that are still in the kernel log."""
-    before = texts(told(step, node, When.BEFORE), "killed")
-    return tuple(one for one in texts(told(step, node, When.AFTER), "killed") if one not in before)
+    before = get_strings(get_node_state(step, node, CollectionPoint.BEFORE), "killed")
+    return tuple(
+        victim
+        for victim in get_strings(get_node_state(step, node, CollectionPoint.AFTER), "killed")
+        if victim not in before
+    )
 
 
-def evictions(step: StepEvidence) -> int | None:
+def count_evictions(step: StepEvidence) -> int | None:
     """Return the number of pods evicted for memory in the whole cluster, or None if unknown."""
-    found = [fact.data.get("found") for fact in step.facts if fact.topic == EVENTS]
-    if not any(isinstance(one, list | tuple) for one in found):
+    event_lists = [fact.data.get("found") for fact in step.facts if fact.topic == EVENTS_TOPIC]
+    if not any(isinstance(events, list | tuple) for events in event_lists):
         return None
-    return sum(reason == EVICTED for reason, _ in _events(step))
+    return sum(reason == EVICTED for reason, _ in _iter_oom_events(step))
 
 
-def number(data: Mapping[str, object], key: str) -> float | None:
+def get_number(data: Mapping[str, object], key: str) -> float | None:
     value = data.get(key)
     return value if isinstance(value, int | float) and not isinstance(value, bool) else None
 
 
-def texts(data: Mapping[str, object], key: str) -> tuple[str, ...]:
+def get_strings(data: Mapping[str, object], key: str) -> tuple[str, ...]:
     value = data.get(key)
     return tuple(map(str, value)) if isinstance(value, list | tuple) else ()
 
 
-def _nodes(step: StepEvidence) -> Iterator[str]:
-    names = (fact.data.get("node") for fact in step.facts if fact.topic == NODE)
+def _check_node_states(step: StepEvidence) -> Iterator[str]:
+    names = (fact.data.get("node") for fact in step.facts if fact.topic == NODE_TOPIC)
     for name in dict.fromkeys(map(str, names)):
-        before = told(step, name, When.BEFORE)
-        later = [told(step, name, when) for when in (When.HELD, When.AFTER)]
-        pressed = any(one.get("memory_pressure") is True for one in later)
-        if pressed and before.get("memory_pressure") is not True:
+        before = get_node_state(step, name, CollectionPoint.BEFORE)
+        later = [get_node_state(step, name, when) for when in (CollectionPoint.HELD, CollectionPoint.AFTER)]
+        under_pressure = any(state.get("memory_pressure") is True for state in later)
+        if under_pressure and before.get("memory_pressure") is not True:
             yield f"{name} came under MemoryPressure"
-        if any(one.get("ready") is False for one in later) and before.get("ready") is True:
+        if any(state.get("ready") is False for state in later) and before.get("ready") is True:
             yield f"{name} is no longer ready"
-        for victim in killed(step, name):
+        for victim in list_oom_victims(step, name):
             if victim.startswith("node "):
                 yield f"{name}: out of memory: the kernel killed {victim.removeprefix('node ')}"
 
 
-def _events(step: StepEvidence) -> Iterator[tuple[str, str]]:
+def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:
     """Yield (reason, text) for each new out-of-memory event."""
     for fact in step.facts:
-        found = fact.data.get("found") if fact.topic == EVENTS else None
-        for event in found if isinstance(found, list | tuple) else ():
+        events = fact.data.get("found") if fact.topic == EVENTS_TOPIC else None
+        for event in events if isinstance(events, list | tuple) else ():
             if not isinstance(event, Mapping):
                 continue
-            reason, said = str(event.get("reason")), str(event.get("message"))
-            if reason in OUT_OF_MEMORY or (reason == EVICTED and "memory" in said):
-                yield reason, f"{event.get('name')}: {reason}: {said}"
+            reason, message = str(event.get("reason")), str(event.get("message"))
+            if reason in OOM_EVENT_REASONS or (reason == EVICTED and "memory" in message):
+                yield reason, f"{event.get('name')}: {reason}: {message}"
 
 
-def _doubts(step: StepEvidence) -> Iterator[str]:
+def _iter_missing_facts(step: StepEvidence) -> Iterator[str]:
     for node in step.nodes:
-        after = told(step, node, When.AFTER)
-        if kills(step, node) is None:
-            why = after.get("problem") or told(step, node, When.BEFORE).get("problem")
-            yield f"OOM kills on {node} are unknown: {why or 'the query timed out'}"
+        after = get_node_state(step, node, CollectionPoint.AFTER)
+        if count_oom_kills(step, node) is None:
+            problem = after.get("problem") or get_node_state(step, node, CollectionPoint.BEFORE).get("problem")
+            yield f"OOM kills on {node} are unknown: {problem or 'the query timed out'}"
         if "memory_pressure" not in after:
             yield f"whether {node} was under MemoryPressure is unknown"
-    if evictions(step) is None:
-        problems = (fact.data.get("problem") for fact in step.facts if fact.topic == EVENTS)
+    if count_evictions(step) is None:
+        problems = (fact.data.get("problem") for fact in step.facts if fact.topic == EVENTS_TOPIC)
         yield f"evictions are unknown: {next(filter(None, problems), 'events were not queried')}"

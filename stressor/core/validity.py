@@ -2,68 +2,70 @@
 
 from collections.abc import Iterator
 
-from stressor.core.evidence import PhaseEvidence, Series, StepEvidence, Window
+from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.model import Verdict
 
-LEAST_SHARE = 0.5
+MIN_READINGS_RATIO = 0.5
 """Of the expected readings. With fewer, the missing ones could change any median."""
 
 
-def flaws(phase: PhaseEvidence, step: StepEvidence, *, seen: bool = True) -> tuple[str, ...]:
+def find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, *, guard_visible: bool = True) -> tuple[str, ...]:
     """Return the reasons why a step is invalid. `guard_visible`: guards can see this kind of load."""
-    return tuple(_flaws(phase, step, seen))
+    return tuple(_iter_invalid_reasons(phase, step, guard_visible))
 
 
-def leaders(phase: PhaseEvidence, window: Window) -> frozenset[str]:
+def find_etcd_leaders(phase: PhaseEvidence, window: TimeWindow) -> frozenset[str]:
     """Return the hosts whose etcd was leader in the window, including leaders of bystander clusters."""
     return frozenset(
-        one.source for one in phase.of("etcd_is_leader") if any(value == 1.0 for _, value in one.within(window))
+        series.source
+        for series in phase.get_series("etcd_is_leader")
+        if any(value == 1.0 for _, value in series.get_readings(window))
     )
 
 
-def moved(phase: PhaseEvidence, window: Window) -> str:
+def describe_leader_change(phase: PhaseEvidence, window: TimeWindow) -> str:
     """Describe a leader change in the window, or return an empty string."""
-    members = phase.of("etcd_is_leader")
-    told = {one.source: {value for _, value in one.within(window)} for one in members}
-    found = sorted(host for host, said in told.items() if said >= {0.0, 1.0})
-    if found:
-        between = f" between {' and '.join(found)}" if len(found) > 1 else ""
+    members = phase.get_series("etcd_is_leader")
+    values_by_host = {series.source: {value for _, value in series.get_readings(window)} for series in members}
+    hosts = sorted(host for host, values in values_by_host.items() if values >= {0.0, 1.0})
+    if hosts:
+        between = f" between {' and '.join(hosts)}" if len(hosts) > 1 else ""
         return f"etcd's leader moved{between}"
-    changes = (one.within(window) for one in phase.of("etcd_leader_changes_count"))
+    changes = (series.get_readings(window) for series in phase.get_series("etcd_leader_changes_count"))
     if any(value for readings in changes for _, value in readings):
         return "etcd's leader changed"
     return ""
 
 
-def silence(series: Series, window: Window) -> str:
+def describe_missing_readings(series: SignalSeries, window: TimeWindow) -> str:
     """Describe a shortage of readings in the window, or return an empty string."""
     expected = int(window.length_s / series.period_s)
-    known = sum(value is not None for _, value in series.within(window))
-    if known >= max(1.0, LEAST_SHARE * expected):
+    received = sum(value is not None for _, value in series.get_readings(window))
+    if received >= max(1.0, MIN_READINGS_RATIO * expected):
         return ""
-    return f"{series.signal} of {series.source}: {known} of {expected} readings"
+    return f"{series.signal} of {series.source}: {received} of {expected} readings"
 
 
-def _flaws(phase: PhaseEvidence, step: StepEvidence, seen: bool) -> Iterator[str]:
+def _iter_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, guard_visible: bool) -> Iterator[str]:
     if step.stopped:
         # A short or missing result is expected after a stop.
         yield "the run was stopped during this step"
     else:
-        yield from _load(step, seen)
+        yield from _check_load_results(step, guard_visible)
     if step.held is None:
         yield "no load was held"
-    elif why := moved(phase, step.held):
-        yield why
+    elif change := describe_leader_change(phase, step.held):
+        yield change
 
 
-def _load(step: StepEvidence, seen: bool) -> Iterator[str]:
+def _check_load_results(step: StepEvidence, guard_visible: bool) -> Iterator[str]:
     """Report each node that has no result, whose tool failed, or whose guard never saw the load."""
-    found = {result.node: result for result in step.results}
+    by_node = {result.node: result for result in step.results}
     for node in step.nodes:
-        result = found.get(node)
+        result = by_node.get(node)
         if result is None:
             yield f"no result from {node}"
         elif result.verdict is not Verdict.PASS:
             yield f"{node}: {'; '.join(result.problems) or result.verdict}"
-        elif seen and not step.seen.get(node):
+        elif guard_visible and not step.seen.get(node):
             yield f"{node}: no guard saw the load"

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
-from stressor.engine.looks import Fact, Watch
+from stressor.engine.looks import FactRecorder, RunObserver
 from stressor.findings import by_verb, leaks
 from stressor.probes import apiserver_metrics, etcd
 from stressor.probes.apiserver_metrics import ApiScrape
-from stressor.workloads import SOAKS, api, cpu
+from stressor.workloads import SOAK_KINDS, api, cpu
 
 BY_VERB = frozenset({api.KIND, cpu.KIND})
 MOST_WAITING = 36
@@ -33,7 +33,7 @@ class Accounts:
     """Collects from the sampler threads, and writes to the journal only from the controller's thread."""
 
     now_s: Callable[[], float]
-    fact: Fact
+    fact: FactRecorder
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _waiting: deque[tuple[float, Mapping[str, object]]] = field(
         default_factory=lambda: deque(maxlen=MOST_WAITING), init=False
@@ -46,7 +46,7 @@ class Accounts:
 
         def read(deadline_s: float) -> bytes:
             page = scrape(deadline_s)
-            self._holds(leaks.ETCD, host, etcd.resident_bytes(page))
+            self._holds(leaks.ETCD_PROGRAM, host, etcd.resident_bytes(page))
             return page
 
         return read
@@ -60,16 +60,16 @@ class Accounts:
             at_s, page = self.now_s(), scrape(deadline_s)
             if isinstance(page, str):
                 return page
-            self._holds(leaks.API, host, page.resident_bytes)
+            self._holds(leaks.APISERVER_PROGRAM, host, page.resident_bytes)
             if last is not None and (found := apiserver_metrics.by_verb(last[1], page)):
                 with self._lock:
-                    self._waiting.append((last[0], by_verb.record(host, last[0], at_s, found)))
+                    self._waiting.append((last[0], by_verb.build_verbs_fact(host, last[0], at_s, found)))
             last = at_s, page
             return page
 
         return read
 
-    def watched(self, watch: Watch) -> Watch:
+    def watched(self, watch: RunObserver) -> RunObserver:
         """Wrap `observer` to record the facts that are due on each tick."""
 
         def keep(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
@@ -99,14 +99,14 @@ class Accounts:
             self._waiting = deque(later, MOST_WAITING)
         for one in found:
             if one not in later:
-                self.fact(state.step.index, by_verb.TOPIC, one[1])
+                self.fact(state.step.index, by_verb.API_VERBS_TOPIC, one[1])
 
     def _keep_memory(self, state: RunState, at_s: float) -> None:
-        on = state.stage is Stage.LOADING and state.step.kind in SOAKS
+        on = state.stage is Stage.LOADING and state.step.kind in SOAK_KINDS
         whole_s = state.step.warm_up_s + state.step.hold_s
         if on and at_s - self._since_s < max(LEAST_PERIOD_S, whole_s / MOST_RECORDS):
             return
         with self._lock:
             least, self._least, self._since_s = self._least, {}, at_s
         if on and least:
-            self.fact(state.step.index, leaks.TOPIC, leaks.record(least))
+            self.fact(state.step.index, leaks.RESIDENT_BYTES_TOPIC, leaks.build_resident_bytes_fact(least))

@@ -12,60 +12,67 @@ from functools import partial
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.api_answers import Served
+from stressor.core.api_answers import ServedRequests
 from stressor.core.api_load import asks_api_servers, total
-from stressor.core.placement import bystander_flaws
-from stressor.engine.api_clients import LOOK_S, Client, Grants, Line, Outcome, Tally
+from stressor.core.placement import check_bystanders_declared
+from stressor.engine.api_clients import (
+    STOP_POLL_PERIOD_S,
+    ApiConnection,
+    ApiLoadClient,
+    ClientStats,
+    RequestGrants,
+    RequestOutcome,
+)
 from stressor.engine.clock import Clock
 from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
-from stressor.findings.api_facts import TOPIC
+from stressor.findings.api_facts import API_SERVED_TOPIC
 from stressor.model import Inventory, LoadResult, Plan, Step, Verdict
 from stressor.probes import api_requests
-from stressor.probes.api_requests import ApiPage
+from stressor.probes.api_requests import ApiMetricsScrape
 from stressor.workloads import api
 
-PAGE_S = 5.0
+METRICS_TIMEOUT_S = 5.0
 """The timeout for one server's metrics. Starting a step may take this long per server."""
 BUSY_RATIO = 0.8
 """Clients that spent this share of their time waiting for responses were not limited by this machine."""
 
 
-def steps_of(plan: Plan) -> tuple[Step, ...]:
+def list_api_steps(plan: Plan) -> tuple[Step, ...]:
     """Return the steps that make API load."""
     return tuple(filter(asks_api_servers, plan.steps))
 
 
-def flaws(plan: Plan, inventory: Inventory) -> Iterator[str]:
+def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Yield the reasons why the planned API load cannot run, without contacting the cluster."""
-    steps = steps_of(plan)
+    steps = list_api_steps(plan)
     if steps:
         # Every create and delete is synced to a disk that another cluster's etcd may share.
-        yield from bystander_flaws(inventory)
+        yield from check_bystanders_declared(inventory)
     for step in steps:
-        start = f"step {step.index} ({step.phase}):"
+        label = f"step {step.index} ({step.phase}):"
         if step.warm_up_s:
-            yield f"{start} API load does not support `warm_up`: remove it"
+            yield f"{label} API load does not support `warm_up`: remove it"
         for node in step.nodes:
             if inventory.host(node).apiserver_url is None:
-                yield f"{start} {node} has no API server: place it on `role: control_plane`"
+                yield f"{label} {node} has no API server: place it on `role: control_plane`"
         # Metrics are read from each server in turn before the load, and the last responses may be late.
-        needed_s = step.hold_s + api.REQUEST_S + PAGE_S * (len(step.nodes) + 1)
+        needed_s = step.hold_s + api.REQUEST_TIMEOUT_S + METRICS_TIMEOUT_S * (len(step.nodes) + 1)
         if step.deadline_s < needed_s:
-            yield f"{start} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
+            yield f"{label} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
 
 
 @dataclass(slots=True)
-class _Queues:
+class _QueuePeaks:
     """The longest flow control queue of each priority level, over `polls` successful polls."""
 
-    most: dict[str, int] = field(default_factory=dict)
-    looks: int = 0
+    longest: dict[str, int] = field(default_factory=dict)
+    polls: int = 0
 
 
 @dataclass(slots=True)
-class ApiLoads:
+class ApiLoadDriver:
     """Runs the API load of one plan.
 
     `make_connector` is called once per step and node, because tokens may be short-lived. It and `fetch_metrics` raise
@@ -75,11 +82,11 @@ class ApiLoads:
     plan: Plan
     clock: Clock
     events: EventQueue
-    lines: Callable[[str], Callable[[], Line]]
-    page: Callable[[str], ApiPage | str]
-    note: Callable[[int, str, Mapping[str, object]], None]
-    _on: dict[tuple[int, str], Grants] = field(default_factory=dict, init=False)
-    _queues: dict[str, _Queues] = field(default_factory=dict, init=False)
+    make_connector: Callable[[str], Callable[[], ApiConnection]]
+    fetch_metrics: Callable[[str], ApiMetricsScrape | str]
+    record_fact: Callable[[int, str, Mapping[str, object]], None]
+    _grants: dict[tuple[int, str], RequestGrants] = field(default_factory=dict, init=False)
+    _queues: dict[str, _QueuePeaks] = field(default_factory=dict, init=False)
 
     def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
         """Start the clients for the server on `node`, or return an error message.
@@ -88,61 +95,61 @@ class ApiLoads:
         step's deadline passes. Pending requests are cut within STOP_POLL_PERIOD_S of a stop.
         """
         try:
-            connect = self.lines(node)
+            connect = self.make_connector(node)
         except KubeError as error:
             return str(error)
-        before = self._page(node)
+        before = self._read_metrics(node)
         late_s = self.clock.unix_s() - ordered_unix_s
-        grants = Grants(self.clock.now_s, halted, self.clock.now_s() + step.deadline_s - late_s)
-        self._on[step.index, node] = grants
-        self._queues[node] = _Queues()
-        work = partial(self._run, step, node, grants, connect, before)
+        grants = RequestGrants(self.clock.now_s, halted, self.clock.now_s() + step.deadline_s - late_s)
+        self._grants[step.index, node] = grants
+        self._queues[node] = _QueuePeaks()
+        work = partial(self._run_step, step, node, grants, connect, before)
         return None if in_thread(work, f"api-load-{node}") else NO_THREAD
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Pass a grant to the step's clients, without blocking."""
-        for (step, _), grants in self._on.items():
+        for (step, _), grants in self._grants.items():
             if step == effect.step:
-                grants.give(effect)
+                grants.add_grant(effect)
 
-    def see(self, node: str, waiting: Mapping[str, int]) -> None:
+    def observe_queues(self, node: str, waiting: Mapping[str, int]) -> None:
         """Record the queue lengths that the sampler read from a server. Empty means unknown."""
         queues = self._queues.get(node)
         if queues is not None and waiting:
-            queues.looks += 1
-            queues.most |= {n: max(w, queues.most.get(n, 0)) for n, w in waiting.items()}
+            queues.polls += 1
+            queues.longest |= {n: max(w, queues.longest.get(n, 0)) for n, w in waiting.items()}
 
-    def _page(self, node: str) -> ApiPage | str:
+    def _read_metrics(self, node: str) -> ApiMetricsScrape | str:
         try:
-            return self.page(node)
+            return self.fetch_metrics(node)
         except KubeError as error:
             return str(error)
 
-    def _run(
+    def _run_step(
         self,
         step: Step,
         node: str,
-        grants: Grants,
-        connect: Callable[[], Line],
-        before: ApiPage | str,
+        grants: RequestGrants,
+        connect: Callable[[], ApiConnection],
+        before: ApiMetricsScrape | str,
     ) -> None:
-        tally = Tally()
-        mix, now_s = api.mix(step.params), self.clock.now_s
+        stats = ClientStats()
+        mix, now_s = api.build_verb_sequence(step.params), self.clock.now_s
         run, namespace = self.plan.run, self.plan.namespace
         clients = [
-            Client(api.config_map(run, namespace, step, node, n), mix, grants, tally, connect(), now_s)
-            for n in range(api.clients(step.params))
+            ApiLoadClient(api.build_config_map(run, namespace, step, node, n), mix, grants, stats, connect(), now_s)
+            for n in range(api.get_client_count(step.params))
         ]
-        _all(clients, grants.halted)
+        _run_clients(clients, grants.halted)
         if grants.halted.is_set():
             return
         queues = self._queues[node]
-        served = api_requests.difference(before, self._page(node))
-        self.note(step.index, TOPIC, _fact(node, served, tally, queues))
-        self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, result(step, node, tally)))
+        served = api_requests.diff_api_metrics(before, self._read_metrics(node))
+        self.record_fact(step.index, API_SERVED_TOPIC, _build_fact(node, served, stats, queues))
+        self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, node, stats)))
 
 
-def _all(clients: list[Client], halted: threading.Event) -> None:
+def _run_clients(clients: list[ApiLoadClient], halted: threading.Event) -> None:
     """Run the clients to completion, cutting their connections on a stop. If threads run out, the started clients
     continue and the shortfall is reported."""
     threads = []
@@ -155,61 +162,63 @@ def _all(clients: list[Client], halted: threading.Event) -> None:
         threads.append(thread)
     for thread in threads:
         while thread.is_alive():
-            thread.join(LOOK_S)
+            thread.join(STOP_POLL_PERIOD_S)
             if halted.is_set():
                 for client in clients:
-                    client.line.sever()
+                    client.connection.abort()
 
 
-def _fact(node: str, served: Served | str, tally: Tally, queues: _Queues) -> Mapping[str, object]:
-    known = isinstance(served, Served)
+def _build_fact(
+    node: str, served: ServedRequests | str, stats: ClientStats, queues: _QueuePeaks
+) -> Mapping[str, object]:
+    has_metrics = isinstance(served, ServedRequests)
     return {
         "server": node,
-        "why": "" if known else served,
-        "served": served if known else None,
-        "answers": dict(tally.answers),
-        "inqueue": dict(queues.most) if queues.looks else None,
-        "looks": queues.looks,
+        "why": "" if has_metrics else served,
+        "served": served if has_metrics else None,
+        "answers": dict(stats.responses),
+        "inqueue": dict(queues.longest) if queues.polls else None,
+        "looks": queues.polls,
     }
 
 
-def result(step: Step, node: str, tally: Tally) -> LoadResult:
+def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
     """Build one server's result. PASS means that all planned requests were sent, whatever the responses."""
-    problems = tuple(_problems(step, tally))
+    problems = tuple(_find_problems(step, stats))
     metrics = {
-        "requests_made_count": float(tally.made),
+        "requests_made_count": float(stats.request_count),
         "requests_asked_count": float(total(step)),
-        "requests_refused_count": float(tally.outcomes[Outcome.REFUSED]),
-        "requests_failed_count": float(tally.outcomes[Outcome.FAILED]),
-        "objects_left_count": float(tally.left),
-        **dict(_latencies(tally)),
+        "requests_refused_count": float(stats.outcomes[RequestOutcome.REFUSED]),
+        "requests_failed_count": float(stats.outcomes[RequestOutcome.FAILED]),
+        "objects_left_count": float(stats.leftover_objects),
+        **dict(_summarize_latencies(stats)),
     }
     return LoadResult(node, Verdict.UNKNOWN if problems else Verdict.PASS, metrics, problems)
 
 
-def _problems(step: Step, tally: Tally) -> Iterator[str]:
-    asked, clients = total(step), api.clients(step.params)
-    if denied := tally.outcomes[Outcome.DENIED]:
-        yield f"{denied} of {tally.made} requests were denied (401 or 403): check the credentials' permissions"
-    if tally.made < asked:
-        busy = tally.busy_s / (clients * step.hold_s)
-        why = "this machine was too slow"
+def _find_problems(step: Step, stats: ClientStats) -> Iterator[str]:
+    planned, clients = total(step), api.get_client_count(step.params)
+    if denied := stats.outcomes[RequestOutcome.DENIED]:
+        yield f"{denied} of {stats.request_count} requests were denied (401 or 403): check the credentials' permissions"
+    if stats.request_count < planned:
+        busy = stats.busy_s / (clients * step.hold_s)
+        cause = "this machine was too slow"
         if busy >= BUSY_RATIO:
-            why = f"its {clients} clients were waiting for answers: increase `clients`"
-        yield f"the client was the limit: {tally.made} of {asked} requests made; {why}"
+            cause = f"its {clients} clients were waiting for answers: increase `clients`"
+        yield f"the client was the limit: {stats.request_count} of {planned} requests made; {cause}"
 
 
-def _latencies(tally: Tally) -> Iterator[tuple[str, float]]:
+def _summarize_latencies(stats: ClientStats) -> Iterator[tuple[str, float]]:
     """Yield client-side latencies, which include the network round trip."""
-    for verb, times in tally.took_s.items():
+    for verb, times in stats.latencies_s.items():
         yield f"client_{verb}_count", float(times.total())
-        yield f"client_{verb}_p50_s", _within(times, 0.5)
-        yield f"client_{verb}_p99_s", _within(times, 0.99)
+        yield f"client_{verb}_p50_s", _compute_quantile(times, 0.5)
+        yield f"client_{verb}_p99_s", _compute_quantile(times, 0.99)
 
 
-def _within(times: Counter[float], share: float) -> float:
+def _compute_quantile(times: Counter[float], quantile: float) -> float:
     """Return the nearest-rank quantile."""
-    late = times.total() - math.ceil(share * times.total())
+    late = times.total() - math.ceil(quantile * times.total())
     for took_s in sorted(times, reverse=True):
         late -= times[took_s]
         if late < 0:

@@ -10,7 +10,7 @@ from stressor.framing import parse_facts, script_argv
 from stressor.model import Host
 from stressor.remote.base import Completed, Remote
 
-LOOK_S = 8.0
+PROCESS_QUERY_TIMEOUT_S = 8.0
 """Includes the SSH login."""
 _SCRIPT = """\
 for comm in $(grep -lsx kube-apiserver /proc/[0-9]*/comm); do
@@ -20,18 +20,18 @@ done
 """
 
 
-def api_processes(hosts: Sequence[Host], connect: Callable[[Host], Remote]) -> Mapping[str, str]:
+def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote]) -> Mapping[str, str]:
     """Return the pid and start time (proc(5), field 22) of each host's API server, where it could be read."""
     if not hosts:
         return {}
     with ThreadPoolExecutor(max_workers=len(hosts)) as pool:
-        found = pool.map(lambda host: _process(connect(host)), hosts)
-        return {host.name: one for host, one in zip(hosts, found, strict=True) if one is not None}
+        identities = pool.map(lambda host: _query_api_server_process(connect(host)), hosts)
+        return {host.name: identity for host, identity in zip(hosts, identities, strict=True) if identity is not None}
 
 
-def _process(remote: Remote) -> str | None:
+def _query_api_server_process(remote: Remote) -> str | None:
     try:
-        outcome = remote.run(script_argv("apiserver", _SCRIPT), deadline_s=LOOK_S)
+        outcome = remote.run(script_argv("apiserver", _SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
     finally:
         remote.close()
     if not isinstance(outcome, Completed):

@@ -5,38 +5,40 @@ from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
-from stressor.core.backing import Backing, Disk, Storage, merge_backings
-from stressor.core.osds import Ceph
+from stressor.core.backing import BackingDisk, StorageBacking, StorageTopology, merge_backings
+from stressor.core.osds import CephState
 from stressor.engine import openstack
 from stressor.engine.ceph import CephClient
-from stressor.engine.openstack import Cloud
-from stressor.engine.own_clients import Silent
+from stressor.engine.openstack import OpenStackClient
+from stressor.engine.own_clients import StorageQueryError
 from stressor.model import Host, Inventory
 from stressor.probes.csi import CsiVolume
-from stressor.probes.openstack import RbdPool, Server, Volume
+from stressor.probes.openstack import CinderVolume, NovaServer, RbdPool
 from stressor.remote.deadline import Deadline
 
-LIMIT_S = 60.0
+STORAGE_QUERY_TIMEOUT_S = 60.0
 """For all queries together. Each `openstack` call uses a core for two seconds."""
-Volumes = Mapping[str, tuple[CsiVolume | None, ...]]
+VolumesByClass = Mapping[str, tuple[CsiVolume | None, ...]]
 """The volumes that a claim may get, by StorageClass. None is a volume that is not on Ceph RBD."""
 _Backends = Mapping[str, RbdPool | None] | str
 """Cinder's backend pools, or the error of the query."""
 
 
-def ask(inventory: Inventory, volumes: Volumes, limit_s: float = LIMIT_S) -> Storage:
+def query_storage(
+    inventory: Inventory, volumes: VolumesByClass, timeout_s: float = STORAGE_QUERY_TIMEOUT_S
+) -> StorageTopology:
     """Return the storage behind each class, and each host with Ceph pools or a server id."""
-    deadline = Deadline.after(limit_s)
+    deadline = Deadline.after(timeout_s)
     hosts = [host for host in inventory.hosts if host.ceph_pools or host.openstack_server]
     with ThreadPoolExecutor(1, thread_name_prefix="storage") as pool:
-        servers = pool.submit(openstack.servers, hosts, deadline)
+        servers = pool.submit(openstack.query_servers, hosts, deadline)
         cluster = None
         if inventory.ceph_conf_path is not None:
             client = CephClient(inventory.ceph_conf_path, inventory.ceph_user, deadline)
             # A hanging manager must leave time for the queries about volumes.
-            state = replace(client, deadline=Deadline.after(limit_s / 2)).read_cluster()
-            cluster = _Cluster(client, state, inventory.ceph_cluster_id)
-    return Storage(
+            state = replace(client, deadline=Deadline.after(timeout_s / 2)).read_cluster()
+            cluster = _CephCluster(client, state, inventory.ceph_cluster_id)
+    return StorageTopology(
         _resolve_hosts(hosts, servers.result(), cluster, deadline),
         {} if cluster is None else {n: cluster.resolve_class(v) for n, v in volumes.items()},
         None if cluster is None else cluster.state,
@@ -44,17 +46,17 @@ def ask(inventory: Inventory, volumes: Volumes, limit_s: float = LIMIT_S) -> Sto
 
 
 @dataclass(frozen=True, slots=True)
-class _Cluster:
+class _CephCluster:
     """The Ceph cluster of the inventory. `csi_id` is the CSI driver's name for it."""
 
     client: CephClient
-    state: Ceph
+    state: CephState
     csi_id: str | None
 
-    def resolve_class(self, volumes: Iterable[CsiVolume | None]) -> Backing:
+    def resolve_class(self, volumes: Iterable[CsiVolume | None]) -> StorageBacking:
         return merge_backings(map(self._resolve_csi_volume, volumes))
 
-    def resolve_cinder_volume(self, volume: Volume, backends: _Backends) -> Backing:
+    def resolve_cinder_volume(self, volume: CinderVolume, backends: _Backends) -> StorageBacking:
         if isinstance(backends, str):
             return _record_failure(backends)
         if volume.backend not in backends:
@@ -68,7 +70,7 @@ class _Cluster:
             return _record_gap(f"Cinder backend {volume.backend} is in another Ceph cluster")
         return self.client.resolve_image(location.pool, volume.image)
 
-    def _resolve_csi_volume(self, volume: CsiVolume | None) -> Backing:
+    def _resolve_csi_volume(self, volume: CsiVolume | None) -> StorageBacking:
         if volume is None:
             return _record_gap("the class or one of its volumes is not Ceph RBD, or names no pool")
         if volume.cluster_id not in (self.csi_id, self.state.fsid):
@@ -88,48 +90,48 @@ class _Cluster:
 
 def _resolve_hosts(
     hosts: list[Host],
-    servers: Mapping[str, Server | str],
-    cluster: _Cluster | None,
+    servers: Mapping[str, NovaServer | str],
+    cluster: _CephCluster | None,
     deadline: Deadline,
-) -> Mapping[str, Backing]:
+) -> Mapping[str, StorageBacking]:
     clouds = {host.openstack_cloud for host in hosts if host.openstack_server}
-    backends = {name: _list_backends(Cloud(name, deadline)) for name in clouds if name and cluster}
+    backends = {name: _list_backends(OpenStackClient(name, deadline)) for name in clouds if name and cluster}
 
-    def resolve(host: Host) -> Backing:
-        disks = tuple(Disk(pool, is_declared=True) for pool in host.ceph_pools)
-        declared = Backing(disks, frozenset(host.ceph_secondary_pools))
+    def resolve_host(host: Host) -> StorageBacking:
+        disks = tuple(BackingDisk(pool, is_declared=True) for pool in host.ceph_pools)
+        declared = StorageBacking(disks, frozenset(host.ceph_secondary_pools))
         server = servers.get(host.name)
         if server is None:
             return declared
         if isinstance(server, str):
             return _fill_disks(_record_failure(server), declared)
-        cloud = Cloud(host.openstack_cloud or "", deadline)
+        cloud = OpenStackClient(host.openstack_cloud or "", deadline)
         parts = [
             _resolve_volume(volume_id, cloud, cluster, backends.get(cloud.name, {}), declared)
             for volume_id in server.volumes
         ]
-        if server.own_disks is not False or not parts:
+        if server.has_local_disks is not False or not parts:
             parts.append(_resolve_local_disks(server, declared))
         # Declared pools that Cinder does not confirm still rule out DISJOINT.
-        return merge_backings((*parts, Backing(secondary_pools=declared.pools)))
+        return merge_backings((*parts, StorageBacking(secondary_pools=declared.pools)))
 
-    with ThreadPoolExecutor(openstack.AT_ONCE, thread_name_prefix="cinder") as pool:
-        return dict(zip((host.name for host in hosts), pool.map(resolve, hosts), strict=True))
+    with ThreadPoolExecutor(openstack.OPENSTACK_CONCURRENCY, thread_name_prefix="cinder") as pool:
+        return dict(zip((host.name for host in hosts), pool.map(resolve_host, hosts), strict=True))
 
 
-def _list_backends(cloud: Cloud) -> _Backends:
+def _list_backends(cloud: OpenStackClient) -> _Backends:
     try:
-        return cloud.rbd_pools()
-    except Silent as error:
+        return cloud.list_backend_pools()
+    except StorageQueryError as error:
         return str(error)
 
 
 def _resolve_volume(
-    volume_id: str, cloud: Cloud, cluster: _Cluster | None, backends: _Backends, declared: Backing
-) -> Backing:
+    volume_id: str, cloud: OpenStackClient, cluster: _CephCluster | None, backends: _Backends, declared: StorageBacking
+) -> StorageBacking:
     try:
-        volume = cloud.volume(volume_id)
-    except Silent as error:
+        volume = cloud.get_volume(volume_id)
+    except StorageQueryError as error:
         return _fill_disks(_record_failure(str(error)), declared)
     if not volume.backend:
         reason = (
@@ -145,29 +147,29 @@ def _resolve_volume(
     return _set_store(backing, f"Cinder's pool {volume.backend} of {cloud.name}")
 
 
-def _resolve_local_disks(server: Server, declared: Backing) -> Backing:
+def _resolve_local_disks(server: NovaServer, declared: StorageBacking) -> StorageBacking:
     """Return the disks that Nova itself provides. Only the inventory can name their pools."""
-    if server.own_disks is None:
+    if server.has_local_disks is None:
         reason = "Nova did not report whether the server has ephemeral or swap disks"
         return _fill_disks(_record_failure(reason), declared)
-    if not server.seats:
+    if not server.hypervisors:
         return _fill_disks(_record_failure("Nova did not report the server's hypervisor"), declared)
     unnamed = _record_gap("Nova does not report the pools of its local disks: set stressor_ceph_pools")
-    scope, hypervisor = min(server.seats.items())
+    scope, hypervisor = min(server.hypervisors.items())
     store = f"Nova's disks on hypervisor {hypervisor} ({scope})"
     return _set_store(declared if declared.disks else unnamed, store)
 
 
-def _record_gap(reason: str) -> Backing:
+def _record_gap(reason: str) -> StorageBacking:
     """Return a disk that the answers do not locate."""
-    return Backing((Disk(),), gap=reason)
+    return StorageBacking((BackingDisk(),), gap=reason)
 
 
-def _record_failure(error: str) -> Backing:
-    return Backing((Disk(),), gap=error, query_failed=True)
+def _record_failure(error: str) -> StorageBacking:
+    return StorageBacking((BackingDisk(),), gap=error, query_failed=True)
 
 
-def _fill_disks(backing: Backing, declared: Backing) -> Backing:
+def _fill_disks(backing: StorageBacking, declared: StorageBacking) -> StorageBacking:
     """Replace a disk that was not located with the inventory's pools. They can prove SHARED, while the gap still rules
     out DISJOINT."""
     if backing.pools or not declared.disks:
@@ -175,5 +177,5 @@ def _fill_disks(backing: Backing, declared: Backing) -> Backing:
     return replace(backing, disks=declared.disks, secondary_pools=declared.secondary_pools)
 
 
-def _set_store(backing: Backing, store: str) -> Backing:
+def _set_store(backing: StorageBacking, store: str) -> StorageBacking:
     return replace(backing, disks=tuple(replace(disk, store=store) for disk in backing.disks))

@@ -13,7 +13,7 @@ from functools import partial
 from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
 from stressor.engine.etcd_tls import client_tls
-from stressor.engine.etcdctl import Lack
+from stressor.engine.etcdctl import EtcdAccessProblem
 from stressor.errors import RemoteError
 from stressor.model import Host
 from stressor.probes import etcd_kv
@@ -23,87 +23,91 @@ from stressor.remote.endpoint import Endpoint, ask
 from stressor.remote.scrape import Page
 from stressor.remote.tls import TlsStream
 
-ASK_S = 6.0
+GATEWAY_QUERY_TIMEOUT_S = 6.0
 """For one query, including the SSH login."""
-DELETE_S = 20.0
+GATEWAY_DELETE_TIMEOUT_S = 20.0
 """With the default election timeout, etcd itself gives up after 7 s."""
-_NO_KEYS = "/stressor/-/"
+_EMPTY_PREFIX = "/stressor/-/"
 
 
 @dataclass(frozen=True, slots=True)
-class Gateway:
+class EtcdGateway:
     """The JSON gateway of the member on `host`: its address as seen from there, and the TLS settings."""
 
     host: Host
-    at: Endpoint
+    endpoint: Endpoint
 
 
-def locate(remote: Remote, own: MemberFacts) -> Gateway | Lack:
+def locate_gateway(remote: Remote, member: MemberFacts) -> EtcdGateway | EtcdAccessProblem:
     """Return the member's gateway once it has answered through an SSH port forward."""
-    if own.client_files is None or own.gateway is None:
-        why = own.problem or "no client certificate for etcd was found"
-        return Lack(own.host, why, "stressor diagnose")
-    tls = client_tls(remote, own.client_files)
+    if member.client_files is None or member.gateway is None:
+        reason = member.problem or "no client certificate for etcd was found"
+        return EtcdAccessProblem(member.host, reason, "stressor diagnose")
+    tls = client_tls(remote, member.client_files)
     if isinstance(tls, str):
-        return Lack(own.host, tls, "stressor diagnose")
-    found = Gateway(remote.host, Endpoint(own.gateway.address, own.gateway.port, tls))
-    line = opened(remote, found, ASK_S)
-    if isinstance(line, str):
-        return Lack(own.host, line, "enable AllowTcpForwarding in sshd")
-    line.close()
-    if count(remote, found, _NO_KEYS) is None:
-        return Lack(own.host, f"cannot read keys at {own.gateway}", "stressor diagnose")
-    return found
+        return EtcdAccessProblem(member.host, tls, "stressor diagnose")
+    gateway = EtcdGateway(remote.host, Endpoint(member.gateway.address, member.gateway.port, tls))
+    stream = open_gateway_stream(remote, gateway, GATEWAY_QUERY_TIMEOUT_S)
+    if isinstance(stream, str):
+        return EtcdAccessProblem(member.host, stream, "enable AllowTcpForwarding in sshd")
+    stream.close()
+    if count_gateway_keys(remote, gateway, _EMPTY_PREFIX) is None:
+        return EtcdAccessProblem(member.host, f"cannot read keys at {member.gateway}", "stressor diagnose")
+    return gateway
 
 
-def opened(remote: Remote, to: Gateway, deadline_s: float) -> Stream | str:
+def open_gateway_stream(remote: Remote, gateway: EtcdGateway, deadline_s: float) -> Stream | str:
     """Return an open connection, or an error message."""
-    start = f"cannot connect to etcd port {to.at.port}"
-    stream = to.at.opened_by(remote, deadline_s)
+    failure = f"cannot connect to etcd port {gateway.endpoint.port}"
+    stream = gateway.endpoint.opened_by(remote, deadline_s)
     if isinstance(stream, Unreachable):
-        return f"{start}: {stream.reason}: {stream.detail}"
+        return f"{failure}: {stream.reason}: {stream.detail}"
     if isinstance(stream, TimedOut):
-        return f"{start} within {stream.after_s:.0f} s"
-    if to.at.tls is None:
+        return f"{failure} within {stream.after_s:.0f} s"
+    if gateway.endpoint.tls is None:
         return stream
     try:
         stream.settimeout(deadline_s)
-        inner = TlsStream(stream, to.at.tls)
+        inner = TlsStream(stream, gateway.endpoint.tls)
         inner.shake_hands()
     except (RemoteError, TimeoutError) as error:
         stream.close()
-        return f"{start}: {str(error) or 'TLS handshake timed out'}"
+        return f"{failure}: {str(error) or 'TLS handshake timed out'}"
     return inner
 
 
-def sizes(members: Iterable[Gateway], connect: Callable[[Host], Remote]) -> tuple[DbSize, ...]:
+def query_gateway_db_sizes(members: Iterable[EtcdGateway], connect: Callable[[Host], Remote]) -> tuple[DbSize, ...]:
     """Return the database size of each member that answers. Each is queried through its host, because RKE2 and k3s bind
     the gateway to loopback."""
     with ThreadPoolExecutor() as pool:
-        return tuple(one for one in pool.map(partial(_size, connect), members) if one is not None)
+        return tuple(size for size in pool.map(partial(_query_db_size, connect), members) if size is not None)
 
 
-def _size(connect: Callable[[Host], Remote], of: Gateway) -> DbSize | None:
-    with closing(connect(of.host)) as remote:
-        return etcd_kv.size(of.host.name, _asked(remote, of, STATUS, {}, ASK_S))
+def _query_db_size(connect: Callable[[Host], Remote], gateway: EtcdGateway) -> DbSize | None:
+    with closing(connect(gateway.host)) as remote:
+        return etcd_kv.parse_gateway_db_size(
+            gateway.host.name, _post_json(remote, gateway, STATUS, {}, GATEWAY_QUERY_TIMEOUT_S)
+        )
 
 
-def emptied(remote: Remote, by: Gateway, prefix: str, stopped: Callable[[], bool] = lambda: False) -> int | None:
+def delete_gateway_keys(
+    remote: Remote, gateway: EtcdGateway, prefix: str, is_stopped: Callable[[], bool] = lambda: False
+) -> int | None:
     """Delete all keys under `prefix` unless the run is stopped. Return how many remain by a new read, or None."""
-    left = count(remote, by, prefix)
-    if not left or stopped():
-        return left
-    _asked(remote, by, etcd_kv.DELETE, etcd_kv.below(prefix), DELETE_S)
-    return count(remote, by, prefix)
+    remaining = count_gateway_keys(remote, gateway, prefix)
+    if not remaining or is_stopped():
+        return remaining
+    _post_json(remote, gateway, etcd_kv.DELETE_RANGE_PATH, etcd_kv.build_prefix_range(prefix), GATEWAY_DELETE_TIMEOUT_S)
+    return count_gateway_keys(remote, gateway, prefix)
 
 
-def count(remote: Remote, by: Gateway, prefix: str) -> int | None:
+def count_gateway_keys(remote: Remote, gateway: EtcdGateway, prefix: str) -> int | None:
     """Count the keys under `prefix` with a quorum read. Return None if unknown."""
-    question = {**etcd_kv.below(prefix), "count_only": True}
-    return etcd_kv.key_count(_asked(remote, by, RANGE, question, ASK_S))
+    request = {**etcd_kv.build_prefix_range(prefix), "count_only": True}
+    return etcd_kv.parse_gateway_key_count(_post_json(remote, gateway, RANGE, request, GATEWAY_QUERY_TIMEOUT_S))
 
 
-def _asked(remote: Remote, to: Gateway, path: str, body: Mapping[str, object], most_s: float) -> bytes:
+def _post_json(remote: Remote, gateway: EtcdGateway, path: str, body: Mapping[str, object], timeout_s: float) -> bytes:
     """Return the response body, which is empty on any failure."""
-    page = ask(remote, to.at, path, json.dumps(body).encode(), deadline_s=most_s)
-    return page.body if isinstance(page, Page) and page.status == 200 else b""
+    response = ask(remote, gateway.endpoint, path, json.dumps(body).encode(), deadline_s=timeout_s)
+    return response.body if isinstance(response, Page) and response.status == 200 else b""

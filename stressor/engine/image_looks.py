@@ -9,10 +9,10 @@ from functools import partial
 from stressor.checks.images import has_image
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.pulls import PULLED, PULLING, TOPIC, Image, image_by
+from stressor.core.pulls import IMAGE_TOPIC, PULLED, PULLING, ImageState, classify_pulled_event
 from stressor.core.state import RunState, Stage
 from stressor.engine.dialling import in_thread
-from stressor.engine.looks import Fact, Watch
+from stressor.engine.looks import FactRecorder, RunObserver
 from stressor.errors import KubeError
 from stressor.kube.base import Kube
 from stressor.model import Plan, Step
@@ -24,72 +24,72 @@ _STAGES = (Stage.STARTING, Stage.LOADING, Stage.PROVING)
 
 
 @dataclass(slots=True)
-class ImageLooks:
+class ImagePullCollector:
     """Collects image facts for one run. `hostname` returns a node's kubernetes.io/hostname label."""
 
     plan: Plan
     hostname: Callable[[str], str]
     kube: Kube
-    fact: Fact
-    _begun: set[tuple[int, Stage]] = field(default_factory=set, init=False)
+    record_fact: FactRecorder
+    _started: set[tuple[int, Stage]] = field(default_factory=set, init=False)
     _settled: set[int] = field(default_factory=set, init=False)
-    _there: dict[int, set[str]] = field(default_factory=dict, init=False)
-    _turn: threading.Lock = field(default_factory=threading.Lock, init=False)
+    _present: dict[int, set[str]] = field(default_factory=dict, init=False)
+    _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
-    def watched(self, watch: Watch) -> Watch:
+    def wrap_observer(self, watch: RunObserver) -> RunObserver:
         """Wrap `watch` to also query when a burst is ordered, when each node runs a pod, and at the end."""
 
-        def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             watch(state, event, effects)
             if state.stage not in _STAGES or state.step.kind != density.KIND:
                 return
-            if (state.step.index, state.stage) not in self._begun:
-                self._begun.add((state.step.index, state.stage))
-                look = self.before if state.stage is Stage.STARTING else self.after
-                in_thread(partial(look, state.step), "image-looks")
+            if (state.step.index, state.stage) not in self._started:
+                self._started.add((state.step.index, state.stage))
+                collect = self.record_present_images if state.stage is Stage.STARTING else self.record_pull_events
+                in_thread(partial(collect, state.step), "image-looks")
 
-        return both
+        return observe_event
 
-    def before(self, step: Step) -> None:
+    def record_present_images(self, step: Step) -> None:
         """Record which nodes list the image. They are unknown until the API answers."""
-        with self._turn:
-            self._note(step, dict.fromkeys(step.nodes, Image.UNKNOWN))
+        with self._lock:
+            self._record_states(step, dict.fromkeys(step.nodes, ImageState.UNKNOWN))
             with suppress(KubeError):
                 labels = {n.name: n.hostname for n in self.kube.list_nodes(deadline_s=API_DEADLINE_S)}
                 listed = self.kube.list_node_images(deadline_s=API_DEADLINE_S)
-                own = {labels.get(n.node) for n in listed if has_image(self.plan.image, n.names)}
-                there = [node for node in step.nodes if self.hostname(node) in own]
-                self._there[step.index] = set(there)
-                self._note(step, dict.fromkeys(there, Image.THERE))
+                hostnames = {labels.get(n.node) for n in listed if has_image(self.plan.image, n.names)}
+                present = [node for node in step.nodes if self.hostname(node) in hostnames]
+                self._present[step.index] = set(present)
+                self._record_states(step, dict.fromkeys(present, ImageState.PRESENT))
 
-    def after(self, step: Step) -> None:
+    def record_pull_events(self, step: Step) -> None:
         """Record the kubelets' pull events. Every pod has a Pulled event, so that long list is fetched only if some
         node did not list the image."""
-        with self._turn, suppress(KubeError):
+        with self._lock, suppress(KubeError):
             if step.index in self._settled:
                 return
-            pulled = self._said(step, PULLING)
-            self._note(step, dict.fromkeys(pulled, Image.PULLED))
-            open_ = set(step.nodes) - self._there.get(step.index, set()) - pulled.keys()
-            said = self._said(step, PULLED) if open_ else {}
-            found = {node: _worst(texts) for node, texts in said.items()}
-            self._note(step, found)
-            if all(found.get(node, Image.UNKNOWN) is not Image.UNKNOWN for node in open_):
+            pulled = self._fetch_event_messages(step, PULLING)
+            self._record_states(step, dict.fromkeys(pulled, ImageState.PULLED))
+            unresolved = set(step.nodes) - self._present.get(step.index, set()) - pulled.keys()
+            messages = self._fetch_event_messages(step, PULLED) if unresolved else {}
+            states = {node: _classify_node_image(texts) for node, texts in messages.items()}
+            self._record_states(step, states)
+            if all(states.get(node, ImageState.UNKNOWN) is not ImageState.UNKNOWN for node in unresolved):
                 self._settled.add(step.index)
 
-    def _said(self, step: Step, reason: str) -> Mapping[str, list[str]]:
+    def _fetch_event_messages(self, step: Step, reason: str) -> Mapping[str, list[str]]:
         """Return the event messages of the step's pods, by node."""
         events = self.kube.list_events(self.plan.namespace, reason, deadline_s=API_DEADLINE_S)
         jobs = {n: build_job_name(self.plan.run, step.index, self.hostname(n)) for n in step.nodes}
-        found = {n: [e.message for e in events if e.name.startswith(job)] for n, job in jobs.items()}
-        return {node: texts for node, texts in found.items() if texts}
+        by_node = {n: [e.message for e in events if e.name.startswith(job)] for n, job in jobs.items()}
+        return {node: texts for node, texts in by_node.items() if texts}
 
-    def _note(self, step: Step, nodes: Mapping[str, Image]) -> None:
+    def _record_states(self, step: Step, nodes: Mapping[str, ImageState]) -> None:
         if nodes:
-            self.fact(step.index, TOPIC, {"nodes": nodes})
+            self.record_fact(step.index, IMAGE_TOPIC, {"nodes": nodes})
 
 
-def _worst(messages: list[str]) -> Image:
+def _classify_node_image(messages: list[str]) -> ImageState:
     """One pull counts for the node, because later pods find the image present."""
-    found = set(map(image_by, messages))
-    return next(one for one in (Image.PULLED, Image.UNKNOWN, Image.THERE) if one in found)
+    states = set(map(classify_pulled_event, messages))
+    return next(state for state in (ImageState.PULLED, ImageState.UNKNOWN, ImageState.PRESENT) if state in states)

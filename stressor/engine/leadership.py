@@ -15,11 +15,11 @@ from stressor.core import events as ev
 from stressor.core.leadership import ORDER_S
 from stressor.engine.clock import Clock
 from stressor.engine.dialling import NO_THREAD, in_thread
-from stressor.engine.etcdctl import Etcdctl, asked, seat
+from stressor.engine.etcdctl import Etcdctl, query_member_status, run_etcdctl
 from stressor.engine.loop import EventQueue
 from stressor.engine.start import START_AGE_LIMIT_S, Synced
 from stressor.model import Host
-from stressor.probes.etcdctl import Seat
+from stressor.probes.etcdctl import MemberLeaderStatus
 from stressor.remote.base import Completed, Outcome, Remote
 
 MOVE_S = 5
@@ -38,7 +38,7 @@ class Seen:
 
     leader: str | None
     why: str = ""
-    seats: Mapping[str, Seat] = field(default_factory=dict)
+    seats: Mapping[str, MemberLeaderStatus] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class Leadership:
         ctl, remote = members[was.leader]
         target = f"{was.seats[effect.to].member:x}"
         words = (f"--command-timeout={MOVE_S}s", "move-leader", target)
-        said = _refusal(asked(remote, ctl, MOVE_S + 1, *words))
+        said = _refusal(run_etcdctl(remote, ctl, MOVE_S + 1, *words))
         now = self._followed(effect, members)
         return now, was, "" if now.leader == effect.to else said or now.why or "it did not become leader"
 
@@ -87,8 +87,8 @@ class Leadership:
         target = was.seats.get(effect.to)
         if target is None:
             return f"no member of this etcd is known on {effect.to}"
-        if target.unfit:
-            return f"it cannot become leader: {target.unfit}"
+        if target.leadership_blocker:
+            return f"it cannot become leader: {target.leadership_blocker}"
         if not self.journal.sync(START_AGE_LIMIT_S):
             return "the journal could not be synced to disk"
         age_s = self.clock.now_s() - effect.issued_at_s
@@ -110,7 +110,7 @@ def look(members: Members) -> Seen:
     """Return the leader that all members agree on. It is unknown if any member does not answer."""
     seats = {}
     for name, (ctl, remote) in members.items():
-        own = seat(remote, ctl)
+        own = query_member_status(remote, ctl)
         if own is None:
             return Seen(None, f"etcd on {name} does not answer")
         seats[name] = own

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from stressor.checks import node_config as check
 from stressor.checks.base import CheckFinding, HostReading
-from stressor.core.node_config import Kubelet
+from stressor.core.node_config import KubeletConfig
 from stressor.core.nodes import match_nodes
 from stressor.core.setups import Topic
 from stressor.errors import KubeError
@@ -16,61 +16,73 @@ from stressor.probes import node_config as probe
 from stressor.probes import setups
 from stressor.remote.deadline import Deadline
 
-AT_ONCE = 8
-_PROXY = AccessQuery("get", "nodes", subresource="proxy")
+MAX_CONCURRENT_QUERIES = 8
+_NODE_PROXY_ACCESS = AccessQuery("get", "nodes", subresource="proxy")
 
-Note = Callable[[Topic, str, Mapping[str, str] | None], None]
+SettingsRecorder = Callable[[Topic, str, Mapping[str, str] | None], None]
 """Receives a host's settings for a topic, or None if they are unknown."""
 
 
 @dataclass(frozen=True, slots=True)
-class NodeCheck:
+class NodeConfigCheck:
     """The node-config host check. If `get_live_config` returns None for a host, its files are used.
 
     With `record`, the host is also queried for the settings that a run records.
     """
 
-    live: Callable[[str], Kubelet | None] = lambda _: None
-    note: Note | None = None
-    NAME = check.NAME
+    get_live_config: Callable[[str], KubeletConfig | None] = lambda _: None
+    record: SettingsRecorder | None = None
+    NAME = check.NODE_CONFIG_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the command to run on the host."""
-        return probe.argv() if self.note is None else probe.argv(setups.SCRIPT, *setups.FILES)
+        return (
+            probe.build_node_config_command()
+            if self.record is None
+            else probe.build_node_config_command(setups.SCRIPT, *setups.FILES)
+        )
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """Record and audit the settings in the command's output."""
-        if self.note is not None:
+        if self.record is not None:
             for topic, values in setups.of_host(reading.facts).items():
-                self.note(topic, reading.host, values)
-        return check.judge(reading.host, probe.of(reading.facts), self.live(reading.host))
+                self.record(topic, reading.host, values)
+        return check.check_node_config(
+            reading.host, probe.parse_node_config(reading.facts), self.get_live_config(reading.host)
+        )
 
 
-def live_kubelets(kube: Kube, hosts: Inventory, deadline_s: float, note: Note | None = None) -> Mapping[str, Kubelet]:
+def fetch_kubelet_configs(
+    kube: Kube, hosts: Inventory, deadline_s: float, record: SettingsRecorder | None = None
+) -> Mapping[str, KubeletConfig]:
     """Return each running kubelet's configuration by host name, omitting hosts that cannot be queried.
 
     `get nodes/proxy` also allows running commands in pods, so it is used if granted but never required. `deadline_s`
     covers all queries. `record` receives each kubelet's full configuration.
     """
-    end = Deadline.after(deadline_s)
+    deadline = Deadline.after(deadline_s)
     try:
-        if hosts.cluster_uid not in (None, kube.get_cluster_uid(deadline_s=end.remaining_s())):
+        if hosts.cluster_uid not in (None, kube.get_cluster_uid(deadline_s=deadline.remaining_s())):
             return {}
-        (access,) = kube.review_access((_PROXY,), deadline_s=end.remaining_s())
-        nodes = kube.list_nodes(deadline_s=end.remaining_s()) if access.allowed else ()
+        (access,) = kube.review_access((_NODE_PROXY_ACCESS,), deadline_s=deadline.remaining_s())
+        nodes = kube.list_nodes(deadline_s=deadline.remaining_s()) if access.allowed else ()
     except KubeError:
         return {}
-    named = {host: node.name for host, node in match_nodes(hosts.hosts, nodes).items()}
-    with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="configz") as pool:
-        told = pool.map(lambda host: _live(kube, host, named[host], end, note), named)
-        return {host: own for host, own in zip(named, told, strict=True) if own is not None}
+    node_by_host = {host: node.name for host, node in match_nodes(hosts.hosts, nodes).items()}
+    with ThreadPoolExecutor(MAX_CONCURRENT_QUERIES, thread_name_prefix="configz") as pool:
+        configs = pool.map(
+            lambda host: _fetch_kubelet_config(kube, host, node_by_host[host], deadline, record), node_by_host
+        )
+        return {host: config for host, config in zip(node_by_host, configs, strict=True) if config is not None}
 
 
-def _live(kube: Kube, host: str, node: str, end: Deadline, note: Note | None) -> Kubelet | None:
+def _fetch_kubelet_config(
+    kube: Kube, host: str, node: str, deadline: Deadline, record: SettingsRecorder | None
+) -> KubeletConfig | None:
     try:
-        told = kube.read_configz(node, deadline_s=end.remaining_s())
+        document = kube.read_configz(node, deadline_s=deadline.remaining_s())
     except KubeError:
         return None
-    if note is not None:
-        note(Topic.KUBELET, host, setups.of_kubelet(told))
-    return probe.live(told)
+    if record is not None:
+        record(Topic.KUBELET, host, setups.of_kubelet(document))
+    return probe.parse_configz(document)

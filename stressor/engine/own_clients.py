@@ -9,26 +9,28 @@ from stressor.remote.child import run_child
 from stressor.remote.deadline import Deadline
 from stressor.supervisor import supervise
 
-T = TypeVar("Parsed")
+Parsed = TypeVar("Parsed")
 
 
-class Silent(Exception):
+class StorageQueryError(Exception):
     """A storage client returned no usable answer."""
 
 
-def ask(argv: Sequence[str], parse: Callable[[str], T | None], deadline: Deadline) -> T:
+def run_client_query(argv: Sequence[str], parse: Callable[[str], Parsed | None], deadline: Deadline) -> Parsed:
     """Run a client and parse its output. Raise StorageQueryError if it is missing, fails, times out or prints something
     unexpected."""
     program = argv[0]
     try:
-        ended = run_child(supervise(argv), b"", deadline)
+        process = run_child(supervise(argv), b"", deadline)
     except OSError as error:
-        raise Silent(f"`{program}` could not be started: {error.strerror}") from error
-    if ended.returncode is None:
-        raise Silent(f"`{program}` timed out")
-    if ended.returncode != 0:
-        raise Silent(f"`{program}` exited with status {ended.returncode}; to see why, run: {shlex.join(argv)}")
-    found = parse(ended.stdout.decode("utf-8", "replace"))
-    if found is None:
-        raise Silent(f"truncated or unexpected output from: {shlex.join(argv)}")
-    return found
+        raise StorageQueryError(f"`{program}` could not be started: {error.strerror}") from error
+    if process.returncode is None:
+        raise StorageQueryError(f"`{program}` timed out")
+    if process.returncode != 0:
+        raise StorageQueryError(
+            f"`{program}` exited with status {process.returncode}; to see why, run: {shlex.join(argv)}"
+        )
+    parsed = parse(process.stdout.decode("utf-8", "replace"))
+    if parsed is None:
+        raise StorageQueryError(f"truncated or unexpected output from: {shlex.join(argv)}")
+    return parsed

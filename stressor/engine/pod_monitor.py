@@ -14,14 +14,14 @@ from stressor.core.pod_start import list_awaited_nodes
 from stressor.core.state import RunState
 from stressor.engine import pod_causes
 from stressor.engine.clock import Clock
-from stressor.engine.looks import Watch
+from stressor.engine.looks import RunObserver
 from stressor.engine.loop import EventQueue
 from stressor.engine.pod_checks import PodChecker
 from stressor.errors import KubeError
 from stressor.kube.base import JobFacts, Kube, KubeRefused, PodFacts
 from stressor.kube.events import EventFacts
 from stressor.model import Plan, Step
-from stressor.workloads import on_host, workload
+from stressor.workloads import get_workload, is_podless_step
 from stressor.workloads.job import build_job_name
 
 DEADLINE_S = 2.0
@@ -154,7 +154,7 @@ class PodMonitor:
         self._state, nodes = state, list_awaited_nodes(state)
         self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
 
-    def wrap(self, watch: Watch) -> Watch:
+    def wrap(self, watch: RunObserver) -> RunObserver:
         """Wrap `observer` to call `observe_state` after it."""
 
         def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
@@ -169,7 +169,7 @@ class PodMonitor:
         if (state := self._state) is not None:
             self._checker.check_pods(state, pods)
         awaited = self._awaited
-        if awaited is None or on_host(awaited[0]):
+        if awaited is None or is_podless_step(awaited[0]):
             return
         step, nodes, ordered_s = awaited
         jobs = {build_job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
@@ -188,6 +188,6 @@ class PodMonitor:
         hostname = self.hostname(cause.node)
         earlier = {build_job_name(self.plan.run, index, hostname) for index in range(step.index)}
         releasing = any(pod.job in earlier and not pod.finished for pod in pods)
-        if releasing or workload(step.kind).needs(step.params).may_wait:
+        if releasing or get_workload(step.kind).get_requirements(step.params).may_wait:
             return replace(cause, blocked=False)
         return cause

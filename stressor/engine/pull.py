@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.core.events import PendingPod
 from stressor.core.pod_start import GRACE_S, describe_cause
-from stressor.core.pulls import PULLED, Image, image_by, pull_s
+from stressor.core.pulls import PULLED, ImageState, classify_pulled_event, parse_pull_duration_s
 from stressor.engine.clock import Clock
 from stressor.engine.node_tolerations import fetch_node_tolerations
 from stressor.engine.pod_causes import is_pull_failure
@@ -39,7 +39,7 @@ class Pull:
 
     host: str
     problem: str = ""
-    image: Image = Image.UNKNOWN
+    image: ImageState = ImageState.UNKNOWN
     pull_s: float | None = None
 
 
@@ -109,7 +109,7 @@ class Puller:
         if pod.exit_code != 0:
             return Pull(host, self._problem(pod))
         message = self._message(pod)
-        return Pull(host, "", image_by(message), pull_s(message))
+        return Pull(host, "", classify_pulled_event(message), parse_pull_duration_s(message))
 
     def _await_pod(self, host: str, job: str) -> tuple[PodFacts | None, PendingPod | None]:
         """Wait until the Job's pod has ended, cannot start, or times out. Return the pod, and the cause if it has not

@@ -16,11 +16,11 @@ from stressor.engine.clock import Clock
 from stressor.engine.ends import judged
 from stressor.engine.loop import EventQueue
 from stressor.engine.pod_monitor import JobInspector, PodMonitor
-from stressor.engine.startups import Fact, Startups
+from stressor.engine.startups import FactRecorder, PodStartupRecorder
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
-from stressor.workloads import workload
+from stressor.workloads import get_workload
 from stressor.workloads.job import build_job_name
 
 POLL_S = 1.0
@@ -55,7 +55,7 @@ class Results:
     kube: Kube
     hostname: Callable[[str], str]
     note: Callable[[str, str], None]
-    fact: Fact
+    fact: FactRecorder
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
     monitor: PodMonitor = field(init=False)
 
@@ -71,9 +71,9 @@ class Results:
 
     def _run(self) -> None:
         loads = self.loads()
-        startups = Startups(self.plan, self.kube, self.hostname, self.fact)
+        startups = PodStartupRecorder(self.plan, self.kube, self.hostname, self.fact)
         try:
-            startups.look()
+            startups.read_capacity()
         except KubeError as error:
             self.note("ceiling", str(error))
         while not self._stopping.wait(POLL_S):
@@ -87,19 +87,19 @@ class Results:
         return {
             build_job_name(self.plan.run, step.index, self.hostname(node)): Load(step, node, pods)
             for step in self.plan.steps
-            for pods in (workload(step.kind).needs(step.params).pods,)
+            for pods in (get_workload(step.kind).get_requirements(step.params).pods,)
             for node in step.nodes
         }
 
-    def look(self, loads: dict[str, Load], startups: Startups) -> None:
+    def look(self, loads: dict[str, Load], startups: PodStartupRecorder) -> None:
         """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
         found: dict[str, list[PodFacts]] = defaultdict(list)
         pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
         for pod in pods:
             found[pod.job].append(pod)
-        startups.turn(self.clock.unix_s())
+        startups.mark_poll(self.clock.unix_s())
         for job, load in loads.items():
-            startups.see(load.step, load.node, found[job])
+            startups.record_pods(load.step, load.node, found[job])
         self.monitor.report(pods)
         for job, load in loads.items():
             self._collect(load, found[job])
@@ -145,7 +145,7 @@ class Results:
         except KubeError as error:
             return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
         requested_s = step.warm_up_s + step.hold_s
-        return workload(step.kind).parse(text, pod.exit_code, requested_s, node)
+        return get_workload(step.kind).parse_result(text, pod.exit_code, requested_s, node)
 
 
 def together(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:

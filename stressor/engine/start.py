@@ -17,7 +17,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S, load_bounds_unix_s
 from stressor.core.taints import list_tolerations
-from stressor.core.write_capacity import by_gateway
+from stressor.core.write_capacity import is_gateway_client
 from stressor.engine.clock import Clock
 from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.loop import EventQueue
@@ -25,7 +25,7 @@ from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused, PodFacts
 from stressor.kube.survey import NO_DRY_RUN
 from stressor.model import Plan, Step, Taint
-from stressor.workloads import on_host, pods_of, workload
+from stressor.workloads import count_step_pods, get_workload, is_podless_step
 from stressor.workloads.job import (
     Manifest,
     build_job_manifest,
@@ -131,7 +131,7 @@ class Starter:
                 created += 1
                 self._create(effect, node, peer)
                 peer = peer or self._peer(effect.step, node)
-            pods = workload(effect.step.kind).needs(effect.step.params).pods
+            pods = get_workload(effect.step.kind).get_requirements(effect.step.params).pods
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except KubeRefused as error:
             # With a slow etcd, the API server may time out although the Job was stored.
@@ -167,14 +167,14 @@ class Starter:
         if self._has_namespace:
             return
         steps = self.plan.steps
-        needs = [workload(s.kind).needs(s.params) for s in steps]
+        needs = [get_workload(s.kind).get_requirements(s.params) for s in steps]
         manifests = build_namespace_manifests(
             run=self.plan.run,
             namespace=self.plan.namespace,
-            jobs=sum(len(s.nodes) for s in steps if not on_host(s)),
+            jobs=sum(len(s.nodes) for s in steps if not is_podless_step(s)),
             host_path=any(one.host_path for one in needs),
             host_network=any(one.host_network for one in needs),
-            pods=pods_of(steps),
+            pods=count_step_pods(steps),
             annotations=self._annotations(),
         )
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
@@ -194,7 +194,7 @@ class Starter:
 
         Checks the guards again, because the real load starts with the next pod (I1). Raises StartAbandonedError.
         """
-        if not workload(step.kind).needs(step.params).server:
+        if not get_workload(step.kind).get_requirements(step.params).server:
             return ""
         job = build_job_name(self.plan.run, step.index, self.hostname(node))
         end_s = self.clock.now_s() + PEER_LIMIT_S
@@ -221,7 +221,7 @@ class Starter:
 
         If a webhook does not support dry runs, only the stored Job can be checked. Raises StartAbandonedError.
         """
-        if on_host(effect.step):
+        if is_podless_step(effect.step):
             return
         first = self._manifest(effect, effect.step.nodes[0], "")
         (trial,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
@@ -229,7 +229,7 @@ class Starter:
             raise Dropped(trial.message)
 
     def _create(self, effect: fx.StartLoad, node: str, peer: str) -> None:
-        if on_host(effect.step):
+        if is_podless_step(effect.step):
             self._begin_on_host(effect.step, node, self._ordered_unix_s(effect))
         else:
             self.kube.create_job(self._manifest(effect, node, peer), deadline_s=API_DEADLINE_S)
@@ -239,7 +239,7 @@ class Starter:
 
     def _manifest(self, effect: fx.StartLoad, node: str, peer: str) -> Manifest:
         step = effect.step
-        needs = workload(step.kind).needs(step.params)
+        needs = get_workload(step.kind).get_requirements(step.params)
         start_by, end_by = load_bounds_unix_s(self._ordered_unix_s(effect), step.deadline_s)
         return build_job_manifest(
             run=self.plan.run,
@@ -257,8 +257,8 @@ class Starter:
 
     def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:
         why = "no driver is configured for this load"
-        from_here = workload(step.kind).needs(step.params).from_here
-        own = self.writing if by_gateway(step.params) else self.requesting
+        from_here = get_workload(step.kind).get_requirements(step.params).from_here
+        own = self.writing if is_gateway_client(step.params) else self.requesting
         carrier = own if from_here else self.on_hosts
         if carrier is not None:
             why = carrier.start(step, node, self.halted, ordered_unix_s) or ""
@@ -268,11 +268,11 @@ class Starter:
 
 def _argv(step: Step, peer: str) -> tuple[str, ...]:
     """Return the command of the step's next pod. `peer` is the server's address, or empty."""
-    kind = workload(step.kind)
-    server = kind.needs(step.params).server
+    kind = get_workload(step.kind)
+    server = kind.get_requirements(step.params).server
     if server and not peer:
         return server
-    argv = kind.argv(step.params, step.warm_up_s + step.hold_s)
+    argv = kind.build_command(step.params, step.warm_up_s + step.hold_s)
     return tuple(peer if word == PEER else word for word in argv)
 
 

@@ -18,28 +18,28 @@ from stressor.findings import (
     soak,
 )
 
-JUDGES: Mapping[str, Callable[[PhaseEvidence], PhaseResult]] = {
-    "api": api.judge,
-    "control_plane": control_plane.judge,
-    "cpu": cpu.judge,
-    "density": density.judge,
-    "disk": disk.judge,
-    "isolation": isolation.judge,
-    "memory": memory.judge,
-    "network": network.judge,
-    "soak": soak.judge,
-    "soak_disk": soak.judge,
+EVALUATORS: Mapping[str, Callable[[PhaseEvidence], PhaseResult]] = {
+    "api": api.evaluate_api_phase,
+    "control_plane": control_plane.evaluate_control_plane_phase,
+    "cpu": cpu.evaluate_cpu_phase,
+    "density": density.evaluate_density_phase,
+    "disk": disk.evaluate_disk_phase,
+    "isolation": isolation.evaluate_isolation_phase,
+    "memory": memory.evaluate_memory_phase,
+    "network": network.evaluate_network_phase,
+    "soak": soak.evaluate_soak_phase,
+    "soak_disk": soak.evaluate_soak_phase,
 }
 
 
-def judge(phase: PhaseEvidence) -> PhaseResult:
+def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a phase, including whether API latency returned to baseline afterwards."""
-    own = JUDGES.get(phase.kind, plain.judge)
+    evaluate = EVALUATORS.get(phase.kind, plain.evaluate_load_only_phase)
     # These verdicts are based on API latency, so they already include its recovery.
     if (
-        own is soak.judge
-        or (own is memory.judge and memory.is_latency_compared(phase))
-        or (own is cpu.judge and cpu.is_ramp(phase))
+        evaluate is soak.evaluate_soak_phase
+        or (evaluate is memory.evaluate_memory_phase and memory.is_latency_compared(phase))
+        or (evaluate is cpu.evaluate_cpu_phase and cpu.is_ramp(phase))
     ):
-        return own(phase)
-    return afterwards.told(phase, own(phase))
+        return evaluate(phase)
+    return afterwards.add_api_recovery(phase, evaluate(phase))

@@ -3,14 +3,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor import wire
-from stressor.core.api_answers import Latencies, Level, Served
+from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.core.evidence import StepEvidence
 
-TOPIC = "api_served"
+API_SERVED_TOPIC = "api_served"
 
 
 @dataclass(frozen=True, slots=True)
-class Account:
+class ApiServerStats:
     """One server's statistics for a step. If `served` is None, `error` says why.
 
     `responses` counts what its clients received, by HTTP status. `inqueue` is the longest queue of each priority level
@@ -18,28 +18,28 @@ class Account:
     """
 
     server: str
-    served: Served | None
-    why: str = ""
-    answers: Mapping[str, int] | None = None
+    served: ServedRequests | None
+    error: str = ""
+    responses: Mapping[str, int] | None = None
     inqueue: Mapping[str, int] | None = None
-    looks: int = 0
+    polls: int = 0
 
 
-def accounts(step: StepEvidence) -> Iterator[Account]:
+def read_server_stats(step: StepEvidence) -> Iterator[ApiServerStats]:
     """Yield the statistics of each server. Missing or malformed facts are unknown."""
-    found = {fact.data.get("server"): fact.data for fact in step.facts if fact.topic == TOPIC}
+    by_server = {fact.data.get("server"): fact.data for fact in step.facts if fact.topic == API_SERVED_TOPIC}
     for server in step.nodes:
         try:
-            yield _account(server, found[server])
+            yield _parse_server_stats(server, by_server[server])
         except (AttributeError, KeyError, TypeError):
-            yield Account(server, None, "its metrics were not read")
+            yield ApiServerStats(server, None, "its metrics were not read")
 
 
-def _account(server: str, data: Mapping[str, Any]) -> Account:
+def _parse_server_stats(server: str, data: Mapping[str, Any]) -> ApiServerStats:
     served, inqueue = data["served"], data["inqueue"]
-    return Account(
+    return ApiServerStats(
         server,
-        None if served is None else _served(served),
+        None if served is None else _parse_served(served),
         data["why"],
         dict(data["answers"]),
         None if inqueue is None else dict(inqueue),
@@ -47,13 +47,13 @@ def _account(server: str, data: Mapping[str, Any]) -> Account:
     )
 
 
-def _served(data: Mapping[str, Any]) -> Served:
-    verbs = {verb: wire.from_dict(Latencies, one) for verb, one in data["verbs"].items()}
+def _parse_served(data: Mapping[str, Any]) -> ServedRequests:
+    verbs = {verb: wire.from_dict(RequestLatencies, latencies) for verb, latencies in data["verbs"].items()}
     levels = data["levels"]
-    return Served(verbs, data["refused"], None if levels is None else tuple(map(_level, levels)))
+    return ServedRequests(verbs, data["refused"], None if levels is None else tuple(map(_parse_priority_level, levels)))
 
 
-def _level(data: Mapping[str, Any]) -> Level:
+def _parse_priority_level(data: Mapping[str, Any]) -> PriorityLevelStats:
     waits = data["waits"]
-    latencies = None if waits is None else wire.from_dict(Latencies, waits)
-    return Level(data["name"], latencies, data["rejected"])
+    latencies = None if waits is None else wire.from_dict(RequestLatencies, waits)
+    return PriorityLevelStats(data["name"], latencies, data["rejected"])

@@ -11,78 +11,84 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor.core import histogram
-from stressor.core.evidence import PhaseEvidence, Window
-from stressor.core.findings import Figure
+from stressor.core.evidence import PhaseEvidence, TimeWindow
+from stressor.core.findings import Measurement
 
-TOPIC = "api_verbs"
-SOURCE = "the API servers' own histograms"
-LEAST_COUNT = 6
+API_VERBS_TOPIC = "api_verbs"
+VERB_LATENCY_SOURCE = "the API servers' own histograms"
+MIN_VERB_REQUESTS = 6
 """With fewer, the true median lies outside all observations in over 5 % of cases (2 · 0.5^n)."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Counted:
+class _ScrapeInterval:
     """The requests that one server completed between two scrapes."""
 
-    time: Window
+    time: TimeWindow
     verbs: Mapping[str, histogram.Window]
 
-    def share(self, spans: Sequence[Window]) -> float:
+    def compute_overlap(self, spans: Sequence[TimeWindow]) -> float:
         """Return the share of this interval that lies within `spans`."""
-        own = self.time
-        inside = (min(own.to_s, one.to_s) - max(own.from_s, one.from_s) for one in spans)
-        return sum(max(0.0, time_s) for time_s in inside) / own.length_s
+        interval = self.time
+        overlaps_s = (min(interval.to_s, window.to_s) - max(interval.from_s, window.from_s) for window in spans)
+        return sum(max(0.0, time_s) for time_s in overlaps_s) / interval.length_s
 
 
-def record(server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]) -> Mapping[str, object]:
+def build_verbs_fact(
+    server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]
+) -> Mapping[str, object]:
     """Build the fact for one interval. All verbs share their bucket bounds; each last count is for +Inf."""
     edges_s = [edge_s for edge_s, _ in next(iter(verbs.values())).buckets[:-1]]
-    told = {
-        name: {"counts": [count for _, count in one.buckets], "sum_s": round(one.sum_s, 6)}
-        for name, one in verbs.items()
+    by_verb = {
+        name: {"counts": [count for _, count in window.buckets], "sum_s": round(window.sum_s, 6)}
+        for name, window in verbs.items()
     }
-    return {"server": server, "from_s": from_s, "to_s": to_s, "edges_s": edges_s, "verbs": told}
+    return {"server": server, "from_s": from_s, "to_s": to_s, "edges_s": edges_s, "verbs": by_verb}
 
 
-def figures(phase: PhaseEvidence, spans: Sequence[Window], *, under: str = "", of: str = "") -> Iterator[Figure]:
+def measure_verb_latencies(
+    phase: PhaseEvidence, spans: Sequence[TimeWindow], *, name_prefix: str = "", source_suffix: str = ""
+) -> Iterator[Measurement]:
     """Yield p50 and p99, with their bucket bounds, for each verb and scope that has enough requests."""
-    mostly = [one for one in _counted(phase) if one.share(spans) > 0.5]
-    within = [one for one in mostly if one.share(spans) >= 1.0]
+    overlapping = [interval for interval in _read_intervals(phase) if interval.compute_overlap(spans) > 0.5]
+    contained = [interval for interval in overlapping if interval.compute_overlap(spans) >= 1.0]
     verbs = defaultdict[str, list[histogram.Window]](list)
-    for one in within or mostly:
-        for name, window in one.verbs.items():
+    for interval in contained or overlapping:
+        for name, window in interval.verbs.items():
             verbs[name].append(window)
     for name, windows in sorted(verbs.items()):
-        whole = histogram.together(windows)
-        if whole is not None and whole.count >= LEAST_COUNT:
-            yield from _both(f"{under}apiserver_{name}", histogram.summary(whole), SOURCE + of)
+        total = histogram.together(windows)
+        if total is not None and total.count >= MIN_VERB_REQUESTS:
+            yield from _measure_percentiles(
+                f"{name_prefix}apiserver_{name}", histogram.summary(total), VERB_LATENCY_SOURCE + source_suffix
+            )
 
 
-def _both(name: str, found: histogram.Summary, source: str) -> Iterator[Figure]:
+def _measure_percentiles(name: str, summary: histogram.Summary, source: str) -> Iterator[Measurement]:
     """With too few requests for a p99, use the maximum."""
-    for part, one in (("p50_s", found.p50), ("p99_s", found.p99 or found.largest)):
-        most_s = None if math.isinf(one.most_s) else one.most_s
-        yield Figure(f"{name}_{part}", one.value_s, source, found.count, None, one.above_s, most_s)
+    for suffix, estimate in (("p50_s", summary.p50), ("p99_s", summary.p99 or summary.largest)):
+        upper_s = None if math.isinf(estimate.most_s) else estimate.most_s
+        yield Measurement(f"{name}_{suffix}", estimate.value_s, source, summary.count, None, estimate.above_s, upper_s)
 
 
-def _counted(phase: PhaseEvidence) -> Iterator[_Counted]:
+def _read_intervals(phase: PhaseEvidence) -> Iterator[_ScrapeInterval]:
     """Yield the intervals in the journal, skipping malformed ones."""
-    for fact in (fact for step in phase.steps for fact in step.facts if fact.topic == TOPIC):
+    for fact in (fact for step in phase.steps for fact in step.facts if fact.topic == API_VERBS_TOPIC):
         try:
-            found = _read(fact.data)
+            interval = _parse_interval(fact.data)
         except (AttributeError, LookupError, OverflowError, TypeError, ValueError):
             continue
-        if found.time.length_s > 0:
-            yield found
+        if interval.time.length_s > 0:
+            yield interval
 
 
-def _read(data: Mapping[str, Any]) -> _Counted:
+def _parse_interval(data: Mapping[str, Any]) -> _ScrapeInterval:
     edges_s = (*map(float, data["edges_s"]), math.inf)
-    verbs = {name: _window(edges_s, one) for name, one in data["verbs"].items()}
-    return _Counted(Window(float(data["from_s"]), float(data["to_s"])), verbs)
+    verbs = {name: _parse_histogram(edges_s, record) for name, record in data["verbs"].items()}
+    return _ScrapeInterval(TimeWindow(float(data["from_s"]), float(data["to_s"])), verbs)
 
 
-def _window(edges_s: Sequence[float], data: Mapping[str, Any]) -> histogram.Window:
+def _parse_histogram(edges_s: Sequence[float], data: Mapping[str, Any]) -> histogram.Window:
     counts = [int(count) for count in data["counts"]]
     buckets = tuple(zip(edges_s, counts, strict=True))
     return histogram.Window(buckets, counts[-1], float(data["sum_s"]))

@@ -4,177 +4,189 @@ readiness."""
 from collections.abc import Iterator, Sequence
 
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Figure, Finding, PhaseResult
-from stressor.core.validity import flaws, leaders
+from stressor.core.findings import Finding, Measurement, PhaseResult
+from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
 from stressor.core.verdict import merge
 from stressor.core.write_capacity import (
-    LEAST_RATIO,
-    LOADS,
-    MOST_SLOWEST_S,
-    Measured,
-    by_gateway,
-    load_of,
-    shortfalls,
+    MAX_WRITE_LATENCY_S,
+    MIN_THROUGHPUT_RATIO,
+    PERF_LOADS,
+    WritePerf,
+    describe_missed_limits,
+    get_load_name,
+    is_gateway_client,
 )
 from stressor.findings import etcd_room
-from stressor.findings.order import step_reasons, worst_first
-from stressor.findings.readiness import Readiness, readiness
+from stressor.findings.order import format_step_reasons, sort_findings
+from stressor.findings.readiness import ApiReadiness, evaluate_readiness
 from stressor.formatting import format_duration
 from stressor.model import Verdict
 
-SLOW_FLUSH_S = 0.010
+SLOW_MEAN_FSYNC_S = 0.010
 """The etcd FAQ wants the fsync p99 below this. A mean above it means that the disk limits all writes."""
 _NOT_DISK = "not the disk"
-_OWN = "own client over the JSON gateway, SSH hop included, load "
+_GATEWAY_SOURCE = "own client over the JSON gateway, SSH hop included, load "
 
 
-def judge(phase: PhaseEvidence) -> PhaseResult:
+def evaluate_control_plane_phase(phase: PhaseEvidence) -> PhaseResult:
     """PASS if etcd sustained the smallest load in every step, and no API server was out of service.
 
     Missing a larger load is informational. A step stopped for slow fsyncs is a FAIL even without a measurement.
     """
-    void = {step.index: flaws(phase, step, seen=not by_gateway(step.params)) for step in phase.steps}
-    tries = [(step, _measured(step)) for step in phase.steps if not void[step.index]]
-    ready = readiness(phase)
-    stalled = tuple(_stalled(phase))
-    smallest = _smallest([found for _, found in tries])
+    invalid = {
+        step.index: find_invalid_reasons(phase, step, guard_visible=not is_gateway_client(step.params))
+        for step in phase.steps
+    }
+    valid_steps = [(step, _read_write_perf(step)) for step in phase.steps if not invalid[step.index]]
+    ready = evaluate_readiness(phase)
+    stalled = tuple(_report_stalls(phase))
+    smallest = _select_smallest_load([perf for _, perf in valid_steps])
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge((_carried(smallest), ready.verdict, *(one.severity for one in stalled))),
-        measured=", ".join((_told([found for _, found in tries]) or "no valid step", *_out(ready))),
-        limit=_limit(smallest),
-        binds=_binds(phase, [step for step, found in tries if shortfalls(found)]),
-        confidence=f"{len(tries)} of {len(phase.steps)} steps valid",
-        figures=(*_figures(tries), *etcd_room.figures(phase), *ready.figures),
-        reasons=(*step_reasons(void), *ready.reasons),
-        findings=worst_first((*stalled, *_findings(phase, tries, ready.findings))),
+        verdict=merge((_evaluate_throughput(smallest), ready.verdict, *(finding.severity for finding in stalled))),
+        measured=", ".join(
+            (_format_rates([perf for _, perf in valid_steps]) or "no valid step", *_describe_outage(ready))
+        ),
+        limit=_format_limit(smallest),
+        bottleneck=_find_bottleneck(phase, [step for step, perf in valid_steps if describe_missed_limits(perf)]),
+        confidence=f"{len(valid_steps)} of {len(phase.steps)} steps valid",
+        measurements=(*_measure_writes(valid_steps), *etcd_room.measure_db_growth(phase), *ready.measurements),
+        reasons=(*format_step_reasons(invalid), *ready.reasons),
+        findings=sort_findings((*stalled, *_collect_findings(phase, valid_steps, ready.findings))),
     )
 
 
-def _measured(step: StepEvidence) -> Measured:
+def _read_write_perf(step: StepEvidence) -> WritePerf:
     metrics = step.results[0].metrics if step.results else {}
-    return Measured.of(load_of(step.params), metrics)
+    return WritePerf.from_metrics(get_load_name(step.params), metrics)
 
 
-def _smallest(found: Sequence[Measured]) -> list[Measured]:
+def _select_smallest_load(perfs: Sequence[WritePerf]) -> list[WritePerf]:
     """Return all measurements of the smallest load."""
-    least = min((one.asked_per_s for one in found), default=0)
-    return [one for one in found if one.asked_per_s == least]
+    smallest = min((perf.target_per_s for perf in perfs), default=0)
+    return [perf for perf in perfs if perf.target_per_s == smallest]
 
 
-def _carried(found: Sequence[Measured]) -> Verdict:
-    return merge(Verdict.FAIL if shortfalls(one) else Verdict.PASS for one in found)
+def _evaluate_throughput(perfs: Sequence[WritePerf]) -> Verdict:
+    return merge(Verdict.FAIL if describe_missed_limits(perf) else Verdict.PASS for perf in perfs)
 
 
-def _out(ready: Readiness) -> Iterator[str]:
+def _describe_outage(ready: ApiReadiness) -> Iterator[str]:
     if ready.verdict is Verdict.FAIL:
-        span = "until the end" if ready.out_s is None else f"for {ready.out_s:.0f} s"
-        yield f"API not ready {span}"
+        duration = "until the end" if ready.outage_s is None else f"for {ready.outage_s:.0f} s"
+        yield f"API not ready {duration}"
 
 
-def _told(found: Sequence[Measured]) -> str:
+def _format_rates(perfs: Sequence[WritePerf]) -> str:
     """Format the lowest rate of each load."""
     lowest: dict[int, float] = {}
-    for one in found:
-        rate = one.writes_per_s
+    for perf in perfs:
+        rate = perf.writes_per_s
         if rate is not None:
-            lowest[one.asked_per_s] = min(rate, lowest.get(one.asked_per_s, rate))
-    return ", ".join(f"{rate:.0f} of {asked} writes/s ({rate / asked:.0%})" for asked, rate in sorted(lowest.items()))
+            lowest[perf.target_per_s] = min(rate, lowest.get(perf.target_per_s, rate))
+    return ", ".join(
+        f"{rate:.0f} of {target} writes/s ({rate / target:.0%})" for target, rate in sorted(lowest.items())
+    )
 
 
-def _limit(found: Sequence[Measured]) -> str:
-    if not found:
+def _format_limit(perfs: Sequence[WritePerf]) -> str:
+    if not perfs:
         return "API ready"
-    rate = f"{LEAST_RATIO:.0%} of {found[0].asked_per_s} writes/s"
-    return f"{rate}, none above {MOST_SLOWEST_S:g} s, API ready"
+    rate = f"{MIN_THROUGHPUT_RATIO:.0%} of {perfs[0].target_per_s} writes/s"
+    return f"{rate}, none above {MAX_WRITE_LATENCY_S:g} s, API ready"
 
 
-def _binds(phase: PhaseEvidence, short: Sequence[StepEvidence]) -> str:
+def _find_bottleneck(phase: PhaseEvidence, failed_steps: Sequence[StepEvidence]) -> str:
     """Name the leader's disk if its fsyncs were slow in the steps that fell short."""
-    flushes = [(host, mean_s) for step in short for host, mean_s in _flushes(phase, step)]
-    if not flushes:
+    fsyncs = [(host, mean_s) for step in failed_steps for host, mean_s in _list_leader_fsyncs(phase, step)]
+    if not fsyncs:
         return ""
-    host, mean_s = max(flushes, key=lambda one: one[1])
-    if mean_s < SLOW_FLUSH_S:
+    host, mean_s = max(fsyncs, key=lambda entry: entry[1])
+    if mean_s < SLOW_MEAN_FSYNC_S:
         return f"{_NOT_DISK}: fsync takes {format_duration(mean_s)} on {host}"
     return f"etcd's disk: fsync takes {format_duration(mean_s)} on {host}"
 
 
-def _flushes(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, float]]:
+def _list_leader_fsyncs(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, float]]:
     """Yield the mean WAL fsync time of each leader."""
     if step.held is None:
         return
-    leading = leaders(phase, step.held)
+    leading = find_etcd_leaders(phase, step.held)
     # A bystander may lead a different etcd cluster.
-    leading = leading & etcd_room.members(step) or leading
-    for one in phase.of("etcd_wal_fsync_mean_s"):
-        known = [value for _, value in one.within(step.held) if value is not None]
-        if known and one.source in leading:
-            yield one.source, sum(known) / len(known)
+    leading = leading & etcd_room.list_loaded_members(step) or leading
+    for series in phase.get_series("etcd_wal_fsync_mean_s"):
+        values = [value for _, value in series.get_readings(step.held) if value is not None]
+        if values and series.source in leading:
+            yield series.source, sum(values) / len(values)
 
 
-def _stalled(phase: PhaseEvidence) -> Iterator[Finding]:
+def _report_stalls(phase: PhaseEvidence) -> Iterator[Finding]:
     """Report steps that were stopped while fsyncs exceeded the safety gate."""
     for step in phase.steps:
         if not step.stopped or step.held is None:
             continue
-        slow = phase.of("etcd_wal_fsync_slow_count")
-        hosts = [one.source for one in slow if any(v for _, v in one.within(step.held))]
+        slow = phase.get_series("etcd_wal_fsync_slow_count")
+        hosts = [series.source for series in slow if any(v for _, v in series.get_readings(step.held))]
         if hosts:
             yield Finding(
                 Verdict.FAIL,
-                f"{_measured(step).asked_per_s} writes/s had to be stopped: etcd fsyncs took "
+                f"{_read_write_perf(step).target_per_s} writes/s had to be stopped: etcd fsyncs took "
                 f"longer than half the election timeout on {', '.join(sorted(hosts))}",
                 "give etcd a dedicated SSD: the next burst of writes may cause a loss of quorum",
                 code="etcd-fsync-stalled",
             )
 
 
-def _figures(tries: Sequence[tuple[StepEvidence, Measured]]) -> Iterator[Figure]:
-    for step, found in tries:
-        by = _OWN if by_gateway(step.params) else "etcdctl check perf --load="
-        source = f"{by}{found.load}, step {step.index}"
-        rate = found.writes_per_s
+def _measure_writes(valid_steps: Sequence[tuple[StepEvidence, WritePerf]]) -> Iterator[Measurement]:
+    for step, perf in valid_steps:
+        client = _GATEWAY_SOURCE if is_gateway_client(step.params) else "etcdctl check perf --load="
+        source = f"{client}{perf.load}, step {step.index}"
+        rate = perf.writes_per_s
         high = None if rate is None else rate + 1
-        yield Figure("etcd_writes_per_s", rate, source, low=rate, high=high)
-        yield Figure("etcd_write_slowest_s", found.slowest_s, source)
-        yield Figure("etcd_write_stddev_s", found.stddev_s, source)
+        yield Measurement("etcd_writes_per_s", rate, source, low=rate, high=high)
+        yield Measurement("etcd_write_slowest_s", perf.slowest_s, source)
+        yield Measurement("etcd_write_stddev_s", perf.stddev_s, source)
 
 
-def _findings(
+def _collect_findings(
     phase: PhaseEvidence,
-    tries: Sequence[tuple[StepEvidence, Measured]],
+    valid_steps: Sequence[tuple[StepEvidence, WritePerf]],
     ready: Sequence[Finding],
 ) -> Iterator[Finding]:
-    least = min((found.asked_per_s for _, found in tries), default=0)
-    for step, found in tries:
-        lines = shortfalls(found)
+    smallest = min((perf.target_per_s for _, perf in valid_steps), default=0)
+    for step, perf in valid_steps:
+        lines = describe_missed_limits(perf)
         if lines:
-            severity = Verdict.FAIL if found.asked_per_s == least else Verdict.PASS
-            text = f"etcd did not sustain {found.asked_per_s} writes/s: {'; '.join(lines)}"
-            yield Finding(severity, text, _advice(found, _binds(phase, [step])), code="etcd-write-rate-not-sustained")
+            severity = Verdict.FAIL if perf.target_per_s == smallest else Verdict.PASS
+            text = f"etcd did not sustain {perf.target_per_s} writes/s: {'; '.join(lines)}"
+            yield Finding(
+                severity,
+                text,
+                _choose_advice(perf, _find_bottleneck(phase, [step])),
+                code="etcd-write-rate-not-sustained",
+            )
     yield from ready
-    yield from _own_client([step for step, _ in tries if by_gateway(step.params)])
-    yield from etcd_room.findings(phase)
+    yield from _report_gateway_client([step for step, _ in valid_steps if is_gateway_client(step.params)])
+    yield from etcd_room.report_etcd_leftovers(phase)
 
 
-def _own_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
+def _report_gateway_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
     """Report that the built-in client was used, and the latency that its SSH hop adds."""
     if not steps:
         return
     text = "written by stressor's built-in client over etcd's JSON gateway, not by etcdctl: "
     text += "each latency includes the SSH hop"
-    timed = [one.metrics for step in steps for one in step.results if "hop_mean_s" in one.metrics]
+    timed = [entry.metrics for step in steps for entry in step.results if "hop_mean_s" in entry.metrics]
     if timed:
-        mean_s, most_s = (max(one[n] for one in timed) for n in ("hop_mean_s", "hop_slowest_s"))
-        text += f", which took {format_duration(mean_s)} on average and {format_duration(most_s)} at most"
+        mean_s, slowest_s = (max(entry[n] for entry in timed) for n in ("hop_mean_s", "hop_slowest_s"))
+        text += f", which took {format_duration(mean_s)} on average and {format_duration(slowest_s)} at most"
     yield Finding(Verdict.PASS, text, code="etcd-gateway-client-used")
 
 
-def _advice(found: Measured, binds: str) -> str:
-    if found.asked_per_s == LOADS["s"].writes_per_s:
+def _choose_advice(perf: WritePerf, bottleneck: str) -> str:
+    if perf.target_per_s == PERF_LOADS["s"].writes_per_s:
         other = "check the members' CPU, the network between them, and occasional slow fsyncs"
-        remedy = other if binds.startswith(_NOT_DISK) else "give etcd a dedicated SSD"
+        remedy = other if bottleneck.startswith(_NOT_DISK) else "give etcd a dedicated SSD"
         return f"this is the minimum that the etcd project recommends: {remedy}"
     return "keep the cluster below the size that this load represents"

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean, median
 
-from stressor.core.evidence import PhaseEvidence, Series, StepEvidence, Window
-from stressor.core.findings import Figure, Finding, PhaseResult
+from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
+from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.knee import (
     LEAST_SAMPLES,
     SLO_RATIO,
@@ -20,290 +20,331 @@ from stressor.core.knee import (
     NoKnee,
     find,
 )
-from stressor.core.validity import flaws, leaders, moved, silence
+from stressor.core.validity import (
+    describe_leader_change,
+    describe_missing_readings,
+    find_etcd_leaders,
+    find_invalid_reasons,
+)
 from stressor.findings import afterwards, by_verb, led_turns, plain, turns
 from stressor.formatting import format_number
 from stressor.literals import share
 from stressor.model import Verdict
 
-CLIENT = "apiserver_readyz_s"
-PRESSURE = "psi_cpu_some_ratio"
-BESIDE: Mapping[str, tuple[str, str]] = {
-    CLIENT: ("apiserver_readyz_p50_s", "a client of {}"),
+CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
+CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
+RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
+    CLIENT_LATENCY_SIGNAL: ("apiserver_readyz_p50_s", "a client of {}"),
     "apiserver_read_p99_s": ("apiserver_read_p99_s", "the API server of {} itself"),
     "apiserver_write_p99_s": ("apiserver_write_p99_s", "the API server of {} itself"),
     "etcd_wal_fsync_p99_s": ("etcd_wal_fsync_p99_s", "the etcd of {}"),
-    PRESSURE: (PRESSURE, "the kernel of {}"),
+    CPU_PRESSURE_SIGNAL: (CPU_PRESSURE_SIGNAL, "the kernel of {}"),
 }
 """By signal, the name and source of the measurement that is reported at each load."""
-DEFAULTS: Mapping[str, object] = {"workers": 1, "load": "100%"}
+CPU_DEFAULTS: Mapping[str, object] = {"workers": 1, "load": "100%"}
 """The same as the workload's defaults."""
-LEAST_CPU = 0.7
+MIN_CPU_RATIO = 0.7
 """Of the requested CPU time. At 40 % load stress-ng itself can fall this short (ColinIanKing/stress-ng#288); below it,
 the load is not comparable."""
-SEED = 1
+HINGE_SEED = 1
 """Fixed, so that a journal always gives the same hinge interval."""
 
-KNEE, HINGE = "knee_cores", "hinge_cores"
-_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {BESIDE[CLIENT][0]}")
+KNEE_CORES, HINGE_CORES = "knee_cores", "hinge_cores"
+_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][0]}")
 _NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
 
-Answer = Knee | NoKnee | Inconclusive
+RampOutcome = Knee | NoKnee | Inconclusive
 
 
 @dataclass(frozen=True, slots=True)
-class Cores:
+class BusyCores:
     """The busy cores per node that a step requested, and achieved (None: unknown)."""
 
-    asked: float
-    had: float | None
+    requested: float
+    achieved: float | None
 
     @property
-    def short(self) -> bool:
+    def is_starved(self) -> bool:
         """Whether the load got much less CPU than it requested."""
-        return self.had is not None and self.had < LEAST_CPU * self.asked
+        return self.achieved is not None and self.achieved < MIN_CPU_RATIO * self.requested
 
     def __str__(self) -> str:
-        had = "?" if self.had is None else format_number(self.had, 2)
-        return f"the load got {had} of the {format_number(self.asked, 2)} requested cores per node"
+        achieved = "?" if self.achieved is None else format_number(self.achieved, 2)
+        return f"the load got {achieved} of the {format_number(self.requested, 2)} requested cores per node"
 
 
-def judge(phase: PhaseEvidence) -> PhaseResult:
+def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a ramp, a leader rotation or a node rotation. A single load is only checked for having run."""
     if is_ramp(phase):
-        return _ramp(phase)
+        return _evaluate_ramp(phase)
     if any(step.leader for step in phase.steps):
-        return led_turns.judge(phase, CLIENT, lambda step: (*flaws(phase, step), *_other(step)))
+        return led_turns.evaluate_leader_rotation(
+            phase,
+            CLIENT_LATENCY_SIGNAL,
+            lambda step: (*find_invalid_reasons(phase, step), *_check_load_comparable(step)),
+        )
     if len({step.nodes for step in phase.steps}) > 1:
-        return turns.judge(phase, CLIENT, lambda step: (*flaws(phase, step), *_other(step)))
-    return replace(plain.judge(phase), findings=tuple(_starved(phase)))
+        return turns.evaluate_node_rotation(
+            phase,
+            CLIENT_LATENCY_SIGNAL,
+            lambda step: (*find_invalid_reasons(phase, step), *_check_load_comparable(step)),
+        )
+    return replace(plain.evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)))
 
 
 def is_ramp(phase: PhaseEvidence) -> bool:
     """Whether the load, and nothing else, changes between steps."""
     steps = phase.steps
     same = len({step.nodes for step in steps}) == 1 and not any(step.leader for step in steps)
-    return same and len({cores(step).asked for step in steps}) > 1
+    return same and len({measure_busy_cores(step).requested for step in steps}) > 1
 
 
-def cores(step: StepEvidence) -> Cores:
+def measure_busy_cores(step: StepEvidence) -> BusyCores:
     """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
-    params = {**DEFAULTS, **step.params}
+    params = {**CPU_DEFAULTS, **step.params}
     workers, load = params["workers"], share(params["load"])
-    asked = workers * load if isinstance(workers, int) and load else 0.0
-    spans = [(one.metrics.get("cpu_time_s"), one.metrics.get("wall_s")) for one in step.results]
-    had = [cpu_s / wall_s for cpu_s, wall_s in spans if cpu_s is not None and wall_s]
-    return Cores(asked, fmean(had) if had and len(had) == len(step.nodes) else None)
+    requested = workers * load if isinstance(workers, int) and load else 0.0
+    times = [(result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")) for result in step.results]
+    achieved = [cpu_s / wall_s for cpu_s, wall_s in times if cpu_s is not None and wall_s]
+    return BusyCores(requested, fmean(achieved) if achieved and len(achieved) == len(step.nodes) else None)
 
 
-def _other(step: StepEvidence) -> Iterator[str]:
+def _check_load_comparable(step: StepEvidence) -> Iterator[str]:
     """A step that got too little CPU is not comparable with the others."""
-    if cores(step).short:
-        yield str(cores(step))
+    if measure_busy_cores(step).is_starved:
+        yield str(measure_busy_cores(step))
 
 
-def _ramp(phase: PhaseEvidence) -> PhaseResult:
+def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     """Find a knee for each API server, because load may slow only the one beside it. The lowest counts."""
-    servers = phase.of(CLIENT)
-    answers = {one.source: find(tuple(_loads(phase, one)), seed=SEED, named=_named) for one in servers}
-    had = _had(phase)
-    server, answer = _first({name: _in_cores_had(one, had) for name, one in answers.items()})
-    after = {one.source: afterwards.after(phase, one) for one in servers}
-    stayed = tuple(afterwards.stayed_slow(after))
-    void = (f"step {step.index}: {why}" for step in phase.steps for why in _void(phase, step))
-    valid = not isinstance(answer, Inconclusive)
+    servers = phase.get_series(CLIENT_LATENCY_SIGNAL)
+    outcomes = {
+        entry.source: find(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, named=_format_load)
+        for entry in servers
+    }
+    achieved = _map_achieved_cores(phase)
+    server, outcome = _combine_outcomes(
+        {name: _restate_in_achieved_cores(entry, achieved) for name, entry in outcomes.items()}
+    )
+    recoveries = {entry.source: afterwards.evaluate_server_recovery(phase, entry) for entry in servers}
+    unrecovered = tuple(afterwards.describe_unrecovered_servers(recoveries))
+    invalid = (
+        f"step {step.index}: {reason}" for step in phase.steps for reason in _find_ramp_invalid_reasons(phase, step)
+    )
+    valid = not isinstance(outcome, Inconclusive)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=Verdict.PASS if valid and not stayed else Verdict.UNKNOWN,
-        measured=_measured(answer),
+        verdict=Verdict.PASS if valid and not unrecovered else Verdict.UNKNOWN,
+        measured=_summarize_ramp(outcome),
         limit=f"{SLO_RATIO:g} times the baseline latency",
-        binds="CPU" if isinstance(answer, Knee) else "",
-        confidence=_confidence(phase),
-        figures=(*_knee_figures(answer, server), *afterwards.figures(after), *_beside(phase, had)),
-        reasons=(*(answer.reasons if isinstance(answer, Inconclusive) else void), *stayed),
-        findings=(*_borne(phase, server, answer), *_starved(phase), *afterwards.unwatched(after)),
+        bottleneck="CPU" if isinstance(outcome, Knee) else "",
+        confidence=_format_confidence(phase),
+        measurements=(
+            *_measure_knee(outcome, server),
+            *afterwards.measure_recovery_time(recoveries),
+            *_measure_signals(phase, achieved),
+        ),
+        reasons=(*(outcome.reasons if isinstance(outcome, Inconclusive) else invalid), *unrecovered),
+        findings=(
+            *_report_knee(phase, server, outcome),
+            *_report_starvation(phase),
+            *afterwards.report_unconfirmed_recovery(recoveries),
+        ),
     )
 
 
-def _named(load: float) -> str:
+def _format_load(load: float) -> str:
     return f"{format_number(load, 2)} busy cores per node"
 
 
-def _void(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
+def _find_ramp_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
     """Return why a step is invalid. In a ramp, all steps must also have the same etcd leader."""
-    why = flaws(phase, step)
-    if why or step.held is None:
-        return why
-    windows = (phase.before, *(one.held for one in phase.steps))
-    first = next((found for one in windows if one and (found := leaders(phase, one))), None)
-    new = leaders(phase, step.held) - first if first else None
+    reasons = find_invalid_reasons(phase, step)
+    if reasons or step.held is None:
+        return reasons
+    windows = (phase.before, *(entry.held for entry in phase.steps))
+    first = next((hosts for entry in windows if entry and (hosts := find_etcd_leaders(phase, entry))), None)
+    new = find_etcd_leaders(phase, step.held) - first if first else None
     return (f"the etcd leader is now {', '.join(sorted(new))}",) if new else ()
 
 
-def _loads(phase: PhaseEvidence, server: Series) -> Iterator[LoadStep]:
+def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[LoadStep]:
     """Yield the steps, with the baseline as load 0 if it has enough samples."""
-    if phase.before is not None and not moved(phase, phase.before):
-        quiet = _values(server, phase.before)
-        if len(quiet) >= LEAST_SAMPLES:
-            yield LoadStep(0.0, quiet)
+    if phase.before is not None and not describe_leader_change(phase, phase.before):
+        baseline = _get_values(server, phase.before)
+        if len(baseline) >= LEAST_SAMPLES:
+            yield LoadStep(0.0, baseline)
     for step in phase.steps:
-        why, latencies_s = _void(phase, step), _values(server, step.held)
-        if step.held is not None and (silent := silence(server, step.held)):
-            why = (*why, silent)
-        yield LoadStep(cores(step).asked, latencies_s, why)
+        reasons, latencies_s = _find_ramp_invalid_reasons(phase, step), _get_values(server, step.held)
+        if step.held is not None and (gap := describe_missing_readings(server, step.held)):
+            reasons = (*reasons, gap)
+        yield LoadStep(measure_busy_cores(step).requested, latencies_s, reasons)
 
 
-def _values(series: Series, window: Window | None) -> tuple[float | None, ...]:
-    return () if window is None else tuple(value for _, value in series.within(window))
+def _get_values(series: SignalSeries, window: TimeWindow | None) -> tuple[float | None, ...]:
+    return () if window is None else tuple(value for _, value in series.get_readings(window))
 
 
-def _first(answers: Mapping[str, Answer]) -> tuple[str, Answer]:
+def _combine_outcomes(outcomes: Mapping[str, RampOutcome]) -> tuple[str, RampOutcome]:
     """Return the outcome of the whole ramp, and the server that had the knee, if any."""
-    knees = [(one.load, -one.ratio, name) for name, one in answers.items() if isinstance(one, Knee)]
+    knees = [(outcome.load, -outcome.ratio, name) for name, outcome in outcomes.items() if isinstance(outcome, Knee)]
     if knees:
         name = min(knees)[2]
-        return name, answers[name]
-    unclear = {name: one for name, one in answers.items() if isinstance(one, Inconclusive)}
-    calm = [one for one in answers.values() if isinstance(one, NoKnee)]
-    if calm and not unclear:
-        return "", min(calm, key=lambda one: (one.up_to, -one.ratio))
-    known = [one.calm_to for one in unclear.values() if one.calm_to is not None]
-    whole = bool(known) and len(known) == len(unclear)
-    lowest = min((*known, *(one.up_to for one in calm))) if whole else None
-    return "", Inconclusive(tuple(_reasons(unclear)) or ("API latency was not measured",), lowest)
+        return name, outcomes[name]
+    inconclusive = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Inconclusive)}
+    without_knee = [outcome for outcome in outcomes.values() if isinstance(outcome, NoKnee)]
+    if without_knee and not inconclusive:
+        return "", min(without_knee, key=lambda outcome: (outcome.up_to, -outcome.ratio))
+    sustained = [outcome.calm_to for outcome in inconclusive.values() if outcome.calm_to is not None]
+    is_complete = bool(sustained) and len(sustained) == len(inconclusive)
+    lowest = min((*sustained, *(outcome.up_to for outcome in without_knee))) if is_complete else None
+    return "", Inconclusive(tuple(_merge_reasons(inconclusive)) or ("API latency was not measured",), lowest)
 
 
-def _reasons(unclear: Mapping[str, Inconclusive]) -> dict[str, None]:
+def _merge_reasons(inconclusive: Mapping[str, Inconclusive]) -> dict[str, None]:
     """Deduplicate reasons, and prefix the server's name unless all servers share the reason."""
     return dict.fromkeys(
-        reason if all(reason in one.reasons for one in unclear.values()) else f"{name}: {reason}"
-        for name, answer in unclear.items()
-        for reason in answer.reasons
+        reason if all(reason in other.reasons for other in inconclusive.values()) else f"{name}: {reason}"
+        for name, outcome in inconclusive.items()
+        for reason in outcome.reasons
     )
 
 
-def _had(phase: PhaseEvidence) -> Mapping[float | None, float]:
+def _map_achieved_cores(phase: PhaseEvidence) -> Mapping[float | None, float]:
     """Map requested cores to achieved cores, where those were much fewer."""
-    found = [cores(step) for step in phase.steps]
-    return {one.asked: one.had for one in found if one.short and one.had is not None}
+    per_step = [measure_busy_cores(step) for step in phase.steps]
+    return {busy.requested: busy.achieved for busy in per_step if busy.is_starved and busy.achieved is not None}
 
 
-def _in_cores_had(answer: Answer, had: Mapping[float | None, float]) -> Answer:
+def _restate_in_achieved_cores(outcome: RampOutcome, achieved: Mapping[float | None, float]) -> RampOutcome:
     """Restate the outcome in achieved rather than requested cores."""
-    match answer:
-        case Knee(load=load, calm_to=calm_to):
-            calm_to = had.get(calm_to, calm_to)
-            return replace(answer, load=had.get(load, load), calm_to=calm_to)
+    match outcome:
+        case Knee(load=load, calm_to=sustained):
+            sustained = achieved.get(sustained, sustained)
+            return replace(outcome, load=achieved.get(load, load), calm_to=sustained)
         case NoKnee(up_to=up_to):
-            return replace(answer, up_to=had.get(up_to, up_to))
-        case Inconclusive(calm_to=calm):
-            return replace(answer, calm_to=had.get(calm, calm))
+            return replace(outcome, up_to=achieved.get(up_to, up_to))
+        case Inconclusive(calm_to=last_sustained):
+            return replace(outcome, calm_to=achieved.get(last_sustained, last_sustained))
 
 
-def _measured(answer: Answer) -> str:
-    match answer:
+def _summarize_ramp(outcome: RampOutcome) -> str:
+    match outcome:
         case Knee():
-            return f"API {answer.ratio:.1f} times slower at {format_number(answer.load, 2)} busy cores per node"
+            return f"API {outcome.ratio:.1f} times slower at {format_number(outcome.load, 2)} busy cores per node"
         case NoKnee():
-            return f"no knee up to {format_number(answer.up_to, 2)} busy cores per node"
+            return f"no knee up to {format_number(outcome.up_to, 2)} busy cores per node"
         case Inconclusive(calm_to=None):
             return "knee: inconclusive"
         case Inconclusive():
-            return f"knee: inconclusive above {format_number(answer.calm_to, 2)} busy cores per node"
+            return f"knee: inconclusive above {format_number(outcome.calm_to, 2)} busy cores per node"
 
 
-def _confidence(phase: PhaseEvidence) -> str:
-    good = sum(not _void(phase, step) for step in phase.steps)
-    return f"{good} of {len(phase.steps)} steps, {len(phase.of(CLIENT))} API servers"
+def _format_confidence(phase: PhaseEvidence) -> str:
+    valid = sum(not _find_ramp_invalid_reasons(phase, step) for step in phase.steps)
+    return f"{valid} of {len(phase.steps)} steps, {len(phase.get_series(CLIENT_LATENCY_SIGNAL))} API servers"
 
 
 # Measurements and findings
 
 
-def latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
+def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
     """Return (busy cores, client latency) from a ramp's measurements, in ascending order."""
-    named = ((_LATENCY_AT.fullmatch(figure.name), figure.value) for figure in result.figures)
-    return tuple(sorted((float(at[1]), value) for at, value in named if at and value is not None))
+    matches = ((_LATENCY_AT.fullmatch(measurement.name), measurement.value) for measurement in result.measurements)
+    return tuple(sorted((float(matched[1]), value) for matched, value in matches if matched and value is not None))
 
 
-def judged_as_ramp(result: PhaseResult) -> bool:
+def is_ramp_result(result: PhaseResult) -> bool:
     """Whether a CPU phase was evaluated as a ramp, whatever the outcome."""
-    return result.measured.startswith(("knee: ", "no knee ")) or any(one.name == KNEE for one in result.figures)
+    return result.measured.startswith(("knee: ", "no knee ")) or any(
+        measurement.name == KNEE_CORES for measurement in result.measurements
+    )
 
 
-def no_knee_up_to(result: PhaseResult) -> float | None:
+def get_load_without_knee(result: PhaseResult) -> float | None:
     """Return the highest load of a ramp that had no knee, or None for any other result."""
-    found = _NO_KNEE.fullmatch(result.measured)
-    return float(found[1]) if found else None
+    match = _NO_KNEE.fullmatch(result.measured)
+    return float(match[1]) if match else None
 
 
-def _knee_figures(answer: Answer, server: str) -> Iterator[Figure]:
-    if not isinstance(answer, Knee):
+def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:
+    if not isinstance(outcome, Knee):
         return
-    by = BESIDE[CLIENT][1].format(server)
-    yield Figure(KNEE, answer.load, by, low=answer.calm_to, high=answer.load)
-    if answer.hinge is not None:
-        found = answer.hinge
-        yield Figure(HINGE, found.at, by, low=found.low, high=found.high)
+    source = RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][1].format(server)
+    yield Measurement(KNEE_CORES, outcome.load, source, low=outcome.calm_to, high=outcome.load)
+    if outcome.hinge is not None:
+        hinge = outcome.hinge
+        yield Measurement(HINGE_CORES, hinge.at, source, low=hinge.low, high=hinge.high)
 
 
-def _beside(phase: PhaseEvidence, had: Mapping[float | None, float]) -> Iterator[Figure]:
+def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float]) -> Iterator[Measurement]:
     """Yield each signal at each load for the worst host, then latencies by verb."""
-    spans: dict[float, list[Window]] = {} if phase.before is None else {0.0: [phase.before]}
+    spans: dict[float, list[TimeWindow]] = {} if phase.before is None else {0.0: [phase.before]}
     for step in phase.steps:
         if step.held is not None:
-            spans.setdefault(cores(step).asked, []).append(step.held)
-    own = {one.source for one in phase.of(CLIENT)}.union(*(step.nodes for step in phase.steps))
+            spans.setdefault(measure_busy_cores(step).requested, []).append(step.held)
+    hosts = {series.source for series in phase.get_series(CLIENT_LATENCY_SIGNAL)}.union(
+        *(step.nodes for step in phase.steps)
+    )
     for load, windows in sorted(spans.items()):
-        for signal in BESIDE:
-            found = [one for one in phase.of(signal) if one.source in own]
-            if found:
-                yield _worst(had.get(load, load), windows, found)
-        yield from by_verb.figures(phase, windows, under=f"at {had.get(load, load):.2g} cores: ")
+        for signal in RAMP_SIGNALS:
+            matching = [series for series in phase.get_series(signal) if series.source in hosts]
+            if matching:
+                yield _measure_worst_host(achieved.get(load, load), windows, matching)
+        yield from by_verb.measure_verb_latencies(
+            phase, windows, name_prefix=f"at {achieved.get(load, load):.2g} cores: "
+        )
 
 
-def _worst(load: float, windows: Sequence[Window], found: Sequence[Series]) -> Figure:
+def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: Sequence[SignalSeries]) -> Measurement:
     """Measure the highest per-host median."""
-    name, by = BESIDE[found[0].signal]
-    known = {one.source: [v for window in windows for v in _values(one, window) if v is not None] for one in found}
-    typical = {host: median(values) for host, values in known.items() if values}
-    host = max(typical, key=lambda one: typical[one]) if typical else found[0].source
-    expected = sum(int(window.length_s / found[0].period_s) for window in windows)
+    name, source = RAMP_SIGNALS[candidates[0].signal]
+    readings = {
+        entry.source: [v for window in windows for v in _get_values(entry, window) if v is not None]
+        for entry in candidates
+    }
+    medians = {host: median(values) for host, values in readings.items() if values}
+    host = max(medians, key=lambda entry: medians[entry]) if medians else candidates[0].source
+    expected = sum(int(window.length_s / candidates[0].period_s) for window in windows)
     # The name is the key of a series in the history, so its format must not change.
     name = f"at {load:.2g} cores: {name}"
-    return Figure(name, typical.get(host), by.format(host), len(known[host]), expected)
+    return Measurement(name, medians.get(host), source.format(host), len(readings[host]), expected)
 
 
-def _borne(phase: PhaseEvidence, server: str, answer: Answer) -> Iterator[Finding]:
-    if not isinstance(answer, Knee):
+def _report_knee(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Iterator[Finding]:
+    if not isinstance(outcome, Knee):
         return
-    calm = f"{format_number(answer.calm_to, 2)} were sustained" if answer.calm_to else "no lower load was tested"
+    sustained = f"{format_number(outcome.calm_to, 2)} were sustained" if outcome.calm_to else "no lower load was tested"
     text = (
-        f"at {format_number(answer.load, 2)} or more busy cores per node,"
-        f" requests to {server} take {answer.ratio:.1f} times as long; {calm}"
+        f"at {format_number(outcome.load, 2)} or more busy cores per node,"
+        f" requests to {server} take {outcome.ratio:.1f} times as long; {sustained}"
     )
     nodes = ", ".join(phase.steps[0].nodes)
     advice = f"keep pod CPU usage on {nodes} below that, with CPU limits, a quota or a taint"
     yield Finding(Verdict.PASS, text, advice, code="cpu-knee-found")
 
 
-def _starved(phase: PhaseEvidence) -> Iterator[Finding]:
+def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:
     """Report steps that got much less CPU than requested. If other work took it, tasks waited for at least the missing
     share of the time."""
     for step in phase.steps:
-        found = cores(step)
-        if not found.short or found.had is None or step.held is None:
+        busy = measure_busy_cores(step)
+        if not busy.is_starved or busy.achieved is None or step.held is None:
             continue
-        hosts = [one for one in phase.of(PRESSURE) if one.source in step.nodes]
-        waited = [v for one in hosts for v in _values(one, step.held) if v is not None]
-        yield Finding(Verdict.UNKNOWN, f"step {step.index}: {found}; {_who(found, waited)}", code="cpu-load-starved")
+        pressures = [series for series in phase.get_series(CPU_PRESSURE_SIGNAL) if series.source in step.nodes]
+        pressure = [v for series in pressures for v in _get_values(series, step.held) if v is not None]
+        yield Finding(
+            Verdict.UNKNOWN,
+            f"step {step.index}: {busy}; {_explain_starvation(busy, pressure)}",
+            code="cpu-load-starved",
+        )
 
 
-def _who(found: Cores, waited: Sequence[float]) -> str:
-    if not waited or found.had is None:
+def _explain_starvation(busy: BusyCores, pressure: Sequence[float]) -> str:
+    if not pressure or busy.achieved is None:
         return "the cause is unknown"
-    part = f"tasks waited for a CPU {median(waited):.0%} of the time"
-    if median(waited) < (1 - found.had / found.asked) / 2:
-        return f"{part}, so it was not other work: stress-ng itself fell short"
-    return f"{part}: other work used the rest"
+    detail = f"tasks waited for a CPU {median(pressure):.0%} of the time"
+    if median(pressure) < (1 - busy.achieved / busy.requested) / 2:
+        return f"{detail}, so it was not other work: stress-ng itself fell short"
+    return f"{detail}: other work used the rest"

@@ -9,21 +9,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from stressor.core.evidence import Series, Window
+from stressor.core.evidence import SignalSeries, TimeWindow
 from stressor.core.knee import SLO_RATIO
 from stressor.core.neighbours import grouped
 from stressor.core.signflip import ALPHA, Ratio, compare, pairs_needed
-from stressor.core.validity import silence
+from stressor.core.validity import describe_missing_readings
 from stressor.model import Verdict
 
-MOST_PAIRS = 12
+MAX_PAIRS = 12
 """The most that the sign-flip test handles."""
-LEAST_GROUP = 3
+MIN_GROUP_SIZE = 3
 """A median of three tolerates one outlier."""
 
 
 @dataclass(frozen=True, slots=True)
-class Drift:
+class LatencyDrift:
     """The medians of one signal in the first and last third, of at least `n` readings each. If `ratio` is None,
     `reason` says why."""
 
@@ -32,7 +32,7 @@ class Drift:
     last: float | None = None
     n: int = 0
     ratio: Ratio | None = None
-    why: str = ""
+    reason: str = ""
 
     @property
     def verdict(self) -> Verdict:
@@ -40,46 +40,46 @@ class Drift:
         UNKNOWN."""
         if self.ratio is None:
             return Verdict.UNKNOWN
-        if self.ratio.ratio >= SLO_RATIO and self.crept:
+        if self.ratio.ratio >= SLO_RATIO and self.has_increased:
             return Verdict.FAIL
         return Verdict.PASS if self.ratio.high < SLO_RATIO else Verdict.UNKNOWN
 
     @property
-    def crept(self) -> bool:
+    def has_increased(self) -> bool:
         """Whether it is significantly higher at the end, by any amount."""
         return self.ratio is not None and self.ratio.ratio > 1 and self.ratio.p <= ALPHA
 
 
-def thirds(held: Window) -> tuple[Window, Window]:
+def get_outer_thirds(held: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
     """Return the first and the last third of a window."""
     third_s = held.length_s / 3
-    return Window(held.from_s, held.from_s + third_s), Window(held.to_s - third_s, held.to_s)
+    return TimeWindow(held.from_s, held.from_s + third_s), TimeWindow(held.to_s - third_s, held.to_s)
 
 
-def drift(series: Series, held: Window, *, silent: float | None = None) -> Drift:
+def measure_drift(series: SignalSeries, held: TimeWindow, *, missing_value: float | None = None) -> LatencyDrift:
     """Compare the thirds. A failed reading counts as `missing_value`: None if there was nothing to measure, or infinity
     for a timeout."""
-    spans = thirds(held)
-    why = "; ".join(filter(None, (silence(series, span) for span in spans)))
-    first, last = (_values(series, span, silent) for span in spans)
-    pairs = min(len(first), len(last)) // LEAST_GROUP
-    if not why and pairs < pairs_needed():
-        least = LEAST_GROUP * pairs_needed()
-        why = f"only {min(len(first), len(last))} readings in a third of the time (minimum {least})"
-    if why:
-        return Drift(series.source, why=why)
-    groups = [_medians(values, min(pairs, MOST_PAIRS)) for values in (last, first)]
+    spans = get_outer_thirds(held)
+    reason = "; ".join(filter(None, (describe_missing_readings(series, span) for span in spans)))
+    first, last = (_get_positive_values(series, span, missing_value) for span in spans)
+    pairs = min(len(first), len(last)) // MIN_GROUP_SIZE
+    if not reason and pairs < pairs_needed():
+        minimum = MIN_GROUP_SIZE * pairs_needed()
+        reason = f"only {min(len(first), len(last))} readings in a third of the time (minimum {minimum})"
+    if reason:
+        return LatencyDrift(series.source, reason=reason)
+    groups = [_compute_group_medians(values, min(pairs, MAX_PAIRS)) for values in (last, first)]
     if math.inf in (*groups[0], *groups[1]):
-        return Drift(series.source, why="most requests timed out for part of the time")
+        return LatencyDrift(series.source, reason="most requests timed out for part of the time")
     ratio = compare(tuple(zip(*groups, strict=True)))
     n = min(len(first), len(last))
-    return Drift(series.source, median(first), median(last), n, ratio)
+    return LatencyDrift(series.source, median(first), median(last), n, ratio)
 
 
-def _values(series: Series, window: Window, silent: float | None) -> list[float]:
-    found = (silent if value is None else value for _, value in series.within(window))
-    return [value for value in found if value]
+def _get_positive_values(series: SignalSeries, window: TimeWindow, missing_value: float | None) -> list[float]:
+    values = (missing_value if value is None else value for _, value in series.get_readings(window))
+    return [value for value in values if value]
 
 
-def _medians(values: Sequence[float], groups: int) -> list[float]:
+def _compute_group_medians(values: Sequence[float], groups: int) -> list[float]:
     return [median(group) for group in grouped(values, groups)]

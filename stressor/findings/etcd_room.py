@@ -3,97 +3,99 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Figure, Finding
-from stressor.core.write_capacity import DbSize, Growth, by_gateway, growths
+from stressor.core.findings import Finding, Measurement
+from stressor.core.write_capacity import DbGrowth, DbSize, compute_db_growth, is_gateway_client
 from stressor.model import Verdict
 
-DB_BEFORE, DB_AFTER = "etcd_db_before", "etcd_db_after"
-DB_GIVEN_BACK, KEYS = "etcd_db_given_back", "etcd_keys"
+DB_BEFORE_TOPIC, DB_AFTER_TOPIC = "etcd_db_before", "etcd_db_after"
+DB_RECLAIMED_TOPIC, KEYS_TOPIC = "etcd_db_given_back", "etcd_keys"
 """Fact topics: each member's database size before a step, after it and after defragmentation; remaining keys."""
-WORTH_BYTES = 2**20
+MIN_RECLAIMABLE_BYTES = 2**20
 """Reclaiming less is not worth pausing a member."""
-_CHORES = ("compact", "defrag")
+_RECLAIM_COMMANDS = ("compact", "defrag")
 _MIB = 2**20
 
 
-def left_keys(step: StepEvidence) -> int | None:
+def count_leftover_keys(step: StepEvidence) -> int | None:
     """Return the number of the step's keys that remain in etcd, or None if unknown."""
-    found = next((fact.data.get("left") for fact in step.facts if fact.topic == KEYS), None)
-    return found if isinstance(found, int) else None
+    count = next((fact.data.get("left") for fact in step.facts if fact.topic == KEYS_TOPIC), None)
+    return count if isinstance(count, int) else None
 
 
-def figures(phase: PhaseEvidence) -> Iterator[Figure]:
+def measure_db_growth(phase: PhaseEvidence) -> Iterator[Measurement]:
     """Yield the database sizes of the member that grew most over the phase."""
-    grown = _grown(phase)
-    if grown is None:
+    growth = _find_largest_growth(phase)
+    if growth is None:
         return
-    source = f"etcd on {grown.member}"
-    now = _now(phase, grown.member)
-    yield Figure("etcd_db_before_bytes", float(grown.before_bytes), source)
-    yield Figure("etcd_db_after_bytes", float(grown.after_bytes), source)
-    yield Figure("etcd_db_given_back_bytes", None if now is None else grown.after_bytes - now, source)
+    source = f"etcd on {growth.member}"
+    defragmented = _get_defragmented_size(phase, growth.member)
+    yield Measurement("etcd_db_before_bytes", float(growth.before_bytes), source)
+    yield Measurement("etcd_db_after_bytes", float(growth.after_bytes), source)
+    yield Measurement(
+        "etcd_db_given_back_bytes", None if defragmented is None else growth.after_bytes - defragmented, source
+    )
 
 
-def findings(phase: PhaseEvidence) -> Iterator[Finding]:
+def report_etcd_leftovers(phase: PhaseEvidence) -> Iterator[Finding]:
     """Report leftover keys and database growth."""
-    if any(_began(step) and left_keys(step) != 0 for step in phase.steps):
-        run = _name(phase, "run")
+    if any(_has_load_started(step) and count_leftover_keys(step) != 0 for step in phase.steps):
+        run = _get_name_for_command(phase, "run")
         text = f"keys written by the load may remain in etcd under /stressor/{run}/"
         yield Finding(Verdict.UNKNOWN, text, f"stressor cleanup --run {run}", code="etcd-keys-left-behind")
-    grown = _grown(phase)
-    if grown is not None and grown.back_bytes >= WORTH_BYTES:
-        yield _growth(phase, grown)
+    growth = _find_largest_growth(phase)
+    if growth is not None and growth.reclaimable_bytes >= MIN_RECLAIMABLE_BYTES:
+        yield _report_db_growth(phase, growth)
 
 
-def _began(step: StepEvidence) -> bool:
+def _has_load_started(step: StepEvidence) -> bool:
     """Guards cannot see the built-in client's writes, so other evidence is used for it."""
-    if not by_gateway(step.params):
+    if not is_gateway_client(step.params):
         return bool(step.seen)
-    return step.held is not None or any(fact.topic == DB_BEFORE for fact in step.facts)
+    return step.held is not None or any(fact.topic == DB_BEFORE_TOPIC for fact in step.facts)
 
 
-def _growth(phase: PhaseEvidence, grown: Growth) -> Finding:
-    span = f"from {_mib(grown.before_bytes)} to {_mib(grown.after_bytes)} MiB"
-    now = _now(phase, grown.member)
-    if now is not None:
-        text = f"etcd's database grew {span}; after defragmentation it is {_mib(now)} MiB"
+def _report_db_growth(phase: PhaseEvidence, growth: DbGrowth) -> Finding:
+    size_range = f"from {_format_mib(growth.before_bytes)} to {_format_mib(growth.after_bytes)} MiB"
+    defragmented = _get_defragmented_size(phase, growth.member)
+    if defragmented is not None:
+        text = f"etcd's database grew {size_range}; after defragmentation it is {_format_mib(defragmented)} MiB"
         return Finding(Verdict.PASS, text, code="etcd-db-defragmented")
-    back = f"about {_mib(grown.back_bytes)} MiB per member can be reclaimed"
-    name = _name(phase, "cluster")
-    verbs = (f"stressor etcd {verb} --cluster {name} --confirm {name}" for verb in _CHORES)
-    text = f"etcd's database grew {span} and will not shrink automatically: {back}"
-    return Finding(Verdict.PASS, text, ", then ".join(verbs), code="etcd-db-grown")
+    reclaimable = f"about {_format_mib(growth.reclaimable_bytes)} MiB per member can be reclaimed"
+    name = _get_name_for_command(phase, "cluster")
+    commands = (f"stressor etcd {command} --cluster {name} --confirm {name}" for command in _RECLAIM_COMMANDS)
+    text = f"etcd's database grew {size_range} and will not shrink automatically: {reclaimable}"
+    return Finding(Verdict.PASS, text, ", then ".join(commands), code="etcd-db-grown")
 
 
-def _mib(size_bytes: int) -> str:
+def _format_mib(size_bytes: int) -> str:
     """Keep one decimal below 10 MiB, so that 0.4 is not shown as 0."""
     size = size_bytes / _MIB
     return f"{size:.1f}" if size < 10 else f"{size:.0f}"
 
 
-def _grown(phase: PhaseEvidence) -> Growth | None:
-    before = next((size for step in phase.steps if (size := _sizes(step, DB_BEFORE))), ())
-    after = next((size for step in reversed(phase.steps) if (size := _sizes(step, DB_AFTER))), ())
-    return max(growths(before, after), default=None, key=lambda one: one.back_bytes)
+def _find_largest_growth(phase: PhaseEvidence) -> DbGrowth | None:
+    before = next((size for step in phase.steps if (size := _read_db_sizes(step, DB_BEFORE_TOPIC))), ())
+    after = next((size for step in reversed(phase.steps) if (size := _read_db_sizes(step, DB_AFTER_TOPIC))), ())
+    return max(compute_db_growth(before, after), default=None, key=lambda growth: growth.reclaimable_bytes)
 
 
-def _now(phase: PhaseEvidence, member: str) -> int | None:
-    found = (one for step in phase.steps for one in _sizes(step, DB_GIVEN_BACK))
-    return next((one.size_bytes for one in found if one.member == member), None)
+def _get_defragmented_size(phase: PhaseEvidence, member: str) -> int | None:
+    sizes = (size for step in phase.steps for size in _read_db_sizes(step, DB_RECLAIMED_TOPIC))
+    return next((size.size_bytes for size in sizes if size.member == member), None)
 
 
-def members(step: StepEvidence) -> frozenset[str]:
+def list_loaded_members(step: StepEvidence) -> frozenset[str]:
     """Return the members of the loaded etcd that answered before the load."""
-    return frozenset(one.member for one in _sizes(step, DB_BEFORE))
+    return frozenset(size.member for size in _read_db_sizes(step, DB_BEFORE_TOPIC))
 
 
-def _sizes(step: StepEvidence, topic: str) -> tuple[DbSize, ...]:
+def _read_db_sizes(step: StepEvidence, topic: str) -> tuple[DbSize, ...]:
     rows = next((fact.data.get("members") for fact in step.facts if fact.topic == topic), ())
-    found = (_size(row) for row in (rows if isinstance(rows, Sequence) else ()))
-    return tuple(one for one in found if one is not None)
+    sizes = (_parse_db_size(row) for row in (rows if isinstance(rows, Sequence) else ()))
+    return tuple(size for size in sizes if size is not None)
 
 
-def _size(row: object) -> DbSize | None:
+def _parse_db_size(row: object) -> DbSize | None:
     size = row.get("size_bytes") if isinstance(row, Mapping) else None
     if not isinstance(row, Mapping) or not isinstance(size, int):
         return None
@@ -101,7 +103,7 @@ def _size(row: object) -> DbSize | None:
     return DbSize(str(row.get("member")), size, used if isinstance(used, int) else None)
 
 
-def _name(phase: PhaseEvidence, what: str) -> str:
+def _get_name_for_command(phase: PhaseEvidence, key: str) -> str:
     """Return the cluster or run name for a command, or an upper-case placeholder."""
-    facts = (fact for step in phase.steps for fact in step.facts if fact.topic == DB_BEFORE)
-    return str(next((fact.data.get(what) for fact in facts), what.upper()))
+    facts = (fact for step in phase.steps for fact in step.facts if fact.topic == DB_BEFORE_TOPIC)
+    return str(next((fact.data.get(key) for fact in facts), key.upper()))

@@ -3,108 +3,108 @@
 from collections.abc import Iterator, Mapping
 
 from stressor.core.etcd_disk import (
-    BUSY_PER_S,
-    LEAST_COUNT,
-    LEAST_PER_S,
-    MOST_SHARE,
-    P99_LIMIT_S,
-    PROBE_MOST_PER_S,
-    commits_per_s,
-    fit,
-    gentle_per_s,
-    share,
+    BUSY_COMMITS_PER_S,
+    ETCD_FSYNC_P99_LIMIT_S,
+    MAX_PROBE_PER_S,
+    MAX_PROBE_SHARE,
+    MIN_COMMITS_PER_S,
+    MIN_FSYNC_COUNT,
+    compute_safe_probe_rate,
+    estimate_commits_per_s,
+    estimate_probe_share,
+    evaluate_fsync_latency,
 )
 from stressor.core.evidence import StepEvidence
-from stressor.core.findings import Figure, Finding
-from stressor.findings.part import Part, rate, span
+from stressor.core.findings import Finding, Measurement
+from stressor.findings.part import NodeStepResult, format_latency, format_step_rate
 from stressor.model import LoadResult, Verdict
 
-LIMIT = f"fsync p99 < {span(P99_LIMIT_S)}, >= {LEAST_PER_S:g}/s"
-_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
+FSYNC_LIMIT_TEXT = f"fsync p99 < {format_latency(ETCD_FSYNC_P99_LIMIT_S)}, >= {MIN_COMMITS_PER_S:g}/s"
+_SLOW_DISK_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
 
 
-def probed(step: StepEvidence, result: LoadResult, own_mean_s: Mapping[str, float]) -> Part:
+def evaluate_fsync_probe(step: StepEvidence, result: LoadResult, etcd_mean_s: Mapping[str, float]) -> NodeStepResult:
     """Evaluate the probe on one node. `etcd_mean_s` has each etcd's baseline mean fsync, by host."""
-    found, node = result.metrics, result.node
-    mean_s, p95_s = found.get("fdatasync_mean_s"), found.get("fdatasync_p95_s")
-    max_s, count = found.get("fdatasync_max_s"), found.get("fdatasync_count", 0.0)
+    metrics, node = result.metrics, result.node
+    mean_s, p95_s = metrics.get("fdatasync_mean_s"), metrics.get("fdatasync_p95_s")
+    max_s, count = metrics.get("fdatasync_max_s"), metrics.get("fdatasync_count", 0.0)
     if not mean_s or p95_s is None or max_s is None:
-        return Part("fsync", Verdict.UNKNOWN, 0.0, "", (), (), f"{node}: no fsync latencies")
-    verdict = fit(count, mean_s, p95_s, found.get("fdatasync_p99_s"), max_s)
-    per_s = commits_per_s(mean_s)
-    tail = "p99" if "fdatasync_p99_s" in found else "p95"
-    tail_s = found[f"fdatasync_{tail}_s"]
-    return Part(
-        what="fsync",
+        return NodeStepResult("fsync", Verdict.UNKNOWN, 0.0, "", (), (), f"{node}: no fsync latencies")
+    verdict = evaluate_fsync_latency(count, mean_s, p95_s, metrics.get("fdatasync_p99_s"), max_s)
+    per_s = estimate_commits_per_s(mean_s)
+    tail = "p99" if "fdatasync_p99_s" in metrics else "p95"
+    tail_s = metrics[f"fdatasync_{tail}_s"]
+    return NodeStepResult(
+        label="fsync",
         verdict=verdict,
         per_s=per_s,
-        measured=f"fsync {tail} {span(tail_s)}, {rate(per_s)}/s",
-        figures=tuple(_figures(step, result)),
+        measured=f"fsync {tail} {format_latency(tail_s)}, {format_step_rate(per_s)}/s",
+        measurements=tuple(_measure_fsyncs(step, result)),
         findings=(
-            *_prediction(node, verdict, mean_s, f"{tail} {span(tail_s)}", own_mean_s),
-            *_intrusion(found.get("write_iops"), own_mean_s),
+            *_report_etcd_suitability(node, verdict, mean_s, f"{tail} {format_latency(tail_s)}", etcd_mean_s),
+            *_report_probe_impact(metrics.get("write_iops"), etcd_mean_s),
         ),
-        why=_why(node, count) if verdict is Verdict.UNKNOWN else "",
+        reason=_explain_too_few_fsyncs(node, count) if verdict is Verdict.UNKNOWN else "",
     )
 
 
-def _figures(step: StepEvidence, result: LoadResult) -> Iterator[Figure]:
-    found, source = result.metrics, f"fio on {result.node}"
-    count, runtime_s = round(found["fdatasync_count"]), found.get("runtime_s")
-    asked = step.params.get("rate_iops", PROBE_MOST_PER_S)
+def _measure_fsyncs(step: StepEvidence, result: LoadResult) -> Iterator[Measurement]:
+    metrics, source = result.metrics, f"fio on {result.node}"
+    count, runtime_s = round(metrics["fdatasync_count"]), metrics.get("runtime_s")
+    target = step.params.get("rate_iops", MAX_PROBE_PER_S)
     expected = None
-    if runtime_s is not None and isinstance(asked, int):
-        expected = round(asked * runtime_s)
+    if runtime_s is not None and isinstance(target, int):
+        expected = round(target * runtime_s)
     for name in ("p50_s", "p95_s", "p99_s", "max_s"):
-        if (value := found.get(f"fdatasync_{name}")) is not None:
-            yield Figure(f"fsync_{name}", value, source, count, expected)
-    per_s = commits_per_s(found["fdatasync_mean_s"])
-    yield Figure("fsyncs_per_s", per_s, source, count, expected)
+        if (value := metrics.get(f"fdatasync_{name}")) is not None:
+            yield Measurement(f"fsync_{name}", value, source, count, expected)
+    per_s = estimate_commits_per_s(metrics["fdatasync_mean_s"])
+    yield Measurement("fsyncs_per_s", per_s, source, count, expected)
 
 
-def _prediction(
-    node: str, verdict: Verdict, mean_s: float, tail: str, own_mean_s: Mapping[str, float]
+def _report_etcd_suitability(
+    node: str, verdict: Verdict, mean_s: float, tail: str, etcd_mean_s: Mapping[str, float]
 ) -> Iterator[Finding]:
     """Report what the fsyncs mean for etcd. The cluster's etcd may be on another disk, so it is called storage-bound
     only if its metrics agree."""
-    per_s = commits_per_s(mean_s)
-    so = f"an fsync takes {span(mean_s)} on {node} ({tail})"
-    commits = f"etcd can commit {rate(per_s)} sequential writes/s"
-    if per_s < LEAST_PER_S:
-        own = {host: own_s for host, own_s in own_mean_s.items() if own_s > 1 / LEAST_PER_S}
-        who = "the control plane is" if own else "an etcd on this disk would be"
-        least = f"minimum {LEAST_PER_S:g}, {BUSY_PER_S:g} for a busy cluster"
-        agree = ", ".join(f"{span(own_s)} on {host}" for host, own_s in own.items())
-        agree = f"; etcd's metrics agree: {agree}" if own else ""
+    per_s = estimate_commits_per_s(mean_s)
+    latency = f"an fsync takes {format_latency(mean_s)} on {node} ({tail})"
+    commits = f"etcd can commit {format_step_rate(per_s)} sequential writes/s"
+    if per_s < MIN_COMMITS_PER_S:
+        slow_members = {host: member_s for host, member_s in etcd_mean_s.items() if member_s > 1 / MIN_COMMITS_PER_S}
+        subject = "the control plane is" if slow_members else "an etcd on this disk would be"
+        minimum = f"minimum {MIN_COMMITS_PER_S:g}, {BUSY_COMMITS_PER_S:g} for a busy cluster"
+        confirmation = ", ".join(f"{format_latency(member_s)} on {host}" for host, member_s in slow_members.items())
+        confirmation = f"; etcd's metrics agree: {confirmation}" if slow_members else ""
         yield Finding(
             Verdict.FAIL,
-            f"{who} storage-bound: {so}, so {commits} ({least}){agree}",
-            _ADVICE,
+            f"{subject} storage-bound: {latency}, so {commits} ({minimum}){confirmation}",
+            _SLOW_DISK_ADVICE,
             code="fsync-rate-below-minimum",
         )
     elif verdict is Verdict.FAIL:
-        text = f"intermittently too slow for etcd: {so}; the p99 limit is {span(P99_LIMIT_S)}"
-        yield Finding(Verdict.FAIL, text, _ADVICE, code="fsync-p99-above-limit")
+        text = f"intermittently too slow for etcd: {latency}; the p99 limit is {format_latency(ETCD_FSYNC_P99_LIMIT_S)}"
+        yield Finding(Verdict.FAIL, text, _SLOW_DISK_ADVICE, code="fsync-p99-above-limit")
     elif verdict is Verdict.PASS:
-        busy = "" if per_s >= BUSY_PER_S else f"; a busy cluster needs {BUSY_PER_S:g}"
-        yield Finding(Verdict.PASS, f"{so}: {commits}{busy}", code="fsync-within-limits")
+        busy = "" if per_s >= BUSY_COMMITS_PER_S else f"; a busy cluster needs {BUSY_COMMITS_PER_S:g}"
+        yield Finding(Verdict.PASS, f"{latency}: {commits}{busy}", code="fsync-within-limits")
 
 
-def _intrusion(per_s: float | None, own_mean_s: Mapping[str, float]) -> Iterator[Finding]:
+def _report_probe_impact(per_s: float | None, etcd_mean_s: Mapping[str, float]) -> Iterator[Finding]:
     """Report if the probe itself was a significant load, judging by etcd's baseline fsyncs."""
-    taken = None if per_s is None else share(per_s, own_mean_s)
-    if taken is None:
+    impact = None if per_s is None else estimate_probe_share(per_s, etcd_mean_s)
+    if impact is None:
         text = "the probe's impact on etcd's disk is unknown: too few baseline fsync readings"
         yield Finding(Verdict.UNKNOWN, text, "set `baseline: 10s`", code="fsync-probe-impact-unknown")
-    elif taken[1] >= MOST_SHARE:
-        host, part = taken
-        gentle = max(1, gentle_per_s(own_mean_s[host]))
-        text = f"the probe used {part:.0%} of the fsync capacity of etcd's disk on {host}"
-        advice = f"set `rate_iops: {gentle}`"
+    elif impact[1] >= MAX_PROBE_SHARE:
+        host, used = impact
+        safe_rate = max(1, compute_safe_probe_rate(etcd_mean_s[host]))
+        text = f"the probe used {used:.0%} of the fsync capacity of etcd's disk on {host}"
+        advice = f"set `rate_iops: {safe_rate}`"
         yield Finding(Verdict.PASS, f"{text}, if they share a disk", advice, code="fsync-probe-intrusive")
 
 
-def _why(node: str, count: float) -> str:
-    if count < LEAST_COUNT:
-        return f"{node}: only {count:.0f} fsyncs (minimum {LEAST_COUNT})"
+def _explain_too_few_fsyncs(node: str, count: float) -> str:
+    if count < MIN_FSYNC_COUNT:
+        return f"{node}: only {count:.0f} fsyncs (minimum {MIN_FSYNC_COUNT})"
     return f"{node}: {count:.0f} fsyncs are too few to determine the p99"

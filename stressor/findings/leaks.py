@@ -6,28 +6,28 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from stressor.core.evidence import StepEvidence, Window
-from stressor.core.findings import Figure, Finding
+from stressor.core.evidence import StepEvidence, TimeWindow
+from stressor.core.findings import Finding, Measurement
 from stressor.core.knee import SLO_RATIO
-from stressor.core.shortage import number
+from stressor.core.shortage import get_number
 from stressor.model import Verdict
 
-TOPIC = "resident_bytes"
-ETCD, API = "etcd", "apiserver"
-_WORDS = {ETCD: "the etcd on {}", API: "the API server on {}"}
-PARTS = 6
+RESIDENT_BYTES_TOPIC = "resident_bytes"
+ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"
+_PROGRAM_SOURCES = {ETCD_PROGRAM: "the etcd on {}", APISERVER_PROGRAM: "the API server on {}"}
+LEAK_INTERVALS = 6
 """Six floors are in rising order by chance once in 720."""
-LEAST_HOLD_S = PARTS * 300.0
+MIN_LEAK_HOLD_S = LEAK_INTERVALS * 300.0
 """Memory grows until the API server compacts etcd, every five minutes (--etcd-compaction-interval). Each interval needs
 one compaction."""
-LEAST_BYTES = 128 * 2**20
+MIN_LEAK_BYTES = 128 * 2**20
 """Our own choice: warming caches take tens of MiB, and less endangers no node."""
-TOLD_RATIO = 1.1
+REPORTED_GROWTH_RATIO = 1.1
 """Our own choice: steady growth by this factor is reported, although it passes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Growth:
+class MemoryTrend:
     """One program's memory on one host: the floors in bytes, from `n` records. Empty if an interval has no record."""
 
     program: str
@@ -36,8 +36,8 @@ class Growth:
     n: int
 
     @property
-    def what(self) -> str:
-        return _WORDS[self.program].format(self.host)
+    def subject(self) -> str:
+        return _PROGRAM_SOURCES[self.program].format(self.host)
 
     @property
     def ratio(self) -> float | None:
@@ -45,77 +45,85 @@ class Growth:
         return self.floors[-1] / self.floors[0] if self.floors else None
 
     @property
-    def steady(self) -> bool:
+    def is_steady(self) -> bool:
         """Whether every floor rose, the last by at least half the mean rise. A warming cache levels off."""
-        rises = [later - sooner for sooner, later in pairwise(self.floors)]
+        rises = [later - earlier for earlier, later in pairwise(self.floors)]
         return bool(rises) and min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
 
     @property
-    def leaks(self) -> bool:
+    def is_leak(self) -> bool:
         """Whether it grew steadily, by the knee's factor and by MIN_LEAK_BYTES."""
-        if not self.steady:
+        if not self.is_steady:
             return False
         first, last = self.floors[0], self.floors[-1]
-        return last >= SLO_RATIO * first and last - first >= LEAST_BYTES
+        return last >= SLO_RATIO * first and last - first >= MIN_LEAK_BYTES
 
 
-def record(least: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
+def build_resident_bytes_fact(minimums: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
     """Build the fact of minimum resident bytes by program and host."""
-    return {program: {host: int(size) for (of, host), size in least.items() if of == program} for program in _WORDS}
+    return {
+        program: {host: int(size) for (owner, host), size in minimums.items() if owner == program}
+        for program in _PROGRAM_SOURCES
+    }
 
 
-def growths(step: StepEvidence, held: Window) -> tuple[Growth, ...]:
+def measure_memory_trends(step: StepEvidence, held: TimeWindow) -> tuple[MemoryTrend, ...]:
     """Return the trend of each program that has records in the window."""
-    found = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
+    by_process = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
     for fact in step.facts:
-        if fact.topic == TOPIC and held.from_s <= fact.at_s < held.to_s:
-            part = int((fact.at_s - held.from_s) / held.length_s * PARTS)
-            for key, size in _sizes(fact.data):
-                found[key].append((part, size))
-    return tuple(Growth(*key, _floors(told), len(told)) for key, told in sorted(found.items()))
+        if fact.topic == RESIDENT_BYTES_TOPIC and held.from_s <= fact.at_s < held.to_s:
+            part = int((fact.at_s - held.from_s) / held.length_s * LEAK_INTERVALS)
+            for key, size in _parse_resident_sizes(fact.data):
+                by_process[key].append((part, size))
+    return tuple(
+        MemoryTrend(*key, _compute_floors(records), len(records)) for key, records in sorted(by_process.items())
+    )
 
 
-def findings(found: Sequence[Growth]) -> Iterator[Finding]:
+def report_memory_trends(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
     """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S."""
-    for one in found:
-        if one.leaks:
+    for trend in trends:
+        if trend.is_leak:
             advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
-            yield Finding(Verdict.FAIL, _grew(one), advice, code="memory-leak")
-        elif one.steady and (one.ratio or 0.0) >= TOLD_RATIO:
+            yield Finding(Verdict.FAIL, _describe_growth(trend), advice, code="memory-leak")
+        elif trend.is_steady and (trend.ratio or 0.0) >= REPORTED_GROWTH_RATIO:
             yield Finding(
-                Verdict.PASS, _grew(one), "use a longer `hold` to see if it continues", code="memory-growth-minor"
+                Verdict.PASS,
+                _describe_growth(trend),
+                "use a longer `hold` to see if it continues",
+                code="memory-growth-minor",
             )
-    silent = [one.what for one in found if not one.floors]
-    unread = {one.program for one in found}.symmetric_difference(_WORDS)
-    silent += (_WORDS[program].format("any host") for program in sorted(unread))
-    if silent:
-        text = f"could not check {', '.join(silent)} for memory leaks: metrics are missing"
+    unknown = [trend.subject for trend in trends if not trend.floors]
+    unread = {trend.program for trend in trends}.symmetric_difference(_PROGRAM_SOURCES)
+    unknown += (_PROGRAM_SOURCES[program].format("any host") for program in sorted(unread))
+    if unknown:
+        text = f"could not check {', '.join(unknown)} for memory leaks: metrics are missing"
         yield Finding(
             Verdict.UNKNOWN, text, "run `stressor preflight` to check access to them", code="memory-trend-unknown"
         )
 
 
-def figures(found: Sequence[Growth]) -> Iterator[Figure]:
+def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement]:
     """Yield each program's last floor and its ratio to the first."""
-    for one in found:
-        last = one.floors[-1] if one.floors else None
-        yield Figure(f"{one.program}_resident_bytes", last, one.what, one.n)
-        yield Figure(f"{one.program}_resident_growth_ratio", one.ratio, one.what, one.n)
+    for trend in trends:
+        last = trend.floors[-1] if trend.floors else None
+        yield Measurement(f"{trend.program}_resident_bytes", last, trend.subject, trend.n)
+        yield Measurement(f"{trend.program}_resident_growth_ratio", trend.ratio, trend.subject, trend.n)
 
 
-def _sizes(data: Mapping[str, object]) -> Iterator[tuple[tuple[str, str], float]]:
-    for program in _WORDS:
+def _parse_resident_sizes(data: Mapping[str, object]) -> Iterator[tuple[tuple[str, str], float]]:
+    for program in _PROGRAM_SOURCES:
         hosts = data.get(program)
         if isinstance(hosts, Mapping):
-            sizes = ((host, number(hosts, host) or 0.0) for host in hosts)
+            sizes = ((host, get_number(hosts, host) or 0.0) for host in hosts)
             yield from (((program, host), size) for host, size in sizes if size > 0)
 
 
-def _floors(told: Sequence[tuple[int, float]]) -> tuple[float, ...]:
-    parts = [[size for at, size in told if at == part] for part in range(PARTS)]
+def _compute_floors(records: Sequence[tuple[int, float]]) -> tuple[float, ...]:
+    parts = [[size for index, size in records if index == part] for part in range(LEAK_INTERVALS)]
     return tuple(min(sizes) for sizes in parts) if all(parts) else ()
 
 
-def _grew(one: Growth) -> str:
-    first, last = (f"{size / 2**20:.0f} MiB" for size in (one.floors[0], one.floors[-1]))
-    return f"the memory of {one.what} grew steadily from {first} to {last} under the same load"
+def _describe_growth(trend: MemoryTrend) -> str:
+    first, last = (f"{size / 2**20:.0f} MiB" for size in (trend.floors[0], trend.floors[-1]))
+    return f"the memory of {trend.subject} grew steadily from {first} to {last} under the same load"

@@ -6,67 +6,81 @@ from collections.abc import Iterator, Sequence
 from stressor.core.arms import Contrast, Turn, contrast, told
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Finding, PhaseResult
-from stressor.findings.turns import ADVICE, Arm, Flaws, decided, figure, latency, worse
+from stressor.findings.turns import (
+    PLACEMENT_ADVICE,
+    PlacementArm,
+    StepValidator,
+    compute_mean_latency,
+    has_enough_blocks,
+    is_significantly_slower,
+    measure_contrast,
+)
 from stressor.model import Verdict
 
-BLOCK = 4
+TURNS_PER_BLOCK = 4
 """Each arm once, then in reverse."""
 
 
-def judge(phase: PhaseEvidence, signal: str, flaws: Flaws) -> PhaseResult:
+def evaluate_leader_rotation(phase: PhaseEvidence, signal: str, validate_step: StepValidator) -> PhaseResult:
     """Compare latency (`signal`, in seconds) when the loaded node leads etcd with when another does. PASS if there were
     enough blocks to detect a difference, whether or not there is one."""
-    shown = [_loaded(phase, step, signal, flaws) for step in phase.steps]
-    loaded = _contrast(phase.steps, [latency_s for latency_s, _ in shown])
-    calm = _contrast(phase.steps, [_calm(phase, step, signal) for step in phase.steps])
-    pairs = zip(phase.steps, shown, strict=True)
-    void = tuple(f"step {step.index}: {why}" for step, (_, why) in pairs if why)
+    latencies = [_measure_loaded_latency(phase, step, signal, validate_step) for step in phase.steps]
+    loaded = _compare_leader_with_follower(phase.steps, [latency_s for latency_s, _ in latencies])
+    idle = _compare_leader_with_follower(
+        phase.steps, [_measure_idle_latency(phase, step, signal) for step in phase.steps]
+    )
+    pairs = zip(phase.steps, latencies, strict=True)
+    invalid = tuple(f"step {step.index}: {reason}" for step, (_, reason) in pairs if reason)
     ratio = loaded.ratio
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=Verdict.PASS if decided(loaded) else Verdict.UNKNOWN,
-        measured=_measured(loaded),
-        binds="CPU on the etcd leader" if worse(loaded) and _alike(calm) else "",
+        verdict=Verdict.PASS if has_enough_blocks(loaded) else Verdict.UNKNOWN,
+        measured=_summarize_leader_rotation(loaded),
+        bottleneck="CPU on the etcd leader"
+        if is_significantly_slower(loaded) and _has_equal_idle_latency(idle)
+        else "",
         confidence="" if ratio is None else f"p = {ratio.p:.2g} of {ratio.pairs} blocks",
-        figures=(figure(loaded), figure(calm, "without_load_")),
-        reasons=void if decided(loaded) else (*void, told(loaded)),
-        findings=tuple(_findings(phase, loaded, calm)),
+        measurements=(measure_contrast(loaded), measure_contrast(idle, "without_load_")),
+        reasons=invalid if has_enough_blocks(loaded) else (*invalid, told(loaded)),
+        findings=tuple(_report_leader_rotation(phase, loaded, idle)),
     )
 
 
-def _loaded(phase: PhaseEvidence, step: StepEvidence, signal: str, flaws: Flaws) -> tuple[float | None, str]:
+def _measure_loaded_latency(
+    phase: PhaseEvidence, step: StepEvidence, signal: str, validate_step: StepValidator
+) -> tuple[float | None, str]:
     """Return the latency under load, or None and the reason why the step is invalid."""
-    why = "; ".join(flaws(step))
-    if why or step.held is None:
-        return None, why or "no load was held"
-    own = phase.series.get(("etcd_is_leader", step.leader))
-    said = {value for _, value in own.within(step.held)} if own else set()
-    if said - {None} != {1.0}:
+    reason = "; ".join(validate_step(step))
+    if reason or step.held is None:
+        return None, reason or "no load was held"
+    series = phase.series.get(("etcd_is_leader", step.leader))
+    values = {value for _, value in series.get_readings(step.held)} if series else set()
+    if values - {None} != {1.0}:
         return None, f"{step.leader} was not confirmed as the etcd leader"
-    return latency(phase.of(signal), step.held)
+    return compute_mean_latency(phase.get_series(signal), step.held)
 
 
-def _calm(phase: PhaseEvidence, step: StepEvidence, signal: str) -> float | None:
+def _measure_idle_latency(phase: PhaseEvidence, step: StepEvidence, signal: str) -> float | None:
     """Return the latency before the load, under the same leader."""
-    return None if step.calm is None else latency(phase.of(signal), step.calm)[0]
+    return None if step.idle is None else compute_mean_latency(phase.get_series(signal), step.idle)[0]
 
 
-def _contrast(steps: Sequence[StepEvidence], latencies_s: Sequence[float | None]) -> Contrast:
+def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Sequence[float | None]) -> Contrast:
     turns = [
-        Turn(Arm.LEADER if step.leader in step.nodes else Arm.FOLLOWER, latency_s)
+        Turn(PlacementArm.LEADER if step.leader in step.nodes else PlacementArm.FOLLOWER, latency_s)
         for step, latency_s in zip(steps, latencies_s, strict=True)
     ]
-    blocks = [turns[at : at + BLOCK] for at in range(0, len(turns), BLOCK)]
-    return contrast(blocks, Arm.LEADER, Arm.FOLLOWER)
+    blocks = [turns[start : start + TURNS_PER_BLOCK] for start in range(0, len(turns), TURNS_PER_BLOCK)]
+    return contrast(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
 
 
-def _alike(calm: Contrast) -> bool:
+def _has_equal_idle_latency(idle: Contrast) -> bool:
     """Whether no difference between the leaders was detected without load."""
-    return decided(calm) and not worse(calm)
+    return has_enough_blocks(idle) and not is_significantly_slower(idle)
 
 
-def _measured(loaded: Contrast) -> str:
+def _summarize_leader_rotation(loaded: Contrast) -> str:
     ratio = loaded.ratio
     if ratio is None:
         return "effect of load placement: unknown"
@@ -74,16 +88,16 @@ def _measured(loaded: Contrast) -> str:
     return f"load on the etcd leader gives {times} the latency of load on a follower"
 
 
-def _findings(phase: PhaseEvidence, loaded: Contrast, calm: Contrast) -> Iterator[Finding]:
+def _report_leader_rotation(phase: PhaseEvidence, loaded: Contrast, idle: Contrast) -> Iterator[Finding]:
     """Give advice only for a significant result that a slow member does not explain."""
-    if not decided(loaded):
+    if not has_enough_blocks(loaded):
         return
     nodes = phase.steps[0].nodes
     others = sorted({step.leader for step in phase.steps} - {*nodes})
-    how = f"the load stayed on {', '.join(nodes)} while leadership moved to {', '.join(others)}"
-    advice = ADVICE if worse(loaded) and _alike(calm) else ""
-    yield Finding(Verdict.PASS, f"{told(loaded)}; {how} and back", advice, code="cpu-leader-vs-follower")
-    text = f"without load, {told(calm)}"
-    if worse(loaded) and not _alike(calm):
+    method = f"the load stayed on {', '.join(nodes)} while leadership moved to {', '.join(others)}"
+    advice = PLACEMENT_ADVICE if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else ""
+    yield Finding(Verdict.PASS, f"{told(loaded)}; {method} and back", advice, code="cpu-leader-vs-follower")
+    text = f"without load, {told(idle)}"
+    if is_significantly_slower(loaded) and not _has_equal_idle_latency(idle):
         text = f"{text}: the member itself may be slow, regardless of the load"
-    yield Finding(Verdict.PASS if decided(calm) else Verdict.UNKNOWN, text, code="idle-leader-vs-follower")
+    yield Finding(Verdict.PASS if has_enough_blocks(idle) else Verdict.UNKNOWN, text, code="idle-leader-vs-follower")

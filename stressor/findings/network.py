@@ -10,152 +10,175 @@ from statistics import median
 
 from stressor.core import fabric
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.fabric import Fabric, Machine
-from stressor.core.findings import Figure, Finding, PhaseResult
-from stressor.core.overlay import LOW_RATIO, Attribution, Cause, End, Throughput, attribute
+from stressor.core.fabric import FabricResult, MachineIdentity
+from stressor.core.findings import Finding, Measurement, PhaseResult
+from stressor.core.overlay import (
+    MIN_OVERLAY_RATIO,
+    NodeNetwork,
+    OverlayCause,
+    OverlayDiagnosis,
+    Throughput,
+    diagnose_overlay,
+)
 from stressor.core.signflip import CONFIDENCE, Ratio, compare
-from stressor.core.validity import flaws
+from stressor.core.validity import find_invalid_reasons
 from stressor.core.verdict import merge
-from stressor.findings.network_facts import told
-from stressor.findings.order import step_reasons, worst_first
+from stressor.findings.network_facts import read_node_facts
+from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.formatting import format_number
 from stressor.model import Verdict
 
-LEAST_PAIRS = 2
+MIN_PAIRS = 2
 """One sequence of host, pod, pod, host."""
-NO_MORE = 1.2
+MIN_STREAM_GAIN = 1.2
 """More streams that gain less than this factor count as no gain. The threshold is our own choice."""
 _GBIT = 1e9
 _ADVICE = {
-    Cause.NONE: "",
-    Cause.OFFLOAD: "measure with the offload on, on an expendable node, because some NICs drop"
+    OverlayCause.NONE: "",
+    OverlayCause.OFFLOAD: "measure with the offload on, on an expendable node, because some NICs drop"
     " packets with it (docs/overlay.md); or route pod traffic without a tunnel",
-    Cause.ENCAPSULATION: "use native routing instead of a tunnel if the network allows it, and an"
+    OverlayCause.ENCAPSULATION: "use native routing instead of a tunnel if the network allows it, and an"
     " MTU that allows for the tunnel header",
-    Cause.RATE_LIMIT: "if the limit is unintended, check pods for kubernetes.io/egress-bandwidth"
+    OverlayCause.RATE_LIMIT: "if the limit is unintended, check pods for kubernetes.io/egress-bandwidth"
     " and run `tc qdisc show` on the node",
-    Cause.UNKNOWN: "compare this evidence with the node facts listed in docs/overlay.md",
+    OverlayCause.UNKNOWN: "compare this evidence with the node facts listed in docs/overlay.md",
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class NetworkStep:
     """One step. `received_bps` is None if it is invalid."""
 
     step: StepEvidence
     path: str
-    arrived_bps: float | None
+    received_bps: float | None
 
-    def metric(self, side: int, name: str) -> float | None:
+    def get_metric(self, side: int, name: str) -> float | None:
         """Return a metric of the receiver (side 0) or the sender (side 1)."""
         node = self.step.nodes[side]
         return next((r.metrics.get(name) for r in self.step.results if r.node == node), None)
 
 
 @dataclass(frozen=True, slots=True)
-class Leg:
+class NetworkVariant:
     """All steps with the same load, in order. `name` is part of the measurement names."""
 
     name: str
     tcp: bool
     streams: int
-    turns: tuple[Turn, ...]
+    steps: tuple[NetworkStep, ...]
 
-    def of(self, path: str) -> tuple[Turn, ...]:
+    def get_valid_steps(self, path: str) -> tuple[NetworkStep, ...]:
         """Return the valid steps over one path."""
-        return tuple(t for t in self.turns if t.path == path and t.arrived_bps is not None)
+        return tuple(t for t in self.steps if t.path == path and t.received_bps is not None)
 
-    def ends(self, path: str) -> tuple[End, ...]:
+    def get_node_facts(self, path: str) -> tuple[NodeNetwork, ...]:
         """Return both nodes' latest facts for a path. A pod may send before the API knows its address, so the overlay
         device may come from another step."""
-        found = {end.host: end for turn in self.of(path) for end, _ in told(turn.step)}
-        named = (end for turn in (*self.turns, *self.of(path)) for end, _ in told(turn.step))
-        devices = {end.host: end.overlay for end in named if end.overlay}
-        return tuple(replace(end, overlay=devices.get(host)) for host, end in found.items())
+        by_host = {
+            node.host: node
+            for network_step in self.get_valid_steps(path)
+            for node, _ in read_node_facts(network_step.step)
+        }
+        all_facts = (
+            node
+            for network_step in (*self.steps, *self.get_valid_steps(path))
+            for node, _ in read_node_facts(network_step.step)
+        )
+        devices = {node.host: node.overlay for node in all_facts if node.overlay}
+        return tuple(replace(node, overlay=devices.get(host)) for host, node in by_host.items())
 
-    def throughput(self, path: str) -> Throughput | None:
+    def summarize_throughput(self, path: str) -> Throughput | None:
         """Return None if the path has no valid step."""
-        found = [turn.arrived_bps for turn in self.of(path) if turn.arrived_bps is not None]
-        return Throughput(median(found), min(found), max(found)) if found else None
+        rates_bps = [
+            network_step.received_bps
+            for network_step in self.get_valid_steps(path)
+            if network_step.received_bps is not None
+        ]
+        return Throughput(median(rates_bps), min(rates_bps), max(rates_bps)) if rates_bps else None
 
     @property
     def share(self) -> Ratio | None:
         """Pod throughput as a share of node throughput."""
-        return compare(tuple(_pairs(self.turns)))
+        return compare(tuple(_pair_steps(self.steps)))
 
 
 @dataclass(frozen=True, slots=True)
-class Cost:
+class VariantResult:
     """The evaluation of a variant. `reason` explains an UNKNOWN."""
 
-    leg: Leg
+    variant: NetworkVariant
     share: Ratio | None
-    cause: Attribution
+    cause: OverlayDiagnosis
     verdict: Verdict
-    why: str = ""
+    reason: str = ""
 
 
-def judge(phase: PhaseEvidence) -> PhaseResult:
+def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
     """FAIL if pods reach too small a share of node TCP throughput and no rate limit explains it. UNKNOWN if a variant
     has too few valid pairs."""
-    void = {step.index: flaws(phase, step) for step in phase.steps}
-    legs = tuple(_legs(phase.steps, void))
-    costs = tuple(_cost(leg) for leg in legs)
-    way = _fabric(phase.steps, legs)
-    worst = min((c for c in costs if c.leg.tcp and c.share), key=_share, default=None)
+    invalid = {step.index: find_invalid_reasons(phase, step) for step in phase.steps}
+    variants = tuple(_group_into_variants(phase.steps, invalid))
+    results = tuple(_evaluate_variant(variant) for variant in variants)
+    fabric_result = _check_fabric(phase.steps, variants)
+    worst = min((c for c in results if c.variant.tcp and c.share), key=_get_pod_share, default=None)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge(cost.verdict for cost in costs),
-        measured=_measured(legs, worst),
-        limit=f"at least {LOW_RATIO:.0%} of node throughput" if worst else "",
-        binds=_binds(worst),
-        confidence=_confidence(worst, way),
-        figures=tuple(_figures(costs)),
-        reasons=(*step_reasons(void), *(f"{c.leg.name}: {c.why}" for c in costs if c.why)),
-        findings=worst_first(_findings(costs, worst, way)),
+        verdict=merge(result.verdict for result in results),
+        measured=_summarize_throughput(variants, worst),
+        limit=f"at least {MIN_OVERLAY_RATIO:.0%} of node throughput" if worst else "",
+        bottleneck=_find_bottleneck(worst),
+        confidence=_format_confidence(worst, fabric_result),
+        measurements=tuple(_collect_measurements(results)),
+        reasons=(*format_step_reasons(invalid), *(f"{c.variant.name}: {c.reason}" for c in results if c.reason)),
+        findings=sort_findings(_collect_findings(results, worst, fabric_result)),
     )
 
 
 # Steps and variants
 
 
-def _legs(steps: Iterable[StepEvidence], void: dict[int, tuple[str, ...]]) -> Iterator[Leg]:
+def _group_into_variants(
+    steps: Iterable[StepEvidence], invalid: dict[int, tuple[str, ...]]
+) -> Iterator[NetworkVariant]:
     """Group steps by load, using the workload's defaults for missing parameters."""
     groups: dict[str, list[StepEvidence]] = {}
     for step in steps:
-        groups.setdefault(_name(step), []).append(step)
-    for name, found in groups.items():
-        tcp, streams = _load(found[0])
-        turns = tuple(_turn(step, void[step.index]) for step in found)
-        yield Leg(name, tcp, streams, turns)
+        groups.setdefault(_name_variant(step), []).append(step)
+    for name, group in groups.items():
+        tcp, streams = _get_protocol_and_streams(group[0])
+        network_steps = tuple(_build_network_step(step, invalid[step.index]) for step in group)
+        yield NetworkVariant(name, tcp, streams, network_steps)
 
 
-def _load(step: StepEvidence) -> tuple[bool, int]:
+def _get_protocol_and_streams(step: StepEvidence) -> tuple[bool, int]:
     streams = step.params.get("streams", 1)
     tcp = step.params.get("protocol", "tcp") == "tcp"
     return tcp, streams if isinstance(streams, int) else 1
 
 
-def _name(step: StepEvidence) -> str:
+def _name_variant(step: StepEvidence) -> str:
     """Return a name such as `tcp_8`, followed by any other parameters."""
-    tcp, streams = _load(step)
-    known = {"path", "protocol", "streams"}
-    rest = (f"{name}_{value}" for name, value in step.params.items() if name not in known)
+    tcp, streams = _get_protocol_and_streams(step)
+    named_params = {"path", "protocol", "streams"}
+    rest = (f"{name}_{value}" for name, value in step.params.items() if name not in named_params)
     return "_".join(("tcp" if tcp else "udp", str(streams), *rest)).lower()
 
 
-def _turn(step: StepEvidence, void: tuple[str, ...]) -> Turn:
+def _build_network_step(step: StepEvidence, invalid_reasons: tuple[str, ...]) -> NetworkStep:
     path = str(step.params.get("path", "pod"))
-    turn = Turn(step, path, None)
-    return turn if void else Turn(step, path, turn.metric(0, "received_bps") or None)
+    network_step = NetworkStep(step, path, None)
+    return (
+        network_step if invalid_reasons else NetworkStep(step, path, network_step.get_metric(0, "received_bps") or None)
+    )
 
 
-def _pairs(turns: Sequence[Turn]) -> Iterator[tuple[float, float]]:
+def _pair_steps(steps: Sequence[NetworkStep]) -> Iterator[tuple[float, float]]:
     """Yield (pod, host) throughput for each adjacent pair of valid steps."""
-    for one, other in zip(turns[::2], turns[1::2], strict=False):
-        found = {one.path: one.arrived_bps, other.path: other.arrived_bps}
-        pod, host = found.get("pod"), found.get("host")
+    for first, second in zip(steps[::2], steps[1::2], strict=False):
+        by_path = {first.path: first.received_bps, second.path: second.received_bps}
+        pod, host = by_path.get("pod"), by_path.get("host")
         if pod is not None and host is not None:
             yield pod, host
 
@@ -163,112 +186,118 @@ def _pairs(turns: Sequence[Turn]) -> Iterator[tuple[float, float]]:
 # Evaluation
 
 
-def _cost(leg: Leg) -> Cost:
-    share = leg.share
-    cause = attribute(leg.throughput("host"), leg.throughput("pod"), leg.ends("pod"))
-    if len({turn.path for turn in leg.turns}) == 1:
+def _evaluate_variant(variant: NetworkVariant) -> VariantResult:
+    share = variant.share
+    cause = diagnose_overlay(
+        variant.summarize_throughput("host"), variant.summarize_throughput("pod"), variant.get_node_facts("pod")
+    )
+    if len({network_step.path for network_step in variant.steps}) == 1:
         # Only one path was planned, so there is nothing to compare.
-        whole = all(turn.arrived_bps is not None for turn in leg.turns)
-        return Cost(leg, None, cause, Verdict.PASS if whole else Verdict.UNKNOWN)
-    if share is None or share.pairs < LEAST_PAIRS:
-        left = 0 if share is None else share.pairs
-        why = f"only {left} valid pairs of pod and host steps (minimum {LEAST_PAIRS})"
-        return Cost(leg, share, cause, Verdict.UNKNOWN, why)
-    if not leg.tcp or share.low >= LOW_RATIO or cause.cause is Cause.RATE_LIMIT:
-        return Cost(leg, share, cause, Verdict.PASS)
-    if share.high < LOW_RATIO:
-        return Cost(leg, share, cause, Verdict.FAIL)
-    why = f"pods reach {share.low:.2f} to {share.high:.2f} of node throughput: too wide a range to decide"
-    return Cost(leg, share, cause, Verdict.UNKNOWN, why)
+        is_complete = all(network_step.received_bps is not None for network_step in variant.steps)
+        return VariantResult(variant, None, cause, Verdict.PASS if is_complete else Verdict.UNKNOWN)
+    if share is None or share.pairs < MIN_PAIRS:
+        pairs = 0 if share is None else share.pairs
+        reason = f"only {pairs} valid pairs of pod and host steps (minimum {MIN_PAIRS})"
+        return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
+    if not variant.tcp or share.low >= MIN_OVERLAY_RATIO or cause.cause is OverlayCause.RATE_LIMIT:
+        return VariantResult(variant, share, cause, Verdict.PASS)
+    if share.high < MIN_OVERLAY_RATIO:
+        return VariantResult(variant, share, cause, Verdict.FAIL)
+    reason = f"pods reach {share.low:.2f} to {share.high:.2f} of node throughput: too wide a range to decide"
+    return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
 
 
-def _fabric(steps: Sequence[StepEvidence], legs: Sequence[Leg]) -> Fabric:
+def _check_fabric(steps: Sequence[StepEvidence], variants: Sequence[NetworkVariant]) -> FabricResult:
     """Decide whether traffic left the machine, using the fastest variant against the line rate."""
     names = tuple(dict.fromkeys(name for step in steps for name in step.nodes))
     if len(names) != 2:
-        return Fabric(False, (f"{len(names)} nodes took part",))
-    said = [pair for step in steps for pair in told(step)]
-    machines = {machine.host: machine for _, machine in said}
-    one, other = (machines.get(name, Machine(name)) for name in names)
-    lines = (end.underlay.line_rate_bps for end, _ in said if end.underlay)
-    return fabric.judge(one, other, _fastest(legs), min(filter(None, lines), default=None))
+        return FabricResult(False, (f"{len(names)} nodes took part",))
+    facts = [pair for step in steps for pair in read_node_facts(step)]
+    machines = {machine.host: machine for _, machine in facts}
+    first, second = (machines.get(name, MachineIdentity(name)) for name in names)
+    line_rates = (end.underlay.line_rate_bps for end, _ in facts if end.underlay)
+    return fabric.evaluate_fabric(first, second, _find_fastest(variants), min(filter(None, line_rates), default=None))
 
 
-def _fastest(legs: Iterable[Leg]) -> Throughput | None:
-    found = [leg.throughput(path) for leg in legs for path in ("host", "pod")]
-    return max(filter(None, found), key=lambda one: one.median_bps, default=None)
+def _find_fastest(variants: Iterable[NetworkVariant]) -> Throughput | None:
+    throughputs = [variant.summarize_throughput(path) for variant in variants for path in ("host", "pod")]
+    return max(filter(None, throughputs), key=lambda throughput: throughput.median_bps, default=None)
 
 
-def _share(cost: Cost) -> float:
-    return 1.0 if cost.share is None else cost.share.ratio
+def _get_pod_share(result: VariantResult) -> float:
+    return 1.0 if result.share is None else result.share.ratio
 
 
 # Text
 
 
-def _measured(legs: Sequence[Leg], worst: Cost | None) -> str:
+def _summarize_throughput(variants: Sequence[NetworkVariant], worst: VariantResult | None) -> str:
     """Summarize the worst comparison, or else the fastest variant."""
-    if worst is not None and (below := worst.leg.throughput("host")) is not None:
-        nodes = f"{format_number(below.median_bps / _GBIT, 3)} Gbit/s"
-        return f"pods reach {_share(worst):.0%} of node throughput ({nodes})"
-    fastest = _fastest(legs)
+    if worst is not None and (host_throughput := worst.variant.summarize_throughput("host")) is not None:
+        nodes = f"{format_number(host_throughput.median_bps / _GBIT, 3)} Gbit/s"
+        return f"pods reach {_get_pod_share(worst):.0%} of node throughput ({nodes})"
+    fastest = _find_fastest(variants)
     return "no valid measurement" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
 
 
-def _binds(worst: Cost | None) -> str:
-    if worst is None or worst.cause.cause is Cause.NONE:
+def _find_bottleneck(worst: VariantResult | None) -> str:
+    if worst is None or worst.cause.cause is OverlayCause.NONE:
         return ""
-    unknown = worst.cause.cause is Cause.UNKNOWN
+    unknown = worst.cause.cause is OverlayCause.UNKNOWN
     return "cause unknown" if unknown else worst.cause.cause.replace("_", " ")
 
 
-def _confidence(worst: Cost | None, way: Fabric) -> str:
+def _format_confidence(worst: VariantResult | None, fabric_result: FabricResult) -> str:
     """List what limits confidence in the worst variant's result."""
     pairs = f"{worst.share.pairs} pairs" if worst and worst.share else ""
-    tool = "iperf3 may be the limit" if worst and _tool_limits(worst.leg) else ""
-    return ", ".join(filter(None, (pairs, tool, "" if way.measured else "fabric not measured")))
+    tool = "iperf3 may be the limit" if worst and _is_tool_limited(worst.variant) else ""
+    return ", ".join(filter(None, (pairs, tool, "" if fabric_result.measured else "fabric not measured")))
 
 
-def _findings(costs: Sequence[Cost], worst: Cost | None, way: Fabric) -> Iterator[Finding]:
+def _collect_findings(
+    results: Sequence[VariantResult], worst: VariantResult | None, fabric_result: FabricResult
+) -> Iterator[Finding]:
     if worst is not None:
         cause = worst.cause.cause
-        said = "; ".join((f"cause: {cause.replace('_', ' ')}", *worst.cause.evidence))
-        text = f"pod vs node throughput, {worst.leg.name}: {said}"
+        evidence = "; ".join((f"cause: {cause.replace('_', ' ')}", *worst.cause.evidence))
+        text = f"pod vs node throughput, {worst.variant.name}: {evidence}"
         yield Finding(worst.verdict, text, _ADVICE[cause], code=f"overlay-cause-{cause.replace('_', '-')}")
-    if way.measured:
-        yield Finding(Verdict.PASS, f"the fabric was measured: {'; '.join(way.evidence)}", code="fabric-measured")
+    if fabric_result.measured:
+        yield Finding(
+            Verdict.PASS, f"the fabric was measured: {'; '.join(fabric_result.evidence)}", code="fabric-measured"
+        )
     else:
-        text = f"fabric not measured: {'; '.join(way.evidence)}"
+        text = f"fabric not measured: {'; '.join(fabric_result.evidence)}"
         advice = (
             "set stressor_hypervisor or stressor_openstack_server for the nodes,"
             " and choose two on different hypervisors"
         )
         yield Finding(Verdict.UNKNOWN, text, advice, code="fabric-not-measured")
-    limited = [cost.leg.name for cost in costs if _tool_limits(cost.leg)]
+    limited = [result.variant.name for result in results if _is_tool_limited(result.variant)]
     if limited:
         text = f"{', '.join(limited)}: one thread sent all streams, so iperf3 may be the limit"
         yield Finding(Verdict.UNKNOWN, text, "use a load image with iperf3 3.16 or later", code="iperf3-single-thread")
-    yield from _streams([cost.leg for cost in costs if cost.leg.tcp])
+    yield from _report_stream_scaling([result.variant for result in results if result.variant.tcp])
 
 
-def _tool_limits(leg: Leg) -> bool:
-    threads = [turn.metric(1, "threads_count") for turn in leg.turns]
-    return any(count is not None and count < leg.streams for count in threads)
+def _is_tool_limited(variant: NetworkVariant) -> bool:
+    threads = [network_step.get_metric(1, "threads_count") for network_step in variant.steps]
+    return any(count is not None and count < variant.streams for count in threads)
 
 
-def _streams(legs: Sequence[Leg]) -> Iterator[Finding]:
+def _report_stream_scaling(variants: Sequence[NetworkVariant]) -> Iterator[Finding]:
     """Report if more streams do not raise pod throughput."""
-    if len(legs) < 2:
+    if len(variants) < 2:
         return
-    few, many = min(legs, key=lambda x: x.streams), max(legs, key=lambda x: x.streams)
-    one, other = few.throughput("pod"), many.throughput("pod")
-    if one is None or other is None or many.streams == few.streams or _tool_limits(many):
+    few, many = min(variants, key=lambda x: x.streams), max(variants, key=lambda x: x.streams)
+    with_few, with_many = few.summarize_throughput("pod"), many.summarize_throughput("pod")
+    if with_few is None or with_many is None or many.streams == few.streams or _is_tool_limited(many):
         return
-    if other.median_bps < NO_MORE * one.median_bps:
+    if with_many.median_bps < MIN_STREAM_GAIN * with_few.median_bps:
         text = (
             f"{many.streams} streams between pods carry no more than {few.streams}:"
-            f" {format_number(other.median_bps / _GBIT, 3)} and"
-            f" {format_number(one.median_bps / _GBIT, 3)} Gbit/s;"
+            f" {format_number(with_many.median_bps / _GBIT, 3)} and"
+            f" {format_number(with_few.median_bps / _GBIT, 3)} Gbit/s;"
             " the cost is per packet, not per connection"
         )
         yield Finding(Verdict.PASS, text, code="streams-do-not-scale")
@@ -277,43 +306,43 @@ def _streams(legs: Sequence[Leg]) -> Iterator[Finding]:
 # Measurements
 
 
-def _figures(costs: Iterable[Cost]) -> Iterator[Figure]:
-    for cost in costs:
+def _collect_measurements(results: Iterable[VariantResult]) -> Iterator[Measurement]:
+    for result in results:
         for path in ("host", "pod"):
-            yield from _of_path(cost.leg, path)
-        if cost.share is not None:
-            yield _share_figure(cost.leg, cost.share)
+            yield from _measure_path(result.variant, path)
+        if result.share is not None:
+            yield _measure_pod_share(result.variant, result.share)
 
 
-def _of_path(leg: Leg, path: str) -> Iterator[Figure]:
-    wanted = sum(turn.path == path for turn in leg.turns)
-    found = leg.of(path)
-    if not wanted:
+def _measure_path(variant: NetworkVariant, path: str) -> Iterator[Measurement]:
+    planned = sum(network_step.path == path for network_step in variant.steps)
+    valid_steps = variant.get_valid_steps(path)
+    if not planned:
         return
     # For TCP the sender knows the segment size. For UDP the receiver counts the datagrams.
-    sides = {"received_bps": 0, "packets_per_s": int(leg.tcp)}
-    sides |= {"retransmits_count": 1} if leg.tcp else {"lost_ratio": 0}
+    sides = {"received_bps": 0, "packets_per_s": int(variant.tcp)}
+    sides |= {"retransmits_count": 1} if variant.tcp else {"lost_ratio": 0}
     for name, side in sides.items():
-        values = [v for turn in found if (v := turn.metric(side, name)) is not None]
-        who = "iperf3, receiver" if side == 0 else "iperf3, sender"
+        values = [v for network_step in valid_steps if (v := network_step.get_metric(side, name)) is not None]
+        side_source = "iperf3, receiver" if side == 0 else "iperf3, sender"
         value = median(values) if values else None
-        yield Figure(f"{path}_{leg.name}_{name}", value, who, len(values), wanted)
-    traffic = [end.traffic for end in leg.ends(path) if end.traffic is not None]
-    cores = [ratio for one in traffic for ratio in one.softirq_ratio.values()]
+        yield Measurement(f"{path}_{variant.name}_{name}", value, side_source, len(values), planned)
+    traffic = [end.traffic for end in variant.get_node_facts(path) if end.traffic is not None]
+    cores = [ratio for node_traffic in traffic for ratio in node_traffic.softirq_ratio.values()]
     if cores:
         source = "/proc/stat, the busiest core of both nodes"
-        yield Figure(f"{path}_{leg.name}_softirq_ratio", max(cores), source)
+        yield Measurement(f"{path}_{variant.name}_softirq_ratio", max(cores), source)
 
 
-def _share_figure(leg: Leg, share: Ratio) -> Figure:
+def _measure_pod_share(variant: NetworkVariant, share: Ratio) -> Measurement:
     """Include the interval only if there are enough pairs for 95 % confidence."""
-    sure = share.confidence >= CONFIDENCE
-    return Figure(
-        f"pod_of_host_{leg.name}_ratio",
+    has_interval = share.confidence >= CONFIDENCE
+    return Measurement(
+        f"pod_of_host_{variant.name}_ratio",
         share.ratio,
         "iperf3, pairs of turns",
         share.pairs,
-        len(leg.turns) // 2,
-        share.low if sure else None,
-        share.high if sure else None,
+        len(variant.steps) // 2,
+        share.low if has_interval else None,
+        share.high if has_interval else None,
     )

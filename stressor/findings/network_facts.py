@@ -3,40 +3,40 @@ from typing import Any
 
 from stressor import wire
 from stressor.core.evidence import StepEvidence
-from stressor.core.fabric import Machine
-from stressor.core.overlay import Device, End, Felix, Held, Traffic
+from stressor.core.fabric import MachineIdentity
+from stressor.core.overlay import FelixSettings, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
 
-TOPIC = "network"
+NETWORK_TOPIC = "network"
 
 
-def told(step: StepEvidence) -> Iterator[tuple[End, Machine]]:
+def read_node_facts(step: StepEvidence) -> Iterator[tuple[NodeNetwork, MachineIdentity]]:
     """Yield the facts of each node that answered, skipping malformed records."""
     for fact in step.facts:
-        nodes = fact.data.get("nodes") if fact.topic == TOPIC else None
+        nodes = fact.data.get("nodes") if fact.topic == NETWORK_TOPIC else None
         for node in nodes if isinstance(nodes, list) else ():
             try:
-                yield _end(node["end"]), wire.from_dict(Machine, node["machine"])
+                yield _parse_node_network(node["end"]), wire.from_dict(MachineIdentity, node["machine"])
             except (AttributeError, KeyError, TypeError, ValueError):
                 continue
 
 
-def _end(data: Mapping[str, Any]) -> End:
+def _parse_node_network(data: Mapping[str, Any]) -> NodeNetwork:
     traffic, felix = data["traffic"], data.get("felix")
-    return End(
+    return NodeNetwork(
         data["host"],
-        _device(data["underlay"]),
-        _device(data["overlay"]),
-        None if traffic is None else _traffic(traffic),
-        None if felix is None else wire.from_dict(Felix, felix),
+        _parse_device(data["underlay"]),
+        _parse_device(data["overlay"]),
+        None if traffic is None else _parse_traffic(traffic),
+        None if felix is None else wire.from_dict(FelixSettings, felix),
     )
 
 
-def _device(data: Mapping[str, Any] | None) -> Device | None:
-    return None if data is None else wire.from_dict(Device, data)
+def _parse_device(data: Mapping[str, Any] | None) -> NetworkDevice | None:
+    return None if data is None else wire.from_dict(NetworkDevice, data)
 
 
-def _traffic(data: Mapping[str, Any]) -> Traffic:
+def _parse_traffic(data: Mapping[str, Any]) -> NodeTraffic:
     """JSON keys are strings, but core ids are integers."""
     softirq = {int(core): ratio for core, ratio in data["softirq_ratio"].items()}
-    held = tuple(wire.from_dict(Held, item) for item in data["held"])
-    return Traffic(data["packets_per_s"], softirq, held)
+    qdiscs = tuple(wire.from_dict(QdiscStats, item) for item in data["held"])
+    return NodeTraffic(data["packets_per_s"], softirq, qdiscs)

@@ -1,12 +1,12 @@
 from dataclasses import dataclass
 
-from stressor.core.findings import Figure, Finding
+from stressor.core.findings import Finding, Measurement
 from stressor.formatting import format_duration, format_number
 from stressor.model import Verdict
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class NodeStepResult:
     """The evaluation of one step on one node. Among those with the same `label`, the scorecard shows the lowest
     `per_s`.
 
@@ -14,21 +14,21 @@ class Part:
     disk was the limit.
     """
 
-    what: str
+    label: str
     verdict: Verdict
     per_s: float
     measured: str
-    figures: tuple[Figure, ...]
+    measurements: tuple[Measurement, ...]
     findings: tuple[Finding, ...] = ()
-    why: str = ""
+    reason: str = ""
     pace_per_s: int | None = None
 
 
-def span(time_s: float) -> str:
+def format_latency(time_s: float) -> str:
     """Format a latency: `43 ms`, `1.26 s`."""
     return format_duration(time_s)
 
 
-def rate(per_s: float) -> str:
+def format_step_rate(per_s: float) -> str:
     """Format a rate to two significant digits: `23`, `1900`, `0.8`."""
     return format_number(per_s, 2) if per_s < 10 else f"{float(f'{per_s:.2g}'):.0f}"

@@ -23,7 +23,7 @@ from sqlalchemy import (
 )
 
 from stressor import wire
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import (
     NOT_MEASURED,
     Job,
@@ -290,8 +290,8 @@ def _phase(row: Row[tuple[object, ...]], figures: Sequence[PastFigure]) -> PastP
     return PastPhase(row.phase, row.kind, Verdict(row.verdict), row.measured, row._mapping["doubt"], tuple(figures))
 
 
-def _figure(row: Row[tuple[object, ...]]) -> Figure:
-    return Figure(row.name, row.value, row.source, row.n, row.expected, row.low, row.high)
+def _figure(row: Row[tuple[object, ...]]) -> Measurement:
+    return Measurement(row.name, row.value, row.source, row.n, row.expected, row.low, row.high)
 
 
 def _point(row: Row[tuple[object, ...]]) -> Point:

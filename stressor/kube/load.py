@@ -20,39 +20,39 @@ from stressor.kube.readyz import ApiServerCredentials, DeadlineSocket, connect_t
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
 
-WATCH_S = 1
+WATCH_TIMEOUT_S = 1
 """The shortest timeoutSeconds that a watch can request."""
-IDLE_S = 30.0
+MAX_IDLE_S = 30.0
 """Reconnect well before the API server's idle timeout of 90 s."""
-_PIECE_BYTES = 64 * 1024
+_CHUNK_BYTES = 64 * 1024
 
 
-class Reply(NamedTuple):
+class ApiReply(NamedTuple):
     """The HTTP status, and the seconds until the end of the response (for a watch, until its headers)."""
 
     status: int
     took_s: float
 
 
-def request_of(verb: ApiVerb, thing: Mapping[str, object]) -> KubeRequest:
+def build_request(verb: ApiVerb, resource: Mapping[str, object]) -> KubeRequest:
     """Build the request for `verb`. `resource` is created or deleted; its collection is listed or watched. Watches are
     served from the watch cache, as for informers."""
     match verb:
         case ApiVerb.LIST:
-            return KubeRequest("GET", get_collection_path(thing), {"limit": "500"})
+            return KubeRequest("GET", get_collection_path(resource), {"limit": "500"})
         case ApiVerb.WATCH:
-            asked = {"watch": "1", "resourceVersion": "0", "timeoutSeconds": str(WATCH_S)}
-            return KubeRequest("GET", get_collection_path(thing), asked)
+            query = {"watch": "1", "resourceVersion": "0", "timeoutSeconds": str(WATCH_TIMEOUT_S)}
+            return KubeRequest("GET", get_collection_path(resource), query)
         case ApiVerb.CREATE:
-            return KubeRequest("POST", get_collection_path(thing), {}, thing)
+            return KubeRequest("POST", get_collection_path(resource), {}, resource)
         case ApiVerb.DELETE:
-            return KubeRequest("DELETE", get_object_path(thing))
+            return KubeRequest("DELETE", get_object_path(resource))
         case _:
             assert_never(verb)
 
 
 @dataclass(slots=True)
-class Line:
+class HttpsApiConnection:
     """A connection to `url` (https://address:port), for one thread. `headers` authenticate the client if no certificate
     does."""
 
@@ -60,20 +60,20 @@ class Line:
     credentials: ApiServerCredentials
     headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
     _stream: ssl.SSLSocket | None = field(default=None, init=False)
-    _used_s: float = field(default=0.0, init=False)
-    _severed: bool = field(default=False, init=False)
+    _last_used_s: float = field(default=0.0, init=False)
+    _is_aborted: bool = field(default=False, init=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
-    def send(self, request: KubeRequest, deadline_s: float) -> Reply:
+    def send(self, request: KubeRequest, deadline_s: float) -> ApiReply:
         """Send once, and return any HTTP status. Raise KubeError if no complete response arrives within `deadline_s`,
         including the connect; the request may still have taken effect."""
         end_s = time.monotonic() + deadline_s
         try:
-            return self._send(request, end_s)
+            return self._send_and_read(request, end_s)
         except (OSError, ValueError, http.client.HTTPException) as error:
             self.close()
-            what = str(error) or type(error).__name__
-            raise KubeError(f"{request} at {self.url}: {what} ({deadline_s:g} s)") from error
+            detail = str(error) or type(error).__name__
+            raise KubeError(f"{request} at {self.url}: {detail} ({deadline_s:g} s)") from error
 
     def close(self) -> None:
         """Close the connection, if it is open."""
@@ -82,44 +82,44 @@ class Line:
             if stream is not None:
                 stream.close()
 
-    def sever(self) -> None:
+    def abort(self) -> None:
         """Cut the connection from any thread, and send nothing more. A pending `send` raises KubeError, and the server
         cancels its request."""
         # Hold the lock: the descriptor of a socket that was just closed may have been reused.
         with self._lock, contextlib.suppress(OSError):
-            self._severed = True
+            self._is_aborted = True
             if self._stream is not None:
                 # Bypass TLS, whose state belongs to the reading thread.
                 socket.socket.shutdown(self._stream, socket.SHUT_RDWR)
 
-    def _send(self, request: KubeRequest, end_s: float) -> Reply:
-        stream = self._opened(end_s)
-        began_s = time.monotonic()
-        response = self._ask(stream, request, end_s)
+    def _send_and_read(self, request: KubeRequest, end_s: float) -> ApiReply:
+        stream = self._ensure_connected(end_s)
+        started_s = time.monotonic()
+        response = self._write_request(stream, request, end_s)
         answered_s = time.monotonic()
-        while response.read(_PIECE_BYTES):
+        while response.read(_CHUNK_BYTES):
             pass
         if response.length:
             raise ValueError("the response was truncated")
         if response.will_close:
             self.close()
-        self._used_s = time.monotonic()
-        told_s = answered_s if "watch" in request.query else self._used_s
-        return Reply(response.status, told_s - began_s)
+        self._last_used_s = time.monotonic()
+        finished_s = answered_s if "watch" in request.query else self._last_used_s
+        return ApiReply(response.status, finished_s - started_s)
 
-    def _opened(self, end_s: float) -> ssl.SSLSocket:
-        if time.monotonic() - self._used_s > IDLE_S:
+    def _ensure_connected(self, end_s: float) -> ssl.SSLSocket:
+        if time.monotonic() - self._last_used_s > MAX_IDLE_S:
             self.close()
         if self._stream is None:
             url = urlsplit(self.url)
             if url.scheme != "https" or url.hostname is None:
                 raise ValueError("not an https:// address")
             self._stream = connect_tls(url.hostname, url.port or 443, self.credentials, end_s)
-        if self._severed:
+        if self._is_aborted:
             raise ValueError("the run was stopped")
         return self._stream
 
-    def _ask(self, stream: ssl.SSLSocket, request: KubeRequest, end_s: float) -> http.client.HTTPResponse:
+    def _write_request(self, stream: ssl.SSLSocket, request: KubeRequest, end_s: float) -> http.client.HTTPResponse:
         url = urlsplit(self.url)
         connection = http.client.HTTPConnection(url.hostname or "", url.port)
         connection.sock = DeadlineSocket(stream, end_s)

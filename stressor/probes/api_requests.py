@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor.core import histogram
-from stressor.core.api_answers import Latencies, Level, Served
+from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.core.histogram import Histogram
 from stressor.model import ApiVerb
 
@@ -29,88 +29,88 @@ _VERBS: Mapping[tuple[bytes, bytes], ApiVerb] = {
 }
 """By verb and scope. Watches are omitted, because the client chooses their duration."""
 
-Series = tuple[bytes, str]
+SeriesKey = tuple[bytes, str]
 """A metric's base name, and its verb or priority level."""
 
 
 @dataclass(frozen=True, slots=True)
-class ApiPage:
+class ApiMetricsScrape:
     """One scrape, reduced to what API load needs."""
 
-    latencies: Mapping[Series, Histogram]
+    latencies: Mapping[SeriesKey, Histogram]
     rejected: Mapping[str, int]
-    refused: int | None
+    throttled: int | None
     process_start_s: float | None
 
 
-def parse(lines: Iterable[bytes]) -> ApiPage | str:
+def parse_api_metrics(lines: Iterable[bytes]) -> ApiMetricsScrape | str:
     """Sum the metrics while streaming, or return an error message. One bad line invalidates the sums."""
-    tally = _Tally()
+    accumulator = _MetricsAccumulator()
     for line in lines:
         # Most lines are durations of other resources.
-        other = line.startswith(_DURATION) and b'resource="configmaps"' not in line
-        if line.startswith(_WANTED) and not other:
+        is_other_resource = line.startswith(_DURATION) and b'resource="configmaps"' not in line
+        if line.startswith(_WANTED) and not is_other_resource:
             try:
-                tally.add(line)
+                accumulator.add_line(line)
             except ValueError:
                 return f"not a metric: {line[:200].decode('utf-8', 'replace')}"
     try:
-        return tally.page()
+        return accumulator.build_scrape()
     except (OverflowError, ValueError):
         return "not a metric: a count is not a finite number"
 
 
-def difference(before: ApiPage | str, after: ApiPage | str) -> Served | str:
+def diff_api_metrics(before: ApiMetricsScrape | str, after: ApiMetricsScrape | str) -> ServedRequests | str:
     """Return the difference between two scrapes of one server, or an error message."""
-    for page in (before, after):
-        if isinstance(page, str):
-            return page
-    assert isinstance(before, ApiPage)
-    assert isinstance(after, ApiPage)
-    why = histogram.restarted(before.process_start_s, after.process_start_s, "the API server")
-    if why is not None:
-        return why
+    for scrape in (before, after):
+        if isinstance(scrape, str):
+            return scrape
+    assert isinstance(before, ApiMetricsScrape)
+    assert isinstance(after, ApiMetricsScrape)
+    error_message = histogram.restarted(before.process_start_s, after.process_start_s, "the API server")
+    if error_message is not None:
+        return error_message
     refused = None
-    if before.refused is not None and after.refused is not None:
-        refused = after.refused - before.refused
+    if before.throttled is not None and after.throttled is not None:
+        refused = after.throttled - before.throttled
     try:
-        found = {series: _latencies(before, after, series) for series in after.latencies}
+        by_series = {series: _diff_latencies(before, after, series) for series in after.latencies}
     except ValueError as error:
         return str(error)
-    verbs = {name: one for (metric, name), one in found.items() if one and metric == _DURATION}
-    return Served(verbs, refused, _levels(before, after, found))
+    verbs = {name: latencies for (metric, name), latencies in by_series.items() if latencies and metric == _DURATION}
+    return ServedRequests(verbs, refused, _diff_priority_levels(before, after, by_series))
 
 
-def passing(lines: Iterable[bytes], kept: list[bytes]) -> Iterator[bytes]:
+def tee_queue_lines(lines: Iterable[bytes], queue_lines: list[bytes]) -> Iterator[bytes]:
     """Pass all lines through to another reader, and append the queue length lines to `queue_lines`."""
     for line in lines:
         if line.startswith(_INQUEUE):
-            kept.append(line)
+            queue_lines.append(line)
         yield line
 
 
-def waiting(lines: Iterable[bytes]) -> Mapping[str, int]:
+def parse_queue_lengths(lines: Iterable[bytes]) -> Mapping[str, int]:
     """Return the queued requests by priority level. Empty means unknown."""
-    found: defaultdict[str, int] = defaultdict(int)
+    lengths: defaultdict[str, int] = defaultdict(int)
     for line in lines:
         labels, _, number = line.rpartition(b" ")
         try:
-            found[_level(dict(_LABEL.findall(labels)))] += int(float(number))
+            lengths[_get_priority_level(dict(_LABEL.findall(labels)))] += int(float(number))
         except (ValueError, OverflowError):
             return {}
-    return dict(found)
+    return dict(lengths)
 
 
 @dataclass(slots=True)
-class _Tally:
+class _MetricsAccumulator:
     """Sums by series, histogram suffix and bucket bound."""
 
-    sums: defaultdict[tuple[Series, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
+    sums: defaultdict[tuple[SeriesKey, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
     rejected: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
-    refused: int | None = None
+    throttled: int | None = None
     process_start_s: float | None = None
 
-    def add(self, line: bytes) -> None:
+    def add_line(self, line: bytes) -> None:
         """Add one line. Raise ValueError if it is malformed."""
         name, _, rest = line.partition(b"{")
         if not rest:
@@ -122,36 +122,36 @@ class _Tally:
         value, labels = float(number), dict(_LABEL.findall(text))
         if name == _TOTAL:
             # An eviction blocked by a PodDisruptionBudget also gets 429.
-            ours = labels.get(b"code") == b"429" and labels.get(b"subresource") != b"eviction"
-            self.refused = (self.refused or 0) + (int(value) if ours else 0)
+            is_throttled = labels.get(b"code") == b"429" and labels.get(b"subresource") != b"eviction"
+            self.throttled = (self.throttled or 0) + (int(value) if is_throttled else 0)
         elif name == _REJECTED:
-            self.rejected[_level(labels)] += int(value)
+            self.rejected[_get_priority_level(labels)] += int(value)
         else:
-            self._observe(name, labels, value)
+            self._add_histogram_sample(name, labels, value)
 
-    def _observe(self, name: bytes, labels: Mapping[bytes, bytes], value: float) -> None:
+    def _add_histogram_sample(self, name: bytes, labels: Mapping[bytes, bytes], value: float) -> None:
         metric, _, part = name.rpartition(b"_")
         series = None
         if metric == _WAIT:
-            series = _level(labels)
+            series = _get_priority_level(labels)
         elif metric == _DURATION and not (labels.get(b"subresource") or labels.get(b"dry_run")):
             series = _VERBS.get((labels.get(b"verb", b""), labels.get(b"scope", b"")))
         if series is not None:
             self.sums[(metric, series), part, labels.get(b"le", b"")] += value
 
-    def page(self) -> ApiPage | str:
+    def build_scrape(self) -> ApiMetricsScrape | str:
         try:
-            series = dict.fromkeys(one for one, _, _ in self.sums)
-            latencies = {one: self._histogram(one) for one in series}
+            series = dict.fromkeys(key for key, _, _ in self.sums)
+            latencies = {key: self._build_histogram(key) for key in series}
         except ValueError as error:
             return f"not a bucket: {error}"
-        return ApiPage(latencies, dict(self.rejected), self.refused, self.process_start_s)
+        return ApiMetricsScrape(latencies, dict(self.rejected), self.throttled, self.process_start_s)
 
-    def _histogram(self, series: Series) -> Histogram:
+    def _build_histogram(self, series: SeriesKey) -> Histogram:
         buckets = sorted(
             (float(edge), int(value))
-            for (of, part, edge), value in self.sums.items()
-            if of == series and part == b"bucket"
+            for (key, part, edge), value in self.sums.items()
+            if key == series and part == b"bucket"
         )
         count = self.sums.get((series, b"count", b""))
         return Histogram(
@@ -163,39 +163,41 @@ class _Tally:
         )
 
 
-def _level(labels: Mapping[bytes, bytes]) -> str:
+def _get_priority_level(labels: Mapping[bytes, bytes]) -> str:
     return labels.get(b"priority_level", b"?").decode("utf-8", "replace")
 
 
-def _latencies(before: ApiPage, after: ApiPage, series: Series) -> Latencies | None:
+def _diff_latencies(before: ApiMetricsScrape, after: ApiMetricsScrape, series: SeriesKey) -> RequestLatencies | None:
     """Return None if there were no such requests. Raise ValueError for inconsistent counters."""
-    now = after.latencies[series]
-    zero = Histogram(now.metric, tuple((edge, 0) for edge, _ in now.buckets), 0.0, 0, now.process_start_s)
-    then = before.latencies.get(series, zero)
-    if now.count is not None and now.count == then.count:
+    current = after.latencies[series]
+    zero = Histogram(current.metric, tuple((edge, 0) for edge, _ in current.buckets), 0.0, 0, current.process_start_s)
+    previous = before.latencies.get(series, zero)
+    if current.count is not None and current.count == previous.count:
         return None
-    found = histogram.window(then, now, process="the API server", event="request")
-    if isinstance(found, str):
-        raise ValueError(found)
-    return Latencies.of(found)
+    window = histogram.window(previous, current, process="the API server", event="request")
+    if isinstance(window, str):
+        raise ValueError(window)
+    return RequestLatencies.from_window(window)
 
 
-def _levels(before: ApiPage, after: ApiPage, found: Mapping[Series, Latencies | None]) -> tuple[Level, ...] | None:
+def _diff_priority_levels(
+    before: ApiMetricsScrape, after: ApiMetricsScrape, by_series: Mapping[SeriesKey, RequestLatencies | None]
+) -> tuple[PriorityLevelStats, ...] | None:
     """Return None if the server reports no flow control metrics."""
-    names = sorted(name for metric, name in found if metric == _WAIT)
+    names = sorted(name for metric, name in by_series if metric == _WAIT)
     if not names:
         return None
-    return tuple(_told(before, after, found, names))
+    return tuple(_iter_active_levels(before, after, by_series, names))
 
 
-def _told(
-    before: ApiPage,
-    after: ApiPage,
-    found: Mapping[Series, Latencies | None],
+def _iter_active_levels(
+    before: ApiMetricsScrape,
+    after: ApiMetricsScrape,
+    by_series: Mapping[SeriesKey, RequestLatencies | None],
     names: Iterable[str],
-) -> Iterator[Level]:
+) -> Iterator[PriorityLevelStats]:
     for name in names:
         rejected = after.rejected.get(name, 0) - before.rejected.get(name, 0)
-        waits = found[_WAIT, name]
+        waits = by_series[_WAIT, name]
         if waits is not None or rejected:
-            yield Level(name, waits, rejected)
+            yield PriorityLevelStats(name, waits, rejected)

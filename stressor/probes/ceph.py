@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from stressor.core.osds import Node, Osd, Placed, Pool, Take
+from stressor.core.osds import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
 
 NO_OSD = 2147483647
 """Marks a missing OSD in a set (CRUSH_ITEM_NONE)."""
@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Image:
+class RbdImage:
     """An RBD image. `data_pool` takes its writes. Blocks that were never written are read from
     `parent`, a pool and an image name. `limitation` says why it may use other pools, too."""
 
@@ -44,7 +44,7 @@ class ImageDefaults:
     enforced: bool = False
 
 
-def read(text: str, parse: Callable[[Any], T]) -> T | None:
+def parse_json(text: str, parse: Callable[[Any], T]) -> T | None:
     """Apply `parse` to a JSON document. Return None if it is invalid or has another shape."""
     try:
         return parse(_load_json(text))
@@ -52,39 +52,43 @@ def read(text: str, parse: Callable[[Any], T]) -> T | None:
         return None
 
 
-def fsid(text: str) -> str | None:
+def parse_fsid(text: str) -> str | None:
     """Parse `ceph fsid`."""
-    return read(text, lambda found: str(found["fsid"]))
+    return parse_json(text, lambda document: str(document["fsid"]))
 
 
-def pools(text: str) -> Mapping[str, Pool] | None:
+def parse_pools(text: str) -> Mapping[str, CephPool] | None:
     """Parse `ceph osd pool ls detail`, by pool name."""
-    return read(text, lambda found: {str(one["pool_name"]): _pool(one) for one in found})
+    return parse_json(text, lambda document: {str(entry["pool_name"]): _parse_pool(entry) for entry in document})
 
 
-def rules(text: str) -> Mapping[int, tuple[Take, ...]] | None:
+def parse_crush_rules(text: str) -> Mapping[int, tuple[CrushTake, ...]] | None:
     """Parse `ceph osd crush rule dump` for the `take` steps of each rule."""
-    return read(text, lambda found: {int(one["rule_id"]): _takes(one["steps"]) for one in found})
+    return parse_json(
+        text, lambda document: {int(entry["rule_id"]): _parse_take_steps(entry["steps"]) for entry in document}
+    )
 
 
-def tree(text: str) -> Mapping[int, Node] | None:
+def parse_osd_tree(text: str) -> Mapping[int, CrushNode] | None:
     """Parse `ceph osd tree`, including stray OSDs."""
 
-    def parse(found: Any) -> Mapping[int, Node]:
-        return {int(one["id"]): _node(one) for one in (*found["nodes"], *found.get("stray", ()))}
+    def parse(document: Any) -> Mapping[int, CrushNode]:
+        return {
+            int(entry["id"]): _parse_crush_node(entry) for entry in (*document["nodes"], *document.get("stray", ()))
+        }
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
-def placed(text: str) -> Mapping[int, Placed] | None:
+def parse_placements(text: str) -> Mapping[int, PoolPlacement] | None:
     """Parse `ceph pg dump pgs_brief` or `ceph pg ls-by-pool POOL`, by pool id. No pool is complete until every OSD has
     reported to the manager."""
-    return read(text, lambda dump: _group_by_pool(dump["pg_stats"], ready=bool(dump["pg_ready"])))
+    return parse_json(text, lambda dump: _group_by_pool(dump["pg_stats"], ready=bool(dump["pg_ready"])))
 
 
-def osds(text: str) -> Mapping[int, Osd] | None:
+def parse_osd_metadata(text: str) -> Mapping[int, Osd] | None:
     """Parse `ceph osd metadata`."""
-    return read(text, lambda found: {int(one["id"]): _osd(one) for one in found})
+    return parse_json(text, lambda document: {int(entry["id"]): _parse_osd(entry) for entry in document})
 
 
 def parse_cluster_defaults(text: str) -> ImageDefaults | None:
@@ -99,7 +103,7 @@ def parse_cluster_defaults(text: str) -> ImageDefaults | None:
             return None
         return ImageDefaults(collect(_DATA_POOL), collect(_JOURNAL_POOL))
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
 def parse_pool_defaults(text: str) -> ImageDefaults | None:
@@ -110,18 +114,18 @@ def parse_pool_defaults(text: str) -> ImageDefaults | None:
         data, journal = (frozenset({str(rows[name]["value"])}) - {""} for name in (_DATA_POOL, _JOURNAL_POOL))
         return ImageDefaults(data, journal, enforced=rows[_DATA_POOL]["source"] == "pool")
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
-def image(text: str, pool: str) -> Image | None:
+def parse_image_info(text: str, pool: str) -> RbdImage | None:
     """Parse `rbd info` for an image in `pool`."""
 
-    def parse(info: Any) -> Image:
+    def parse(info: Any) -> RbdImage:
         parent = info.get("parent")
         source = (str(parent["pool"]), str(parent["image"])) if parent else None
-        return Image(str(info.get("data_pool") or pool), source, _find_limitation(info))
+        return RbdImage(str(info.get("data_pool") or pool), source, _find_limitation(info))
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
 def _load_json(text: str) -> Any:
@@ -143,43 +147,43 @@ def _find_limitation(info: Mapping[str, Any]) -> str:
     return ""
 
 
-def _pool(found: Mapping[str, Any]) -> Pool:
-    tiered = bool(found["tiers"]) or any(found[tier] >= 0 for tier in _TIERS)
-    number = found["pool_id"] if "pool_id" in found else found["pool"]
-    return Pool(int(number), int(found["crush_rule"]), int(found["pg_num"]), tiered)
+def _parse_pool(document: Mapping[str, Any]) -> CephPool:
+    tiered = bool(document["tiers"]) or any(document[tier] >= 0 for tier in _TIERS)
+    pool_id = document["pool_id"] if "pool_id" in document else document["pool"]
+    return CephPool(int(pool_id), int(document["crush_rule"]), int(document["pg_num"]), tiered)
 
 
-def _takes(steps: Iterable[Mapping[str, Any]]) -> tuple[Take, ...]:
+def _parse_take_steps(steps: Iterable[Mapping[str, Any]]) -> tuple[CrushTake, ...]:
     """A device class has a shadow tree, named like `default~ssd`."""
     names = (str(step["item_name"]).partition("~") for step in steps if step["op"] == "take")
-    return tuple(Take(bucket, device_class or None) for bucket, _, device_class in names)
+    return tuple(CrushTake(bucket, device_class or None) for bucket, _, device_class in names)
 
 
-def _node(found: Mapping[str, Any]) -> Node:
-    children = tuple(int(child) for child in found.get("children", ()))
-    return Node(str(found["name"]), children, found.get("device_class"))
+def _parse_crush_node(document: Mapping[str, Any]) -> CrushNode:
+    children = tuple(int(child) for child in document.get("children", ()))
+    return CrushNode(str(document["name"]), children, document.get("device_class"))
 
 
-def _group_by_pool(groups: Iterable[Mapping[str, Any]], *, ready: bool) -> Mapping[int, Placed]:
+def _group_by_pool(groups: Iterable[Mapping[str, Any]], *, ready: bool) -> Mapping[int, PoolPlacement]:
     osd_sets = defaultdict[int, list[frozenset[int]]](list)
     for group in groups:
         pool_id = int(str(group["pgid"]).partition(".")[0])
         osd_sets[pool_id].append(frozenset(map(int, (*group["acting"], *group["up"]))) - {NO_OSD})
     return {
-        pool_id: Placed(len(sets), frozenset().union(*sets), complete=ready and all(sets))
+        pool_id: PoolPlacement(len(sets), frozenset().union(*sets), complete=ready and all(sets))
         for pool_id, sets in osd_sets.items()
     }
 
 
-def _osd(found: Mapping[str, Any]) -> Osd:
+def _parse_osd(document: Mapping[str, Any]) -> Osd:
     """The disks are known only if every device has an id: `sda=MODEL_SERIAL,nvme0n1=…`."""
-    devices = [one for one in str(found.get("devices", "")).split(",") if one]
-    ids = [_disk(one) for one in str(found.get("device_ids", "")).split(",") if one]
-    whole = len(ids) == len(devices) and all(ids)
-    return Osd(str(found.get("hostname", "")), frozenset(ids if whole else ()))
+    devices = [entry for entry in str(document.get("devices", "")).split(",") if entry]
+    ids = [_parse_disk_id(entry) for entry in str(document.get("device_ids", "")).split(",") if entry]
+    is_complete = len(ids) == len(devices) and all(ids)
+    return Osd(str(document.get("hostname", "")), frozenset(ids if is_complete else ()))
 
 
-def _disk(found: str) -> str:
+def _parse_disk_id(entry: str) -> str:
     """Return the id in DEVICE=ID."""
-    device, _, number = found.partition("=")
-    return f"virtio-{number}" if number and device.startswith(_VIRTIO) else number
+    device, _, disk_id = entry.partition("=")
+    return f"virtio-{disk_id}" if disk_id and device.startswith(_VIRTIO) else disk_id

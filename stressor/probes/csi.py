@@ -28,10 +28,10 @@ class CsiVolume:
     namespace: str = ""
 
 
-def made_volume(driver: str, attributes: Mapping[str, str], handle: str) -> CsiVolume | None:
+def parse_persistent_volume(driver: str, attributes: Mapping[str, str], handle: str) -> CsiVolume | None:
     """Parse a PersistentVolume. None if its pool or image is not named. The image of a static
     volume is its `handle`."""
-    volume = rbd_volume(driver, attributes)
+    volume = parse_storage_class(driver, attributes)
     static = attributes.get("staticVolume", "").lower() == "true"
     image = attributes.get("imageName") or (handle if static else "")
     if volume is None or not image or not attributes.get("pool"):
@@ -41,7 +41,7 @@ def made_volume(driver: str, attributes: Mapping[str, str], handle: str) -> CsiV
     return replace(volume, choices=volume.choices[:1], image=image, namespace=namespace)
 
 
-def rbd_volume(driver: str, attributes: Mapping[str, str]) -> CsiVolume | None:
+def parse_storage_class(driver: str, attributes: Mapping[str, str]) -> CsiVolume | None:
     """Parse the parameters of a StorageClass. None if it is not RBD, or names no pool."""
     if driver != RBD_DRIVER and not driver.endswith(f".{RBD_DRIVER}"):
         return None

@@ -14,7 +14,7 @@ HOST_ROOT = ""
 """The prefix of /proc, /etc and /var on the host."""
 
 
-def build_command(kind: Literal["load", "etcd"], path: str | None) -> tuple[str, ...]:
+def build_mounts_command(kind: Literal["load", "etcd"], path: str | None) -> tuple[str, ...]:
     """Return the argv that reports `path` and, for `etcd`, wherever an etcd on the host writes."""
     return ("sh", "-c", shipped("mounts"), "stressor-mounts", kind, path or "", HOST_ROOT)
 
@@ -31,8 +31,8 @@ def parse_mounts(text: str) -> list[tuple[str, Mount | None]] | None:
             records.append((value, None))
         elif records:
             path, mount = records[-1]
-            if key == "mount" and len(words := value.split()) >= 2:
-                records[-1] = (path, Mount(words[0], words[1]))
+            if key == "mount" and len(fields := value.split()) >= 2:
+                records[-1] = (path, Mount(fields[0], fields[1]))
             elif key == "below" and mount is not None:
                 records[-1] = (path, replace(mount, below=(*mount.below, value)))
     return records

@@ -5,77 +5,77 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from stressor.core.fabric import Machine
-from stressor.core.overlay import TUNNELS, Device, End, Held, Traffic
+from stressor.core.fabric import MachineIdentity
+from stressor.core.overlay import TUNNELS, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
 from stressor.framing import Facts, parse_facts, script_argv
 from stressor.probes.host_scripts import shipped
 
-NAME = "network"
+SCRIPT_NAME = "network"
 HOST_ID_LABEL = "topology.openstack.org/host-id"
 """Set by the cloud provider at node creation, and not updated on migration. Comparable only within one project."""
-_SOFTIRQ, _GUEST = 6, 8
+_SOFTIRQ_COLUMN, _GUEST_COLUMN = 6, 8
 """Columns of /proc/stat after the core's name. Guest time is already included in user time (proc(5))."""
 
-Rows = Sequence[Mapping[str, Any]]
+JsonRows = Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class NetworkSnapshot:
     """A node's network state at uptime `boot_s`. Counters are since boot: packets per device in both directions, and
     (softirq, total) ticks per core."""
 
     host: str
     boot_s: float
-    machine: Machine
-    underlay: Device | None
-    overlay: Device | None
+    machine: MachineIdentity
+    underlay: NetworkDevice | None
+    overlay: NetworkDevice | None
     packets: Mapping[str, int]
     cores: Mapping[int, tuple[int, int]]
-    queueing: Mapping[str, Held]
+    qdiscs: Mapping[str, QdiscStats]
 
 
-def argv(node: str, pod: str = "") -> tuple[str, ...]:
+def build_network_command(node: str, pod: str = "") -> tuple[str, ...]:
     """Return the command to run on a node. `node` and `pod` are the addresses of the other node and a pod on it."""
-    return script_argv(NAME, shipped("network"), node, pod)
+    return script_argv(SCRIPT_NAME, shipped("network"), node, pod)
 
 
-def parse(
+def parse_network_snapshot(
     host: str, text: str, *, hypervisor: str | None = None, labels: Mapping[str, str] | None = None
-) -> Look | None:
+) -> NetworkSnapshot | None:
     """Return None for truncated or invalid output. `hypervisor` is from the inventory, and `labels` are the node's."""
-    facts = parse_facts(NAME, text)
+    facts = parse_facts(SCRIPT_NAME, text)
     if facts is None or facts.one("asked") is None:
         return None
     try:
-        return _look(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
+        return _build_snapshot(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
     except (AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError):
         return None
 
 
-def _look(host: str, facts: Facts, hypervisor: str | None, host_id: str | None) -> Look:
+def _build_snapshot(host: str, facts: Facts, hypervisor: str | None, host_id: str | None) -> NetworkSnapshot:
     virtual = {"yes": True, "no": False}.get(facts.one("virtual") or "")
     maker = " ".join(filter(None, (facts.one("sys_vendor"), facts.one("product_name"))))
-    links = {str(one.get("ifname")): one for one in _rows(facts.one("links"))}
-    devices = {name: _device(name, link, facts, virtual) for name, link in links.items()}
-    return Look(
+    links = {str(row.get("ifname")): row for row in _parse_json_rows(facts.one("links"))}
+    devices = {name: _parse_device(name, link, facts, virtual) for name, link in links.items()}
+    return NetworkSnapshot(
         host,
         float(facts.one("uptime") or ""),
-        Machine(host, facts.one("boot"), virtual, hypervisor, host_id, maker),
+        MachineIdentity(host, facts.one("boot"), virtual, hypervisor, host_id, maker),
         devices.get(facts.one("underlay") or ""),
-        _overlay(devices, facts.one("overlay")),
-        {name: _packets(link) for name, link in links.items() if "stats64" in link},
-        dict(_cores(facts.all("core"))),
-        dict(_held(_rows(facts.one("qdiscs")))),
+        _find_overlay_device(devices, facts.one("overlay")),
+        {name: _count_packets(link) for name, link in links.items() if "stats64" in link},
+        dict(_parse_core_ticks(facts.all("core"))),
+        dict(_parse_qdiscs(_parse_json_rows(facts.one("qdiscs")))),
     )
 
 
-def end_of(look: Look, before: Look | None = None) -> End:
+def build_node_network(snapshot: NetworkSnapshot, before: NetworkSnapshot | None = None) -> NodeNetwork:
     """Return a node's devices, with its traffic if there is an earlier snapshot."""
-    traffic = None if before is None else difference(before, look)
-    return End(look.host, look.underlay, look.overlay, traffic)
+    traffic = None if before is None else diff_network_snapshots(before, snapshot)
+    return NodeNetwork(snapshot.host, snapshot.underlay, snapshot.overlay, traffic)
 
 
-def difference(before: Look, after: Look) -> Traffic | None:
+def diff_network_snapshots(before: NetworkSnapshot, after: NetworkSnapshot) -> NodeTraffic | None:
     """Return the traffic between two snapshots, or None if the host rebooted or no time passed."""
     window_s = after.boot_s - before.boot_s
     if window_s <= 0.0 or before.machine.boot_id != after.machine.boot_id:
@@ -85,89 +85,89 @@ def difference(before: Look, after: Look) -> Traffic | None:
         for name, count in after.packets.items()
         if count >= before.packets.get(name, count + 1)
     }
-    return Traffic(packets, dict(_shares(before, after)), tuple(_grown(before, after)))
+    return NodeTraffic(packets, dict(_compute_softirq_ratios(before, after)), tuple(_diff_qdiscs(before, after)))
 
 
-def _shares(before: Look, after: Look) -> Iterator[tuple[int, float]]:
+def _compute_softirq_ratios(before: NetworkSnapshot, after: NetworkSnapshot) -> Iterator[tuple[int, float]]:
     for core, (soft, total) in after.cores.items():
         old_soft, old_total = before.cores.get(core, (soft, total))
         if total > old_total and soft >= old_soft:
             yield core, (soft - old_soft) / (total - old_total)
 
 
-def _grown(before: Look, after: Look) -> Iterator[Held]:
+def _diff_qdiscs(before: NetworkSnapshot, after: NetworkSnapshot) -> Iterator[QdiscStats]:
     """A qdisc that was added or recreated in between counts from zero."""
-    for key, now in after.queueing.items():
-        old = before.queueing.get(key)
-        base = (0, 0) if old is None or old.overlimits > now.overlimits else _counts(old)
-        overlimits, drops = now.overlimits - base[0], max(0, now.drops - base[1])
-        yield Held(now.device, now.kind, overlimits, drops, now.rate_bps)
+    for key, current in after.qdiscs.items():
+        old = before.qdiscs.get(key)
+        base = (0, 0) if old is None or old.overlimits > current.overlimits else _get_counters(old)
+        overlimits, drops = current.overlimits - base[0], max(0, current.drops - base[1])
+        yield QdiscStats(current.device, current.kind, overlimits, drops, current.rate_bps)
 
 
-def _counts(one: Held) -> tuple[int, int]:
-    return one.overlimits, one.drops
+def _get_counters(qdisc: QdiscStats) -> tuple[int, int]:
+    return qdisc.overlimits, qdisc.drops
 
 
-def _rows(text: str | None) -> Rows:
+def _parse_json_rows(text: str | None) -> JsonRows:
     """Return the objects in a JSON list, or none if it is not JSON, as with an old `ip`."""
     try:
-        found = json.loads(text or "")
+        document = json.loads(text or "")
     except ValueError:
         return ()
-    return [one for one in found if isinstance(one, dict)] if isinstance(found, list) else ()
+    return [row for row in document if isinstance(row, dict)] if isinstance(document, list) else ()
 
 
-def _device(name: str, link: Mapping[str, Any], facts: Facts, virtual: bool | None) -> Device:
+def _parse_device(name: str, link: Mapping[str, Any], facts: Facts, virtual: bool | None) -> NetworkDevice:
     kind = str((link.get("linkinfo") or {}).get("info_kind", ""))
-    queues = [one for one in facts.all(f"queue:{name}") if one.startswith("tx-")]
+    queues = [queue for queue in facts.all(f"queue:{name}") if queue.startswith("tx-")]
     speed = facts.one(f"speed:{name}") or ""
     # Virtual and emulated devices report a fictitious speed (veth: 10 Gbit/s).
-    real = kind == "" and virtual is False and speed.isdigit()
-    return Device(
+    is_physical = kind == "" and virtual is False and speed.isdigit()
+    return NetworkDevice(
         name,
         kind,
         link.get("mtu"),
         len(queues) or None,
-        dict(_features(_rows(facts.one(f"features:{name}")))),
-        float(speed) * 1e6 if real else None,
+        dict(_parse_features(_parse_json_rows(facts.one(f"features:{name}")))),
+        float(speed) * 1e6 if is_physical else None,
     )
 
 
-def _features(rows: Rows) -> Iterator[tuple[str, bool]]:
+def _parse_features(rows: JsonRows) -> Iterator[tuple[str, bool]]:
     for row in rows:
         for name, state in row.items():
             if isinstance(state, dict) and isinstance(state.get("active"), bool):
                 yield name, state["active"]
 
 
-def _overlay(devices: Mapping[str, Device], routed: str | None) -> Device | None:
+def _find_overlay_device(devices: Mapping[str, NetworkDevice], routed: str | None) -> NetworkDevice | None:
     """Return the device that pod traffic is routed to. If that is not a tunnel (Cilium redirects with eBPF), return the
     host's tunnel if it has exactly one."""
-    found = devices.get(routed or "")
-    tunnels = [one for one in devices.values() if one.kind in TUNNELS]
-    if found is None or found.kind in TUNNELS or len(tunnels) != 1:
-        return found
+    routed_device = devices.get(routed or "")
+    tunnels = [device for device in devices.values() if device.kind in TUNNELS]
+    if routed_device is None or routed_device.kind in TUNNELS or len(tunnels) != 1:
+        return routed_device
     return tunnels[0]
 
 
-def _packets(link: Mapping[str, Any]) -> int:
-    return sum(int(link["stats64"].get(way, {}).get("packets", 0)) for way in ("rx", "tx"))
+def _count_packets(link: Mapping[str, Any]) -> int:
+    return sum(int(link["stats64"].get(direction, {}).get("packets", 0)) for direction in ("rx", "tx"))
 
 
-def _cores(lines: Iterable[str]) -> Iterator[tuple[int, tuple[int, int]]]:
+def _parse_core_ticks(lines: Iterable[str]) -> Iterator[tuple[int, tuple[int, int]]]:
     for line in lines:
         name, *ticks = line.split()
-        if len(ticks) > _SOFTIRQ and all(one.isdigit() for one in (name[3:], *ticks)):
-            counts = [int(one) for one in ticks[:_GUEST]]
-            yield int(name[3:]), (counts[_SOFTIRQ], sum(counts))
+        if len(ticks) > _SOFTIRQ_COLUMN and all(value.isdigit() for value in (name[3:], *ticks)):
+            counts = [int(value) for value in ticks[:_GUEST_COLUMN]]
+            yield int(name[3:]), (counts[_SOFTIRQ_COLUMN], sum(counts))
 
 
-def _held(rows: Rows) -> Iterator[tuple[str, Held]]:
+def _parse_qdiscs(rows: JsonRows) -> Iterator[tuple[str, QdiscStats]]:
     """Key by device, parent and kind, because a device may have one qdisc per queue."""
     for row in rows:
         rate = (row.get("options") or {}).get("rate")
         name, kind = str(row["dev"]), str(row["kind"])
         # tc counts bytes.
         rate_bps = rate * 8.0 if isinstance(rate, int) else None
-        place = f"{name} {row.get('parent', 'root')} {kind}"
-        yield place, Held(name, kind, int(row["overlimits"]), int(row["drops"]), rate_bps)
+        key = f"{name} {row.get('parent', 'root')} {kind}"
+        yield key, QdiscStats(name, kind, int(row["overlimits"]), int(row["drops"]), rate_bps)

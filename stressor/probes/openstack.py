@@ -5,28 +5,28 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from stressor.probes.ceph import read
+from stressor.probes.ceph import parse_json
 
-FROM_VOLUME = "N/A (booted from volume)"
+BOOTED_FROM_VOLUME = "N/A (booted from volume)"
 """What the client prints as the image of such a server."""
-API = "2.47"
+NOVA_API_VERSION = "2.47"
 """The first Nova API version that includes the flavor's disks with the server."""
 MIN_CLIENT_VERSION = "6.6"
 """Of python-openstackclient. Up to 6.3 its list of backend pools has no `Capabilities` column."""
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class NovaServer:
     """A Nova server. `hypervisors` has its hypervisor's name in each scope where names are comparable. `volumes` are
     Cinder ids. `has_local_disks`: Nova also provides disks; None if unknown."""
 
-    seats: Mapping[str, str] = field(default_factory=dict)
+    hypervisors: Mapping[str, str] = field(default_factory=dict)
     volumes: tuple[str, ...] = ()
-    own_disks: bool | None = None
+    has_local_disks: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Volume:
+class CinderVolume:
     """A Cinder volume. `backend` is HOST@BACKEND#POOL, visible only to administrators. `image` is its RBD name."""
 
     backend: str
@@ -41,27 +41,27 @@ class RbdPool:
     pool: str
 
 
-def server(text: str, cloud: str) -> Server | None:
+def parse_server(text: str, cloud: str) -> NovaServer | None:
     """Parse `openstack server show ID` from `cloud`."""
 
-    def parse(found: Any) -> Server:
-        volumes = tuple(str(one["id"]) for one in found["volumes_attached"])
-        return Server(dict(_seats(found, cloud)), volumes, _own_disks(found))
+    def parse(document: Any) -> NovaServer:
+        volumes = tuple(str(attachment["id"]) for attachment in document["volumes_attached"])
+        return NovaServer(dict(_parse_hypervisors(document, cloud)), volumes, _has_local_disks(document))
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
-def volume(text: str) -> Volume | None:
+def parse_volume(text: str) -> CinderVolume | None:
     """Parse `openstack volume show ID`. A migrated volume keeps the name of its copy."""
 
-    def parse(found: Any) -> Volume:
-        number = found.get("os-vol-mig-status-attr:name_id") or found["id"]
-        return Volume(str(found.get("os-vol-host-attr:host") or ""), f"volume-{number}")
+    def parse(document: Any) -> CinderVolume:
+        volume_id = document.get("os-vol-mig-status-attr:name_id") or document["id"]
+        return CinderVolume(str(document.get("os-vol-host-attr:host") or ""), f"volume-{volume_id}")
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
-def rbd_pools(text: str) -> Mapping[str, RbdPool | None] | None:
+def parse_rbd_backends(text: str) -> Mapping[str, RbdPool | None] | None:
     """Parse `openstack volume backend pool list --long`, by the name that volumes refer to. A
     backend that is not Ceph maps to None. One that does not report where it is is left out."""
 
@@ -76,26 +76,26 @@ def rbd_pools(text: str) -> Mapping[str, RbdPool | None] | None:
                 backends[name] = pool
         return backends
 
-    return read(text, parse)
+    return parse_json(text, parse)
 
 
 def is_from_old_client(text: str) -> bool:
     """Whether a list of backend pools lacks the `Capabilities` column."""
-    return bool(read(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows)))
+    return bool(parse_json(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows)))
 
 
-def _seats(found: Mapping[str, Any], cloud: str) -> Mapping[str, str]:
-    project = found.get("project_id") or found.get("tenant_id")
-    named = {
-        f"project {project}": found["hostId"] if project else None,
-        f"cloud {cloud}": found.get("OS-EXT-SRV-ATTR:hypervisor_hostname"),
+def _parse_hypervisors(document: Mapping[str, Any], cloud: str) -> Mapping[str, str]:
+    project = document.get("project_id") or document.get("tenant_id")
+    by_scope = {
+        f"project {project}": document["hostId"] if project else None,
+        f"cloud {cloud}": document.get("OS-EXT-SRV-ATTR:hypervisor_hostname"),
     }
-    return {where: str(name) for where, name in named.items() if name}
+    return {scope: str(name) for scope, name in by_scope.items() if name}
 
 
-def _own_disks(found: Mapping[str, Any]) -> bool | None:
-    flavor = found["flavor"]
-    if found["image"] != FROM_VOLUME:
+def _has_local_disks(document: Mapping[str, Any]) -> bool | None:
+    flavor = document["flavor"]
+    if document["image"] != BOOTED_FROM_VOLUME:
         return True
     if not isinstance(flavor, Mapping) or not {"ephemeral", "swap"} <= flavor.keys():
         return None

@@ -26,7 +26,7 @@ def borne(report: RunReport) -> tuple[Borne, ...]:
 def _own(report: RunReport) -> Iterator[Borne]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
-        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.judged_as_ramp(phase))):
+        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.is_ramp_result(phase))):
             of = (report.run, phase.phase, phase.kind, steps[0].nodes)
             yield from (Borne(*of, *told) for told in _told(phase, steps))
 
@@ -36,14 +36,14 @@ def _told(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_Told]:
         yield _cores(phase) if phase.kind == CPU else _held(steps)
         return
     yield None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
-    if any(one.name == cpu.KNEE and one.value for one in phase.figures):
+    if any(one.name == cpu.KNEE_CORES and one.value for one in phase.measurements):
         yield _cores(phase)
 
 
 def _cores(phase: PhaseResult) -> _Told:
-    knee = next((one for one in phase.figures if one.name == cpu.KNEE), None)
+    knee = next((one for one in phase.measurements if one.name == cpu.KNEE_CORES), None)
     if knee is None or knee.value is None:
-        top = cpu.no_knee_up_to(phase)
+        top = cpu.get_load_without_knee(phase)
         if top is None:
             return None, "its highest load is unknown"
         return (

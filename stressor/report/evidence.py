@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from stressor.core.evidence import Fact, PhaseEvidence, Series, StepEvidence, Window
+from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.journal import Journal, Record
 from stressor.model import LoadResult
 from stressor.report import read
@@ -57,7 +57,7 @@ class _Fold:
     steps: dict[int, StepEvidence] = field(default_factory=dict)
     about: dict[int, tuple[str, str, float, float]] = field(default_factory=dict)
     until_s: dict[int, float] = field(default_factory=dict)
-    quiet: dict[int, Window] = field(default_factory=dict)
+    quiet: dict[int, TimeWindow] = field(default_factory=dict)
     on: int | None = None
     clean_s: float | None = None
     stopped_s: float | None = None
@@ -82,15 +82,15 @@ class _Fold:
         if index is None:
             return
         if self.clean_s is not None:
-            self.quiet[index] = Window(self.clean_s, record.t)
+            self.quiet[index] = TimeWindow(self.clean_s, record.t)
         self.on, self.clean_s = index, None
         warm_up_s, hold_s = read.number(step, "warm_up_s"), read.number(step, "hold_s")
         spans_s = (warm_up_s or 0.0, math.inf if hold_s is None else hold_s)
         self.about[index] = (read.text(step, "phase"), read.text(step, "kind"), *spans_s)
         nodes, params = read.texts(step, "nodes"), read.part(step, "params")
         leader = read.text(step, "leader")
-        calm = Window(self.led_s, record.t) if leader and self.led_s is not None else None
-        self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, calm=calm)
+        calm = TimeWindow(self.led_s, record.t) if leader and self.led_s is not None else None
+        self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, idle=calm)
 
     def on_led(self, record: Record) -> None:
         self.led_s = None if read.text(record.data, "problem") else record.t
@@ -106,7 +106,7 @@ class _Fold:
         self.until_s.setdefault(self.on, record.t + warm_up_s + hold_s)
         if held is None and not set(step.nodes) - set(seen):
             from_s = record.t + warm_up_s
-            held = Window(from_s, from_s)
+            held = TimeWindow(from_s, from_s)
             if self.about[self.on][1] == network.KIND:
                 # The server starts first, waits for its client and ends with it.
                 self.until_s[self.on] = from_s + hold_s
@@ -119,7 +119,7 @@ class _Fold:
         if index is None or step is None or step.held is not None:
             return
         self.until_s[index] = record.t + self.about[index][3]
-        self.steps[index] = replace(step, held=Window(record.t, record.t))
+        self.steps[index] = replace(step, held=TimeWindow(record.t, record.t))
 
     def on_finished(self, record: Record) -> None:
         index = read.whole(record.data, "step")
@@ -140,7 +140,7 @@ class _Fold:
         if step.held is not None and not step.results and not step.stopped:
             from_s = step.held.from_s
             to_s = min(at_s, self.until_s[index])
-            held = Window(from_s, to_s) if to_s > from_s else None
+            held = TimeWindow(from_s, to_s) if to_s > from_s else None
             self.steps[index] = replace(step, held=held)
 
     def on_stop(self, record: Record) -> None:
@@ -163,7 +163,7 @@ class _Fold:
         if index in self.steps:
             topic, data = read.text(record.data, "topic"), read.part(record.data, "data")
             step = self.steps[index]
-            self.steps[index] = replace(step, facts=(*step.facts, Fact(record.t, topic, data)))
+            self.steps[index] = replace(step, facts=(*step.facts, StepFact(record.t, topic, data)))
 
     def on_sample(self, record: Record) -> None:
         sample = read.part(record.data, "sample")
@@ -193,12 +193,14 @@ def _phases(state: _Fold, end_s: float) -> tuple[PhaseEvidence, ...]:
     return tuple(_phase(state, name, kind, series, end_s) for name, kind in names)
 
 
-def _phase(state: _Fold, name: str, kind: str, series: Mapping[tuple[str, str], Series], end_s: float) -> PhaseEvidence:
+def _phase(
+    state: _Fold, name: str, kind: str, series: Mapping[tuple[str, str], SignalSeries], end_s: float
+) -> PhaseEvidence:
     steps = tuple(_ended(step) for index, step in state.steps.items() if state.about[index][:2] == (name, kind))
     first, last = steps[0].index, steps[-1].index
     after = state.quiet.get(last + 1)
     if last == max(state.steps) and state.clean_s is not None:
-        after = Window(state.clean_s, min(end_s, state.cleaning_s))
+        after = TimeWindow(state.clean_s, min(end_s, state.cleaning_s))
     return PhaseEvidence(name, kind, steps, series, state.quiet.get(first), after, state.apart)
 
 
@@ -207,6 +209,6 @@ def _ended(step: StepEvidence) -> StepEvidence:
     return replace(step, held=None) if step.held and not step.held.length_s else step
 
 
-def _series(key: tuple[str, str], found: _Readings, periods_s: Mapping[str, float]) -> Series:
+def _series(key: tuple[str, str], found: _Readings, periods_s: Mapping[str, float]) -> SignalSeries:
     signal, source = key
-    return Series(signal, source, periods_s.get(signal, 1.0), found.at_s, found)
+    return SignalSeries(signal, source, periods_s.get(signal, 1.0), found.at_s, found)

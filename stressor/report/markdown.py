@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterator, Sequence
 
-from stressor.core.findings import Figure, PhaseResult
+from stressor.core.findings import Measurement, PhaseResult
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
 from stressor.report.lines import ascii_only, moment, number, observed
@@ -69,23 +69,23 @@ def _rules(report: RunReport) -> Iterator[str]:
 
 
 def _measured(phases: Sequence[PhaseResult]) -> Iterator[str]:
-    told = [phase for phase in phases if phase.figures or phase.reasons]
+    told = [phase for phase in phases if phase.measurements or phase.reasons]
     if told:
         yield from ("", "## Measurements")
     for phase in told:
         yield from ("", f"### {plain(phase.phase)} ({plain(phase.kind)})", "")
         yield from (f"- {_reason(phase)}: {plain(reason)}" for reason in phase.reasons)
-        if phase.figures:
+        if phase.measurements:
             yield from ("",) if phase.reasons else ()
             head = ("Measurement", "Value", "Interval", "Observations", "Source")
-            yield from table(head, [_figure(figure) for figure in phase.figures])
+            yield from table(head, [_figure(figure) for figure in phase.measurements])
 
 
 def _reason(phase: PhaseResult) -> str:
     return "Invalid" if phase.verdict is Verdict.UNKNOWN else "Excluded"
 
 
-def _figure(figure: Figure) -> tuple[str, ...]:
+def _figure(figure: Measurement) -> tuple[str, ...]:
     known = figure.low is not None or figure.high is not None
     interval = f"{number(figure.low)} to {number(figure.high)}" if known else ""
     count = observed(figure.n, figure.expected)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from stressor import __version__, wire
-from stressor.core.findings import Figure, PhaseResult
+from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.past import Job, PastFigure, PastPhase, PastRun, Version
 from stressor.core.setups import setup_of
 from stressor.errors import JournalError
@@ -96,7 +96,7 @@ def kept_phase(judged: PhaseResult, plan: Data, report: RunReport, blank: Callab
         verdict=phase.verdict,
         measured=phase.measured,
         doubt=_doubt(phase, len(steps), report),
-        figures=tuple(PastFigure(figure, blank(figure.source)) for figure in _told_apart(phase.figures)),
+        figures=tuple(PastFigure(figure, blank(figure.source)) for figure in _told_apart(phase.measurements)),
     )
 
 
@@ -106,8 +106,8 @@ def _alone(phase: PhaseResult, first: int) -> PhaseResult:
     def own(text: str) -> str:
         return _STEP.sub(lambda found: f"{found[1]}step {int(found[2]) - first}", text)
 
-    figures = tuple(replace(one, source=own(one.source)) for one in phase.figures)
-    return replace(phase, figures=figures, reasons=tuple(map(own, phase.reasons)))
+    figures = tuple(replace(one, source=own(one.source)) for one in phase.measurements)
+    return replace(phase, measurements=figures, reasons=tuple(map(own, phase.reasons)))
 
 
 def _doubt(phase: PhaseResult, steps: int, report: RunReport) -> str:
@@ -127,7 +127,7 @@ def _doubt(phase: PhaseResult, steps: int, report: RunReport) -> str:
     return "; ".join(phase.reasons) or next(unknown, "") or phase.measured or "no valid measurement"
 
 
-def _told_apart(figures: Sequence[Figure]) -> Iterator[Figure]:
+def _told_apart(figures: Sequence[Measurement]) -> Iterator[Measurement]:
     """Number measurements that repeat a name and source, as two steps may."""
     seen = set[tuple[str, str]]()
     for figure in figures:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from stressor.core.findings import Finding, PhaseResult
 from stressor.core.needs import Continued, go_on
 from stressor.core.verdict import merge
-from stressor.findings import judge
+from stressor.findings import evaluate_phase
 from stressor.journal import Journal
 from stressor.model import Later, Verdict
 from stressor.report import read
@@ -23,7 +23,7 @@ def results(journal: Journal) -> tuple[PhaseResult, ...]:
     A phase that started only some of its steps is at best UNKNOWN. One that breached a limit is FAIL.
     """
     plan = _read(journal)
-    judged = {one.phase: one for one in (judge(phase) for phase in evidence(journal))}
+    judged = {one.phase: one for one in (evaluate_phase(phase) for phase in evidence(journal))}
     names = dict.fromkeys((*plan.steps, *judged, *plan.skipped))
     own = tuple(_levelled(_result(name, judged.get(name), plan), plan.levels) for name in names)
     return (*own, *_later(plan, own))

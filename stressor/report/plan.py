@@ -31,7 +31,7 @@ from stressor.report.limits import describe_guard_limit
 from stressor.report.lines import RULE, ascii_only, item, number, row
 from stressor.report.podless import list_podless_objects, render_podless_step
 from stressor.report.quorum import rule
-from stressor.workloads import on_host, pods_of, workload
+from stressor.workloads import count_step_pods, get_workload, is_podless_step
 from stressor.workloads.job import LEASE_NAME, MARK_MOUNT, SCRATCH_MOUNT, build_job_name
 from stressor.workloads.needs import MIB, PEER, LoadRequirements
 
@@ -177,15 +177,15 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
 
 
 def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str]:
-    kind = workload(step.kind)
-    needs = kind.needs(step.params)
+    kind = get_workload(step.kind)
+    needs = kind.get_requirements(step.params)
     yield from row("STEP", f"{step.index} {step.phase}: {step.kind} on {', '.join(step.nodes)}")
     if step.phase in preview.plan.needs:
         needed = ", ".join(preview.plan.needs[step.phase])
         yield from item(f"skipped unless the load of {needed} was sustained")
     if step.leader:
         yield from item(f"etcd leadership is moved to {step.leader} first")
-    if argv := kind.argv(step.params, step.warm_up_s + step.hold_s):
+    if argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
         yield from item(f"runs: {' '.join(argv)}")
     if needs.server:
         yield from item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
@@ -326,13 +326,13 @@ def _render_guards(preview: PlanPreview) -> Iterator[str]:
 def _list_objects(preview: PlanPreview) -> Iterator[str]:
     """List the objects that the run creates. RUN is a placeholder for the run ID."""
     plan = preview.plan
-    needs = ((step.phase, workload(step.kind).needs(step.params)) for step in plan.steps)
+    needs = ((step.phase, get_workload(step.kind).get_requirements(step.params)) for step in plan.steps)
     privileged_reasons = dict.fromkeys(
         f"the {need.privileged_feature} of {phase}" for phase, need in needs if need.privileged_feature
     )
     level = f"privileged, for {', '.join(privileged_reasons)}" if privileged_reasons else "restricted"
-    pod_steps = tuple(step for step in plan.steps if not on_host(step))
-    jobs, pods = sum(len(step.nodes) for step in pod_steps), pods_of(pod_steps)
+    pod_steps = tuple(step for step in plan.steps if not is_podless_step(step))
+    jobs, pods = sum(len(step.nodes) for step in pod_steps), count_step_pods(pod_steps)
     yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
     yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one per step and node, never restarted"
@@ -360,7 +360,7 @@ def _list_cleanup_gaps(preview: PlanPreview) -> Iterator[str]:
     """Warn about files of a killed fio that cleanup misses, because it only searches the inventory's scratch_dir."""
     nodes_by_path: dict[str, list[str]] = {}
     for step in preview.plan.steps:
-        path = workload(step.kind).needs(step.params).host_path
+        path = get_workload(step.kind).get_requirements(step.params).host_path
         for node in step.nodes if path else ():
             if preview.inventory.host(node).scratch_dir != path:
                 nodes_by_path.setdefault(str(path), []).append(node)
@@ -373,12 +373,12 @@ def _list_cleanup_gaps(preview: PlanPreview) -> Iterator[str]:
 
 
 def _build_step_json(preview: PlanPreview, step: Step, end_s: float) -> dict[str, object]:
-    kind = workload(step.kind)
-    needs = kind.needs(step.params)
+    kind = get_workload(step.kind)
+    needs = kind.get_requirements(step.params)
     return {
         "step": step.index,
         "phase": step.phase,
-        "pods": pods_of((step,)),
+        "pods": count_step_pods((step,)),
         "jobs": [] if needs.on_host else [_format_job_name(preview, step, node) for node in step.nodes],
         "gone_by_s": end_s,
         "touches_storage": kind.touches_storage,

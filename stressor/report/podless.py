@@ -1,7 +1,7 @@
 from collections.abc import Iterable, Iterator
 
 from stressor.core.api_load import CREDIT_S, asks_api_servers, rate_per_s, total
-from stressor.core.write_capacity import LOADS, by_gateway, load_of
+from stressor.core.write_capacity import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import Step
 from stressor.report.lines import item
 from stressor.workloads import api
@@ -20,14 +20,14 @@ def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:
 
 
 def _count_config_maps(step: Step) -> int:
-    return len(step.nodes) * api.clients(step.params)
+    return len(step.nodes) * api.get_client_count(step.params)
 
 
 def _describe_etcd_load(step: Step) -> Iterator[str]:
-    if by_gateway(step.params):
+    if is_gateway_client(step.params):
         yield (
             f"no pod: stressor writes to etcd's JSON gateway over SSH, {rate_per_s(step.params)} times per "
-            f"second, at most {total(step)} in total and {LOADS[load_of(step.params)].clients} at once, "
+            f"second, at most {total(step)} in total and {PERF_LOADS[get_load_name(step.params)].clients} at once, "
             "subject to the controller's rate limit"
         )
     else:
@@ -38,14 +38,17 @@ def _describe_etcd_load(step: Step) -> Iterator[str]:
 
 
 def _describe_api_load(step: Step) -> Iterator[str]:
-    rate, clients = rate_per_s(step.params), api.clients(step.params)
-    yield (f"sends {rate} requests/s to each of these API servers, {total(step)} in total: {api.shares(step.params)}")
+    rate, clients = rate_per_s(step.params), api.get_client_count(step.params)
+    yield (
+        f"sends {rate} requests/s to each of these API servers, {total(step)} in total: "
+        f"{api.describe_request_mix(step.params)}"
+    )
     yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
     yield (
         "no pod: stressor sends the requests, subject to the controller's rate limit; requests not started "
         f"within {CREDIT_S:g} s are dropped, and none is retried"
     )
-    yield f"limit: {clients} concurrent requests per server, {api.REQUEST_S:g} s timeout each"
+    yield f"limit: {clients} concurrent requests per server, {api.REQUEST_TIMEOUT_S:g} s timeout each"
     yield (
         f"writes: at most {_count_config_maps(step)} ConfigMaps of {api.OBJECT_BYTES} bytes at a time, in "
         "the run's namespace; they are deleted with it"

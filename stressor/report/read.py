@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.core.effects import SkipPhase
-from stressor.core.findings import Figure, Finding, PhaseResult
+from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.levels import Borne
 from stressor.core.needs import Continued
 from stressor.model import HostState, Later, Verdict
@@ -149,9 +149,9 @@ def phase(data: Data) -> PhaseResult:
         verdict=_verdict(text(data, "verdict")),
         measured=text(data, "measured"),
         limit=text(data, "limit"),
-        binds=text(data, "binds"),
+        bottleneck=text(data, "binds"),
         confidence=text(data, "confidence"),
-        figures=tuple(_figure(one) for one in parts(data, "figures")),
+        measurements=tuple(_figure(one) for one in parts(data, "figures")),
         reasons=texts(data, "reasons"),
         findings=tuple(_finding(one) for one in parts(data, "findings")),
     )
@@ -176,8 +176,8 @@ def _borne(data: Data) -> Borne:
     return Borne(*whose, texts(data, "nodes"), number(data, "amount"), text(data, "why"))
 
 
-def _figure(data: Data) -> Figure:
-    return Figure(
+def _figure(data: Data) -> Measurement:
+    return Measurement(
         name=text(data, "name"),
         value=number(data, "value"),
         source=text(data, "source"),

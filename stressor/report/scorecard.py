@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.core.findings import Finding, PhaseResult
-from stressor.core.placement import proven_apart
+from stressor.core.placement import is_isolation_proof
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
 from stressor.report.lines import WIDTH, ascii_only, item, row
@@ -62,7 +62,7 @@ def all_phases(report: RunReport) -> tuple[PhaseResult, ...]:
 
 def cells(phase: PhaseResult) -> tuple[str, ...]:
     verdict = phase.verdict.upper()
-    return (phase.phase, phase.measured, phase.limit, verdict, phase.binds, phase.confidence)
+    return (phase.phase, phase.measured, phase.limit, verdict, phase.bottleneck, phase.confidence)
 
 
 def ranked(phases: Iterable[PhaseResult]) -> list[tuple[str, Finding]]:
@@ -76,7 +76,7 @@ def overridden(report: RunReport) -> list[str]:
     """Describe the safety rules that were overridden for this run."""
     if report.plan is None:
         return []
-    doubtful = (note for note in report.plan.storage_notes if not proven_apart(note))
+    doubtful = (note for note in report.plan.storage_notes if not is_isolation_proof(note))
     reasons = Counter(note.rpartition("; ")[2] for note in doubtful)
     storage = [
         f"load on storage that etcd may share ({count} pair{'s' if count > 1 else ''}): {why}"

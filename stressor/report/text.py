@@ -5,7 +5,7 @@ The verdict and next command come last, so that they stay on screen.
 
 from collections.abc import Iterator
 
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.model import Verdict
 from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
 from stressor.report.lines import RULE, WIDTH, command, item, moment, number, observed, row, seconds
@@ -74,11 +74,11 @@ def _steps(report: RunReport) -> Iterator[str]:
 def _figures(report: RunReport) -> Iterator[str]:
     """Render the measurements behind the scorecard."""
     for phase in report.phases:
-        if not (phase.figures or phase.reasons or phase.findings):
+        if not (phase.measurements or phase.reasons or phase.findings):
             continue
         yield ""
         yield from row("PHASE", f"{phase.phase}: {phase.verdict.upper()}  {phase.measured}")
-        for figure in phase.figures:
+        for figure in phase.measurements:
             yield from item(_figure(figure))
         for reason in phase.reasons:
             yield from item(f"invalid: {reason}")
@@ -86,7 +86,7 @@ def _figures(report: RunReport) -> Iterator[str]:
             yield from item(finding.text)
 
 
-def _figure(figure: Figure) -> str:
+def _figure(figure: Measurement) -> str:
     count = "" if figure.n is None else f", n {observed(figure.n, figure.expected)}"
     ends = (figure.low, figure.high)
     interval = "" if None in ends else f" ({number(figure.low)} to {number(figure.high)})"

@@ -10,7 +10,7 @@ from stressor.core import schedule
 from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
 from stressor.probes import SIGNALS
 from stressor.testing.sim import SimCluster
-from stressor.workloads.gates import safety_gates, slow_fsync_s
+from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 
 NEIGHBOUR = "mgmt-1"
 WORKERS = ("work-1", "work-2")
@@ -32,7 +32,7 @@ class Incident(SimCluster):
             self.rng.uniform(1.0, 1.3),
         )
         return {
-            "etcd_wal_fsync_slow_count": float(fsync_s > slow_fsync_s(ELECTION_TIMEOUT_S)),
+            "etcd_wal_fsync_slow_count": float(fsync_s > compute_slow_fsync_s(ELECTION_TIMEOUT_S)),
             "etcd_wal_fsync_p99_s": fsync_s * noise,
             "etcd_has_leader": 1.0,
             "apiserver_ready": 1.0,
@@ -53,7 +53,7 @@ def _plan(run: str) -> Plan:
         *(Host(name, (), frozenset({Role.WORKER})) for name in WORKERS),
     )
     disk = Phase("disk", "disk", WORKERS, 60.0, 120.0, params={"jobs": 32})
-    gates = safety_gates(ELECTION_TIMEOUT_S)
+    gates = build_safety_gates(ELECTION_TIMEOUT_S)
     return schedule.plan(
         Suite("incident", 2.0, (disk,)),
         Inventory("simulated", hosts),

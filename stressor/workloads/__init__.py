@@ -31,33 +31,37 @@ WORKLOADS: tuple[Workload, ...] = (
 )
 
 
-def workload(kind: str) -> Workload:
+def get_workload(kind: str) -> Workload:
     """Return the workload for a phase's `kind`. Raise KeyError if there is none."""
-    for one in WORKLOADS:
-        if kind == one.KIND:
-            return one
+    for candidate in WORKLOADS:
+        if kind == candidate.KIND:
+            return candidate
     raise KeyError(kind)
 
 
-def pods_of(steps: Iterable[Step]) -> int:
+def count_step_pods(steps: Iterable[Step]) -> int:
     """Return the number of pods that these steps create on all nodes."""
-    return sum(len(one.nodes) * workload(one.kind).needs(one.params).pods for one in steps if not on_host(one))
+    return sum(
+        len(step.nodes) * get_workload(step.kind).get_requirements(step.params).pods
+        for step in steps
+        if not is_podless_step(step)
+    )
 
 
-Share = Callable[[Mapping[str, ParamValue], int], Mapping[str, ParamValue]]
+LoadDivider = Callable[[Mapping[str, ParamValue], int], Mapping[str, ParamValue]]
 """Returns the parameters that divide one node's load among several. Raises ValueError if it does not divide."""
 
-SHARED: Mapping[str, Share] = {cpu.KIND: cpu.shared}
+LOAD_DIVIDERS: Mapping[str, LoadDivider] = {cpu.KIND: cpu.divide_workers}
 """The kinds that support placement in turns."""
 
-COMING_S: Mapping[str, float] = {density.KIND: density.COMING_S}
+STARTUP_ALLOWANCES_S: Mapping[str, float] = {density.KIND: density.STARTUP_ALLOWANCE_S}
 """The extra deadline, beyond warm-up and hold, for kinds whose pods start one by one."""
 
 
-SOAKS = frozenset({soak.KIND, soak_disk.KIND})
+SOAK_KINDS = frozenset({soak.KIND, soak_disk.KIND})
 """Long-running kinds, which start only if the inventory declares its bystanders."""
 
 
-def on_host(step: Step) -> bool:
+def is_podless_step(step: Step) -> bool:
     """Whether the step's load runs without a pod: a program on a host, or API requests."""
-    return workload(step.kind).needs(step.params).on_host
+    return get_workload(step.kind).get_requirements(step.params).on_host

@@ -10,7 +10,13 @@ from stressor.core.api_load import RATE_PER_S, cycle
 from stressor.model import ApiVerb, Gate, LoadResult, ParamValue, Step, Verdict
 from stressor.workloads.job import RUN_LABEL, STEP_LABEL, build_job_name, validate_run_id
 from stressor.workloads.needs import LoadRequirements
-from stressor.workloads.params import Check, between, complaints, ratio, whole
+from stressor.workloads.params import (
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    parse_ratio_param,
+    require_range,
+)
 
 KIND = _KIND
 DEFAULTS: Mapping[str, ParamValue] = {
@@ -21,63 +27,63 @@ DEFAULTS: Mapping[str, ParamValue] = {
 }
 touches_storage = False
 """Writes go through etcd, and no faster than it accepts them."""
-REQUEST_S = 5.0
+REQUEST_TIMEOUT_S = 5.0
 """For one request, including the connect. Half of the 10 s that a kubelet allows its heartbeats."""
 OBJECT_BYTES = 1024
-_CHECKS: Mapping[str, Check] = {
+_CHECKS: Mapping[str, ParamValidator] = {
     # Above this, the threads of one Python process become the bottleneck.
-    "requests_per_s": between(whole, "1", "100"),
-    "lists": between(ratio, "0%", "100%"),
-    "watches": between(ratio, "0%", "100%"),
-    "clients": between(whole, "1", "50"),
+    "requests_per_s": require_range(parse_int_param, "1", "100"),
+    "lists": require_range(parse_ratio_param, "0%", "100%"),
+    "watches": require_range(parse_ratio_param, "0%", "100%"),
+    "clients": require_range(parse_int_param, "1", "50"),
 }
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    found = tuple(text for _, text in complaints(params, _CHECKS))
-    if not found and sum(_shares(params)) > 1.0:
+    errors = tuple(text for _, text in find_param_errors(params, _CHECKS))
+    if not errors and sum(_parse_shares(params)) > 1.0:
         return ("`watches` and lists add up to more than 100%",)
-    return found
+    return errors
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return no gates: the safety gates already watch etcd and the API servers."""
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require no pod and no program on a node."""
     return LoadRequirements(on_host=True, from_here=True)
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return no command: no tool is run."""
     return ()
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Return UNKNOWN: there is no output to parse."""
     return LoadResult(node, Verdict.UNKNOWN, {}, ("API load has no output",))
 
 
-def clients(params: Mapping[str, ParamValue]) -> int:
+def get_client_count(params: Mapping[str, ParamValue]) -> int:
     """Return the maximum number of concurrent requests per server."""
-    return whole({**DEFAULTS, **params}["clients"])
+    return parse_int_param({**DEFAULTS, **params}["clients"])
 
 
-def mix(params: Mapping[str, ParamValue]) -> tuple[ApiVerb | None, ...]:
+def build_verb_sequence(params: Mapping[str, ParamValue]) -> tuple[ApiVerb | None, ...]:
     """Return the verbs of 100 consecutive requests. None means create or delete."""
-    return cycle(*_shares(params))
+    return cycle(*_parse_shares(params))
 
 
-def shares(params: Mapping[str, ParamValue]) -> str:
+def describe_request_mix(params: Mapping[str, ParamValue]) -> str:
     """Describe the request mix in percentages."""
-    lists, watches = _shares(params)
+    lists, watches = _parse_shares(params)
     return f"{lists:.0%} list, {watches:.0%} watch, {1 - lists - watches:.0%} create or delete"
 
 
-def config_map(run: str, namespace: str, step: Step, node: str, client: int) -> dict[str, object]:
+def build_config_map(run: str, namespace: str, step: Step, node: str, client: int) -> dict[str, object]:
     """Build the one object that a client repeatedly creates and deletes, which bounds leftovers to one per client."""
     labels = {RUN_LABEL: validate_run_id(run), STEP_LABEL: str(step.index)}
     return {
@@ -92,6 +98,6 @@ def config_map(run: str, namespace: str, step: Step, node: str, client: int) -> 
     }
 
 
-def _shares(params: Mapping[str, ParamValue]) -> tuple[float, float]:
+def _parse_shares(params: Mapping[str, ParamValue]) -> tuple[float, float]:
     merged = {**DEFAULTS, **params}
-    return ratio(merged["lists"]), ratio(merged["watches"])
+    return parse_ratio_param(merged["lists"]), parse_ratio_param(merged["watches"])

@@ -32,18 +32,18 @@ class Workload(Protocol):
         """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
         ...
 
-    def default_gates(self) -> tuple[Gate, ...]:
+    def get_default_gates(self) -> tuple[Gate, ...]:
         """Return the gates that this kind adds to the safety gates."""
         ...
 
-    def needs(self, params: Mapping[str, ParamValue]) -> LoadRequirements:
+    def get_requirements(self, params: Mapping[str, ParamValue]) -> LoadRequirements:
         """Return the resources that the load needs."""
         ...
 
-    def argv(self, params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+    def build_command(self, params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
         """Return the tool's command line for `hold_s` seconds of load."""
         ...
 
-    def parse(self, stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+    def parse_result(self, stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
         """Parse the tool's output and exit code on `node`."""
         ...

@@ -8,10 +8,10 @@ import math
 import re
 from collections.abc import Iterator, Mapping
 
-from stressor.core.write_capacity import ETCDCTL, GATEWAY, LOADS, by_gateway, load_of
+from stressor.core.write_capacity import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads.needs import LoadRequirements
-from stressor.workloads.params import Check, complaints, one_of, yes_or_no
+from stressor.workloads.params import ParamValidator, find_param_errors, require_choice, validate_bool
 
 KIND = "control_plane"
 DEFAULTS: Mapping[str, ParamValue] = {"load": "s", "defrag": False, "client": ETCDCTL}
@@ -20,17 +20,17 @@ touches_storage = False
 """Writes go through etcd, and no faster than it accepts them. Bystander etcds have the same gates."""
 
 _NUMBER = r"(\d+(?:\.\d+)?|NaN)"
-_FIGURES = {
+_METRIC_PATTERNS = {
     "etcd_writes_per_s": re.compile(r"Throughput (?:is|too low:) (\d+) writes/s"),
     "etcd_write_slowest_s": re.compile(rf"Slowest request took (?:too long: )?{_NUMBER}s"),
     "etcd_write_stddev_s": re.compile(rf"Stddev (?:is|too high:) {_NUMBER}s"),
 }
 _ERROR = re.compile(r"^FAIL: ERROR\((.*)\) -> (\d{1,18})\d*$", re.MULTILINE)
 # Older versions print their progress bar on the same line.
-_WORD = re.compile(r"(PASS|FAIL)$", re.MULTILINE)
+_VERDICT_LINE = re.compile(r"(PASS|FAIL)$", re.MULTILINE)
 _REASON = re.compile(r"^(?:Error|stressor): *(.+)$", re.MULTILINE)
-_ENDED = {0: "PASS", 1: "FAIL"}
-_EXIT_WORDS = {
+_VERDICT_BY_EXIT_CODE = {0: "PASS", 1: "FAIL"}
+_EXIT_MESSAGES = {
     0: "the output does not say PASS",
     1: "etcdctl failed",
     2: "etcdctl could not connect",
@@ -40,48 +40,48 @@ _EXIT_WORDS = {
     137: "killed (SIGKILL)",
     143: "terminated (SIGTERM)",
 }
-_CHECKS: Mapping[str, Check] = {
-    "load": one_of(*LOADS),
-    "defrag": yes_or_no,
-    "client": one_of(ETCDCTL, GATEWAY),
+_CHECKS: Mapping[str, ParamValidator] = {
+    "load": require_choice(*PERF_LOADS),
+    "defrag": validate_bool,
+    "client": require_choice(ETCDCTL, GATEWAY),
 }
-_OWN_LOADS = ("s", "m")
+_GATEWAY_LOADS = ("s", "m")
 """Each gateway client is a thread of the process that must be able to stop the run in time."""
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    found = tuple(text for _, text in complaints(params, _CHECKS))
-    if not found and by_gateway(params) and load_of(params) not in _OWN_LOADS:
+    errors = tuple(text for _, text in find_param_errors(params, _CHECKS))
+    if not errors and is_gateway_client(params) and get_load_name(params) not in _GATEWAY_LOADS:
         return (f"`load` must be s or m with client gateway (larger loads need etcdctl): {params['load']!r}",)
-    return found
+    return errors
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return no gates: the safety gates already watch etcd."""
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require no pod."""
-    return LoadRequirements(on_host=True, from_here=by_gateway(params))
+    return LoadRequirements(on_host=True, from_here=is_gateway_client(params))
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return etcdctl's arguments; the driver adds the path, endpoint and prefix. It always writes for 60 s."""
-    return () if by_gateway(params) else ("etcdctl", "check", "perf", f"--load={load_of(params)}")
+    return () if is_gateway_client(params) else ("etcdctl", "check", "perf", f"--load={get_load_name(params)}")
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """PASS if etcdctl printed all its metrics, good or bad. It prints them only at the end or on an interrupt, which
     the driver detects from the elapsed time."""
-    problems = tuple(_problems(stdout, exit_code))
+    problems = tuple(_find_problems(stdout, exit_code))
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
-    return LoadResult(node, verdict, dict(_metrics(stdout)), problems)
+    return LoadResult(node, verdict, dict(_parse_metrics(stdout)), problems)
 
 
-def _metrics(text: str) -> Iterator[tuple[str, float]]:
-    for name, pattern in _FIGURES.items():
+def _parse_metrics(text: str) -> Iterator[tuple[str, float]]:
+    for name, pattern in _METRIC_PATTERNS.items():
         match = pattern.search(text)
         value = math.nan if match is None else float(match[1])
         if name == "etcd_writes_per_s":
@@ -90,17 +90,17 @@ def _metrics(text: str) -> Iterator[tuple[str, float]]:
         # The deviation is NaN if no write succeeded.
         if math.isfinite(value):
             yield name, value
-    if _WORD.search(text):
+    if _VERDICT_LINE.search(text):
         yield "etcd_write_error_count", float(sum(int(n) for _, n in _ERROR.findall(text)))
 
 
-def _problems(text: str, exit_code: int | None) -> Iterator[str]:
-    word = _WORD.search(text)
+def _find_problems(text: str, exit_code: int | None) -> Iterator[str]:
+    verdict = _VERDICT_LINE.search(text)
     if exit_code is None:
         yield "the exit code is not known"
-    elif word is None or _ENDED.get(exit_code) != word[1]:
+    elif verdict is None or _VERDICT_BY_EXIT_CODE.get(exit_code) != verdict[1]:
         reason = _REASON.search(text)
-        told = _EXIT_WORDS.get(exit_code, "not a known exit code of etcdctl")
-        yield f"exit code {exit_code}: {told}" + (f": {reason[1]}" if reason else "")
-    if not all(pattern.search(text) for pattern in _FIGURES.values()):
+        meaning = _EXIT_MESSAGES.get(exit_code, "not a known exit code of etcdctl")
+        yield f"exit code {exit_code}: {meaning}" + (f": {reason[1]}" if reason else "")
+    if not all(pattern.search(text) for pattern in _METRIC_PATTERNS.values()):
         yield "the output is missing or truncated: some `check perf` metrics are absent"

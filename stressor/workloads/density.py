@@ -8,7 +8,14 @@ from collections.abc import Mapping
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.quantity import quantity
 from stressor.workloads.needs import MIB, LoadRequirements
-from stressor.workloads.params import Check, between, complaints, size_bytes, whole, yes_or_no
+from stressor.workloads.params import (
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    parse_size_param,
+    require_range,
+    validate_bool,
+)
 
 KIND = "density"
 DEFAULTS: Mapping[str, ParamValue] = {
@@ -18,69 +25,69 @@ DEFAULTS: Mapping[str, ParamValue] = {
     "beyond_ceiling": False,
 }
 touches_storage = False
-COMING_S = 75.0
+STARTUP_ALLOWANCE_S = 75.0
 """The last pod may start 60 s after its Job was created, and must be seen to end. A shorter deadline would stop the run
 as if the cluster were unhealthy."""
 
-_LEAST_CPU_CORES, _LEAST_MEMORY_BYTES = 0.1, 64 * MIB
+_MIN_CPU_CORES, _MIN_MEMORY_BYTES = 0.1, 64 * MIB
 """The smallest limits within which the runtime can start an idle pod."""
 _REFUSED = 78
 """The entrypoint's exit code when it refuses to start load."""
 
 
-def _cores(value: ParamValue) -> float:
+def _parse_cores(value: ParamValue) -> float:
     cores = None if isinstance(value, bool) else quantity(value)
     if cores is None:
         raise ValueError(f"is not a CPU request: {value!r}; write it like 100m")
     return cores
 
 
-def _seconds(value: ParamValue) -> float:
+def _parse_seconds(value: ParamValue) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise ValueError(f"is not a number of seconds: {value!r}")
     return float(value)
 
 
-_CHECKS: Mapping[str, Check] = {
-    "pods": between(whole, "2", "500"),
-    "cpu_request": between(_cores, "1m", "64"),
-    "memory_request": between(size_bytes, "1MiB", "64GiB"),
-    "beyond_ceiling": yes_or_no,
-    "startup_limit_s": between(_seconds, "1", "600"),
+_CHECKS: Mapping[str, ParamValidator] = {
+    "pods": require_range(parse_int_param, "2", "500"),
+    "cpu_request": require_range(_parse_cores, "1m", "64"),
+    "memory_request": require_range(parse_size_param, "1MiB", "64GiB"),
+    "beyond_ceiling": validate_bool,
+    "startup_limit_s": require_range(_parse_seconds, "1", "600"),
 }
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    return tuple(text for _, text in complaints(params, _CHECKS))
+    return tuple(text for _, text in find_param_errors(params, _CHECKS))
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return no gates: the safety gates already watch the resulting etcd writes."""
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Return the configured requests. Actual usage is negligible."""
     merged = {**DEFAULTS, **params}
-    cpu_cores, memory_bytes = _cores(merged["cpu_request"]), size_bytes(merged["memory_request"])
+    cpu_cores, memory_bytes = _parse_cores(merged["cpu_request"]), parse_size_param(merged["memory_request"])
     return LoadRequirements(
-        cpu_limit_cores=max(cpu_cores, _LEAST_CPU_CORES),
+        cpu_limit_cores=max(cpu_cores, _MIN_CPU_CORES),
         cpu_request_cores=cpu_cores,
-        memory_limit_bytes=max(memory_bytes, _LEAST_MEMORY_BYTES),
+        memory_limit_bytes=max(memory_bytes, _MIN_MEMORY_BYTES),
         memory_request_bytes=memory_bytes,
         scratch_bytes=MIB,
-        pods=whole(merged["pods"]),
+        pods=parse_int_param(merged["pods"]),
         may_wait=merged["beyond_ceiling"] is True,
     )
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Each pod sleeps for `hold_s` seconds from its own start."""
     return ("sleep", str(max(1, round(hold_s))))
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """PASS: the pod slept to its end. FAIL: it came up after the start deadline. Anything else is UNKNOWN."""
     if exit_code == 0:
         return LoadResult(node, Verdict.PASS)

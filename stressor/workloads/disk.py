@@ -12,15 +12,22 @@ import re
 from collections.abc import Mapping
 from enum import StrEnum
 
-from stressor.core.etcd_disk import PROBE_MOST_PER_S
+from stressor.core.etcd_disk import MAX_PROBE_PER_S
 from stressor.model import Comparison, Gate, GateAction, LoadResult, ParamValue
 from stressor.workloads import fio
 from stressor.workloads.job import MARK_MOUNT, SCRATCH_MOUNT
 from stressor.workloads.needs import MIB, LoadRequirements
-from stressor.workloads.params import Check, between, complaints, one_of, size_bytes, whole
+from stressor.workloads.params import (
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    parse_size_param,
+    require_choice,
+    require_range,
+)
 
 
-class Profile(StrEnum):
+class DiskProfile(StrEnum):
     """`sync` syncs after each write. `fsync` is the probe: one paced writer with etcd's WAL block size. The others use
     direct I/O."""
 
@@ -43,24 +50,24 @@ touches_storage = True
 
 PROBE_BLOCK_BYTES = 2300
 """The mean size of a WAL write, from etcd's advice on benchmarking disks."""
-_SYNCED = frozenset({Profile.FSYNC, Profile.SYNC})
-_READS = frozenset({Profile.READ, Profile.RANDREAD})
+_SYNCED_PROFILES = frozenset({DiskProfile.FSYNC, DiskProfile.SYNC})
+_READ_PROFILES = frozenset({DiskProfile.READ, DiskProfile.RANDREAD})
 _PAGE_BYTES = 4096
 _LAYOUT_BYTES_PER_S = 4 * MIB
 """Files must be written before they are read, which fio would do at full speed."""
-_LEAST_CLAIM_BYTES = 1024 * MIB
+_MIN_CLAIM_BYTES = 1024 * MIB
 """mkfs.xfs needs 300 MiB (xfsprogs 6.0), and cloud volumes come in whole GiB."""
 # StorageClass names are DNS subdomains.
-_CLASS = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+_STORAGE_CLASS_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 
 
-def _storage_class(value: ParamValue) -> str | None:
-    if isinstance(value, str) and len(value) <= 253 and _CLASS.fullmatch(value):
+def _validate_storage_class(value: ParamValue) -> str | None:
+    if isinstance(value, str) and len(value) <= 253 and _STORAGE_CLASS_NAME.fullmatch(value):
         return None
     return f"must be the name of a StorageClass: {value!r}"
 
 
-def _host_path(value: ParamValue) -> str | None:
+def _validate_host_path(value: ParamValue) -> str | None:
     if not isinstance(value, str) or not value.startswith("/"):
         return f"must be an absolute path: {value!r}"
     if posixpath.normpath(value) != value or value == "/" or value.startswith("//"):
@@ -68,77 +75,79 @@ def _host_path(value: ParamValue) -> str | None:
     return None
 
 
-CHECKS: Mapping[str, Check] = {
-    "profile": one_of(*Profile),
-    "size": between(size_bytes, "1MiB", "64GiB"),
-    "block": between(size_bytes, "512B", "16MiB"),
-    "jobs": between(whole, "1", "64"),
-    "rate_iops": between(whole, "1", "1000000"),
-    "host_path": _host_path,
-    "storage_class": _storage_class,
+CHECKS: Mapping[str, ParamValidator] = {
+    "profile": require_choice(*DiskProfile),
+    "size": require_range(parse_size_param, "1MiB", "64GiB"),
+    "block": require_range(parse_size_param, "512B", "16MiB"),
+    "jobs": require_range(parse_int_param, "1", "64"),
+    "rate_iops": require_range(parse_int_param, "1", "1000000"),
+    "host_path": _validate_host_path,
+    "storage_class": _validate_storage_class,
 }
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    found = dict(complaints(params, CHECKS))
+    errors = dict(find_param_errors(params, CHECKS))
     merged = {**DEFAULTS, **params}
-    sizes_read = "size" not in found and "block" not in found
-    if sizes_read and size_bytes(merged["block"]) > size_bytes(merged["size"]):
-        found["block"] = "`block` is larger than `size`"
+    sizes_valid = "size" not in errors and "block" not in errors
+    if sizes_valid and parse_size_param(merged["block"]) > parse_size_param(merged["size"]):
+        errors["block"] = "`block` is larger than `size`"
     if "host_path" in params and "storage_class" in params:
-        found.setdefault("storage_class", "`storage_class` and `host_path` are mutually exclusive")
-    if "profile" not in found:
-        for name, text in _unfit(Profile(str(merged["profile"])), params, merged).items():
-            found.setdefault(name, text)
-    return tuple(found.values())
+        errors.setdefault("storage_class", "`storage_class` and `host_path` are mutually exclusive")
+    if "profile" not in errors:
+        for name, text in _find_profile_conflicts(DiskProfile(str(merged["profile"])), params, merged).items():
+            errors.setdefault(name, text)
+    return tuple(errors.values())
 
 
-def _unfit(profile: Profile, params: Mapping[str, ParamValue], merged: Mapping[str, ParamValue]) -> Mapping[str, str]:
+def _find_profile_conflicts(
+    profile: DiskProfile, params: Mapping[str, ParamValue], merged: Mapping[str, ParamValue]
+) -> Mapping[str, str]:
     """Return conflicts with the profile, by parameter. Unparsable values are reported elsewhere."""
-    if profile is Profile.FSYNC:
-        found = {
+    if profile is DiskProfile.FSYNC:
+        conflicts = {
             name: f"`{name}` cannot be set with profile fsync, which uses one writer and etcd's block size"
             for name in ("block", "jobs")
             if name in params
         }
-        rate = params.get("rate_iops", PROBE_MOST_PER_S)
-        if isinstance(rate, int) and rate > PROBE_MOST_PER_S:
-            found["rate_iops"] = f"`rate_iops` must be 1 to {PROBE_MOST_PER_S} for fsync: {rate}"
-        return found
-    found = {}
-    if profile not in _SYNCED and _ragged(merged["block"], _PAGE_BYTES):
-        found["block"] = f"`block` must be a multiple of 4KiB for {profile}: {merged['block']!r}"
-    if profile in _READS and _ragged(merged["size"], MIB):
-        found["size"] = f"`size` must be a multiple of 1MiB for {profile}: {merged['size']!r}"
-    return found
+        rate = params.get("rate_iops", MAX_PROBE_PER_S)
+        if isinstance(rate, int) and rate > MAX_PROBE_PER_S:
+            conflicts["rate_iops"] = f"`rate_iops` must be 1 to {MAX_PROBE_PER_S} for fsync: {rate}"
+        return conflicts
+    conflicts = {}
+    if profile not in _SYNCED_PROFILES and _is_unaligned(merged["block"], _PAGE_BYTES):
+        conflicts["block"] = f"`block` must be a multiple of 4KiB for {profile}: {merged['block']!r}"
+    if profile in _READ_PROFILES and _is_unaligned(merged["size"], MIB):
+        conflicts["size"] = f"`size` must be a multiple of 1MiB for {profile}: {merged['size']!r}"
+    return conflicts
 
 
-def _ragged(value: ParamValue, unit_bytes: int) -> bool:
+def _is_unaligned(value: ParamValue, unit_bytes: int) -> bool:
     try:
-        return size_bytes(value) % unit_bytes != 0
+        return parse_size_param(value) % unit_bytes != 0
     except ValueError:
         return False
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
     warn = GateAction.WARN
     return (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=warn),)
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require space for every job's file, in an emptyDir, the host path or a volume of the StorageClass."""
     merged = {**DEFAULTS, **params}
-    host_path, jobs = merged.get("host_path"), whole(merged["jobs"])
-    file_bytes = size_bytes(merged["size"]) * jobs
+    host_path, jobs = merged.get("host_path"), parse_int_param(merged["jobs"])
+    file_bytes = parse_size_param(merged["size"]) * jobs
     # fio's rate limit is per job.
-    rate = _rate(merged)
+    rate = _get_rate_limit(merged)
     ios_per_s = None if rate is None else rate * jobs
     if "storage_class" in merged:
         return LoadRequirements(
             storage_class=str(merged["storage_class"]),
-            claim_bytes=_claim_bytes(file_bytes),
+            claim_bytes=_compute_claim_bytes(file_bytes),
             claim_file_bytes=file_bytes,
             ios_per_s=ios_per_s,
         )
@@ -147,32 +156,32 @@ def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
     return LoadRequirements(host_path=str(host_path), host_path_bytes=file_bytes, ios_per_s=ios_per_s)
 
 
-def _claim_bytes(file_bytes: int) -> int:
+def _compute_claim_bytes(file_bytes: int) -> int:
     """Add an eighth: ext4 reserves 5 % for root, and its journal and inode tables take up to 3 %."""
-    return max(_LEAST_CLAIM_BYTES, file_bytes + file_bytes // 8)
+    return max(_MIN_CLAIM_BYTES, file_bytes + file_bytes // 8)
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return fio's command line for `hold_s` seconds.
 
     Kubernetes expands `$(STRESSOR_RUN)`. Files in a host path are named after the run, because a subdirectory cannot be
     created there without root.
     """
     merged = {**DEFAULTS, **params}
-    profile = Profile(str(merged["profile"]))
-    rate, layout = _rate(merged), _layout(merged) if profile in _READS else ()
+    profile = DiskProfile(str(merged["profile"]))
+    rate, layout = _get_rate_limit(merged), _build_layout_job(merged) if profile in _READ_PROFILES else ()
     return (
         "fio",
         *layout,
-        *_files(merged),
-        f"--rw={_pattern(profile)}",
+        *_build_file_options(merged),
+        f"--rw={_get_io_pattern(profile)}",
         "--ioengine=sync",
-        "--fdatasync=1" if profile in _SYNCED else "--direct=1",
-        f"--bs={_block_bytes(merged)}",
-        f"--size={size_bytes(merged['size'])}",
-        f"--numjobs={whole(merged['jobs'])}",
+        "--fdatasync=1" if profile in _SYNCED_PROFILES else "--direct=1",
+        f"--bs={_get_block_bytes(merged)}",
+        f"--size={parse_size_param(merged['size'])}",
+        f"--numjobs={parse_int_param(merged['jobs'])}",
         *(() if rate is None else (f"--rate_iops={rate}",)),
-        *(_pauses(rate) if rate and profile is Profile.FSYNC else ()),
+        *(_build_pause_options(rate) if rate and profile is DiskProfile.FSYNC else ()),
         "--thread",
         "--group_reporting",
         "--time_based",
@@ -184,21 +193,21 @@ def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     )
 
 
-def _pauses(rate: int) -> tuple[str, ...]:
+def _build_pause_options(rate: int) -> tuple[str, ...]:
     """Pause after each write. With only a rate limit, fio catches up after a stall, just when etcd has to as well."""
     return (f"--thinktime={1_000_000 // rate}",)
 
 
-def _layout(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def _build_layout_job(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Add a paced job that writes the files to be read, so that a disk shared with etcd is not flooded."""
-    jobs = whole(merged["jobs"])
+    jobs = parse_int_param(merged["jobs"])
     return (
-        *_files(merged),
+        *_build_file_options(merged),
         "--rw=write",
         "--ioengine=sync",
         "--direct=1",
         f"--bs={MIB}",
-        f"--size={size_bytes(merged['size'])}",
+        f"--size={parse_size_param(merged['size'])}",
         f"--numjobs={jobs}",
         f"--rate={_LAYOUT_BYTES_PER_S // jobs}",
         "--thread",
@@ -206,31 +215,31 @@ def _layout(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
     )
 
 
-def _files(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def _build_file_options(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """fio names its files after the job."""
-    elsewhere = "host_path" in merged or "storage_class" in merged
+    has_volume = "host_path" in merged or "storage_class" in merged
     return (
         "--name=stressor-$(STRESSOR_RUN)",
-        f"--directory={SCRATCH_MOUNT if elsewhere else MARK_MOUNT}",
+        f"--directory={SCRATCH_MOUNT if has_volume else MARK_MOUNT}",
     )
 
 
-def _pattern(profile: Profile) -> str:
-    return "write" if profile in _SYNCED else profile
+def _get_io_pattern(profile: DiskProfile) -> str:
+    return "write" if profile in _SYNCED_PROFILES else profile
 
 
-def _block_bytes(merged: Mapping[str, ParamValue]) -> int:
-    probe = merged["profile"] == Profile.FSYNC
-    return PROBE_BLOCK_BYTES if probe else size_bytes(merged["block"])
+def _get_block_bytes(merged: Mapping[str, ParamValue]) -> int:
+    probe = merged["profile"] == DiskProfile.FSYNC
+    return PROBE_BLOCK_BYTES if probe else parse_size_param(merged["block"])
 
 
-def _rate(merged: Mapping[str, ParamValue]) -> int | None:
+def _get_rate_limit(merged: Mapping[str, ParamValue]) -> int | None:
     """Return the IOPS limit per job, or None if there is none."""
     if "rate_iops" in merged:
-        return whole(merged["rate_iops"])
-    return PROBE_MOST_PER_S if merged["profile"] == Profile.FSYNC else None
+        return parse_int_param(merged["rate_iops"])
+    return MAX_PROBE_PER_S if merged["profile"] == DiskProfile.FSYNC else None
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Parse fio's output."""
-    return fio.parse(stdout, exit_code, requested_s, node)
+    return fio.parse_result(stdout, exit_code, requested_s, node)

@@ -7,12 +7,12 @@ FSYNC_P99_LIMIT_S = 0.128
 and 0.1 lies inside the 64 to 128 ms bucket, where slow but healthy disks fall."""
 
 
-def slow_fsync_s(election_timeout_s: float) -> float:
+def compute_slow_fsync_s(election_timeout_s: float) -> float:
     """Return half the election timeout. A leader that waits longer for its disk is close to losing its followers."""
     return election_timeout_s / 2
 
 
-def safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
+def build_safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
     """Return the gates that stop a run before etcd loses quorum, and two that only warn.
 
     etcd's election timeout is 1 s by default, and 5 s on k3s and RKE2.

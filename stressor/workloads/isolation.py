@@ -6,11 +6,11 @@ differ. A pulse's writers sync at the same moments, so an etcd on the same disk 
 
 from collections.abc import Mapping
 
-from stressor.core.pulses import Arm
+from stressor.core.pulses import PulseArm
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import disk, fio
 from stressor.workloads.needs import LoadRequirements
-from stressor.workloads.params import Check, between, complaints, one_of, whole
+from stressor.workloads.params import ParamValidator, find_param_errors, parse_int_param, require_choice, require_range
 
 KIND = "isolation"
 DEFAULTS: Mapping[str, ParamValue] = {"arm": "rest", "rate_iops": 2}
@@ -18,51 +18,51 @@ touches_storage = True
 
 _WRITERS = 8
 """Waiting for all of them is a clear slowdown, but at 43 ms per sync only 0.35 s, which causes no election."""
-_PLACES = ("host_path", "storage_class")
+_LOCATION_PARAMS = ("host_path", "storage_class")
 
 
-_CHECKS: Mapping[str, Check] = {
-    "arm": one_of(*Arm),
-    "rate_iops": between(whole, "1", "2"),
-    **dict.fromkeys(_PLACES, lambda _: None),
+_CHECKS: Mapping[str, ParamValidator] = {
+    "arm": require_choice(*PulseArm),
+    "rate_iops": require_range(parse_int_param, "1", "2"),
+    **dict.fromkeys(_LOCATION_PARAMS, lambda _: None),
 }
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    places = {name: value for name, value in params.items() if name in _PLACES}
-    return (*(text for _, text in complaints(params, _CHECKS)), *disk.validate_params(places))
+    location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
+    return (*(text for _, text in find_param_errors(params, _CHECKS)), *disk.validate_params(location))
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return the gates of disk load."""
-    return disk.default_gates()
+    return disk.get_default_gates()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Require the same as the equivalent disk load, so that the pods of all arms start alike."""
-    return disk.needs(_as_disk(params))
+    return disk.get_requirements(_to_disk_params(params))
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return fio's command line for `hold_s` seconds of an arm."""
-    line = disk.argv(_as_disk(params), hold_s)
-    if _arm_of(params) is Arm.PULSE:
-        return line
-    return tuple("--ioengine=null" if word == "--ioengine=sync" else word for word in line)
+    command = disk.build_command(_to_disk_params(params), hold_s)
+    if _get_arm(params) is PulseArm.PULSE:
+        return command
+    return tuple("--ioengine=null" if arg == "--ioengine=sync" else arg for arg in command)
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Parse fio's output."""
-    return fio.parse(stdout, exit_code, requested_s, node)
+    return fio.parse_result(stdout, exit_code, requested_s, node)
 
 
-def _as_disk(params: Mapping[str, ParamValue]) -> Mapping[str, ParamValue]:
-    places = {name: value for name, value in params.items() if name in _PLACES}
-    resting = _arm_of(params) is Arm.REST
+def _to_disk_params(params: Mapping[str, ParamValue]) -> Mapping[str, ParamValue]:
+    location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
+    resting = _get_arm(params) is PulseArm.REST
     rate = 1 if resting else {**DEFAULTS, **params}["rate_iops"]
-    return {**places, "size": "4MiB", "jobs": 1 if resting else _WRITERS, "rate_iops": rate}
+    return {**location, "size": "4MiB", "jobs": 1 if resting else _WRITERS, "rate_iops": rate}
 
 
-def _arm_of(params: Mapping[str, ParamValue]) -> Arm:
-    return Arm(str({**DEFAULTS, **params}["arm"]))
+def _get_arm(params: Mapping[str, ParamValue]) -> PulseArm:
+    return PulseArm(str({**DEFAULTS, **params}["arm"]))

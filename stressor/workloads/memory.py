@@ -11,7 +11,7 @@ from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
 from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.output import describe_overrun
-from stressor.workloads.params import Check, between, complaints, size_bytes, yes_or_no
+from stressor.workloads.params import ParamValidator, find_param_errors, parse_size_param, require_range, validate_bool
 
 KIND = "memory"
 DEFAULTS: Mapping[str, ParamValue] = {"bytes": "256MiB"}
@@ -19,53 +19,53 @@ touches_storage = False
 
 HANG_S = 5
 """The interval between rewrites, which keeps the pages from being reclaimed."""
-WRITTEN_BYTES = MIB
+BYTES_PER_BOGO_OP = MIB
 """One bogo operation of the write64 method: 4096 times 32 words (stress-vm.c)."""
 _STRESSOR = "vm"
-_KILLED = "killed by OOM killer"
-_SIZE = between(size_bytes, "1MiB", "16TiB")
+_OOM_KILL_MARKER = "killed by OOM killer"
+_SIZE = require_range(parse_size_param, "1MiB", "16TiB")
 
 
-def _held(value: ParamValue) -> str | None:
+def _validate_bytes(value: ParamValue) -> str | None:
     if isinstance(value, str) and value.strip().endswith("%"):
         return f"must be absolute, like 4GiB: {value!r} would depend on each node's free memory at that moment"
     return _SIZE(value)
 
 
-CHECKS: Mapping[str, Check] = {"bytes": _held}
+CHECKS: Mapping[str, ParamValidator] = {"bytes": _validate_bytes}
 """Parameters of the load itself, which a soak takes too."""
-_VERDICT_CHECKS: Mapping[str, Check] = {"compare_latency": yes_or_no}
+_VERDICT_CHECKS: Mapping[str, ParamValidator] = {"compare_latency": validate_bool}
 """With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    return tuple(text for _, text in complaints(params, {**CHECKS, **_VERDICT_CHECKS}))
+    return tuple(text for _, text in find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}))
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return no gates: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates warn
     of memory stalls, and guards kill on them where PSI is on."""
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
     evicted and OOM-killed first."""
-    held_bytes = size_bytes({**DEFAULTS, **params}["bytes"])
+    held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
     limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
     return LoadRequirements(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds. `--verbose` reports killed workers."""
-    return ("stress-ng", *options(params), *stress_ng.bounds(hold_s), "--verbose")
+    return ("stress-ng", *build_vm_options(params), *stress_ng.build_common_options(hold_s), "--verbose")
 
 
-def options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def build_vm_options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the stress-ng options for this load. Without `--vm-madvise normal`, stress-ng picks random advice, which
     may let the kernel merge or reclaim the pages."""
-    held_bytes = size_bytes({**DEFAULTS, **params}["bytes"])
+    held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
     return (
         *("--vm", "1"),
         *("--vm-bytes", f"{held_bytes}b"),
@@ -76,18 +76,18 @@ def options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     )
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """PASS needs exit code 0, work done, the requested wall time and no OOM kill. FAIL means that stress-ng reported a
     failed stressor. Anything else is UNKNOWN."""
-    metrics = stress_ng.metrics(stdout, _STRESSOR)
-    kills = len(re.findall(_KILLED, stdout))
+    metrics = stress_ng.parse_stress_ng_metrics(stdout, _STRESSOR)
+    kills = len(re.findall(_OOM_KILL_MARKER, stdout))
     problems = (
         *((f"the stress-ng worker was OOM-killed ({kills}x)",) if kills else ()),
-        *stress_ng.exit_problems(exit_code),
-        *stress_ng.metric_problems(metrics, _STRESSOR, requested_s),
+        *stress_ng.describe_stress_ng_exit(exit_code),
+        *stress_ng.check_stress_ng_metrics(metrics, _STRESSOR, requested_s),
     )
     if metrics:
-        metrics["written_bytes"] = metrics["vm_bogo_ops_count"] * WRITTEN_BYTES
+        metrics["written_bytes"] = metrics["vm_bogo_ops_count"] * BYTES_PER_BOGO_OP
         metrics["oom_kills_count"] = float(kills)
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
     if exit_code == 2:

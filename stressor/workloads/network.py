@@ -10,8 +10,21 @@ from collections.abc import Iterator, Mapping
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads.job import MARK_MOUNT
 from stressor.workloads.needs import PEER, LoadRequirements
-from stressor.workloads.output import at, describe_overrun, documents, exit_problems, figure
-from stressor.workloads.params import Check, between, complaints, one_of, size_bytes, whole
+from stressor.workloads.output import (
+    describe_exit_code,
+    describe_overrun,
+    get_json_number,
+    get_json_value,
+    iter_json_objects,
+)
+from stressor.workloads.params import (
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    parse_size_param,
+    require_choice,
+    require_range,
+)
 
 KIND = "network"
 DEFAULTS: Mapping[str, ParamValue] = {
@@ -25,105 +38,105 @@ touches_storage = False
 
 OMIT_S = 1
 """TCP slow start is excluded from the measurement. UDP has none."""
-IDLE_S = 30
+SERVER_IDLE_TIMEOUT_S = 30
 """How long the server waits for a late client. No guard sees a client that is refused at once, so the step must end by
 itself before the controller gives up waiting for load to appear."""
-CONNECT_S = 10
+CONNECT_TIMEOUT_S = 10
 """By default, a firewall that drops packets stalls the client for two minutes."""
-THREADED = (3, 16)
+FIRST_THREADED_VERSION = (3, 16)
 """The first version with one thread per stream."""
-_ONLY_UDP = ("datagram", "rate_pps")
+_UDP_ONLY_PARAMS = ("datagram", "rate_pps")
 _TIMING_SLACK_S = 1.0
 _WRAPPED_COUNT = 2**31
 """iperf3 subtracts 32-bit kernel counters: a negative difference may be printed unsigned."""
-_SEGMENT = ("start", "tcp_mss_default")
-_EXIT_WORDS = {1: "iperf3 reported an error"}
+_MSS_PATH = ("start", "tcp_mss_default")
+_EXIT_MESSAGES = {1: "iperf3 reported an error"}
 # iperf3 keeps each stream's buffer in a file, and the container's root is read-only. Per-second reports would make an
 # hour's log exceed the read limit.
-_TOOL = ("env", f"TMPDIR={MARK_MOUNT}", "iperf3", "--json", "--interval", "0")
+_IPERF3_COMMAND = ("env", f"TMPDIR={MARK_MOUNT}", "iperf3", "--json", "--interval", "0")
 
 
-_CHECKS: Mapping[str, Check] = {
-    "path": one_of("pod", "host"),
-    "protocol": one_of("tcp", "udp"),
-    "streams": between(whole, "1", "16"),
-    "datagram": between(size_bytes, "16B", "1400B"),
-    "rate_pps": between(whole, "1", "10000000"),
-    "port": between(whole, "1024", "65535"),
+_CHECKS: Mapping[str, ParamValidator] = {
+    "path": require_choice("pod", "host"),
+    "protocol": require_choice("tcp", "udp"),
+    "streams": require_range(parse_int_param, "1", "16"),
+    "datagram": require_range(parse_size_param, "16B", "1400B"),
+    "rate_pps": require_range(parse_int_param, "1", "10000000"),
+    "port": require_range(parse_int_param, "1024", "65535"),
 }
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    found = dict(complaints(params, _CHECKS))
+    errors = dict(find_param_errors(params, _CHECKS))
     if {**DEFAULTS, **params}["protocol"] == "tcp":
-        for name in _ONLY_UDP:
+        for name in _UDP_ONLY_PARAMS:
             if params.get(name, DEFAULTS.get(name)) != DEFAULTS.get(name):
-                found.setdefault(name, f"`{name}` requires protocol: udp")
-    return tuple(found.values())
+                errors.setdefault(name, f"`{name}` requires protocol: udp")
+    return tuple(errors.values())
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return no gates: the safety gates already watch etcd's quorum."""
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Allow one core per stream plus one, so that the limit never throttles. `path: host` requires the privileged Pod
     Security level."""
     merged = {**DEFAULTS, **params}
-    port = ("--port", str(whole(merged["port"])))
+    port = ("--port", str(parse_int_param(merged["port"])))
     return LoadRequirements(
-        cpu_limit_cores=1.0 + whole(merged["streams"]),
+        cpu_limit_cores=1.0 + parse_int_param(merged["streams"]),
         host_network=merged["path"] == "host",
-        server=(*_TOOL, "--server", *port, "--one-off", "--idle-timeout", str(IDLE_S)),
+        server=(*_IPERF3_COMMAND, "--server", *port, "--one-off", "--idle-timeout", str(SERVER_IDLE_TIMEOUT_S)),
     )
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return the sender's command line for `hold_s` seconds. UDP is unlimited unless `rate_pps` is set."""
     merged = {**DEFAULTS, **params}
-    span_s = max(1, round(hold_s))
-    how: tuple[str, ...] = ("--omit", str(OMIT_S))
+    duration_s = max(1, round(hold_s))
+    protocol_options: tuple[str, ...] = ("--omit", str(OMIT_S))
     if merged["protocol"] == "udp":
-        size = size_bytes(merged["datagram"])
-        rate_bps = whole(merged.get("rate_pps", 0)) * size * 8
-        how = ("--udp", "--length", str(size), "--bitrate", str(rate_bps))
+        size = parse_size_param(merged["datagram"])
+        rate_bps = parse_int_param(merged.get("rate_pps", 0)) * size * 8
+        protocol_options = ("--udp", "--length", str(size), "--bitrate", str(rate_bps))
     else:
-        span_s = max(1, span_s - OMIT_S)
+        duration_s = max(1, duration_s - OMIT_S)
     return (
-        *_TOOL,
+        *_IPERF3_COMMAND,
         *("--client", PEER),
-        *("--port", str(whole(merged["port"]))),
-        *("--connect-timeout", str(CONNECT_S * 1000)),
-        *("--time", str(span_s)),
-        *("--parallel", str(whole(merged["streams"]))),
-        *how,
+        *("--port", str(parse_int_param(merged["port"]))),
+        *("--connect-timeout", str(CONNECT_TIMEOUT_S * 1000)),
+        *("--time", str(duration_s)),
+        *("--parallel", str(parse_int_param(merged["streams"]))),
+        *protocol_options,
     )
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Parse either side's log and exit code.
 
     PASS needs exit code 0, no reported error and metrics for the requested time. An iperf3 error does not say what is
     at fault, so it is UNKNOWN, as is missing output.
     """
-    said = [{}, *documents(stdout)][-1]
-    metrics = _metrics(said)
+    report = [{}, *iter_json_objects(stdout)][-1]
+    metrics = _extract_metrics(report)
     impossible = {name: value for name, value in metrics.items() if _is_impossible(name, value)}
     if "lost_ratio" in impossible:
         # The packet rate is computed from the same count of lost datagrams.
         metrics.pop("packets_per_s")
     metrics = {name: value for name, value in metrics.items() if name not in impossible}
-    error = at(said, "error")
+    error = get_json_value(report, "error")
     problems = (
-        *exit_problems("iperf3", exit_code, _EXIT_WORDS),
+        *describe_exit_code("iperf3", exit_code, _EXIT_MESSAGES),
         *(() if error is None else (f"iperf3: {error}",)),
-        *_lacking(metrics, requested_s),
+        *_check_metrics(metrics, requested_s),
     )
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
     notes = (
-        *_notes(metrics),
+        *_describe_thread_limit(metrics),
         *(f"{name} is unknown: iperf3 reported an impossible value" for name in impossible),
         *describe_overrun(metrics.get("ran_s"), requested_s),
     )
@@ -138,51 +151,51 @@ def _is_impossible(name: str, value: float) -> bool:
     return value < 0
 
 
-def _metrics(said: Mapping[str, object]) -> dict[str, float]:
+def _extract_metrics(report: Mapping[str, object]) -> dict[str, float]:
     """Return only this side's metrics: a server does not know what was sent, and some clients count no lost datagrams
     (iperf#1984)."""
-    serves = at(said, "start", "accepted_connection") is not None
-    own = at(said, "end", "sum_received" if serves else "sum_sent")
-    omitted_s, counted_s = figure(said, "start", "test_start", "omit"), figure(own, "seconds")
-    found = {
+    is_server = get_json_value(report, "start", "accepted_connection") is not None
+    summary = get_json_value(report, "end", "sum_received" if is_server else "sum_sent")
+    omitted_s, counted_s = get_json_number(report, "start", "test_start", "omit"), get_json_number(summary, "seconds")
+    values = {
         "ran_s": None if omitted_s is None or counted_s is None else omitted_s + counted_s,
-        "cpu_ratio": figure(said, "end", "cpu_utilization_percent", "host_total", scale=0.01),
-        "streams_count": figure(said, "start", "test_start", "num_streams"),
-        **(_received(own) if serves else _sent(said, own)),
+        "cpu_ratio": get_json_number(report, "end", "cpu_utilization_percent", "host_total", scale=0.01),
+        "streams_count": get_json_number(report, "start", "test_start", "num_streams"),
+        **(_extract_receiver_metrics(summary) if is_server else _extract_sender_metrics(report, summary)),
     }
-    return {name: value for name, value in found.items() if value is not None}
+    return {name: value for name, value in values.items() if value is not None}
 
 
-def _received(own: object) -> dict[str, float | None]:
+def _extract_receiver_metrics(summary: object) -> dict[str, float | None]:
     """Return the received rate and, for UDP, the loss."""
-    found = {"received_bps": figure(own, "bits_per_second")}
-    packets, lost = figure(own, "packets"), figure(own, "lost_packets")
-    counted_s = figure(own, "seconds")
+    values = {"received_bps": get_json_number(summary, "bits_per_second")}
+    packets, lost = get_json_number(summary, "packets"), get_json_number(summary, "lost_packets")
+    counted_s = get_json_number(summary, "seconds")
     if packets and counted_s and lost is not None:
-        found |= {"packets_per_s": (packets - lost) / counted_s, "lost_ratio": lost / packets}
-    return found
+        values |= {"packets_per_s": (packets - lost) / counted_s, "lost_ratio": lost / packets}
+    return values
 
 
-def _sent(said: Mapping[str, object], own: object) -> dict[str, float | None]:
+def _extract_sender_metrics(report: Mapping[str, object], summary: object) -> dict[str, float | None]:
     """Return the sent rate. TCP packets are estimated from full-size segments."""
-    rate_bps, segment_bytes = figure(own, "bits_per_second"), figure(said, *_SEGMENT)
-    streams = figure(said, "start", "test_start", "num_streams")
-    threaded = _version(said) >= THREADED
+    rate_bps, segment_bytes = get_json_number(summary, "bits_per_second"), get_json_number(report, *_MSS_PATH)
+    streams = get_json_number(report, "start", "test_start", "num_streams")
+    threaded = _parse_version(report) >= FIRST_THREADED_VERSION
     return {
         "sent_bps": rate_bps,
-        "retransmits_count": figure(own, "retransmits"),
+        "retransmits_count": get_json_number(summary, "retransmits"),
         "packets_per_s": rate_bps / 8.0 / segment_bytes if rate_bps and segment_bytes else None,
         "threads_count": streams if threaded or streams is None else 1.0,
     }
 
 
-def _version(said: Mapping[str, object]) -> tuple[int, ...]:
+def _parse_version(report: Mapping[str, object]) -> tuple[int, ...]:
     """Parse "iperf 3.12". An unreadable version counts as old."""
-    found = re.search(r"(\d+)\.(\d+)", str(at(said, "start", "version")))
-    return (int(found[1]), int(found[2])) if found else (0, 0)
+    match = re.search(r"(\d+)\.(\d+)", str(get_json_value(report, "start", "version")))
+    return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
-def _lacking(metrics: Mapping[str, float], requested_s: float) -> Iterator[str]:
+def _check_metrics(metrics: Mapping[str, float], requested_s: float) -> Iterator[str]:
     ran_s = metrics.get("ran_s")
     if ran_s is None or not (metrics.get("received_bps") or metrics.get("sent_bps")):
         yield "the output is missing or truncated, or no data was transferred: no iperf3 metrics"
@@ -190,10 +203,10 @@ def _lacking(metrics: Mapping[str, float], requested_s: float) -> Iterator[str]:
         yield f"ended early: ran {ran_s:.1f} s of {requested_s:.1f} s"
 
 
-def _notes(metrics: Mapping[str, float]) -> Iterator[str]:
+def _describe_thread_limit(metrics: Mapping[str, float]) -> Iterator[str]:
     streams, threads = metrics.get("streams_count"), metrics.get("threads_count")
     if streams is not None and threads is not None and threads < streams:
         yield (
             f"one thread sent all {streams:.0f} streams, so iperf3 itself may be the limit:"
-            f" use iperf3 {'.'.join(map(str, THREADED))} or later"
+            f" use iperf3 {'.'.join(map(str, FIRST_THREADED_VERSION))} or later"
         )

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from stressor import literals
 from stressor.model import ParamValue
 
-Check = Callable[[ParamValue], str | None]
+ParamValidator = Callable[[ParamValue], str | None]
 """Returns an error message that follows the parameter's name, or None if the value is valid."""
 
 
-def size_bytes(value: ParamValue) -> int:
+def parse_size_param(value: ParamValue) -> int:
     """Parse a size such as `64MiB`. Raise ValueError if it is invalid."""
     size = literals.size_bytes(value)
     if size is None:
@@ -19,7 +19,7 @@ def size_bytes(value: ParamValue) -> int:
     return size
 
 
-def ratio(value: ParamValue) -> float:
+def parse_ratio_param(value: ParamValue) -> float:
     """Parse a percentage: `40%` gives 0.4. Raise ValueError if it is invalid."""
     share = literals.share(value)
     if share is None:
@@ -27,20 +27,20 @@ def ratio(value: ParamValue) -> float:
     return share
 
 
-def whole(value: ParamValue) -> int:
+def parse_int_param(value: ParamValue) -> int:
     """Return an integer. Raise ValueError for anything else, including a boolean."""
     if isinstance(value, bool) or not isinstance(value, int):
         raise ValueError(f"is not a whole number: {value!r}")
     return value
 
 
-def between(read: Callable[[ParamValue], float], low: str, high: str) -> Check:
+def require_range(parse: Callable[[ParamValue], float], low: str, high: str) -> ParamValidator:
     """Return a validator for values from `low` to `high` inclusive, which are literals too."""
-    lowest, highest = read(_literal(low)), read(_literal(high))
+    lowest, highest = parse(_parse_literal(low)), parse(_parse_literal(high))
 
     def check(value: ParamValue) -> str | None:
         try:
-            number = read(value)
+            number = parse(value)
         except ValueError as error:
             return str(error)
         return None if lowest <= number <= highest else f"must be {low} to {high}: {value!r}"
@@ -48,35 +48,37 @@ def between(read: Callable[[ParamValue], float], low: str, high: str) -> Check:
     return check
 
 
-def one_of(*words: str) -> Check:
+def require_choice(*choices: str) -> ParamValidator:
     """Return a validator that accepts only `choices`."""
 
     def check(value: ParamValue) -> str | None:
-        return None if value in words else f"must be one of {', '.join(words)}: {value!r}"
+        return None if value in choices else f"must be one of {', '.join(choices)}: {value!r}"
 
     return check
 
 
-def yes_or_no(value: ParamValue) -> str | None:
+def validate_bool(value: ParamValue) -> str | None:
     return None if isinstance(value, bool) else f"must be true or false: {value!r}"
 
 
-def complaints(params: Mapping[str, ParamValue], checks: Mapping[str, Check]) -> Iterator[tuple[str, str]]:
+def find_param_errors(
+    params: Mapping[str, ParamValue], validators: Mapping[str, ParamValidator]
+) -> Iterator[tuple[str, str]]:
     """Yield (name, message) for each unknown or invalid parameter."""
     for name, value in params.items():
-        check = checks.get(name)
+        check = validators.get(name)
         if check is None:
-            yield name, f"unknown parameter `{name}`{_hint(name, checks)}"
+            yield name, f"unknown parameter `{name}`{_suggest_param(name, validators)}"
         elif (problem := check(value)) is not None:
             yield name, f"`{name}` {problem}"
 
 
-def _literal(text: str) -> ParamValue:
+def _parse_literal(text: str) -> ParamValue:
     return int(text) if text.isdecimal() else text
 
 
-def _hint(name: str, known: Iterable[str]) -> str:
-    close = difflib.get_close_matches(name, list(known), n=1)
+def _suggest_param(name: str, names: Iterable[str]) -> str:
+    close = difflib.get_close_matches(name, list(names), n=1)
     if close:
         return f" (did you mean `{close[0]}`?)"
-    return f" (known: {', '.join(f'`{one}`' for one in known)})"
+    return f" (known: {', '.join(f'`{candidate}`' for candidate in names)})"

@@ -9,48 +9,48 @@ from stressor.core.verdict import merge
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import cpu, memory, stress_ng
 from stressor.workloads.needs import LoadRequirements
-from stressor.workloads.params import Check, complaints
+from stressor.workloads.params import ParamValidator, find_param_errors
 
 KIND = "soak"
 DEFAULTS: Mapping[str, ParamValue] = {**cpu.DEFAULTS, **memory.DEFAULTS}
 touches_storage = False
 
-CHECKS: Mapping[str, Check] = {**cpu.CHECKS, **memory.CHECKS}
+CHECKS: Mapping[str, ParamValidator] = {**cpu.CHECKS, **memory.CHECKS}
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    return tuple(text for _, text in complaints(params, CHECKS))
+    return tuple(text for _, text in find_param_errors(params, CHECKS))
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return no gates: the safety gates cover both loads."""
     return ()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Combine both requirements: one core per CPU worker, and one for the memory worker."""
-    held = memory.needs(params)
+    memory_needs = memory.get_requirements(params)
     return LoadRequirements(
-        cpu_limit_cores=cpu.needs(params).cpu_limit_cores + held.cpu_limit_cores,
-        memory_limit_bytes=held.memory_limit_bytes,
-        held_bytes=held.held_bytes,
+        cpu_limit_cores=cpu.get_requirements(params).cpu_limit_cores + memory_needs.cpu_limit_cores,
+        memory_limit_bytes=memory_needs.memory_limit_bytes,
+        held_bytes=memory_needs.held_bytes,
     )
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds. The stressors run in parallel."""
-    both = (*cpu.options(params), *memory.options(params))
-    return ("stress-ng", *both, *stress_ng.bounds(hold_s), "--verbose")
+    options = (*cpu.build_cpu_options(params), *memory.build_vm_options(params))
+    return ("stress-ng", *options, *stress_ng.build_common_options(hold_s), "--verbose")
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Require both loads to have run. The CPU time is that of the CPU load alone."""
-    held = memory.parse(stdout, exit_code, requested_s, node)
-    return together(held, cpu.parse(stdout, exit_code, requested_s, node))
+    memory_result = memory.parse_result(stdout, exit_code, requested_s, node)
+    return merge_load_results(memory_result, cpu.parse_result(stdout, exit_code, requested_s, node))
 
 
-def together(first: LoadResult, second: LoadResult) -> LoadResult:
+def merge_load_results(first: LoadResult, second: LoadResult) -> LoadResult:
     """Merge two results from one node. Where both have a metric, the second wins."""
     return LoadResult(
         node=first.node,

@@ -11,14 +11,14 @@ from dataclasses import replace
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import disk, soak
 from stressor.workloads.needs import LoadRequirements
-from stressor.workloads.params import Check, complaints
+from stressor.workloads.params import ParamValidator, find_param_errors
 
 KIND = "soak_disk"
-_DISK = ("host_path", "storage_class", "rate_iops", "size")
+_DISK_PARAMS = ("host_path", "storage_class", "rate_iops", "size")
 DEFAULTS: Mapping[str, ParamValue] = {**soak.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
 touches_storage = True
 
-_CHECKS: Mapping[str, Check] = {**soak.CHECKS, **{name: disk.CHECKS[name] for name in _DISK}}
+_CHECKS: Mapping[str, ParamValidator] = {**soak.CHECKS, **{name: disk.CHECKS[name] for name in _DISK_PARAMS}}
 
 # $1 is stress-ng's command line, whose arguments have no spaces; the rest is fio's. fio writes to a file, so that
 # stress-ng's lines cannot corrupt its JSON.
@@ -28,54 +28,54 @@ _SCRIPT = (
     'echo "ended: stress-ng $steady, fio $disk"; '
     '[ "$steady" -eq 0 ] || exit "$steady"; exit "$disk"'
 )
-_ENDED = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILINE)
+_EXIT_CODES_LINE = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILINE)
 
 
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
-    found = (text for _, text in complaints(params, _CHECKS))
-    return tuple(dict.fromkeys((*found, *disk.validate_params(_of_disk(params)))))
+    errors = (text for _, text in find_param_errors(params, _CHECKS))
+    return tuple(dict.fromkeys((*errors, *disk.validate_params(_select_disk_params(params)))))
 
 
-def default_gates() -> tuple[Gate, ...]:
+def get_default_gates() -> tuple[Gate, ...]:
     """Return the gates of disk load."""
-    return disk.default_gates()
+    return disk.get_default_gates()
 
 
-def needs(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Combine the requirements of a soak and of disk load."""
-    steady = soak.needs(params)
+    soak_needs = soak.get_requirements(params)
     return replace(
-        disk.needs(_of_disk(params)),
-        cpu_limit_cores=steady.cpu_limit_cores,
-        memory_limit_bytes=steady.memory_limit_bytes,
-        held_bytes=steady.held_bytes,
+        disk.get_requirements(_select_disk_params(params)),
+        cpu_limit_cores=soak_needs.cpu_limit_cores,
+        memory_limit_bytes=soak_needs.memory_limit_bytes,
+        held_bytes=soak_needs.held_bytes,
     )
 
 
-def argv(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return a command that runs both tools, each limited to `hold_s` seconds."""
-    steady = {name: value for name, value in params.items() if name in soak.CHECKS}
-    words = " ".join(soak.argv(steady, hold_s))
-    return ("sh", "-c", _SCRIPT, KIND, words, *disk.argv(_of_disk(params), hold_s))
+    soak_params = {name: value for name, value in params.items() if name in soak.CHECKS}
+    soak_command = " ".join(soak.build_command(soak_params, hold_s))
+    return ("sh", "-c", _SCRIPT, KIND, soak_command, *disk.build_command(_select_disk_params(params), hold_s))
 
 
-def parse(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """Parse both tools' output and the exit codes that the shell prints last. If that line is missing or contradicts
     the container's exit code, the latter applies to both."""
-    ended = _ENDED.search(stdout)
-    steady, written = (int(ended[1]), int(ended[2])) if ended else (exit_code, exit_code)
-    if (steady or written) != exit_code:
-        steady = written = exit_code
-    found = soak.together(
-        disk.parse(stdout, written, requested_s, node),
-        soak.parse(stdout, steady, requested_s, node),
+    match = _EXIT_CODES_LINE.search(stdout)
+    stress_ng_code, fio_code = (int(match[1]), int(match[2])) if match else (exit_code, exit_code)
+    if (stress_ng_code or fio_code) != exit_code:
+        stress_ng_code = fio_code = exit_code
+    result = soak.merge_load_results(
+        disk.parse_result(stdout, fio_code, requested_s, node),
+        soak.parse_result(stdout, stress_ng_code, requested_s, node),
     )
-    if ended is None and found.verdict is Verdict.PASS:
-        return replace(found, verdict=Verdict.UNKNOWN, problems=("the output is truncated",))
-    return found
+    if match is None and result.verdict is Verdict.PASS:
+        return replace(result, verdict=Verdict.UNKNOWN, problems=("the output is truncated",))
+    return result
 
 
-def _of_disk(params: Mapping[str, ParamValue]) -> Mapping[str, ParamValue]:
+def _select_disk_params(params: Mapping[str, ParamValue]) -> Mapping[str, ParamValue]:
     merged = {**DEFAULTS, **params}
-    return {name: merged[name] for name in _DISK if name in merged}
+    return {name: merged[name] for name in _DISK_PARAMS if name in merged}

@@ -15,7 +15,7 @@ _METRIC = re.compile(
     r"(?:metrc|info): +\[\d+\] (\S+) +(\d{1,20})" + 4 * r" +(\d{1,20}(?:\.\d+)?)" + r" +[\d.]+[ \r]*$",
     re.MULTILINE,
 )
-_EXIT_WORDS = {
+_STRESS_NG_EXIT_MESSAGES = {
     1: "stress-ng rejected its options or lacked a resource",
     2: "a stressor failed",
     3: "stress-ng lacked a resource",
@@ -27,7 +27,7 @@ _EXIT_WORDS = {
 _TIMING_SLACK_S = 1.0
 
 
-def bounds(hold_s: float) -> tuple[str, ...]:
+def build_common_options(hold_s: float) -> tuple[str, ...]:
     """Return the options that end every stress-ng command. A timeout of 0 would mean forever.
 
     `--keep-name` preserves the workers' environment, which has the run's marker. `--no-oom-adjust` leaves OOM scores to
@@ -42,7 +42,7 @@ def bounds(hold_s: float) -> tuple[str, ...]:
     )
 
 
-def metrics(text: str, stressor: str) -> dict[str, float]:
+def parse_stress_ng_metrics(text: str, stressor: str) -> dict[str, float]:
     """Parse the `--metrics-brief` line of `stressor`.
 
     `--yaml` has more, but needs a file: without root, stress-ng cannot open /dev/stdout, prints nothing and exits with
@@ -59,14 +59,14 @@ def metrics(text: str, stressor: str) -> dict[str, float]:
     return {}
 
 
-def exit_problems(exit_code: int | None) -> tuple[str, ...]:
+def describe_stress_ng_exit(exit_code: int | None) -> tuple[str, ...]:
     """Describe a non-zero exit code of stress-ng."""
-    return output.exit_problems("stress-ng", exit_code, _EXIT_WORDS)
+    return output.describe_exit_code("stress-ng", exit_code, _STRESS_NG_EXIT_MESSAGES)
 
 
-def metric_problems(found: Mapping[str, float], stressor: str, requested_s: float) -> tuple[str, ...]:
+def check_stress_ng_metrics(values: Mapping[str, float], stressor: str, requested_s: float) -> tuple[str, ...]:
     """Return the reasons why the metrics do not show the requested load."""
-    wall_s, bogo_ops = found.get("wall_s"), found.get(f"{stressor}_bogo_ops_count")
+    wall_s, bogo_ops = values.get("wall_s"), values.get(f"{stressor}_bogo_ops_count")
     if wall_s is None or bogo_ops is None:
         return (f"the output is missing or truncated: no metrics for the {stressor} stressor",)
     problems = []

@@ -143,7 +143,7 @@ class LiveCeph:
         keyring, monmap = self.directory / "keyring", self.directory / "monmap"
         self.run("ceph-authtool", "--create-keyring", keyring)
         for name, caps in CAPS.items():
-            options = (word for cap in caps.items() for word in ("--cap", *cap))
+            options = (arg for cap in caps.items() for arg in ("--cap", *cap))
             self.run("ceph-authtool", keyring, "--gen-key", "-n", name, *options)
         address = f"[v2:127.0.0.1:{port}]"
         self.run("monmaptool", "--create", "--addv", "a", address, "--fsid", self.fsid, monmap)

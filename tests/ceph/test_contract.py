@@ -11,9 +11,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.backing import compare
-from stressor.core.placement import Isolation, Mount, Place, judge
-from stressor.engine.backing import ask
+from stressor.core.backing import compare_storage
+from stressor.core.placement import Isolation, Mount, StorageLocation, decide_storage_load
+from stressor.engine.backing import query_storage
 from stressor.model import Host, Inventory
 from stressor.probes.csi import CsiVolume, PoolChoice
 from tests.ceph.cluster import run_cluster
@@ -38,7 +38,7 @@ def live_ceph(tmp_path_factory):
         yield cluster
 
 
-class Site:
+class CephEnvironment:
     """The clients on PATH, and the inventory that points to their cluster."""
 
     def __init__(self, directory, patch, ceph, rbd, conf, fsid):
@@ -75,37 +75,37 @@ class Site:
         install(self.directory, self.patch, openstack=openstack)
         return [Host(name, (), openstack_server=name, openstack_cloud="c") for name in images]
 
-    def judge(self, load, etcd):
+    def evaluate_isolation(self, load, etcd):
         """Return the finding, and whether load would start with --accept-unknown-storage."""
         is_class = isinstance(load, CsiVolume)
         inventory = replace(self.inventory, hosts=(etcd,) if is_class else (load, etcd))
-        storage = ask(inventory, {"class": (load,)} if is_class else {})
-        place = Place("load", "/scratch", "class" if is_class else None)
-        (finding,) = compare({place: ROOT_DISK}, {Place("etcd", "/etcd"): ROOT_DISK}, storage)
-        print(f"\n{finding.isolation}: {finding.why}", end=" ")
-        return finding, not judge([finding], inventory, unknown_reason="a reason").refusals
+        storage = query_storage(inventory, {"class": (load,)} if is_class else {})
+        location = StorageLocation("load", "/scratch", "class" if is_class else None)
+        (finding,) = compare_storage({location: ROOT_DISK}, {StorageLocation("etcd", "/etcd"): ROOT_DISK}, storage)
+        print(f"\n{finding.isolation}: {finding.reason}", end=" ")
+        return finding, not decide_storage_load([finding], inventory, unknown_reason="a reason").refusals
 
 
-def build_live_site(request, directory, patch):
+def build_live_environment(request, directory, patch):
     cluster = request.getfixturevalue("live_ceph")
     ceph, rbd = (f'{cluster.format_command(name)} "$@"' for name in ("ceph", "rbd"))
-    return Site(directory, patch, ceph, rbd, str(cluster.conf), cluster.fsid)
+    return CephEnvironment(directory, patch, ceph, rbd, str(cluster.conf), cluster.fsid)
 
 
 @pytest.fixture(params=["fake", pytest.param("live", marks=LIVE)])
-def site(request, tmp_path, monkeypatch):
+def environment(request, tmp_path, monkeypatch):
     if request.param == "fake":
-        return Site(tmp_path, monkeypatch, CEPH, RBD, "/etc/ceph/ceph.conf", FSID)
-    live = build_live_site(request, tmp_path, monkeypatch)
+        return CephEnvironment(tmp_path, monkeypatch, CEPH, RBD, "/etc/ceph/ceph.conf", FSID)
+    live = build_live_environment(request, tmp_path, monkeypatch)
     live.set_disk_ids("ST2000_")
     return live
 
 
-def declare(name, *data, secondary=()):
+def declare_host(name, *data, secondary=()):
     return Host(name, (), ceph_pools=data, ceph_secondary_pools=secondary)
 
 
-ETCD = declare("etcd", "rancher")
+ETCD = declare_host("etcd", "rancher")
 
 
 @pytest.mark.parametrize(
@@ -121,10 +121,10 @@ ETCD = declare("etcd", "rancher")
         ("bench/moving", "rancher/etcd", UNKNOWN, "is being migrated"),
     ],
 )
-def test_cinder_volumes(site, load, etcd, expected, reason):
-    finding, starts = site.judge(*site.attach_volumes(load=load, etcd=etcd))
-    assert (finding.isolation, starts) == (expected, expected is not SHARED), finding.why
-    assert reason in finding.why
+def test_cinder_volume_pairs_get_expected_isolation(environment, load, etcd, expected, reason):
+    finding, starts = environment.evaluate_isolation(*environment.attach_volumes(load=load, etcd=etcd))
+    assert (finding.isolation, starts) == (expected, expected is not SHARED), finding.reason
+    assert reason in finding.reason
 
 
 @pytest.mark.parametrize(
@@ -137,63 +137,65 @@ def test_cinder_volumes(site, load, etcd, expected, reason):
         (PoolChoice("bench"), "volume-moving", UNKNOWN),
     ],
 )
-def test_storage_classes(site, choice, image, expected):
-    finding, _ = site.judge(CsiVolume(site.fsid, (choice,), image), ETCD)
-    assert (finding.isolation, finding.query_failed) == (expected, False), finding.why
+def test_storage_classes_get_expected_isolation(environment, choice, image, expected):
+    finding, _ = environment.evaluate_isolation(CsiVolume(environment.fsid, (choice,), image), ETCD)
+    assert (finding.isolation, finding.query_failed) == (expected, False), finding.reason
 
 
 @pytest.mark.parametrize("pool", ["vms", "rancher"])
-def test_declared_clones_are_shared(site, pool):
-    load, etcd = (declare(name, data, secondary=("templates",)) for name, data in (("load", pool), ("etcd", "rancher")))
-    finding, starts = site.judge(load, etcd)
+def test_declared_clones_are_shared(environment, pool):
+    load, etcd = (
+        declare_host(name, data, secondary=("templates",)) for name, data in (("load", pool), ("etcd", "rancher"))
+    )
+    finding, starts = environment.evaluate_isolation(load, etcd)
     assert (finding.isolation, starts) == (SHARED, False)
 
 
-def test_i11_a_pool_without_osds_affects_only_itself(site):
+def test_i11_a_pool_without_osds_affects_only_itself(environment):
     """The pool exists during all other tests, too."""
-    finding, starts = site.judge(declare("load", "broken"), ETCD)
+    finding, starts = environment.evaluate_isolation(declare_host("load", "broken"), ETCD)
     assert (finding.isolation, starts) == (UNKNOWN, False)
-    assert "not all placement groups of pool broken" in finding.why
+    assert "not all placement groups of pool broken" in finding.reason
 
 
-def test_i11_a_missing_image_is_not_disjoint(site):
-    finding, starts = site.judge(*site.attach_volumes(load="bench/gone"), ETCD)
+def test_i11_a_missing_image_is_not_disjoint(environment):
+    finding, starts = environment.evaluate_isolation(*environment.attach_volumes(load="bench/gone"), ETCD)
     assert (finding.isolation, starts) == (UNKNOWN, False)
-    assert "`rbd` exited with status 2" in finding.why
+    assert "`rbd` exited with status 2" in finding.reason
 
 
-def test_virtual_sata_disks_are_not_disjoint(site):
-    site.set_disk_ids("ATA_QEMU_HARDDISK_QM0000")
-    finding, _ = site.judge(declare("load", "bench"), ETCD)
-    assert (finding.isolation, "does not identify the disk" in finding.why) == (UNKNOWN, True)
+def test_virtual_sata_disks_are_not_disjoint(environment):
+    environment.set_disk_ids("ATA_QEMU_HARDDISK_QM0000")
+    finding, _ = environment.evaluate_isolation(declare_host("load", "bench"), ETCD)
+    assert (finding.isolation, "does not identify the disk" in finding.reason) == (UNKNOWN, True)
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(900)
 class TestLiveWithoutWrapper:
     @pytest.fixture
-    def site(self, request, tmp_path, monkeypatch):
-        return build_live_site(request, tmp_path, monkeypatch)
+    def environment(self, request, tmp_path, monkeypatch):
+        return build_live_environment(request, tmp_path, monkeypatch)
 
-    def test_clones_are_shared_without_disk_ids(self, site):
-        finding, _ = site.judge(*site.attach_volumes(load="vms/clone", etcd="rancher/clone"))
+    def test_clones_are_shared_without_disk_ids(self, environment):
+        finding, _ = environment.evaluate_isolation(*environment.attach_volumes(load="vms/clone", etcd="rancher/clone"))
         assert finding.isolation is SHARED
 
-    def test_nothing_is_disjoint_without_disk_ids(self, site):
-        finding, starts = site.judge(declare("load", "bench"), ETCD)
+    def test_nothing_is_disjoint_without_disk_ids(self, environment):
+        finding, starts = environment.evaluate_isolation(declare_host("load", "bench"), ETCD)
         assert (finding.isolation, starts) == (UNKNOWN, True)
 
-    def test_i11_a_user_with_cinders_rights_starts_no_load(self, site):
-        site.inventory = replace(site.inventory, ceph_user="cinder")
-        finding, starts = site.judge(declare("load", "vms"), ETCD)
+    def test_i11_user_with_only_cinder_permissions_starts_no_load(self, environment):
+        environment.inventory = replace(environment.inventory, ceph_user="cinder")
+        finding, starts = environment.evaluate_isolation(declare_host("load", "vms"), ETCD)
         assert (finding.isolation, starts) == (UNKNOWN, False)
-        assert "`ceph` exited with status 13" in finding.why
+        assert "`ceph` exited with status 13" in finding.reason
 
-    def test_a_default_data_pool_of_the_pool_is_written(self, site, live_ceph):
+    def test_default_data_pool_counts_as_written(self, environment, live_ceph):
         setting = ("templates", "rbd_default_data_pool")
         live_ceph.run("rbd", "config", "pool", "set", *setting, "slowdata")
         try:
-            finding, _ = site.judge(CsiVolume(site.fsid, (PoolChoice("templates"),)), ETCD)
+            finding, _ = environment.evaluate_isolation(CsiVolume(environment.fsid, (PoolChoice("templates"),)), ETCD)
         finally:
             live_ceph.run("rbd", "config", "pool", "remove", *setting)
         assert finding.isolation is SHARED

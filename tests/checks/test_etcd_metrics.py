@@ -11,7 +11,7 @@ from stressor.checks.base import CheckLevel, ScriptOutput, evaluate_check, parse
 from stressor.cli.inspection import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
 from stressor.cli.readers import scrape_of
 from stressor.core.etcd_coverage import EtcdProcess, list_coverage_gaps
-from stressor.core.placement import etcd_places
+from stressor.core.placement import list_etcd_locations
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
 from stressor.guard.limits import limit_words
@@ -110,8 +110,8 @@ def test_an_invalid_port_is_unknown():
 
 
 def test_only_a_bystander_with_a_reason_is_left_out_of_the_storage_comparison():
-    assert [place.host for place in etcd_places(Inventory("c", (BYSTANDER,)))] == ["mgmt1"]
-    assert etcd_places(Inventory("c", (WITHOUT_ETCD,))) == ()
+    assert [place.host for place in list_etcd_locations(Inventory("c", (BYSTANDER,)))] == ["mgmt1"]
+    assert list_etcd_locations(Inventory("c", (WITHOUT_ETCD,))) == ()
 
 
 @pytest.mark.parametrize("output", [None, "", "stressor-facts etcd-metrics\nend etcd-metrics\n"])

@@ -4,16 +4,16 @@ from dataclasses import replace
 
 from stressor.checks import isolation
 from stressor.checks.base import CheckLevel
-from stressor.core.placement import Finding, Isolation
+from stressor.core.placement import Isolation, IsolationFinding
 from stressor.model import Inventory
 
 INVENTORY = Inventory("c", (), bystanders_none_reason="alone in the rack")
 SHARED = tuple(
-    Finding(load, etcd, Isolation.SHARED, "same source spindle on both hosts")
+    IsolationFinding(load, etcd, Isolation.SHARED, "same source spindle on both hosts")
     for load in ("n1", "n2", "n3", "n4")
     for etcd in ("n1", "n2")
 )
-UNKNOWN = (Finding("n1", "n2", Isolation.UNKNOWN, "different guest devices"),)
+UNKNOWN = (IsolationFinding("n1", "n2", Isolation.UNKNOWN, "different guest devices"),)
 
 
 def test_pairs_with_the_same_cause_share_a_finding() -> None:
@@ -56,7 +56,7 @@ def test_no_pairs_is_skipped() -> None:
 
 
 def test_disjoint_storage_passes_with_its_evidence() -> None:
-    apart = (Finding("n1", "n2", Isolation.DISJOINT, "by Ceph's CRUSH rules"),)
+    apart = (IsolationFinding("n1", "n2", Isolation.DISJOINT, "by Ceph's CRUSH rules"),)
     passed, failed = isolation.check_storage_isolation(apart + UNKNOWN, INVENTORY, needed=True, unknown_reason=None)
     assert (passed.level, passed.remedy) == (CheckLevel.PASS, "")
     assert passed.text == "load on n1, etcd on n2: disjoint (by Ceph's CRUSH rules)"
@@ -64,6 +64,6 @@ def test_disjoint_storage_passes_with_its_evidence() -> None:
 
 
 def test_i11_a_reason_does_not_cover_a_failed_query() -> None:
-    failed = (Finding("n1", "n2", Isolation.UNKNOWN, "`ceph` ended with 13", query_failed=True),)
+    failed = (IsolationFinding("n1", "n2", Isolation.UNKNOWN, "`ceph` ended with 13", query_failed=True),)
     (finding,) = isolation.check_storage_isolation(failed, INVENTORY, needed=True, unknown_reason="own SAN")
     assert (finding.level, "fix the failed query" in finding.remedy) == (CheckLevel.FAIL, True)

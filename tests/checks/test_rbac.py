@@ -131,7 +131,7 @@ def collect_all_requests() -> list[KubeRequest]:
     for use in CALLS.values():
         use(kube, api)
     manifest = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": NAMESPACE}}
-    loads = (load.request_of(verb, manifest) for verb in ApiVerb)
+    loads = (load.build_request(verb, manifest) for verb in ApiVerb)
     requests = (*api.requests, *DIRECT_REQUESTS, *loads)
     return [item for item in requests if question_of(item) != NEVER_REQUIRED]
 

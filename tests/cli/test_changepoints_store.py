@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from stressor.cli.changepoints import changepoints
 from stressor.cli.nights_store import read
 from stressor.core.changepoint import Rules
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import PastFigure, PastRun
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
@@ -136,7 +136,7 @@ def test_only_what_the_newest_run_was_to_measure_is_judged(store: Store) -> None
 
 def test_a_metric_has_one_name_whatever_else_was_measured_that_night(store: Store) -> None:
     """One queue is full in every run, the other only in some."""
-    full, rare = (PastFigure(Figure("wait_s", 1.0, queue), queue) for queue in ("full", "rare"))
+    full, rare = (PastFigure(Measurement("wait_s", 1.0, queue), queue) for queue in ("full", "rare"))
     where = store(run(number, phase(full, rare, name="api")) for number in range(10))
     names = [one["metric"] for one in document(where)["metrics"]]
     assert names == ["api/wait_s (full)", "api/wait_s (rare)"]

@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.cli import isolation
-from stressor.core.placement import Isolation, Place
+from stressor.core.placement import Isolation, StorageLocation
 from stressor.errors import KubeError
 from stressor.model import Host, Inventory, Role
 from stressor.remote.base import Completed
@@ -217,7 +217,7 @@ class FakeStorage:
                 ("etcd", Role.BYSTANDER, self.layout.etcd),
             )
         )
-        location = Place("load", "/data", self.layout.class_pool and "c")
+        location = StorageLocation("load", "/data", self.layout.class_pool and "c")
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("stressor.engine.own_clients.supervise", tuple)
             patch.setattr("stressor.engine.own_clients.run_child", self.run_child)
@@ -302,7 +302,7 @@ def test_i11_a_parent_pool_in_a_plain_list_does_not_hide_a_sharing(load, etcd, e
     layout = Layout(*(Machine(tuple(pools.split()), None) for pools in (load, etcd)))
     result = FakeStorage(layout, {}).evaluate()
     (pair,) = result.pairs
-    assert (pair.isolation, "`parents`" in pair.why) == (expected, True)
+    assert (pair.isolation, "`parents`" in pair.reason) == (expected, True)
     assert bool(result.decision.refusals) == (expected is Isolation.SHARED)
 
 

@@ -14,14 +14,14 @@ from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
 from stressor.core.levels import Borne, levelled
 from stressor.errors import ConfigError, Refused
-from stressor.findings import judge
+from stressor.findings import evaluate_phase
 from stressor.model import Later, Plan, Verdict
 from stressor.report import plan as planned
 from stressor.report.ending import ending
 from stressor.report.facts import RunReport, StepFact
 from stressor.report.fold import fold
 from tests.cli.test_plan import make_inventory_without_bystanders
-from tests.findings.test_cpu import ramp
+from tests.findings.test_cpu import build_ramp
 from tests.report.journals import PLAN, aborted, clean, journal
 
 SUITE = """\
@@ -55,7 +55,7 @@ def source(tmp_path: Path) -> PlanSource:
 def make_first_report(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Verdict.PASS) -> RunReport:
     """Build the report of the run that ended before the soak."""
     phases = (
-        replace(judge(ramp(*latencies_s)), phase="ramp"),
+        replace(evaluate_phase(build_ramp(*latencies_s)), phase="ramp"),
         PhaseResult("held", "memory", held, "3 GiB held"),
         PhaseResult("soak", "soak", Verdict.UNKNOWN, "not run"),
     )

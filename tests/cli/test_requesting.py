@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from stressor.cli.requesting import api_loads
+from stressor.cli.requesting import build_api_driver
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.clock import BootClock
@@ -26,8 +26,8 @@ STEP = one_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "client
 class ApiServer:
     """Answers /metrics with the recorded scrapes in turn, and everything else with 200."""
 
-    pages: list[str] = field(default_factory=lambda: ["metrics-before.txt", "metrics-after.txt"])
-    asked: Counter[str] = field(default_factory=Counter)
+    scrapes: list[str] = field(default_factory=lambda: ["metrics-before.txt", "metrics-after.txt"])
+    requests: Counter[str] = field(default_factory=Counter)
     tokens: set[bytes] = field(default_factory=set)
 
     def serve(self, stream: ssl.SSLSocket) -> None:
@@ -38,35 +38,35 @@ class ApiServer:
                 body += stream.recv(4096)
             self.tokens.update(re.findall(rb"Authorization: ([^\r]*)", head))
             method, path, _ = head.decode().split(maxsplit=2)
-            self.asked[f"{method} {path.partition('?')[0].rpartition('/')[2]}"] += 1
-            stream.sendall(self.page() if path == "/metrics" else OK)
+            self.requests[f"{method} {path.partition('?')[0].rpartition('/')[2]}"] += 1
+            stream.sendall(self.next_scrape() if path == "/metrics" else OK)
 
-    def page(self) -> bytes:
-        text = (FIXTURES / self.pages.pop(0)).read_bytes()
+    def next_scrape(self) -> bytes:
+        text = (FIXTURES / self.scrapes.pop(0)).read_bytes()
         return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(text), text)
 
 
-def test_a_login_and_its_servers_own_figures_come_through(tmp_path: Path) -> None:
+def test_driver_authenticates_and_records_server_metrics(tmp_path: Path) -> None:
     api, clock = ApiServer(), BootClock.start()
     events = queue.SimpleQueue[ev.Event]()
     facts = list[Any]()
     with serve_tls(GOOD, tmp_path, api.serve) as url:
         host = Host("cp", (Route("127.0.0.1", 1),), apiserver_url=url)
         inventory = Inventory("c", (host,))
-        known = login(GOOD, server=url, user={"token": "secret"})
-        adapters = (inventory, known, clock, events, lambda step, topic, data: facts.append(data))
-        loads = api_loads(a_plan(STEP), *adapters)
-        assert loads.start(STEP, "cp", threading.Event(), clock.unix_s()) is None
-        loads.grant(fx.GrantRequests(0, 20, clock.now_s() + 30.0, last=True))
+        credentials = login(GOOD, server=url, user={"token": "secret"})
+        adapters = (inventory, credentials, clock, events, lambda step, topic, data: facts.append(data))
+        driver = build_api_driver(a_plan(STEP), *adapters)
+        assert driver.start(STEP, "cp", threading.Event(), clock.unix_s()) is None
+        driver.grant(fx.GrantRequests(0, 20, clock.now_s() + 30.0, last=True))
         event = events.get(timeout=30.0)
     assert isinstance(event, ev.LoadFinished)
     assert (event.result.verdict, event.result.problems) == (Verdict.PASS, ())
     (fact,) = facts
     assert fact["answers"] == {"200": 20}
-    assert {verb: one.count for verb, one in fact["served"].verbs.items()} == {
+    assert {verb: latencies.count for verb, latencies in fact["served"].verbs.items()} == {
         "create": 40,
         "delete": 40,
     }
-    assert api.asked["GET configmaps"] == 14
-    assert api.asked["GET metrics"] == 2
+    assert api.requests["GET configmaps"] == 14
+    assert api.requests["GET metrics"] == 2
     assert api.tokens == {b"Bearer secret"}

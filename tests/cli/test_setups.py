@@ -18,7 +18,7 @@ from stressor.cli.history import history
 from stressor.cli.setups import Notebook
 from stressor.core.between import between
 from stressor.core.setups import CLUSTER, Group, Setup, Topic, written
-from stressor.engine.node_config import NodeCheck, live_kubelets
+from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.framing import Facts
 from stressor.kube.base import NodeFacts
 from stressor.kube.survey_facts import sum_node_requests
@@ -44,10 +44,10 @@ def test_what_preflight_hears_is_grouped_under_the_names_of_nodes() -> None:
     site = Inventory("c", (Host("w-1", (), hypervisor="h7"), Host("two", (Route("10.0.0.2"),))))
     api.add_node("w-1")
     api.configz["w-1"] = {"kubeletconfig": {"maxPods": 110}}
-    live_kubelets(FakeKube(api), site, 5.0, notebook.note)
+    fetch_kubelet_configs(FakeKube(api), site, 5.0, notebook.note)
     for host in site.hosts:
         facts = Facts({"setting": ("/proc/sys/vm/swappiness:60",)})
-        NodeCheck(note=notebook.note).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
+        NodeConfigCheck(record=notebook.note).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
     second = NodeFacts("w-2", "u", "w-2", True, False, False, ("10.0.0.2",), cpu_cores=3.5)
     setup = notebook.close(site, (second,))
     assert of(setup, Topic.SYSCTL) == {("w-1", "w-2"): {"vm.swappiness": "60"}}

@@ -120,11 +120,12 @@ def list_missing_evidence(phase, baseline_s):
     compares_paths = phase.kind == "network" and len({path for *_, path in turns}) > 1
     problems = {
         "blocks": phase.turns is not None and phase.turns.blocks < pairs_needed(),
-        "pairs": compares_paths and min(turns.values()) < network.LEAST_PAIRS,
+        "pairs": compares_paths and min(turns.values()) < network.MIN_PAIRS,
         "samples": (is_ramp or compares_memory) and min(baseline_s, phase.hold_s / 2) <= LEAST_SAMPLES,
         "cool-down": compares_memory and phase.cool_down_s < 2 * LEAST_SAMPLES,
-        "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.LEAST_GROUP * pairs_needed(),
-        "limit": phase.kind == "density" and steps[0].get("startup_limit_s", density.LIMIT_S) <= 2 * STAMP_ERROR_S,
+        "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.MIN_GROUP_SIZE * pairs_needed(),
+        "limit": phase.kind == "density"
+        and steps[0].get("startup_limit_s", density.STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
     }
     return [name for name, applies in problems.items() if applies]
 

@@ -13,7 +13,7 @@ from stressor.cli.init import make
 from stressor.cli.init_facts import Asked, distro_of_nodes
 from stressor.config.inventory import load_inventory
 from stressor.core.member import Distro
-from stressor.core.placement import bystander_flaws, etcd_places
+from stressor.core.placement import check_bystanders_declared, list_etcd_locations
 from stressor.core.quorum import etcd_hosts
 from stressor.core.schedule import guarded_hosts
 from stressor.engine import played
@@ -59,14 +59,14 @@ def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_
     inventory, drafted = draft(tmp_path, KUBESPRAY)
     assert list_members(inventory) == ["e1", "e2"]
     assert guarded_hosts(inventory, ()) == ("cp1", "e1", "e2")
-    assert [place.host for place in etcd_places(inventory)] == ["e1", "e2"]
+    assert [place.host for place in list_etcd_locations(inventory)] == ["e1", "e2"]
     assert {h.name: (h.etcd_data_dir, h.etcd_metrics_url) for h in inventory.hosts} == {
         "cp1": (None, None),
         "w1": (None, None),
         "e1": ("/srv/etcd", "http://127.0.0.1:2390/metrics"),
         "e2": ("/srv/etcd", "http://127.0.0.1:2381/metrics"),
     }
-    assert bystander_flaws(inventory)
+    assert check_bystanders_declared(inventory)
     assert [finding.level for finding in judge_bystanders(inventory)] == [CheckLevel.WARN]
     assert any("etcd_metrics_port: 2381" in note for note in drafted.notes)
     assert "election_timeout: 5s" in drafted.settings

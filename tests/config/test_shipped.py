@@ -9,7 +9,7 @@ from stressor.config.phases import load_suite
 from stressor.config.routes import HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.core import schedule
-from stressor.core.pulses import plan
+from stressor.core.pulses import plan_pulse_rounds
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Route
 
@@ -68,7 +68,7 @@ def test_a_burst_of_pods_needs_a_deadline_that_waits_for_the_last(tmp_path: Path
 
 def test_the_arms_of_the_pulses_come_in_an_order_drawn_by_lot() -> None:
     (phase,) = load_suite(ROOT / "phases" / "isolation.yaml", inventory=LAB).phases
-    drawn = [str(arm) for arms in plan(7) for arm in arms]
+    drawn = [str(arm) for arms in plan_pulse_rounds(7) for arm in arms]
     assert [step["arm"] for step in phase.steps] == drawn
 
 

@@ -2,52 +2,61 @@
 
 import pytest
 
-from stressor.core.backing import Backing, Disk, Storage, compare, compare_backings
-from stressor.core.placement import Finding, Isolation, Mount, Place, etcd_places, judge
+from stressor.core.backing import BackingDisk, StorageBacking, StorageTopology, compare_backings, compare_storage
+from stressor.core.placement import (
+    Isolation,
+    IsolationFinding,
+    Mount,
+    StorageLocation,
+    decide_storage_load,
+    list_etcd_locations,
+)
 from stressor.model import Host, Inventory, Role
 from tests.core.cephs import CEPH
 
 SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN
 VDA = "/sys/devices/pci0000:00/0000:00:04.0/virtio1/block/vda"
 ROOT = Mount("252:1", "/dev/vda1", (f"{VDA}/vda1", VDA))
-LOAD, ETCD, OTHER = Place("w1", "/scratch"), Place("cp1", "/etcd"), Place("mgmt", "/etcd")
-CLASS = Place("w1", "/var/lib/kubelet", storage_class="fast")
+LOAD, ETCD, OTHER = StorageLocation("w1", "/scratch"), StorageLocation("cp1", "/etcd"), StorageLocation("mgmt", "/etcd")
+CLASS = StorageLocation("w1", "/var/lib/kubelet", storage_class="fast")
 
 
-def pools(*names: str, secondary: str = "") -> Backing:
-    return Backing(tuple(map(Disk, names)), frozenset(secondary.split()))
+def build_backing(*names: str, secondary: str = "") -> StorageBacking:
+    return StorageBacking(tuple(map(BackingDisk, names)), frozenset(secondary.split()))
 
 
-def found(storage: Storage, load: Place = LOAD, mount: Mount | None = ROOT, etcd: Mount | None = ROOT) -> Finding:
-    (one,) = compare({load: mount}, {ETCD: etcd}, storage)
-    return one
+def compare_pair(
+    storage: StorageTopology, load: StorageLocation = LOAD, mount: Mount | None = ROOT, etcd: Mount | None = ROOT
+) -> IsolationFinding:
+    (finding,) = compare_storage({load: mount}, {ETCD: etcd}, storage)
+    return finding
 
 
-def test_only_storage_itself_says_disjoint() -> None:
-    assert found(Storage()).isolation is UNKNOWN
-    told = {"w1": pools("bench"), "cp1": pools("rancher")}
-    assert found(Storage(told, ceph=CEPH)).isolation is DISJOINT
-    assert found(Storage(told)).isolation is UNKNOWN
+def test_disjoint_needs_proof_from_ceph() -> None:
+    assert compare_pair(StorageTopology()).isolation is UNKNOWN
+    hosts = {"w1": build_backing("bench"), "cp1": build_backing("rancher")}
+    assert compare_pair(StorageTopology(hosts, ceph=CEPH)).isolation is DISJOINT
+    assert compare_pair(StorageTopology(hosts)).isolation is UNKNOWN
 
 
-def test_field_report_003_ceph_tells_that_two_pools_are_two_disks() -> None:
-    storage = Storage({"w1": pools("vms"), "cp1": pools("rancher")}, ceph=CEPH)
-    assert found(storage).isolation is SHARED
+def test_two_pools_on_same_osds_are_shared() -> None:
+    storage = StorageTopology({"w1": build_backing("vms"), "cp1": build_backing("rancher")}, ceph=CEPH)
+    assert compare_pair(storage).isolation is SHARED
 
 
-def test_what_the_host_knows_to_be_shared_stays_so() -> None:
-    here = Place("cp1", "/scratch")
-    storage = Storage({"cp1": pools("bench")}, ceph=CEPH)
-    assert found(storage, load=here).why == "same device 252:1"
+def test_same_device_stays_shared_whatever_ceph_reports() -> None:
+    here = StorageLocation("cp1", "/scratch")
+    storage = StorageTopology({"cp1": build_backing("bench")}, ceph=CEPH)
+    assert compare_pair(storage, load=here).reason == "same device 252:1"
 
 
 @pytest.mark.parametrize("source", ["nas:/pool", "tmpfs", "/dev/rbd0", "/dev/nbd1", "/dev/loop3", "/dev/fuse"])
-def test_what_is_on_no_disk_of_the_host_is_not_where_its_disks_are(source: str) -> None:
-    storage = Storage({"w1": pools("bench"), "cp1": pools("rancher")}, ceph=CEPH)
+def test_mount_on_non_local_source_is_unknown(source: str) -> None:
+    storage = StorageTopology({"w1": build_backing("bench"), "cp1": build_backing("rancher")}, ceph=CEPH)
     elsewhere = Mount("0:40", source)
-    assert found(storage, mount=elsewhere).isolation is UNKNOWN
-    assert found(storage, etcd=elsewhere).isolation is UNKNOWN
-    assert found(storage, mount=None).isolation is UNKNOWN
+    assert compare_pair(storage, mount=elsewhere).isolation is UNKNOWN
+    assert compare_pair(storage, etcd=elsewhere).isolation is UNKNOWN
+    assert compare_pair(storage, mount=None).isolation is UNKNOWN
 
 
 @pytest.mark.parametrize(
@@ -59,67 +68,80 @@ def test_what_is_on_no_disk_of_the_host_is_not_where_its_disks_are(source: str) 
         "tcp",
     ],
 )
-def test_a_disk_that_the_host_attached_itself_is_none_of_its_own_below_lvm_either(
+def test_network_attached_disk_under_lvm_is_unknown(
     below: str,
 ) -> None:
-    storage = Storage({"w1": pools("bench"), "cp1": pools("rancher")}, ceph=CEPH)
+    storage = StorageTopology({"w1": build_backing("bench"), "cp1": build_backing("rancher")}, ceph=CEPH)
     lvm = Mount("253:0", "/dev/mapper/vg-etcd", ("/sys/devices/virtual/block/dm-0", below))
-    said = found(storage, etcd=lvm)
-    assert (said.isolation, said.why) == (
+    finding = compare_pair(storage, etcd=lvm)
+    assert (finding.isolation, finding.reason) == (
         UNKNOWN,
         f"/dev/mapper/vg-etcd on cp1 is not a local block device: it is backed by {below}",
     )
 
 
-def test_i4_a_device_of_which_nobody_knows_what_is_below_proves_nothing() -> None:
-    storage = Storage({"w1": pools("bench"), "cp1": pools("rancher")}, ceph=CEPH)
-    said = found(storage, mount=Mount("253:0", "/dev/mapper/vg-scratch"))
-    assert (said.isolation, said.why) == (
+def test_i4_device_with_unknown_backing_disk_is_unknown() -> None:
+    storage = StorageTopology({"w1": build_backing("bench"), "cp1": build_backing("rancher")}, ceph=CEPH)
+    finding = compare_pair(storage, mount=Mount("253:0", "/dev/mapper/vg-scratch"))
+    assert (finding.isolation, finding.reason) == (
         UNKNOWN,
         "lsblk does not report the disk behind /dev/mapper/vg-scratch on w1",
     )
 
 
-def test_a_storage_class_is_where_its_volumes_are_and_not_where_the_kubelet_is() -> None:
-    hosts = {"w1": pools("rancher"), "cp1": pools("rancher")}
-    classes = {"fast": pools("bench")}
-    assert found(Storage(hosts, classes, CEPH), load=CLASS, mount=None).isolation is DISJOINT
-    unsaid = found(Storage(hosts, {}, CEPH), load=CLASS)
-    assert (unsaid.isolation, "behind StorageClass fast" in unsaid.why) == (UNKNOWN, True)
+def test_storage_class_uses_its_pools_and_not_the_nodes() -> None:
+    hosts = {"w1": build_backing("rancher"), "cp1": build_backing("rancher")}
+    classes = {"fast": build_backing("bench")}
+    assert compare_pair(StorageTopology(hosts, classes, CEPH), load=CLASS, mount=None).isolation is DISJOINT
+    unresolved = compare_pair(StorageTopology(hosts, {}, CEPH), load=CLASS)
+    assert (unresolved.isolation, "behind StorageClass fast" in unresolved.reason) == (UNKNOWN, True)
 
 
-def test_one_store_of_another_kind_is_shared_and_two_are_unknown() -> None:
-    def on(*stores: str) -> Backing:
-        return Backing(tuple(Disk(store=store) for store in stores), gap="no Ceph pool")
+def test_same_non_ceph_store_is_shared_and_different_ones_unknown() -> None:
+    def build_on_stores(*stores: str) -> StorageBacking:
+        return StorageBacking(tuple(BackingDisk(store=store) for store in stores), gap="no Ceph pool")
 
     lvm = "Cinder's pool ctl@lvm#LVM of staging"
-    same = found(Storage({"w1": on(lvm), "cp1": on(lvm)}))
-    assert (same.isolation, same.why) == (SHARED, f"both on {lvm}")
-    assert found(Storage({"w1": on(lvm), "cp1": on("another")})).isolation is UNKNOWN
-    assert found(Storage({"w1": on(lvm, "another"), "cp1": on(lvm)})).isolation is UNKNOWN
+    same = compare_pair(StorageTopology({"w1": build_on_stores(lvm), "cp1": build_on_stores(lvm)}))
+    assert (same.isolation, same.reason) == (SHARED, f"both on {lvm}")
+    assert (
+        compare_pair(StorageTopology({"w1": build_on_stores(lvm), "cp1": build_on_stores("another")})).isolation
+        is UNKNOWN
+    )
+    assert (
+        compare_pair(StorageTopology({"w1": build_on_stores(lvm, "another"), "cp1": build_on_stores(lvm)})).isolation
+        is UNKNOWN
+    )
 
 
-def test_pools_named_by_hand_do_not_part_what_cinder_has_on_one_store() -> None:
-    def on(pool: str, *stores: str) -> Backing:
-        return Backing(tuple(Disk(pool, store) for store in stores))
+def test_declared_pools_do_not_override_common_cinder_store() -> None:
+    def build_on_stores(pool: str, *stores: str) -> StorageBacking:
+        return StorageBacking(tuple(BackingDisk(pool, store) for store in stores))
 
-    one, two = "Cinder's pool ctl@ceph#RBD of staging", "another"
-    said = found(Storage({"w1": on("bench", one, two), "cp1": on("rancher", one)}, ceph=CEPH))
-    assert (said.isolation, said.why.endswith(f"both on {one}")) == (UNKNOWN, True)
-    apart = Storage({"w1": on("bench", two), "cp1": on("rancher", one)}, ceph=CEPH)
-    assert found(apart).isolation is DISJOINT
+    first_store, second_store = "Cinder's pool ctl@ceph#RBD of staging", "another"
+    finding = compare_pair(
+        StorageTopology(
+            {"w1": build_on_stores("bench", first_store, second_store), "cp1": build_on_stores("rancher", first_store)},
+            ceph=CEPH,
+        )
+    )
+    assert (finding.isolation, finding.reason.endswith(f"both on {first_store}")) == (UNKNOWN, True)
+    apart = StorageTopology(
+        {"w1": build_on_stores("bench", second_store), "cp1": build_on_stores("rancher", first_store)}, ceph=CEPH
+    )
+    assert compare_pair(apart).isolation is DISJOINT
 
 
 @pytest.mark.parametrize(
     ("load", "etcd", "expected"),
     [
-        (pools("vms", secondary="bench"), pools("rancher", secondary="bench"), SHARED),
-        (pools("vms", "rancher"), pools("rancher"), SHARED),
-        (pools("bench"), pools("vms", "rancher"), DISJOINT),
-        (pools("bench", "vms"), pools("rancher"), UNKNOWN),
-        (pools("bench", secondary="vms"), pools("rancher"), UNKNOWN),
-        (pools("bench", secondary="images"), pools("rancher"), UNKNOWN),
-        (pools(), pools("rancher"), UNKNOWN),
+        (build_backing("vms", secondary="bench"), build_backing("rancher", secondary="bench"), SHARED),
+        (build_backing("vms", "rancher"), build_backing("rancher"), SHARED),
+        (build_backing("bench"), build_backing("vms", "rancher"), DISJOINT),
+        (build_backing("bench", "vms"), build_backing("rancher"), UNKNOWN),
+        (build_backing("bench", secondary="vms"), build_backing("rancher"), UNKNOWN),
+        (build_backing("bench", secondary="images"), build_backing("rancher"), UNKNOWN),
+        (build_backing(), build_backing("rancher"), UNKNOWN),
     ],
 )
 def test_data_pools_prove_shared_and_all_pools_prove_disjoint(load, etcd, expected) -> None:
@@ -127,28 +149,28 @@ def test_data_pools_prove_shared_and_all_pools_prove_disjoint(load, etcd, expect
     assert compare_backings(etcd, load, CEPH).isolation is expected
 
 
-def test_i4_what_is_missing_is_named() -> None:
-    said = found(Storage({"w1": pools("bench")}, ceph=CEPH)).why
-    assert said == "etcd's disks: no Ceph pool is named for them (stressor_ceph_pools)"
-    silent = Backing(gap="`openstack` ended with 1")
-    said = found(Storage({"w1": silent, "cp1": pools("rancher")}, ceph=CEPH)).why
-    assert said == "the load's disks: `openstack` ended with 1"
+def test_i4_reason_names_the_missing_information() -> None:
+    reason = compare_pair(StorageTopology({"w1": build_backing("bench")}, ceph=CEPH)).reason
+    assert reason == "etcd's disks: no Ceph pool is named for them (stressor_ceph_pools)"
+    failed = StorageBacking(gap="`openstack` ended with 1")
+    reason = compare_pair(StorageTopology({"w1": failed, "cp1": build_backing("rancher")}, ceph=CEPH)).reason
+    assert reason == "the load's disks: `openstack` ended with 1"
 
 
-def test_one_etcd_that_nobody_answers_for_forbids_the_load() -> None:
+def test_one_etcd_with_unknown_storage_refuses_load() -> None:
     mgmt = Host("mgmt", (), frozenset({Role.BYSTANDER}))
     inventory = Inventory("c", (mgmt,))
-    known = {"w1": pools("bench"), "cp1": pools("rancher")}
+    backings = {"w1": build_backing("bench"), "cp1": build_backing("rancher")}
     etcds = {ETCD: ROOT, OTHER: ROOT}
 
-    def refusals(hosts: dict[str, Backing]) -> tuple[str, ...]:
-        pairs = compare({LOAD: ROOT}, etcds, Storage(hosts, ceph=CEPH))
-        return judge(pairs, inventory, unknown_reason=None).refusals
+    def refusals(hosts: dict[str, StorageBacking]) -> tuple[str, ...]:
+        pairs = compare_storage({LOAD: ROOT}, etcds, StorageTopology(hosts, ceph=CEPH))
+        return decide_storage_load(pairs, inventory, unknown_reason=None).refusals
 
-    (one,) = refusals(known)
-    assert "etcd on mgmt: unknown" in one
-    assert refusals({**known, "mgmt": pools("rancher")}) == ()
-    (shared,) = refusals({**known, "mgmt": pools("bench")})
+    (refusal,) = refusals(backings)
+    assert "etcd on mgmt: unknown" in refusal
+    assert refusals({**backings, "mgmt": build_backing("rancher")}) == ()
+    (shared,) = refusals({**backings, "mgmt": build_backing("bench")})
     assert "etcd on mgmt: shared (both in Ceph pool bench)" in shared
 
 
@@ -158,4 +180,4 @@ def test_i11_storage_of_external_etcd_hosts_is_compared() -> None:
         Host("etcd1", (), frozenset({Role.ETCD})),
         Host("mgmt", (), frozenset({Role.BYSTANDER})),
     )
-    assert etcd_places(Inventory("c", hosts)) == (Place("etcd1", None), Place("mgmt", None))
+    assert list_etcd_locations(Inventory("c", hosts)) == (StorageLocation("etcd1", None), StorageLocation("mgmt", None))

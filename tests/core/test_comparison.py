@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.core.comparison import Change, Difference, Upgrade, compare, upgrades
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import NOT_MEASURED, PastFigure, PastPhase, PastRun, Version, unit_of
 from stressor.model import Verdict
 
@@ -20,7 +20,7 @@ def _run(*figures: PastFigure, doubt: str = "", phase: str = "disk") -> PastRun:
 
 def _figure(span: Span, host: str = "node1") -> PastFigure:
     value, low, high = span
-    return PastFigure(Figure("fsync_p99_s", value, f"fio on {host}", None, None, low, high), "fio on *")
+    return PastFigure(Measurement("fsync_p99_s", value, f"fio on {host}", None, None, low, high), "fio on *")
 
 
 def _only(before: PastRun, after: PastRun) -> Difference:

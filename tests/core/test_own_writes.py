@@ -4,7 +4,7 @@ import pytest
 
 from stressor.core import effects as fx
 from stressor.core.api_load import asks_api_servers
-from stressor.core.write_capacity import Timed, client_limit
+from stressor.core.write_capacity import WriteTimings, explain_client_bottleneck
 from stressor.testing.story import Story, a_plan, one_step
 
 STEP = one_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)
@@ -13,7 +13,7 @@ NEAR, FAR = (0.002,) * 500, (0.45,) * 100
 
 def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
     story = Story(a_plan(STEP)).to_starting().created().quiet(70.0)
-    counts = [one.count for one in story.said if isinstance(one, fx.GrantRequests)]
+    counts = [effect.count for effect in story.said if isinstance(effect, fx.GrantRequests)]
     assert sum(counts) == 9000
     assert max(counts) <= 150
     assert not asks_api_servers(STEP)
@@ -33,7 +33,7 @@ def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
         pytest.param((0.47,) * 6300, (), False, id="an untimed route"),
     ],
 )
-def test_a_shortfall_counts_only_where_it_is_one_without_the_way(
-    writes_s: tuple[float, ...], echoes_s: tuple[float, ...], etcds: bool
+def test_missed_limit_counts_only_if_route_cannot_explain_it(
+    writes_s: tuple[float, ...], echoes_s: tuple[float, ...], is_etcd_result: bool
 ) -> None:
-    assert (client_limit("s", Timed(writes_s, 0, 60.0, echoes_s)) == "") is etcds
+    assert (explain_client_bottleneck("s", WriteTimings(writes_s, 0, 60.0, echoes_s)) == "") is is_etcd_result

@@ -7,38 +7,40 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.core.placement import Isolation
-from stressor.core.pulses import ROUNDS, Arm, Round, Tail, judge, plan
+from stressor.core.pulses import PULSE_ROUNDS, FsyncTail, PulseArm, PulseRound, evaluate_pulse_rounds, plan_pulse_rounds
 
 FSYNC_S = 0.005
-APART = "by Ceph's CRUSH rules"
+CEPH_PROOF = "by Ceph's CRUSH rules"
 
 
-def rounds(count: int = ROUNDS, *, pulse: float = 1.0, sham: float = 1.0, beyond_count: int = 0) -> list[Round]:
+def build_rounds(
+    count: int = PULSE_ROUNDS, *, pulse: float = 1.0, sham: float = 1.0, beyond_count: int = 0
+) -> list[PulseRound]:
     """Build rounds in which each arm's tail is the given multiple of an idle disk's."""
-    rng, slower = random.Random(count), {Arm.PULSE: pulse, Arm.SHAM: sham, Arm.REST: 1.0}
+    rng, slower = random.Random(count), {PulseArm.PULSE: pulse, PulseArm.SHAM: sham, PulseArm.REST: 1.0}
     return [
-        {arm: Tail(FSYNC_S * slower[arm] * rng.lognormvariate(0, 0.2), beyond_count) for arm in Arm}
+        {arm: FsyncTail(FSYNC_S * slower[arm] * rng.lognormvariate(0, 0.2), beyond_count) for arm in PulseArm}
         for _ in range(count)
     ]
 
 
-def isolation(found: list[Round], apart: str = "") -> tuple[str, str]:
-    judgement = judge(found, apart)
-    return judgement.isolation, judgement.why
+def evaluate_rounds(rounds: list[PulseRound], proof: str = "") -> tuple[str, str]:
+    result = evaluate_pulse_rounds(rounds, proof)
+    return result.isolation, result.reason
 
 
 @given(st.integers())
 def test_each_round_has_each_arm_once(seed: int) -> None:
-    found = plan(seed)
-    assert len(found) == ROUNDS
-    assert all(sorted(each) == sorted(Arm) for each in found)
-    assert found == plan(seed)
+    rounds = plan_pulse_rounds(seed)
+    assert len(rounds) == PULSE_ROUNDS
+    assert all(sorted(each) == sorted(PulseArm) for each in rounds)
+    assert rounds == plan_pulse_rounds(seed)
 
 
-def test_a_pulse_that_reaches_etcd_convicts() -> None:
-    word, why = isolation(rounds(pulse=8.0))
-    assert word == "shared"
-    assert "times slower than CPU work alone (p = 0.016)" in why
+def test_pulse_that_slows_etcd_proves_shared() -> None:
+    verdict, reason = evaluate_rounds(build_rounds(pulse=8.0))
+    assert verdict == "shared"
+    assert "times slower than CPU work alone (p = 0.016)" in reason
 
 
 @pytest.mark.parametrize(
@@ -51,40 +53,40 @@ def test_a_pulse_that_reaches_etcd_convicts() -> None:
         (1.0, 1.0, "does not prove separate disks"),
     ],
 )
-def test_what_else_was_seen_on_machines_is_unknown(pulse: float, sham: float, why: str) -> None:
+def test_pulse_without_distinct_effect_is_unknown(pulse: float, sham: float, reason: str) -> None:
     """Observed on real machines: CPU work slows fsyncs on any disk, and writes can make the median faster."""
-    word, found = isolation(rounds(pulse=pulse, sham=sham))
-    assert word == "unknown"
-    assert why in found
+    verdict, actual_reason = evaluate_rounds(build_rounds(pulse=pulse, sham=sham))
+    assert verdict == "unknown"
+    assert reason in actual_reason
 
 
-def test_disks_apart_by_the_storages_own_word_pass() -> None:
-    assert isolation(rounds(), APART) == ("disjoint", APART)
-    assert isolation(rounds(pulse=4.0, sham=4.0), APART) == ("disjoint", APART)
+def test_storage_proof_without_pulse_effect_is_disjoint() -> None:
+    assert evaluate_rounds(build_rounds(), CEPH_PROOF) == ("disjoint", CEPH_PROOF)
+    assert evaluate_rounds(build_rounds(pulse=4.0, sham=4.0), CEPH_PROOF) == ("disjoint", CEPH_PROOF)
 
 
-def test_pulses_that_were_not_there_confirm_nothing() -> None:
-    assert isolation([], APART)[0] == "unknown"
-    assert isolation(rounds(4), APART)[1].startswith("only 4 complete rounds")
+def test_storage_proof_with_too_few_rounds_is_unknown() -> None:
+    assert evaluate_rounds([], CEPH_PROOF)[0] == "unknown"
+    assert evaluate_rounds(build_rounds(4), CEPH_PROOF)[1].startswith("only 4 complete rounds")
 
 
-def test_the_worse_word_counts() -> None:
-    assert isolation(rounds(pulse=8.0), APART)[0] == "shared"
-    word, why = isolation(rounds(1, beyond_count=6), APART)
-    assert word == "unknown"
-    assert why == "6 etcd fsyncs exceeded the limit during a pulse"
+def test_pulse_effect_overrides_storage_proof() -> None:
+    assert evaluate_rounds(build_rounds(pulse=8.0), CEPH_PROOF)[0] == "shared"
+    verdict, reason = evaluate_rounds(build_rounds(1, beyond_count=6), CEPH_PROOF)
+    assert verdict == "unknown"
+    assert reason == "6 etcd fsyncs exceeded the limit during a pulse"
 
 
 @settings(max_examples=50)
 @given(st.floats(0.05, 20.0), st.floats(0.05, 20.0), st.integers(0, 8))
-def test_pulses_alone_never_acquit(pulse: float, sham: float, count: int) -> None:
-    assert isolation(rounds(count, pulse=pulse, sham=sham))[0] != Isolation.DISJOINT
+def test_pulses_alone_never_prove_disjoint(pulse: float, sham: float, count: int) -> None:
+    assert evaluate_rounds(build_rounds(count, pulse=pulse, sham=sham))[0] != Isolation.DISJOINT
 
 
-def test_rounds_with_an_arm_that_does_not_count_are_not_counted() -> None:
-    found = rounds(pulse=8.0)
-    found[0] = {**found[0], Arm.SHAM: None}
-    assert isolation(found)[0] == "shared"
-    found[1] = {arm: window for arm, window in found[1].items() if arm is not Arm.REST}
-    found[2] = {**found[2], Arm.PULSE: None}
-    assert isolation(found) == ("unknown", "only 4 complete rounds of pulses (minimum 5)")
+def test_rounds_with_invalid_arm_are_excluded() -> None:
+    rounds = build_rounds(pulse=8.0)
+    rounds[0] = {**rounds[0], PulseArm.SHAM: None}
+    assert evaluate_rounds(rounds)[0] == "shared"
+    rounds[1] = {arm: window for arm, window in rounds[1].items() if arm is not PulseArm.REST}
+    rounds[2] = {**rounds[2], PulseArm.PULSE: None}
+    assert evaluate_rounds(rounds) == ("unknown", "only 4 complete rounds of pulses (minimum 5)")

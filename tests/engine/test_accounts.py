@@ -7,17 +7,17 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from stressor.core import events as ev
-from stressor.core.evidence import Fact, Window
-from stressor.core.findings import Figure
+from stressor.core.evidence import StepFact, TimeWindow
+from stressor.core.findings import Measurement
 from stressor.core.state import Stage
 from stressor.engine.accounts import MOST_RECORDS, Accounts
-from stressor.findings import by_verb, judge
+from stressor.findings import by_verb, evaluate_phase
 from stressor.probes import apiserver_metrics, etcd
 from stressor.probes.apiserver_metrics import ApiScrape
 from stressor.testing.story import Story, a_plan, one_step
-from tests.findings.phases import phase, step
-from tests.findings.test_api import judged, tried
-from tests.findings.test_cpu import ramp
+from tests.findings.phases import build_phase, build_step
+from tests.findings.test_api import build_api_step, evaluate_steps
+from tests.findings.test_cpu import build_ramp
 from tests.probes.test_apiserver_metrics import FIXTURES, GET, PUT, recorded, scrape
 
 LIST = 'verb="LIST",scope="cluster",resource="pods"'
@@ -30,7 +30,7 @@ class Bench:
     kind: str
     hold_s: float = 30.0
     at_s: float = 0.0
-    facts: list[Fact] = field(default_factory=list)
+    facts: list[StepFact] = field(default_factory=list)
     page: ApiScrape | str = ""
 
     def __post_init__(self) -> None:
@@ -39,7 +39,7 @@ class Bench:
         self.state = Story(a_plan(one_step(kind=self.kind, hold_s=self.hold_s))).state
 
     def note(self, _: int, topic: str, data: Mapping[str, object]) -> None:
-        self.facts.append(Fact(self.at_s, topic, json.loads(json.dumps(data, allow_nan=False))))
+        self.facts.append(StepFact(self.at_s, topic, json.loads(json.dumps(data, allow_nan=False))))
 
     def show(self, at_s: float, page: ApiScrape | str) -> None:
         self.at_s, self.page = at_s, page
@@ -59,10 +59,10 @@ def asked(*times_s: float) -> Bench:
     return bench
 
 
-def figures(bench: Bench, held: Window) -> dict[str, Figure]:
+def figures(bench: Bench, held: TimeWindow) -> dict[str, Measurement]:
     bench.tick()
-    whole = phase("cpu", [replace(step(0, ("n1",)), facts=tuple(bench.facts))])
-    return {one.name: one for one in by_verb.figures(whole, (held,))}
+    whole = build_phase("cpu", [replace(build_step(0, ("n1",)), facts=tuple(bench.facts))])
+    return {one.name: one for one in by_verb.measure_verb_latencies(whole, (held,))}
 
 
 def test_the_recorded_window_by_verb_and_scope() -> None:
@@ -76,7 +76,7 @@ def test_i4_nothing_is_counted_across_a_restart() -> None:
 
 
 def test_windows_within_a_step_are_added_up() -> None:
-    found = figures(asked(27.0, 37.0, 47.0, 57.0, 67.0), Window(30.0, 60.0))
+    found = figures(asked(27.0, 37.0, 47.0, 57.0, 67.0), TimeWindow(30.0, 60.0))
     assert {name: one.n for name, one in found.items()} == {
         "apiserver_get_resource_p50_s": 20,
         "apiserver_get_resource_p99_s": 20,
@@ -86,33 +86,33 @@ def test_windows_within_a_step_are_added_up() -> None:
     slow = found["apiserver_list_cluster_p50_s"]
     assert slow.value == pytest.approx(0.55)
     assert (slow.low, slow.high) == (0.1, 1.0)
-    assert slow.source == by_verb.SOURCE
+    assert slow.source == by_verb.VERB_LATENCY_SOURCE
 
 
 def test_a_step_shorter_than_a_window_has_the_same_source_as_any() -> None:
     """The history identifies a measurement by its source."""
-    found = figures(asked(17.0, 27.0, 37.0, 47.0), Window(30.0, 38.0))
+    found = figures(asked(17.0, 27.0, 37.0, 47.0), TimeWindow(30.0, 38.0))
     one = found["apiserver_get_resource_p50_s"]
-    assert (one.n, one.source) == (10, by_verb.SOURCE)
+    assert (one.n, one.source) == (10, by_verb.VERB_LATENCY_SOURCE)
 
 
 def test_a_damaged_fact_is_left_out() -> None:
     bench = asked(30.0, 40.0)
-    bench.facts.append(Fact(1.0, by_verb.TOPIC, {"edges_s": [1], "verbs": {"x": {"counts": []}}}))
-    assert figures(bench, Window(30.0, 50.0))["apiserver_get_resource_p50_s"].n == 10
+    bench.facts.append(StepFact(1.0, by_verb.API_VERBS_TOPIC, {"edges_s": [1], "verbs": {"x": {"counts": []}}}))
+    assert figures(bench, TimeWindow(30.0, 50.0))["apiserver_get_resource_p50_s"].n == 10
 
 
 def test_the_ramp_and_api_load_show_them() -> None:
     bench = asked(10.0, 20.0, 30.0, 40.0, 50.0)
     bench.tick()
-    whole = ramp(0.1, 0.1)
+    whole = build_ramp(0.1, 0.1)
     first = replace(whole.steps[0], facts=tuple(bench.facts))
-    counts = {f.name: f.n for f in judge(replace(whole, steps=(first, whole.steps[1]))).figures}
+    counts = {f.name: f.n for f in evaluate_phase(replace(whole, steps=(first, whole.steps[1]))).measurements}
     assert counts["at 0 cores: apiserver_get_resource_p99_s"] == 20
     assert counts["at 0.5 cores: apiserver_list_cluster_p50_s"] == 12
-    result = judged(replace(tried(), facts=(*tried().facts, *bench.facts)))
-    (one,) = (f for f in result.figures if f.name == "apiserver_get_resource_p50_s")
-    assert (one.n, one.source) == (20, f"{by_verb.SOURCE}, step 0")
+    result = evaluate_steps(replace(build_api_step(), facts=(*build_api_step().facts, *bench.facts)))
+    (one,) = (f for f in result.measurements if f.name == "apiserver_get_resource_p50_s")
+    assert (one.n, one.source) == (20, f"{by_verb.VERB_LATENCY_SOURCE}, step 0")
 
 
 def test_quiet_windows_wait_for_their_step() -> None:

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState
-from stressor.engine.api_load import ApiLoads
+from stressor.engine.api_load import ApiLoadDriver
 from stressor.engine.loop import Loop
 from stressor.errors import ExitCode
-from stressor.kube.load import Reply
+from stressor.kube.load import ApiReply
 from stressor.kube.transport import KubeRequest
 from stressor.model import HostProof, HostState, Sample
 from stressor.testing.clock import ManualClock
@@ -23,7 +23,7 @@ PLAN = replace(a_plan(STEP), baseline_s=0.0)
 
 
 @dataclass(slots=True)
-class Run:
+class PacedRun:
     """Fakes of the guards, journal and API server around the run loop.
 
     Each grant is awaited, so no virtual time passes meanwhile. The controller hangs after `hang_after_s`, and the
@@ -33,17 +33,17 @@ class Run:
     hang_after_s: float | None = None
     clock: ManualClock = field(default_factory=ManualClock)
     halted: threading.Event = field(default_factory=threading.Event)
-    asked: list[KubeRequest] = field(default_factory=list)
+    requests: list[KubeRequest] = field(default_factory=list)
     answering: threading.Event = field(default_factory=threading.Event)
     granted: int = 0
     during: tuple[int, int] | None = None
     events: PatientQueue = field(init=False)
-    loads: ApiLoads = field(init=False)
+    driver: ApiLoadDriver = field(init=False)
 
     def __post_init__(self) -> None:
         self.events = PatientQueue(self.clock)
         self.answering.set()
-        self.loads = ApiLoads(
+        self.driver = ApiLoadDriver(
             PLAN,
             self.clock,
             self.events,
@@ -53,19 +53,19 @@ class Run:
         )
 
     def run(self) -> int:
-        known = (PLAN, self.clock, self.events, self, self, self.watch)
-        return Loop(*known, self.hang_after_s, self.hang).run().exit_code
+        arguments = (PLAN, self.clock, self.events, self, self, self.watch)
+        return Loop(*arguments, self.hang_after_s, self.hang).run().exit_code
 
     # Fake API server
 
-    def send(self, request: KubeRequest, deadline_s: float) -> Reply:
-        self.asked.append(request)
+    def send(self, request: KubeRequest, deadline_s: float) -> ApiReply:
+        self.requests.append(request)
         self.answering.wait(5.0)
-        return Reply(200, 0.01)
+        return ApiReply(200, 0.01)
 
     def close(self) -> None: ...
 
-    def sever(self) -> None:
+    def abort(self) -> None:
         self.answering.set()
 
     # Fake journal
@@ -81,45 +81,45 @@ class Run:
         now_s = self.clock.now_s()
         match effect:
             case fx.ArmGuards():
-                self.tell(*(ev.GuardArmed(now_s, host, ()) for host in effect.hosts))
+                self.emit_events(*(ev.GuardArmed(now_s, host, ()) for host in effect.hosts))
             case fx.Beat():
-                self.tell(*(ev.GuardAcknowledged(now_s, h, "beat", 0.0) for h in PLAN.guarded))
-                self.tell(ev.SampleTaken(now_s, Sample(now_s, "fsync_p99_s", "cp", 0.001)))
+                self.emit_events(*(ev.GuardAcknowledged(now_s, h, "beat", 0.0) for h in PLAN.guarded))
+                self.emit_events(ev.SampleTaken(now_s, Sample(now_s, "fsync_p99_s", "cp", 0.001)))
             case fx.StartLoad():
-                self.loads.start(effect.step, "n1", self.halted, self.clock.unix_s())
-                self.tell(ev.LoadCreated(now_s, effect.step.index))
+                self.driver.start(effect.step, "n1", self.halted, self.clock.unix_s())
+                self.emit_events(ev.LoadCreated(now_s, effect.step.index))
             case fx.GrantRequests():
                 self.grant(effect)
             case fx.StopLoad() | fx.ProveClean():
                 if isinstance(effect, fx.StopLoad):
                     self.halted.set()
                 proofs = (HostProof(h, HostState.CLEAN, took_s=0.0) for h in PLAN.guarded)
-                self.tell(*(ev.HostProven(now_s, proof) for proof in proofs))
+                self.emit_events(*(ev.HostProven(now_s, proof) for proof in proofs))
             case fx.CleanUp():
-                self.tell(ev.CleanupDone(now_s, True, ""))
+                self.emit_events(ev.CleanupDone(now_s, True, ""))
             case _:
                 pass
 
-    def tell(self, *events: ev.Event) -> None:
+    def emit_events(self, *events: ev.Event) -> None:
         for event in events:
             self.events.put(event)
 
     def grant(self, effect: fx.GrantRequests) -> None:
         self.granted += effect.count
-        silent = self.hang_after_s is not None and self.clock.now_s() >= self.hang_after_s - 1.0
-        if silent:
+        is_unresponsive = self.hang_after_s is not None and self.clock.now_s() >= self.hang_after_s - 1.0
+        if is_unresponsive:
             self.answering.clear()
-        self.loads.grant(effect)
-        if not silent:
-            self.until(self.granted)
+        self.driver.grant(effect)
+        if not is_unresponsive:
+            self.wait_for_requests(self.granted)
         if effect.last:
             # Wait for the clients' final event, so that it does not arrive minutes later in virtual time.
             while self.events.empty():
                 time.sleep(0.001)
 
-    def until(self, count: int) -> None:
+    def wait_for_requests(self, count: int) -> None:
         end_s = time.monotonic() + 5.0
-        while len(self.asked) < count and time.monotonic() < end_s:
+        while len(self.requests) < count and time.monotonic() < end_s:
             time.sleep(0.001)
 
     def hang(self, span_s: float) -> None:
@@ -127,24 +127,24 @@ class Run:
         if self.during is not None:
             return
         self.clock.advance(span_s)
-        before = len(self.asked)
+        before = len(self.requests)
         self.answering.set()
         time.sleep(0.05)
-        self.during = (before, len(self.asked))
+        self.during = (before, len(self.requests))
 
     def watch(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None: ...
 
 
 def test_a_step_makes_its_requests_and_ends() -> None:
-    run = Run()
+    run = PacedRun()
     assert run.run() == ExitCode.PASS
-    assert (len(run.asked), run.granted) == (40, 40)
+    assert (len(run.requests), run.granted) == (40, 40)
 
 
-def test_i2_a_decider_that_hangs_lets_no_further_request_be_made() -> None:
-    run = Run(hang_after_s=3.0)
+def test_i2_hung_controller_allows_no_more_requests() -> None:
+    run = PacedRun(hang_after_s=3.0)
     assert run.run() == ExitCode.BREACH
     assert run.during is not None
     before, after = run.during
     assert CLIENTS < before == after < run.granted
-    assert len(run.asked) == after
+    assert len(run.requests) == after

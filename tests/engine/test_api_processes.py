@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.api_processes import api_processes
+from stressor.engine.api_processes import identify_api_servers
 from stressor.model import Host, Transport
 from stressor.remote.connect import connect
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
@@ -25,17 +25,17 @@ def server(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
         child.kill()
 
 
-def test_it_is_known_by_pid_and_start(server: subprocess.Popen[bytes]) -> None:
+def test_api_server_is_identified_by_pid_and_start_time(server: subprocess.Popen[bytes]) -> None:
     start = Path(f"/proc/{server.pid}/stat").read_text().split()[21]
-    found = api_processes((HERE,), connect)["n1"].split(", ")
-    assert f"{server.pid} {start}" in found
+    identities = identify_api_servers((HERE,), connect)["n1"].split(", ")
+    assert f"{server.pid} {start}" in identities
     server.kill()
     server.wait()
-    after = api_processes((HERE,), connect).get("n1", "")
+    after = identify_api_servers((HERE,), connect).get("n1", "")
     assert f"{server.pid} {start}" not in after.split(", ")
 
 
-def test_i4_a_host_that_does_not_answer_has_none() -> None:
+def test_i4_unresponsive_host_is_omitted() -> None:
     machine = FakeHost(HERE, fault=FakeFault.FROZEN)
-    assert api_processes((HERE,), lambda _: FakeRemote(machine)) == {}
-    assert api_processes((), connect) == {}
+    assert identify_api_servers((HERE,), lambda _: FakeRemote(machine)) == {}
+    assert identify_api_servers((), connect) == {}

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.backing import Backing, Disk, Storage, compare
-from stressor.core.placement import Isolation, Mount, Place
-from stressor.engine.backing import ask
-from stressor.engine.openstack import seats
+from stressor.core.backing import BackingDisk, StorageBacking, StorageTopology, compare_storage
+from stressor.core.placement import Isolation, Mount, StorageLocation
+from stressor.engine.backing import query_storage
+from stressor.engine.openstack import query_hypervisors
 from stressor.model import Host, Inventory
 from stressor.probes.csi import CsiVolume, PoolChoice
 from stressor.testing.story import a_plan, one_step
@@ -23,114 +23,100 @@ STORE = "Cinder's pool ctl@ceph#RBD of staging"
 IN_BENCH = (PoolChoice("bench"),)
 
 
-def inventory(*hosts: Host, conf: str | None = "/etc/ceph/ceph.conf") -> Inventory:
+def build_inventory(*hosts: Host, conf: str | None = "/etc/ceph/ceph.conf") -> Inventory:
     return Inventory("c", hosts, ceph_conf_path=conf, ceph_user="reader")
 
 
-def pair(storage: Storage, load: str, etcd: str) -> tuple[Isolation, str]:
+def compare_hosts(storage: StorageTopology, load: str, etcd: str) -> tuple[Isolation, str]:
     root = Mount("252:1", "/dev/vda1", ("/sys/devices/virtio1/block/vda",))
-    (found,) = compare({Place(load, "/d"): root}, {Place(etcd, "/e"): root}, storage)
-    return found.isolation, found.why
+    (finding,) = compare_storage({StorageLocation(load, "/d"): root}, {StorageLocation(etcd, "/e"): root}, storage)
+    return finding.isolation, finding.reason
 
 
-def test_nothing_is_asked_that_the_inventory_does_not_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_queried_unless_inventory_names_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
-    assert ask(inventory(Host("cp1", ()), conf=None), {}) == Storage()
+    assert query_storage(build_inventory(Host("cp1", ()), conf=None), {}) == StorageTopology()
     assert calls.read_text() == ""
 
 
-def test_ceph_is_asked_with_a_fixed_command_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ceph_is_queried_with_fixed_command_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(tmp_path, monkeypatch, ceph=CEPH)
-    storage = ask(inventory(BENCH, RANCHER), {})
-    assert pair(storage, "w1", "mgmt")[0] is Isolation.DISJOINT
+    storage = query_storage(build_inventory(BENCH, RANCHER), {})
+    assert compare_hosts(storage, "w1", "mgmt")[0] is Isolation.DISJOINT
     lines = calls.read_text().splitlines()
     login = "ceph --conf=/etc/ceph/ceph.conf --id=reader --connect-timeout=10 --format=json"
     assert f"{login} osd tree" in lines
     assert len(lines) == 6
 
 
-def test_a_volume_of_cinder_is_in_its_pool_and_reads_the_image_that_it_came_from(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cinder_volume_resolves_to_its_pool_and_parent_pools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
-    storage = ask(inventory(NOVA, BENCH), {})
+    storage = query_storage(build_inventory(NOVA, BENCH), {})
     parents = frozenset({"images", "images-ec"})
-    assert storage.hosts["cp1"] == Backing((Disk("volumes", STORE),), parents)
+    assert storage.hosts["cp1"] == StorageBacking((BackingDisk("volumes", STORE),), parents)
 
 
-def test_one_pool_of_cinder_is_shared_whether_it_is_cephs_or_not(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_same_cinder_backend_is_shared_without_ceph(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, openstack=OPENSTACK)
-    storage = ask(inventory(NOVA, replace(NOVA, name="w1"), conf=None), {})
-    assert pair(storage, "w1", "cp1") == (Isolation.SHARED, f"both on {STORE}")
+    storage = query_storage(build_inventory(NOVA, replace(NOVA, name="w1"), conf=None), {})
+    assert compare_hosts(storage, "w1", "cp1") == (Isolation.SHARED, f"both on {STORE}")
 
 
-def edited_server(folder: Path, **change: object) -> str:
+def build_server_script(folder: Path, **change: object) -> str:
     """Return a fake `openstack` script that serves a modified server."""
-    whole = json.loads((FIXTURES / "openstack" / "server.json").read_text())
-    (folder / "server.json").write_text(json.dumps(whole | change))
+    server = json.loads((FIXTURES / "openstack" / "server.json").read_text())
+    (folder / "server.json").write_text(json.dumps(server | change))
     return f'case "$*" in *" server show "*) cat "{folder}/server.json"; exit ;; esac\n{OPENSTACK}'
 
 
-def test_disks_of_novas_own_are_shared_by_servers_on_one_hypervisor(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    local = edited_server(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
+def test_nova_local_disks_on_one_hypervisor_are_shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    local = build_server_script(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
     install(tmp_path, monkeypatch, openstack=local)
-    storage = ask(inventory(NOVA, replace(NOVA, name="w1"), conf=None), {})
-    isolation, why = pair(storage, "w1", "cp1")
+    storage = query_storage(build_inventory(NOVA, replace(NOVA, name="w1"), conf=None), {})
+    isolation, reason = compare_hosts(storage, "w1", "cp1")
     assert isolation is Isolation.SHARED
-    assert why == "both on Nova's disks on hypervisor compute1.example.org (cloud staging)"
+    assert reason == "both on Nova's disks on hypervisor compute1.example.org (cloud staging)"
 
 
-def test_the_inventorys_word_for_pools_is_taken_where_nova_has_none(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    local = edited_server(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
+def test_declared_pools_are_used_for_nova_local_disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    local = build_server_script(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
     install(tmp_path, monkeypatch, ceph=CEPH, openstack=local)
-    unsaid = ask(inventory(NOVA, BENCH), {})
-    assert pair(unsaid, "w1", "cp1") == (
+    undeclared = query_storage(build_inventory(NOVA, BENCH), {})
+    assert compare_hosts(undeclared, "w1", "cp1") == (
         Isolation.UNKNOWN,
         "etcd's disks: Nova does not report the pools of its local disks: set stressor_ceph_pools",
     )
-    said = ask(inventory(replace(NOVA, ceph_pools=("vms",)), BENCH), {})
-    assert pair(said, "w1", "cp1")[0] is Isolation.DISJOINT
+    declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("vms",)), BENCH), {})
+    assert compare_hosts(declared, "w1", "cp1")[0] is Isolation.DISJOINT
 
 
-def test_a_volume_that_is_not_where_the_inventory_has_it_counts_at_both_places(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_declared_and_discovered_pools_both_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
-    said = ask(inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
-    assert said.pools == {"bench", "volumes", "images", "images-ec"}
+    declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
+    assert declared.pools == {"bench", "volumes", "images", "images-ec"}
 
 
-def test_a_pool_that_cinder_names_counts_though_its_image_cannot_be_read(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    own = f'case "$*" in *--pool=images*) exit 1 ;; esac\n{RBD}'
-    for folder, rbd, known in (
+def test_cinder_pool_counts_when_image_is_unreadable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    failing_parent = f'case "$*" in *--pool=images*) exit 1 ;; esac\n{RBD}'
+    for folder, rbd, expected in (
         ("all", "exit 1", {"volumes"}),
-        ("parent", own, {"volumes", "images"}),
+        ("parent", failing_parent, {"volumes", "images"}),
     ):
         (tmp_path / folder).mkdir()
         install(tmp_path / folder, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
-        said = ask(inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
-        assert said.pools == {"bench"} | known
+        declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
+        assert declared.pools == {"bench"} | expected
 
 
-def test_i4_an_image_with_a_journal_is_not_known_by_its_pools_alone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_i4_journaled_image_leaves_a_gap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     image = json.loads((FIXTURES / "ceph" / "clone.json").read_text()) | {"journal": "5e2c"}
     (tmp_path / "image.json").write_text(json.dumps(image | {"data_pool": "volumes-ec"}))
     rbd = f'cat "{tmp_path}/image.json"'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
-    unsaid = ask(inventory(NOVA), {}).hosts["cp1"]
-    assert ("has a journal" in unsaid.gap, unsaid.query_failed) == (True, False)
-    said = ask(inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
-    assert (said.pools, said.gap) == ({"bench", "volumes", "volumes-ec", "images"}, unsaid.gap)
+    undeclared = query_storage(build_inventory(NOVA), {}).hosts["cp1"]
+    assert ("has a journal" in undeclared.gap, undeclared.query_failed) == (True, False)
+    declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
+    assert (declared.pools, declared.gap) == ({"bench", "volumes", "volumes-ec", "images"}, undeclared.gap)
 
 
 @pytest.mark.parametrize(
@@ -146,21 +132,21 @@ def test_i4_an_image_with_a_journal_is_not_known_by_its_pools_alone(
         ),
     ],
 )
-def test_no_word_of_the_inventory_stands_against_a_volume_elsewhere(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: dict[str, object], why: str
+def test_declared_pools_do_not_override_foreign_backend(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: dict[str, object], reason: str
 ) -> None:
     (pool,) = json.loads((FIXTURES / "openstack" / "backend-pools.json").read_text())
     (tmp_path / "pools.json").write_text(json.dumps([pool | change]))
     moved = f'case "$*" in *" pool list "*) cat "{tmp_path}/pools.json"; exit ;; esac\n{OPENSTACK}'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=moved)
-    storage = ask(inventory(replace(NOVA, ceph_pools=("vms",)), BENCH), {})
-    assert pair(storage, "w1", "cp1") == (Isolation.UNKNOWN, f"etcd's disks: {why}")
+    storage = query_storage(build_inventory(replace(NOVA, ceph_pools=("vms",)), BENCH), {})
+    assert compare_hosts(storage, "w1", "cp1") == (Isolation.UNKNOWN, f"etcd's disks: {reason}")
 
 
-def test_who_is_no_administrator_is_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_non_admin_cinder_account_is_a_failed_query(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hidden = 'case "$*" in *\' volume show \'*) echo \'{"id": "70a07aa6"}\'; exit ;; esac\n'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=hidden + OPENSTACK)
-    backing = ask(inventory(NOVA), {}).hosts["cp1"]
+    backing = query_storage(build_inventory(NOVA), {}).hosts["cp1"]
     assert ("only to an administrator of staging" in backing.gap, backing.query_failed) == (
         True,
         True,
@@ -174,18 +160,18 @@ def test_i11_after_a_failed_openstack_query_declared_pools_prove_only_shared(
     failing = f'case "$*" in *" {query} "*) exit 1 ;; esac\n{OPENSTACK}'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=failing)
     hosts = (replace(NOVA, name=pool, ceph_pools=(pool,)) for pool in ("bench", "vms"))
-    storage = ask(inventory(*hosts, RANCHER), {})
-    isolation, why = pair(storage, "bench", "mgmt")
-    assert (isolation, query in why) == (Isolation.UNKNOWN, True)
-    assert pair(storage, "vms", "mgmt")[0] is Isolation.SHARED
+    storage = query_storage(build_inventory(*hosts, RANCHER), {})
+    isolation, reason = compare_hosts(storage, "bench", "mgmt")
+    assert (isolation, query in reason) == (Isolation.UNKNOWN, True)
+    assert compare_hosts(storage, "vms", "mgmt")[0] is Isolation.SHARED
 
 
 def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     old = """case "$*" in *" pool list "*) echo '[{"Name": "ctl@ceph#RBD"}]'; exit ;; esac\n"""
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=old + OPENSTACK)
-    storage = ask(inventory(replace(NOVA, ceph_pools=("bench",)), RANCHER), {})
-    isolation, why = pair(storage, "cp1", "mgmt")
-    assert (isolation, "python-openstackclient 6.6 or newer" in why) == (Isolation.UNKNOWN, True)
+    storage = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",)), RANCHER), {})
+    isolation, reason = compare_hosts(storage, "cp1", "mgmt")
+    assert (isolation, "python-openstackclient 6.6 or newer" in reason) == (Isolation.UNKNOWN, True)
 
 
 @pytest.mark.parametrize(
@@ -196,30 +182,28 @@ def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.Mo
         ("", "truncated or unexpected output from: ceph "),
     ],
 )
-def test_i4_a_part_of_ceph_is_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, why: str) -> None:
+def test_i4_failed_or_malformed_ceph_output_is_unknown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, reason: str
+) -> None:
     install(tmp_path, monkeypatch, ceph=script)
-    isolation, said = pair(ask(inventory(BENCH, RANCHER), {}), "w1", "mgmt")
-    assert (isolation, why in said) == (Isolation.UNKNOWN, True), said
+    isolation, actual_reason = compare_hosts(query_storage(build_inventory(BENCH, RANCHER), {}), "w1", "mgmt")
+    assert (isolation, reason in actual_reason) == (Isolation.UNKNOWN, True), actual_reason
 
 
-def test_i4_one_question_that_hangs_leaves_ceph_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_i4_hanging_ceph_query_is_recorded_as_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph=f"case $* in *metadata) exec sleep 9;; esac\n{CEPH}")
-    errors = ask(inventory(BENCH), {}, limit_s=0.2).ceph.errors
+    errors = query_storage(build_inventory(BENCH), {}, timeout_s=0.2).ceph.errors
     assert errors["osds"] == "`ceph` timed out"
 
 
-def test_where_the_programs_are_not_installed_everything_stays_unknown(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_missing_clients_leave_storage_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch)
-    storage = ask(inventory(NOVA, BENCH), {})
+    storage = query_storage(build_inventory(NOVA, BENCH), {})
     assert "`ceph` could not be started" in storage.ceph.errors["pools"]
-    assert "`openstack` could not be started" in pair(storage, "w1", "cp1")[1]
+    assert "`openstack` could not be started" in compare_hosts(storage, "w1", "cp1")[1]
 
 
-def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_storage_class_resolves_only_in_the_queried_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = 'case "$*" in *" config dump") cat "$fixtures/ceph/config.json"; exit ;; esac\n'
     install(tmp_path, monkeypatch, ceph=config + CEPH, rbd=RBD)
     pool = IN_BENCH
@@ -231,9 +215,9 @@ def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
         "kept": (CsiVolume(FSID, (PoolChoice("volumes"),), "volume-70a07aa6"),),
         "empty": (),
     }
-    asked = replace(inventory(), ceph_cluster_id="rook-ceph")
-    found = ask(asked, classes).classes
-    pools = {name: set() if backing.gap else backing.pools for name, backing in found.items()}
+    with_cluster_id = replace(build_inventory(), ceph_cluster_id="rook-ceph")
+    backings = query_storage(with_cluster_id, classes).classes
+    pools = {name: set() if backing.gap else backing.pools for name, backing in backings.items()}
     to_be_made = {"bench", "images-ec"}
     assert pools == {
         "own": to_be_made,
@@ -243,19 +227,17 @@ def test_a_class_counts_only_when_its_ceph_is_the_one_that_was_asked(
         "kept": frozenset({"volumes", "images", "images-ec"}),
         "empty": frozenset(),
     }
-    assert "clusterID elsewhere" in found["other"].gap
+    assert "clusterID elsewhere" in backings["other"].gap
 
 
-def test_i4_without_its_configuration_ceph_does_not_say_where_new_volumes_are(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_i4_failed_config_dump_leaves_new_volumes_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A default data pool may differ from the pool that the class names."""
     install(tmp_path, monkeypatch, ceph=f"case $* in *config*dump) exit 13;; esac\n{CEPH}")
-    found = ask(inventory(), {"fast": (CsiVolume(FSID, IN_BENCH),)}).classes["fast"]
-    assert (found.query_failed, "config dump" in found.gap) == (True, True)
+    backing = query_storage(build_inventory(), {"fast": (CsiVolume(FSID, IN_BENCH),)}).classes["fast"]
+    assert (backing.query_failed, "config dump" in backing.gap) == (True, True)
 
 
-def test_a_pool_may_have_a_default_data_pool_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pool_level_default_data_pool_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """rbd config pool set bench rbd_default_data_pool rancher"""
     settings = json.loads((FIXTURES / "ceph" / "pool-config.json").read_text())
     settings[1] |= {"value": "rancher", "source": "pool"}
@@ -263,19 +245,21 @@ def test_a_pool_may_have_a_default_data_pool_of_its_own(tmp_path: Path, monkeypa
     rbd = f'case "$*" in *" config pool list --format=json bench") cat "{tmp_path}/own.json" ;; esac'
     install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd)
     fast = {"fast": (CsiVolume(FSID, IN_BENCH),)}
-    assert ask(inventory(), fast).classes["fast"] == Backing((Disk("rancher"),), frozenset({"bench"}))
+    assert query_storage(build_inventory(), fast).classes["fast"] == StorageBacking(
+        (BackingDisk("rancher"),), frozenset({"bench"})
+    )
     (tmp_path / "silent").mkdir()
     install(tmp_path / "silent", monkeypatch, ceph=CEPH, rbd="exit 2")
-    assert ask(inventory(), fast).classes["fast"].query_failed
+    assert query_storage(build_inventory(), fast).classes["fast"].query_failed
 
 
-def test_nova_is_asked_about_the_nodes_of_network_load_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hypervisors_are_queried_only_for_network_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install(tmp_path, monkeypatch, openstack=OPENSTACK)
     plan = a_plan(one_step(kind="network", nodes=("cp1", "w1"), params={}))
     unnamed = replace(NOVA, name="w1", openstack_cloud=None)
-    said = list[str]()
-    found = seats(plan, (NOVA, unnamed, replace(NOVA, name="w2")), said.append)
-    assert found["cp1"]["cloud staging"] == "compute1.example.org"
-    assert said == ["NOTE  the hypervisor of w1 is unknown: stressor_openstack_cloud is not set"]
+    warnings = list[str]()
+    hypervisors = query_hypervisors(plan, (NOVA, unnamed, replace(NOVA, name="w2")), warnings.append)
+    assert hypervisors["cp1"]["cloud staging"] == "compute1.example.org"
+    assert warnings == ["NOTE  the hypervisor of w1 is unknown: stressor_openstack_cloud is not set"]
     assert len(calls.read_text().splitlines()) == 1
-    assert seats(a_plan(one_step(kind="cpu", nodes=("cp1",))), (NOVA,), said.append) == {}
+    assert query_hypervisors(a_plan(one_step(kind="cpu", nodes=("cp1",))), (NOVA,), warnings.append) == {}

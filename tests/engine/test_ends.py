@@ -36,7 +36,7 @@ def pod(exit_code: int, why: str, /, **status: Any) -> PodFacts:
 
 
 def result(own: PodFacts) -> LoadResult:
-    return judged(cpu.parse(NORMAL, own.exit_code, 2.0, "n1"), own)
+    return judged(cpu.parse_result(NORMAL, own.exit_code, 2.0, "n1"), own)
 
 
 def test_a_pod_that_ended_by_itself_is_judged_by_its_output() -> None:

@@ -14,7 +14,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core import schedule
 from stressor.core.leadership import SETTLE_S
-from stressor.core.validity import flaws, leaders
+from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
 from stressor.engine.clock import BootClock, Clock
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import Leadership
@@ -40,7 +40,7 @@ from stressor.remote.base import Remote
 from stressor.report.evidence import evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.workloads.gates import safety_gates
+from stressor.workloads.gates import build_safety_gates
 from tests.engine.member_host import locally
 from tests.engine.test_leadership import Written
 from tests.etcds import Etcds, Member, binary, running_etcds
@@ -183,7 +183,7 @@ class Unhurried(Loop):
 
 def test_a_whole_phase_moves_it_and_no_gate_and_no_turn_suffers(scene: Scene) -> None:
     """Uses real etcd signals and the real gate, which stops a run at two leader changes in five minutes."""
-    gates = tuple(gate for gate in safety_gates(1.0) if "leader" in gate.signal)
+    gates = tuple(gate for gate in build_safety_gates(1.0) if "leader" in gate.signal)
     hosts = tuple(
         Host(one.name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=one.metrics_url)
         for one in scene.etcds.members
@@ -207,5 +207,7 @@ def test_a_whole_phase_moves_it_and_no_gate_and_no_turn_suffers(scene: Scene) ->
     moves = [data for _, _, data in played.items if isinstance(data, ev.LeaderMoved)]
     assert sum(one.was != one.now for one in moves) >= 3
     (seen,) = evidence(journal(played.items))
-    assert [flaws(seen, step) for step in seen.steps] == [()] * 4
-    assert [leaders(seen, step.held) for step in seen.steps if step.held] == [{step.leader} for step in plan.steps]
+    assert [find_invalid_reasons(seen, step) for step in seen.steps] == [()] * 4
+    assert [find_etcd_leaders(seen, step.held) for step in seen.steps if step.held] == [
+        {step.leader} for step in plan.steps
+    ]

@@ -5,53 +5,53 @@ from dataclasses import replace
 import pytest
 
 from stressor.checks.base import CheckLevel, ScriptOutput, evaluate_check
-from stressor.core.node_config import Kubelet
-from stressor.engine.node_config import NodeCheck, live_kubelets
+from stressor.core.node_config import KubeletConfig
+from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory
 from stressor.testing.kube import FakeKube, Fault, MemoryApi
 
-SITE = Inventory("c", (Host("w-1", ()), Host("w-2", ()), Host("db-1", ())))
+INVENTORY = Inventory("c", (Host("w-1", ()), Host("w-2", ()), Host("db-1", ())))
 HARD = {"memory.available": "200Mi"}
 
 
 @pytest.fixture
 def api() -> MemoryApi:
-    found = MemoryApi()
+    memory_api = MemoryApi()
     for name in ("w-1", "w-2"):
-        found.add_node(name)
-        found.configz[name] = {"kubeletconfig": {"evictionHard": HARD}}
-    return found
+        memory_api.add_node(name)
+        memory_api.configz[name] = {"kubeletconfig": {"evictionHard": HARD}}
+    return memory_api
 
 
-def test_each_node_is_asked_by_the_name_of_its_host(api: MemoryApi) -> None:
-    found = live_kubelets(FakeKube(api), SITE, 5.0)
-    assert found == dict.fromkeys(("w-1", "w-2"), Kubelet(HARD))
+def test_configs_are_returned_by_host_name(api: MemoryApi) -> None:
+    configs = fetch_kubelet_configs(FakeKube(api), INVENTORY, 5.0)
+    assert configs == dict.fromkeys(("w-1", "w-2"), KubeletConfig(HARD))
 
 
-def test_nobody_is_asked_where_that_is_not_allowed(api: MemoryApi) -> None:
+def test_configz_is_not_requested_without_permission(api: MemoryApi) -> None:
     api.denied.add(("get", "nodes/proxy"))
-    assert live_kubelets(FakeKube(api), SITE, 5.0) == {}
-    assert not [one for one in api.requests if one.path.endswith("/configz")]
+    assert fetch_kubelet_configs(FakeKube(api), INVENTORY, 5.0) == {}
+    assert not [request for request in api.requests if request.path.endswith("/configz")]
 
 
-def test_another_cluster_says_nothing_of_these_nodes(api: MemoryApi) -> None:
+def test_wrong_cluster_uid_returns_no_configs(api: MemoryApi) -> None:
     kube = FakeKube(api)
-    assert live_kubelets(kube, replace(SITE, cluster_uid="another"), 5.0) == {}
-    own = replace(SITE, cluster_uid=kube.get_cluster_uid(deadline_s=1.0))
-    assert len(live_kubelets(kube, own, 5.0)) == 2
+    assert fetch_kubelet_configs(kube, replace(INVENTORY, cluster_uid="another"), 5.0) == {}
+    pinned = replace(INVENTORY, cluster_uid=kube.get_cluster_uid(deadline_s=1.0))
+    assert len(fetch_kubelet_configs(kube, pinned, 5.0)) == 2
 
 
 @pytest.mark.parametrize(("path", "remaining"), [("w-1/proxy", ["w-2"]), ("/nodes", []), ("kube-system", [])])
-def test_an_answer_that_is_missing_leaves_the_others(api: MemoryApi, path: str, left: list[str]) -> None:
+def test_failed_query_omits_only_affected_nodes(api: MemoryApi, path: str, remaining: list[str]) -> None:
     api.fail(Fault("GET", path))
-    assert list(live_kubelets(FakeKube(api), SITE, 5.0)) == left
+    assert list(fetch_kubelet_configs(FakeKube(api), INVENTORY, 5.0)) == remaining
 
 
-def test_the_check_puts_both_words_together() -> None:
+def test_check_prefers_live_config_over_host_files() -> None:
     text = "stressor-facts node-config\nprocess=7 kubelet /k\nswap=none\nend node-config\n"
     answer = ScriptOutput("w-1", text, 0.0, 0.0)
-    assert "no memory.available" in evaluate_check(NodeCheck(), answer)[0].text
-    live = {"w-1": Kubelet(HARD)}
-    found = evaluate_check(NodeCheck(live.get), answer)
-    assert not any("no memory.available" in one.text for one in found)
-    assert CheckLevel.FAIL not in {one.level for one in found}
+    assert "no memory.available" in evaluate_check(NodeConfigCheck(), answer)[0].text
+    live = {"w-1": KubeletConfig(HARD)}
+    findings = evaluate_check(NodeConfigCheck(live.get), answer)
+    assert not any("no memory.available" in finding.text for finding in findings)
+    assert CheckLevel.FAIL not in {finding.level for finding in findings}

@@ -5,18 +5,18 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.own_clients import Silent, ask
+from stressor.engine.own_clients import StorageQueryError, run_client_query
 from stressor.remote.deadline import Deadline
 from tests.engine.clients import install
 
 
-def asked(*argv: str, seconds: float = 10.0) -> str:
-    return ask(argv, lambda said: said.strip() or None, Deadline.after(seconds))
+def run_query(*argv: str, seconds: float = 10.0) -> str:
+    return run_client_query(argv, lambda output: output.strip() or None, Deadline.after(seconds))
 
 
-def test_what_the_program_prints_is_the_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stdout_is_returned_and_arguments_are_not_expanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch, ceph='echo warning >&2; printf "%s\\n" "$2"')
-    assert asked("ceph", "osd", "$(reboot); a b") == "$(reboot); a b"
+    assert run_query("ceph", "osd", "$(reboot); a b") == "$(reboot); a b"
 
 
 @pytest.mark.parametrize(
@@ -27,24 +27,24 @@ def test_what_the_program_prints_is_the_answer(tmp_path: Path, monkeypatch: pyte
         ("exit 0", "truncated or unexpected output from: ceph osd tree"),
     ],
 )
-def test_anything_but_an_answer_is_silence(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, why: str
+def test_failure_or_empty_output_raises_query_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, message: str
 ) -> None:
     install(tmp_path, monkeypatch, ceph=script)
-    with pytest.raises(Silent) as silent:
-        asked("ceph", "osd", "tree")
-    assert str(silent.value) == why
+    with pytest.raises(StorageQueryError) as raised:
+        run_query("ceph", "osd", "tree")
+    assert str(raised.value) == message
 
 
-def test_a_secret_that_a_program_quotes_goes_no_further(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_output_is_not_included_in_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A parser may quote the offending line of ceph.conf or clouds.yaml."""
     install(tmp_path, monkeypatch, ceph='echo "line 3: key = AQBsecret==" | tee /dev/stderr; exit 1')
-    with pytest.raises(Silent) as silent:
-        asked("ceph", "osd", "tree")
-    assert "AQB" not in str(silent.value)
+    with pytest.raises(StorageQueryError) as raised:
+        run_query("ceph", "osd", "tree")
+    assert "AQB" not in str(raised.value)
 
 
-def test_a_program_that_hangs_is_ended_with_all_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hanging_client_is_killed_with_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pid, seconds = tmp_path / "pid", 0.2
     install(
         tmp_path,
@@ -52,8 +52,8 @@ def test_a_program_that_hangs_is_ended_with_all_its_children(tmp_path: Path, mon
         ceph=f'sleep 60 & echo $! > "{pid}.new"; mv "{pid}.new" "{pid}"; wait',
     )
     while not pid.exists() and seconds < 60:  # A busy machine takes longer to start it.
-        with pytest.raises(Silent, match="timed out"):
-            asked("ceph", seconds=seconds)
+        with pytest.raises(StorageQueryError, match="timed out"):
+            run_query("ceph", seconds=seconds)
         seconds *= 3
     child = Path("/proc", pid.read_text().strip(), "stat")
     for _ in range(100):
@@ -65,5 +65,5 @@ def test_a_program_that_hangs_is_ended_with_all_its_children(tmp_path: Path, mon
 
 def test_a_program_that_is_not_installed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(tmp_path, monkeypatch)
-    with pytest.raises(Silent, match="`openstack` could not be started: No such file"):
-        asked("openstack", "server", "list")
+    with pytest.raises(StorageQueryError, match="`openstack` could not be started: No such file"):
+        run_query("openstack", "server", "list")

@@ -15,7 +15,7 @@ from stressor.model import HostProof, HostState
 from stressor.report.fold import fold
 from stressor.testing.kube import Fault
 from stressor.testing.story import Story, a_plan, one_step
-from stressor.workloads import WORKLOADS, on_host
+from stressor.workloads import WORKLOADS, is_podless_step
 from stressor.workloads.job import build_job_name
 from tests.engine.test_pod_monitor import TAINT, unschedulable
 from tests.engine.test_results import Bench
@@ -183,7 +183,7 @@ def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
 @pytest.mark.parametrize("kind", [workload.KIND for workload in WORKLOADS])
 def test_controller_and_workloads_agree_on_which_steps_have_pods(kind):
     step = one_step(kind=kind, params={})
-    assert has_pods(step) != on_host(step)
+    assert has_pods(step) != is_podless_step(step)
 
 
 def copy_pod(run, owners):

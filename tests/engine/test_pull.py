@@ -9,8 +9,8 @@ import pytest
 
 from stressor.cli.pull import nodes_for, pulled
 from stressor.core import events as ev
-from stressor.core.pulls import Image, pull_s
-from stressor.engine.image_looks import ImageLooks
+from stressor.core.pulls import ImageState, parse_pull_duration_s
+from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.pull import Pull, Puller
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.model import Host, Inventory, Role, Route
@@ -70,15 +70,15 @@ class Site:
 
 def test_a_cold_pull_is_timed_by_its_kubelet_and_nothing_stays() -> None:
     site = Site({"n1": COLD, "n2": WARM})
-    assert site.pull() == ((Pull("n1", "", Image.PULLED, 62.5), Pull("n2", "", Image.THERE)), ())
+    assert site.pull() == ((Pull("n1", "", ImageState.PULLED, 62.5), Pull("n2", "", ImageState.PRESENT)), ())
     assert "n1: pulled in 62.5 s" in site.lines[0]
     assert site.is_clean()
 
 
 def test_i4_without_an_event_a_pull_has_no_time() -> None:
-    assert Site({}).pull()[0][0] == Pull("n1", "", Image.UNKNOWN, None)
-    assert pull_s('Successfully pulled image "i"') is None
-    assert pull_s('Successfully pulled image "i" in 850ms (850ms including waiting)') == 0.85
+    assert Site({}).pull()[0][0] == Pull("n1", "", ImageState.UNKNOWN, None)
+    assert parse_pull_duration_s('Successfully pulled image "i"') is None
+    assert parse_pull_duration_s('Successfully pulled image "i" in 850ms (850ms including waiting)') == 0.85
 
 
 @pytest.mark.parametrize(
@@ -139,12 +139,12 @@ def test_nothing_is_pulled_beside_a_run_nor_on_what_is_no_node() -> None:
 PLAN = a_plan(one_step(kind="density", params={}))
 
 
-def burst(kube: FakeKube) -> tuple[ImageLooks, "queue.SimpleQueue[Any]"]:
+def burst(kube: FakeKube) -> tuple[ImagePullCollector, "queue.SimpleQueue[Any]"]:
     """n1 lists the image, n2 does not."""
     kube.api.add_node("n1", images=((PLAN.image,),))
     kube.api.add_node("n2")
     facts: queue.SimpleQueue[Any] = queue.SimpleQueue()
-    return ImageLooks(PLAN, str, kube, lambda _step, _topic, data: facts.put(data["nodes"])), facts
+    return ImagePullCollector(PLAN, str, kube, lambda _step, _topic, data: facts.put(data["nodes"])), facts
 
 
 @pytest.mark.parametrize(
@@ -161,10 +161,10 @@ def burst(kube: FakeKube) -> tuple[ImageLooks, "queue.SimpleQueue[Any]"]:
 def test_a_pull_within_a_burst_is_noted(events: list[Any], after: list[Any]) -> None:
     kube = FakeKube()
     looks, facts = burst(kube)
-    looks.before(PLAN.steps[0])
+    looks.record_present_images(PLAN.steps[0])
     for at, (step, node, *words) in enumerate(events):
         tell(kube, PLAN.namespace, f"{build_job_name(PLAN.run, step, node)}-{at}-x", *words)
-    looks.after(PLAN.steps[0])
+    looks.record_pull_events(PLAN.steps[0])
     found = [facts.get() for _ in range(facts.qsize())]
     assert found == [{"n1": "unknown", "n2": "unknown"}, {"n1": "there"}, *after]
 
@@ -173,7 +173,7 @@ def test_a_burst_is_looked_at_as_it_is_ordered_and_when_its_pods_run() -> None:
     kube = FakeKube()
     looks, facts = burst(kube)
     tell(kube, PLAN.namespace, f"{build_job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
-    watch, story = looks.watched(lambda *_: None), Story(PLAN).to_starting()
+    watch, story = looks.wrap_observer(lambda *_: None), Story(PLAN).to_starting()
     watch(story.state, ev.Tick(story.at_s, 0.0), ())
     assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}
     watch(story.created().seen().state, ev.Tick(story.at_s, 0.0), ())

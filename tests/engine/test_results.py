@@ -11,9 +11,9 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.ceilings import FreeResources
 from stressor.engine.results import Load, Results, together
-from stressor.engine.startups import Startups, free
+from stressor.engine.startups import PodStartupRecorder, compute_free_capacity
 from stressor.errors import KubeError
-from stressor.findings import judge
+from stressor.findings import evaluate_phase
 from stressor.kube.base import NodeFacts
 from stressor.kube.pods import NodeRequests
 from stressor.model import LoadResult, Plan, Verdict
@@ -21,7 +21,7 @@ from stressor.report.evidence import evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube, Fault, Object
 from stressor.testing.story import NODES, a_plan, one_step
-from stressor.workloads import workload
+from stressor.workloads import get_workload
 from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
 from tests.report import journals
 
@@ -45,18 +45,18 @@ class Bench:
     facts: list[tuple[str, Mapping[str, object]]] = field(default_factory=list)
     notes: list[tuple[str, str]] = field(default_factory=list)
     results: Results = field(init=False)
-    startups: Startups = field(init=False)
+    startups: PodStartupRecorder = field(init=False)
     loads: dict[str, Load] = field(init=False)
 
     def __post_init__(self) -> None:
         for node in NODES:
             self.kube.api.add_node(node)
         self.results = Results(self.plan, self.clock, self.events, self.kube, str, self.note, self.fact)
-        self.startups = Startups(self.plan, self.kube, str, self.fact)
-        self.startups.look()
+        self.startups = PodStartupRecorder(self.plan, self.kube, str, self.fact)
+        self.startups.read_capacity()
         self.loads = self.results.loads()
         run, step = self.plan.run, self.plan.steps[0]
-        kind = workload(step.kind)
+        kind = get_workload(step.kind)
         spaces = build_namespace_manifests(run=run, namespace="n", jobs=2, host_path=False)
         self.kube.apply_namespace(spaces, deadline_s=1.0)
         for node in step.nodes:
@@ -70,7 +70,7 @@ class Bench:
                 start_by_unix_s=1,
                 end_by_unix_s=2,
                 deadline_s=9.0,
-                needs=kind.needs(step.params),
+                needs=kind.get_requirements(step.params),
             )
             self.kube.create_job(job, deadline_s=1.0)
 
@@ -236,9 +236,9 @@ def test_what_is_noted_of_pods_is_what_their_phase_is_judged_by() -> None:
     notes = [(2.0, "note.Fact", {"step": 0, "topic": topic, "data": data}) for topic, data in bench.facts]
     started = journals.effect(1.0, fx.StartLoad(STEP, 1.0))
     (phase,) = evidence(journals.journal([started, *notes]))
-    result = judge(phase)
+    result = evaluate_phase(phase)
     assert result.measured == "scheduler p50 1 s, kubelet p50 8 s"
-    assert result.binds == "CPU requests, at 38 pods"
+    assert result.bottleneck == "CPU requests, at 38 pods"
     # 8 s, give or take 3 s, is too near to the limit of 5 s.
     assert result.verdict is Verdict.UNKNOWN
 
@@ -246,10 +246,10 @@ def test_what_is_noted_of_pods_is_what_their_phase_is_judged_by() -> None:
 def test_a_nodes_addresses_are_those_of_its_range_that_pods_get() -> None:
     node = NodeFacts("n1", "u", "n1", True, False, False, (), (), 4.0, 8, pod_limit=110)
     asked = NodeRequests("n1", 1.0, 2, pods=9, addresses=3)
-    assert free(node, asked) == FreeResources(3.0, 6, 101, None)
-    assert free(replace(node, pod_cidr="10.42.0.0/26"), asked).addresses == 58
-    assert free(node, None) == FreeResources(4.0, 8, 110, None)
-    assert free(node, replace(asked, cpu_cores=None)).cpu_cores is None
+    assert compute_free_capacity(node, asked) == FreeResources(3.0, 6, 101, None)
+    assert compute_free_capacity(replace(node, pod_cidr="10.42.0.0/26"), asked).addresses == 58
+    assert compute_free_capacity(node, None) == FreeResources(4.0, 8, 110, None)
+    assert compute_free_capacity(node, replace(asked, cpu_cores=None)).cpu_cores is None
 
 
 @pytest.mark.parametrize(

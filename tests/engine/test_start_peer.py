@@ -15,7 +15,7 @@ from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.story import NODES, Story, a_plan, one_step
-from stressor.workloads.network import IDLE_S
+from stressor.workloads.network import SERVER_IDLE_TIMEOUT_S
 from tests.engine.test_start import Bench
 from tests.tolerations import list_posted_tolerations
 
@@ -142,7 +142,7 @@ def test_i3_a_stop_ends_the_wait_for_an_address() -> None:
 def test_a_client_that_is_refused_at_once_voids_its_step_and_not_the_run() -> None:
     """No guard ever sees the client, and the server waits until its idle timeout."""
     story = Story(network()).to_starting().created().seen("n1")
-    story.finished("n2", verdict=Verdict.UNKNOWN).quiet(IDLE_S + 5.0)
+    story.finished("n2", verdict=Verdict.UNKNOWN).quiet(SERVER_IDLE_TIMEOUT_S + 5.0)
     assert story.is_at(Stage.APPEARING)
     assert story.finished("n1", verdict=Verdict.UNKNOWN).is_at(Stage.PROVING)
 

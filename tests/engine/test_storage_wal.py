@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.isolation import query_storage_isolation
-from stressor.core.placement import Isolation, Place
+from stressor.core.placement import Isolation, StorageLocation
 from stressor.model import Host, Inventory, Role, Transport
 from tests.engine.clients import make_host_root
 
@@ -53,7 +53,7 @@ def evaluate_load_on_shm(root, role=Role.CONTROL_PLANE, data_dir="data"):
     data = data_dir and str(root.parent / data_dir)
     host = Host("cp1", (), frozenset({role}), transport=Transport.LOCAL, etcd_data_dir=data)
     inventory = Inventory("c", (host,), bystanders_none_reason="none")
-    return query_storage_isolation((Place("cp1", "/dev/shm"),), inventory, "a reason")
+    return query_storage_isolation((StorageLocation("cp1", "/dev/shm"),), inventory, "a reason")
 
 
 def assert_shared(result):

@@ -26,5 +26,5 @@ from stressor.findings.direction import worse
         ("fsyncs", None),
     ],
 )
-def test_a_figure_says_by_its_name_which_way_it_gets_worse(figure: str, way: Worse | None) -> None:
-    assert worse(figure) is way
+def test_direction_is_derived_from_measurement_name(name: str, direction: Worse | None) -> None:
+    assert worse(name) is direction

@@ -5,132 +5,133 @@ from dataclasses import replace
 import pytest
 
 from stressor.core import arms
-from stressor.core.evidence import PhaseEvidence, StepEvidence, Window
+from stressor.core.evidence import PhaseEvidence, StepEvidence, TimeWindow
 from stressor.core.findings import PhaseResult
-from stressor.findings import judge
+from stressor.findings import evaluate_phase
 from stressor.model import Verdict
-from tests.findings.phases import GAP_S, HOLD_S, QUIET_S, phase, series, step
+from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
-OWN, OTHERS = "n1", ("n2", "n3")
-PERIOD_S, CALM_S = HOLD_S + GAP_S, 5.0
+LOADED_NODE, OTHERS = "n1", ("n2", "n3")
+PERIOD_S, IDLE_S = HOLD_S + GAP_S, 5.0
 
 
-def turns(blocks: int) -> list[StepEvidence]:
+def build_steps(blocks: int) -> list[StepEvidence]:
     """Build steps as planned: the other leader alternates between blocks."""
     order = [
-        OWN if beside else OTHERS[number % 2]
+        LOADED_NODE if beside else OTHERS[number % 2]
         for number, block in enumerate(arms.plan((True, False), blocks, seed=3))
         for beside in block
     ]
-    return [_turn(index, leader) for index, leader in enumerate(order)]
+    return [_build_step(index, leader) for index, leader in enumerate(order)]
 
 
-def _turn(index: int, leader: str) -> StepEvidence:
+def _build_step(index: int, leader: str) -> StepEvidence:
     metrics = {"cpu_time_s": HOLD_S * 3, "wall_s": HOLD_S}
-    found = step(index, (OWN,), {"workers": 3}, metrics)
-    return replace(found, leader=leader, calm=Window(found.ordered_s - CALM_S, found.ordered_s))
+    base = build_step(index, (LOADED_NODE,), {"workers": 3}, metrics)
+    return replace(base, leader=leader, idle=TimeWindow(base.ordered_s - IDLE_S, base.ordered_s))
 
 
-def led(blocks: int, loaded: float = 1.59, calm: float = 1.0) -> PhaseEvidence:
+def build_rotation(blocks: int, loaded: float = 1.59, idle: float = 1.0) -> PhaseEvidence:
     """Build a phase. The factors are the slowdown while the loaded node leads, with and without load. Leadership moves
     IDLE_S before each step."""
-    steps = turns(blocks)
-    seconds = [float(at) for at in range(int(2 * QUIET_S + len(steps) * PERIOD_S))]
+    steps = build_steps(blocks)
+    seconds = [float(at) for at in range(int(2 * BASELINE_S + len(steps) * PERIOD_S))]
 
-    def at(second: float) -> tuple[StepEvidence, bool]:
-        index, after_s = divmod(second - QUIET_S + CALM_S, PERIOD_S)
-        return steps[min(max(0, int(index)), len(steps) - 1)], after_s >= CALM_S
+    def find_step(second: float) -> tuple[StepEvidence, bool]:
+        index, after_s = divmod(second - BASELINE_S + IDLE_S, PERIOD_S)
+        return steps[min(max(0, int(index)), len(steps) - 1)], after_s >= IDLE_S
 
     def latency_s(second: float) -> float:
-        one, busy = at(second)
-        if second >= QUIET_S + len(steps) * PERIOD_S:
+        current, busy = find_step(second)
+        if second >= BASELINE_S + len(steps) * PERIOD_S:
             return 0.1
-        if one.leader != OWN:
+        if current.leader != LOADED_NODE:
             return 0.2 if busy else 0.1
-        return 0.2 * loaded if busy else 0.1 * calm
+        return 0.2 * loaded if busy else 0.1 * idle
 
     members = [
-        series("etcd_is_leader", node, {s: float(at(s)[0].leader == node) for s in seconds}) for node in (OWN, *OTHERS)
+        build_series("etcd_is_leader", node, {s: float(find_step(s)[0].leader == node) for s in seconds})
+        for node in (LOADED_NODE, *OTHERS)
     ]
-    found = [
-        series("apiserver_readyz_s", node, {s: factor * latency_s(s) for s in seconds})
-        for node, factor in zip((OWN, *OTHERS), (1.0, 1.1, 0.9), strict=True)
+    latencies = [
+        build_series("apiserver_readyz_s", node, {s: factor * latency_s(s) for s in seconds})
+        for node, factor in zip((LOADED_NODE, *OTHERS), (1.0, 1.1, 0.9), strict=True)
     ]
-    return phase("cpu", steps, [*members, *found])
+    return build_phase("cpu", steps, [*members, *latencies])
 
 
-def ratio(result: PhaseResult, prefix: str = "") -> float | None:
+def get_ratio(result: PhaseResult, prefix: str = "") -> float | None:
     name = f"{prefix}leader_against_follower_ratio"
-    (value,) = [one.value for one in result.figures if one.name == name]
+    (value,) = [measurement.value for measurement in result.measurements if measurement.name == name]
     return value
 
 
 def test_a_busy_leader_is_slower_than_a_busy_follower() -> None:
-    result = judge(led(6))
+    result = evaluate_phase(build_rotation(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert result.measured.startswith("load on the etcd leader gives 1.59 (1.59 to 1.59) times")
-    assert (ratio(result), ratio(result, "without_load_")) == pytest.approx((1.59, 1.0))
+    assert (get_ratio(result), get_ratio(result, "without_load_")) == pytest.approx((1.59, 1.0))
     first, second = result.findings
     assert "the load stayed on n1 while leadership moved to n2, n3 and back" in first.text
     assert first.advice.startswith("keep CPU-heavy pods off the etcd leader's node")
     assert second.text.startswith("without load, leader against follower: 1.00 times")
-    assert result.binds == "CPU on the etcd leader"
+    assert result.bottleneck == "CPU on the etcd leader"
 
 
 def test_a_member_that_is_slow_without_load_too_gives_no_advice() -> None:
-    result = judge(led(6, calm=1.5))
-    assert [one.advice for one in result.findings] == ["", ""]
+    result = evaluate_phase(build_rotation(6, idle=1.5))
+    assert [finding.advice for finding in result.findings] == ["", ""]
     assert result.findings[1].text.endswith("the member itself may be slow, regardless of the load")
-    assert result.binds == ""
+    assert result.bottleneck == ""
 
 
-def test_i4_without_a_calm_time_nobody_knows_which_it_is() -> None:
-    one = led(6)
-    result = judge(replace(one, steps=tuple(replace(step, calm=None) for step in one.steps)))
-    assert (result.verdict, result.binds) == (Verdict.PASS, "")
-    assert [found.severity for found in result.findings] == [Verdict.PASS, Verdict.UNKNOWN]
+def test_i4_missing_idle_window_gives_no_advice() -> None:
+    evidence = build_rotation(6)
+    result = evaluate_phase(replace(evidence, steps=tuple(replace(step, idle=None) for step in evidence.steps)))
+    assert (result.verdict, result.bottleneck) == (Verdict.PASS, "")
+    assert [finding.severity for finding in result.findings] == [Verdict.PASS, Verdict.UNKNOWN]
     assert result.findings[0].advice == ""
 
 
-def test_no_difference_is_an_answer_too() -> None:
-    result = judge(led(6, loaded=1.0))
-    assert (result.verdict, result.binds, result.findings[0].advice) == (Verdict.PASS, "", "")
+def test_no_difference_passes_without_advice() -> None:
+    result = evaluate_phase(build_rotation(6, loaded=1.0))
+    assert (result.verdict, result.bottleneck, result.findings[0].advice) == (Verdict.PASS, "", "")
 
 
-def test_too_few_blocks_are_said_as_such() -> None:
-    result = judge(led(2))
+def test_too_few_blocks_give_unknown() -> None:
+    result = evaluate_phase(build_rotation(2))
     assert (result.verdict, result.findings) == (Verdict.UNKNOWN, ())
     assert result.reasons[-1].endswith("so few blocks cannot show p below 0.5: 6 are needed")
 
 
-def test_another_change_of_leader_voids_its_turn() -> None:
+def test_unplanned_leader_change_invalidates_its_step() -> None:
     """Planned transfers happen between steps, and invalidate none."""
-    one = led(7)
-    second = one.steps[5]
+    evidence = build_rotation(7)
+    second = evidence.steps[5]
     assert second.held is not None
     moved_s = second.held.from_s + 3.0
-    known = {key: found for key, found in one.series.items() if key[0] == "etcd_is_leader"}
-    for key, found in known.items():
+    leader_series = {key: signal for key, signal in evidence.series.items() if key[0] == "etcd_is_leader"}
+    for key, signal in leader_series.items():
         values = tuple(
             (0.0 if value else value) if moved_s <= at <= second.held.to_s else value
-            for at, value in zip(found.at_s, found.values, strict=True)
+            for at, value in zip(signal.at_s, signal.values, strict=True)
         )
-        known[key] = replace(found, values=values)
-    result = judge(replace(one, series={**one.series, **known}))
+        leader_series[key] = replace(signal, values=values)
+    result = evaluate_phase(replace(evidence, series={**evidence.series, **leader_series}))
     assert result.reasons == ("step 5: etcd's leader moved",)
-    assert (result.verdict, result.figures[0].n, result.figures[0].expected) == (Verdict.PASS, 6, 7)
+    assert (result.verdict, result.measurements[0].n, result.measurements[0].expected) == (Verdict.PASS, 6, 7)
 
 
-def test_a_leader_that_is_not_the_one_of_the_turn_voids_it() -> None:
-    one = led(7)
-    wrong = replace(one.steps[0], leader="n3" if one.steps[0].leader == "n2" else "n2")
-    result = judge(replace(one, steps=(wrong, *one.steps[1:])))
+def test_wrong_leader_invalidates_step() -> None:
+    evidence = build_rotation(7)
+    wrong = replace(evidence.steps[0], leader="n3" if evidence.steps[0].leader == "n2" else "n2")
+    result = evaluate_phase(replace(evidence, steps=(wrong, *evidence.steps[1:])))
     assert result.reasons == (f"step 0: {wrong.leader} was not confirmed as the etcd leader",)
-    assert result.figures[0].n == 6
+    assert result.measurements[0].n == 6
 
 
-def test_a_leader_that_nobody_knows_voids_every_turn() -> None:
-    one = led(6)
-    kept = {key: found for key, found in one.series.items() if key[0] != "etcd_is_leader"}
-    result = judge(replace(one, series=kept))
-    assert (result.verdict, ratio(result), len(result.reasons)) == (Verdict.UNKNOWN, None, 24 + 1)
+def test_unknown_leader_invalidates_every_step() -> None:
+    evidence = build_rotation(6)
+    remaining = {key: signal for key, signal in evidence.series.items() if key[0] != "etcd_is_leader"}
+    result = evaluate_phase(replace(evidence, series=remaining))
+    assert (result.verdict, get_ratio(result), len(result.reasons)) == (Verdict.UNKNOWN, None, 24 + 1)

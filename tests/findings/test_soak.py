@@ -6,42 +6,44 @@ from dataclasses import replace
 import pytest
 
 from stressor.core.chance import numbers
-from stressor.core.evidence import Fact, PhaseEvidence, Series, StepEvidence, Window
+from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.core.findings import PhaseResult
-from stressor.findings import judge
-from stressor.findings.readiness import STARTS_AFTER, STARTS_BEFORE
+from stressor.findings import evaluate_phase
+from stressor.findings.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
 from stressor.model import LoadResult, Verdict
-from tests.findings.phases import phase, series, step
+from tests.findings.phases import build_phase, build_series, build_step
 
 NODES = ("n1", "n2")
-HELD = Window(30.0, 210.0)
+HELD = TimeWindow(30.0, 210.0)
 END_S = 240
 PROCESSES = {"n1": "7 100", "n2": "8 100"}
 
 
-def looks(node: str, kills: int = 3, killed: Sequence[str] = ()) -> tuple[Fact, ...]:
-    well = {"node": node, "ready": True, "memory_pressure": False, "oom_kills": 3, "killed": []}
-    after = {**well, "when": "after", "oom_kills": kills, "killed": list(killed)}
-    return Fact(29.0, "node", {**well, "when": "before"}), Fact(212.0, "node", after)
+def build_node_facts(node: str, kills: int = 3, killed: Sequence[str] = ()) -> tuple[StepFact, ...]:
+    healthy_state = {"node": node, "ready": True, "memory_pressure": False, "oom_kills": 3, "killed": []}
+    after = {**healthy_state, "when": "after", "oom_kills": kills, "killed": list(killed)}
+    return StepFact(29.0, "node", {**healthy_state, "when": "before"}), StepFact(212.0, "node", after)
 
 
 FACTS = (
-    *looks("n1"),
-    *looks("n2"),
-    Fact(212.0, "events", {"when": "after", "found": []}),
-    Fact(29.0, STARTS_BEFORE, PROCESSES),
-    Fact(212.0, STARTS_AFTER, PROCESSES),
+    *build_node_facts("n1"),
+    *build_node_facts("n2"),
+    StepFact(212.0, "events", {"when": "after", "found": []}),
+    StepFact(29.0, STARTS_BEFORE_TOPIC, PROCESSES),
+    StepFact(212.0, STARTS_AFTER_TOPIC, PROCESSES),
 )
 
 
-def readings(signal: str, source: str, value: Callable[[float], float | None]) -> Series:
+def build_noisy_series(signal: str, source: str, value: Callable[[float], float | None]) -> SignalSeries:
     """Build one reading per second, with 10 % noise."""
-    found = {float(at): value(float(at)) for at in range(END_S + 1)}
-    scattered = {at: one if one is None else one * (1 + (int(at) * 7 % 5 - 2) / 20) for at, one in found.items()}
-    return series(signal, source, scattered)
+    values = {float(at): value(float(at)) for at in range(END_S + 1)}
+    scattered = {
+        at: entry if entry is None else entry * (1 + (int(at) * 7 % 5 - 2) / 20) for at, entry in values.items()
+    }
+    return build_series(signal, source, scattered)
 
 
-def creeping(times: float, base_s: float = 0.02) -> Callable[[float], float]:
+def build_drift(times: float, base_s: float = 0.02) -> Callable[[float], float]:
     """Return a latency that grows from `base_s` by the factor `times` under load, then drops back."""
 
     def value(at_s: float) -> float:
@@ -51,53 +53,55 @@ def creeping(times: float, base_s: float = 0.02) -> Callable[[float], float]:
     return value
 
 
-def ready(source: str, *bad_s: float, value: float | None = 0.0) -> Series:
-    found = {float(at): value if at in bad_s else 1.0 for at in range(END_S + 1)}
-    return series("apiserver_ready", source, found)
+def build_ready_series(source: str, *bad_s: float, value: float | None = 0.0) -> SignalSeries:
+    values = {float(at): value if at in bad_s else 1.0 for at in range(END_S + 1)}
+    return build_series("apiserver_ready", source, values)
 
 
-def healthy() -> dict[tuple[str, str], Series]:
-    found = [
-        one
+def build_healthy_signals() -> dict[tuple[str, str], SignalSeries]:
+    signals = [
+        entry
         for node in NODES
-        for one in (
-            readings("apiserver_readyz_s", node, creeping(1.0)),
-            readings("etcd_wal_fsync_mean_s", node, creeping(1.0, 0.002)),
-            readings("psi_cpu_some_ratio", node, lambda _: 0.2),
-            ready(node),
+        for entry in (
+            build_noisy_series("apiserver_readyz_s", node, build_drift(1.0)),
+            build_noisy_series("etcd_wal_fsync_mean_s", node, build_drift(1.0, 0.002)),
+            build_noisy_series("psi_cpu_some_ratio", node, lambda _: 0.2),
+            build_ready_series(node),
         )
     ]
-    return {(one.signal, one.source): one for one in found}
+    return {(entry.signal, entry.source): entry for entry in signals}
 
 
-def soaked(*changed: Series, facts: Sequence[Fact] = FACTS, held: Window | None = HELD) -> PhaseEvidence:
+def build_soak(
+    *changed: SignalSeries, facts: Sequence[StepFact] = FACTS, held: TimeWindow | None = HELD
+) -> PhaseEvidence:
     """Build three minutes of load on a healthy cluster, with the `changed` series replaced."""
-    found = healthy() | {(one.signal, one.source): one for one in changed}
-    own = replace(step(0, NODES), held=held, facts=tuple(facts))
-    whole = phase("soak", [own], tuple(found.values()))
-    return replace(whole, after=Window(213.0, float(END_S)))
+    signals = build_healthy_signals() | {(entry.signal, entry.source): entry for entry in changed}
+    soak_step = replace(build_step(0, NODES), held=held, facts=tuple(facts))
+    evidence = build_phase("soak", [soak_step], tuple(signals.values()))
+    return replace(evidence, after=TimeWindow(213.0, float(END_S)))
 
 
-def only(one: PhaseEvidence, **changes: object) -> PhaseEvidence:
-    changed: StepEvidence = replace(one.steps[0], **changes)  # type: ignore[arg-type]
-    return replace(one, steps=(changed,))
+def replace_step(evidence: PhaseEvidence, **changes: object) -> PhaseEvidence:
+    changed: StepEvidence = replace(evidence.steps[0], **changes)  # type: ignore[arg-type]
+    return replace(evidence, steps=(changed,))
 
 
-def failures(result: PhaseResult) -> list[str]:
-    return [one.text for one in result.findings if one.severity is Verdict.FAIL]
+def list_failure_texts(result: PhaseResult) -> list[str]:
+    return [entry.text for entry in result.findings if entry.severity is Verdict.FAIL]
 
 
-def test_a_cluster_that_stays_as_it_was_is_stable() -> None:
-    result = judge(soaked())
+def test_unchanged_cluster_is_stable() -> None:
+    result = evaluate_phase(build_soak())
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
-    assert [one.code for one in result.findings] == ["soak-too-short"]
+    assert [entry.code for entry in result.findings] == ["soak-too-short"]
     assert result.measured == "stable over 180 s"
     assert result.confidence == "4 of 4 latencies compared"
-    figures = {(one.name, one.source): one for one in result.figures}
-    found = figures["apiserver_readyz_drift_ratio", "answers of the API on n1"]
-    assert found.value == pytest.approx(1.0, abs=0.05)
-    assert found.n == 61
-    assert figures["last third: psi_cpu_some_ratio", "the kernel of n1"].value == 0.2
+    measurements = {(entry.name, entry.source): entry for entry in result.measurements}
+    drift_ratio = measurements["apiserver_readyz_drift_ratio", "answers of the API on n1"]
+    assert drift_ratio.value == pytest.approx(1.0, abs=0.05)
+    assert drift_ratio.n == 61
+    assert measurements["last third: psi_cpu_some_ratio", "the kernel of n1"].value == 0.2
 
 
 @pytest.mark.parametrize(
@@ -107,34 +111,34 @@ def test_a_cluster_that_stays_as_it_was_is_stable() -> None:
         ("etcd_wal_fsync_mean_s", 0.002, "fsyncs of the etcd on n2"),
     ],
 )
-def test_a_latency_that_doubles_twice_is_a_drift(signal: str, base_s: float, told: str) -> None:
-    result = judge(soaked(readings(signal, "n2", creeping(4.0, base_s))))
-    assert (result.verdict, result.binds) == (Verdict.FAIL, told)
+def test_latency_that_quadruples_fails(signal: str, base_s: float, subject: str) -> None:
+    result = evaluate_phase(build_soak(build_noisy_series(signal, "n2", build_drift(4.0, base_s))))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, subject)
     assert result.measured == "not stable over 180 s"
-    (text,) = failures(result)
-    assert text.startswith(f"{told} took 2.5 times as long in the last third as in the first")
+    (text,) = list_failure_texts(result)
+    assert text.startswith(f"{subject} took 2.5 times as long in the last third as in the first")
 
 
-def test_a_small_drift_is_told_and_passes() -> None:
-    result = judge(soaked(readings("apiserver_readyz_s", "n1", creeping(1.3))))
+def test_small_drift_is_reported_and_passes() -> None:
+    result = evaluate_phase(build_soak(build_noisy_series("apiserver_readyz_s", "n1", build_drift(1.3))))
     assert result.verdict is Verdict.PASS
-    found, _ = result.findings
-    assert "1.2 times as long" in found.text
-    assert found.code == "latency-drift-minor"
+    finding, _ = result.findings
+    assert "1.2 times as long" in finding.text
+    assert finding.code == "latency-drift-minor"
 
 
-def test_what_scatters_too_much_is_neither_stable_nor_not() -> None:
-    by_lot = numbers(1, END_S)
-    wild = readings("apiserver_readyz_s", "n1", lambda at: 0.02 * 50 ** by_lot[int(at / 5)])
-    result = judge(soaked(wild))
+def test_very_noisy_latency_is_unknown() -> None:
+    noise = numbers(1, END_S)
+    wild = build_noisy_series("apiserver_readyz_s", "n1", lambda at: 0.02 * 50 ** noise[int(at / 5)])
+    result = evaluate_phase(build_soak(wild))
     assert result.verdict is Verdict.UNKNOWN
-    (why,) = result.reasons
-    assert why.startswith("answers of the API on n1: ")
-    assert why.endswith("use a longer `hold`")
+    (reason,) = result.reasons
+    assert reason.startswith("answers of the API on n1: ")
+    assert reason.endswith("use a longer `hold`")
 
 
-def test_a_soak_that_is_too_short_says_so_once_for_all() -> None:
-    result = judge(soaked(held=Window(30.0, 60.0)))
+def test_short_soak_gives_one_reason_per_signal() -> None:
+    result = evaluate_phase(build_soak(held=TimeWindow(30.0, 60.0)))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == (
         "answers of the API on n1, n2: only 11 readings in a third of the time (minimum 18)",
@@ -143,77 +147,79 @@ def test_a_soak_that_is_too_short_says_so_once_for_all() -> None:
 
 
 def test_an_api_server_that_flaps_is_not_stable() -> None:
-    result = judge(soaked(ready("n1", 100.0, 101.0, 102.0, 103.0)))
+    result = evaluate_phase(build_soak(build_ready_series("n1", 100.0, 101.0, 102.0, 103.0)))
     assert result.verdict is Verdict.FAIL
-    assert failures(result) == ["API servers reported not ready: n1 for 4 s, starting at 100 s; none was restarted"]
+    assert list_failure_texts(result) == [
+        "API servers reported not ready: n1 for 4 s, starting at 100 s; none was restarted"
+    ]
 
 
 def test_a_restarted_api_server_is_not_stable_however_quick_it_was() -> None:
-    facts = (*FACTS[:-1], Fact(212.0, STARTS_AFTER, {**PROCESSES, "n2": "9 4200"}))
-    result = judge(soaked(facts=facts))
-    assert (result.verdict, failures(result)) == (
+    facts = (*FACTS[:-1], StepFact(212.0, STARTS_AFTER_TOPIC, {**PROCESSES, "n2": "9 4200"}))
+    result = evaluate_phase(build_soak(facts=facts))
+    assert (result.verdict, list_failure_texts(result)) == (
         Verdict.FAIL,
         ["API servers were restarted: n2"],
     )
 
 
-def test_i4_a_gap_that_may_have_been_a_restart_is_no_pass() -> None:
-    unasked = FACTS[:-2]
-    assert judge(soaked(facts=unasked)).verdict is Verdict.PASS, "it answered every second"
-    result = judge(soaked(ready("n1", 100.0, 101.0, value=None), facts=unasked))
+def test_i4_readiness_gap_without_process_facts_is_unknown() -> None:
+    without_processes = FACTS[:-2]
+    assert evaluate_phase(build_soak(facts=without_processes)).verdict is Verdict.PASS, "it answered every second"
+    result = evaluate_phase(build_soak(build_ready_series("n1", 100.0, 101.0, value=None), facts=without_processes))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons == ("API servers were briefly unavailable, and it is unknown whether one restarted",)
 
 
-def test_a_leader_that_moves_is_a_finding_and_voids_nothing() -> None:
-    leads = series("etcd_is_leader", "n1", {at: float(at < 100) for at in map(float, range(END_S))})
-    result = judge(soaked(leads))
+def test_leader_change_fails_without_invalidating_step() -> None:
+    leads = build_series("etcd_is_leader", "n1", {at: float(at < 100) for at in map(float, range(END_S))})
+    result = evaluate_phase(build_soak(leads))
     assert (result.verdict, result.reasons) == (Verdict.FAIL, ())
-    assert failures(result) == ["step 0: etcd's leader moved under load"]
+    assert list_failure_texts(result) == ["step 0: etcd's leader moved under load"]
 
 
-def test_a_victim_of_memory_is_not_stable_and_an_unknown_one_no_pass() -> None:
-    result = judge(soaked(facts=(*FACTS, *looks("n1", 4, ["node etcd[9]"]))))
-    assert failures(result) == ["step 0: n1: out of memory: the kernel killed etcd[9]"]
-    result = judge(soaked(facts=(*FACTS, *looks("n1", 4))))
+def test_node_oom_kill_fails_and_unidentified_kill_is_unknown() -> None:
+    result = evaluate_phase(build_soak(facts=(*FACTS, *build_node_facts("n1", 4, ["node etcd[9]"]))))
+    assert list_failure_texts(result) == ["step 0: n1: out of memory: the kernel killed etcd[9]"]
+    result = evaluate_phase(build_soak(facts=(*FACTS, *build_node_facts("n1", 4))))
     assert result.verdict is Verdict.UNKNOWN
 
 
-def test_a_soak_that_was_stopped_keeps_what_it_has_shown() -> None:
-    stopped = only(soaked(), stopped=True, results=(), facts=())
-    result = judge(stopped)
+def test_stopped_soak_is_unknown_unless_it_drifted() -> None:
+    stopped = replace_step(build_soak(), stopped=True, results=(), facts=())
+    result = evaluate_phase(stopped)
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0] == "step 0: the run was stopped during this step"
     assert result.confidence == "4 of 4 latencies compared"
-    drifted = soaked(readings("etcd_wal_fsync_mean_s", "n1", creeping(4.0, 0.002)))
-    result = judge(only(drifted, stopped=True, results=(), facts=()))
+    drifted = build_soak(build_noisy_series("etcd_wal_fsync_mean_s", "n1", build_drift(4.0, 0.002)))
+    result = evaluate_phase(replace_step(drifted, stopped=True, results=(), facts=()))
     assert result.verdict is Verdict.FAIL
 
 
-def test_load_that_was_not_all_there_is_no_soak() -> None:
+def test_load_that_ended_early_is_unknown() -> None:
     early = LoadResult("n1", Verdict.UNKNOWN, {}, ("ended early: ran 2.0 s of 180.0 s",))
-    one = soaked()
-    result = judge(only(one, results=(early, one.steps[0].results[1])))
+    evidence = build_soak()
+    result = evaluate_phase(replace_step(evidence, results=(early, evidence.steps[0].results[1])))
     assert (result.verdict, result.reasons) == (
         Verdict.UNKNOWN,
         ("step 0: n1: ended early: ran 2.0 s of 180.0 s",),
     )
 
 
-def test_i4_signals_that_nobody_read_are_no_pass() -> None:
-    one = soaked()
-    blind = replace(one, series={key: s for key, s in one.series.items() if "etcd" not in key[0]})
-    result = judge(blind)
+def test_i4_missing_signal_is_unknown() -> None:
+    evidence = build_soak()
+    blind = replace(evidence, series={key: s for key, s in evidence.series.items() if "etcd" not in key[0]})
+    result = evaluate_phase(blind)
     assert (result.verdict, result.reasons) == (
         Verdict.UNKNOWN,
         ("no readings for fsyncs of the etcd",),
     )
 
 
-def test_evictions_of_a_long_soak_are_known_of_its_last_hour() -> None:
-    (found,) = (
-        one
-        for one in judge(soaked(held=Window(30.0, 30.0 + 7200.0))).findings
-        if one.severity is Verdict.UNKNOWN and "evictions" in one.text
+def test_long_soak_warns_that_eviction_events_expire() -> None:
+    (finding,) = (
+        entry
+        for entry in evaluate_phase(build_soak(held=TimeWindow(30.0, 30.0 + 7200.0))).findings
+        if entry.severity is Verdict.UNKNOWN and "evictions" in entry.text
     )
-    assert found.code == "eviction-events-expired"
+    assert finding.code == "eviction-events-expired"

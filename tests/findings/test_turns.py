@@ -8,21 +8,21 @@ import pytest
 from stressor.core import arms
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import PhaseResult
-from stressor.findings import judge
+from stressor.findings import evaluate_phase
 from stressor.model import Verdict
-from tests.findings.phases import GAP_S, HOLD_S, QUIET_S, phase, series, step
+from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")
 LEADER = "n2"
 PERIOD_S = HOLD_S + GAP_S
 
 
-def turns(blocks: int) -> list[StepEvidence]:
+def build_steps(blocks: int) -> list[StepEvidence]:
     """Build steps as planned: three workers on one node, or one on each of three."""
     placements = [*((node,) for node in NODES), NODES]
     order = [nodes for block in arms.plan(placements, blocks, seed=3) for nodes in block]
     return [
-        step(
+        build_step(
             index,
             nodes,
             {"workers": 3 // len(nodes)},
@@ -32,88 +32,90 @@ def turns(blocks: int) -> list[StepEvidence]:
     ]
 
 
-def placed(
+def build_rotation(
     blocks: int,
     leader_s: float = 0.159,
     follower_s: float = 0.1,
-    led: Callable[[float], str] = lambda _: LEADER,
+    leader_at: Callable[[float], str] = lambda _: LEADER,
     n3_s: float | None = None,
 ) -> PhaseEvidence:
     """Build a phase in which spread load gives 0.1 s. `leader_at` returns the leader at a time. A bystander always
     leads its cluster."""
-    steps = turns(blocks)
-    seconds = [float(at) for at in range(int(2 * QUIET_S + len(steps) * PERIOD_S))]
+    steps = build_steps(blocks)
+    seconds = [float(at) for at in range(int(2 * BASELINE_S + len(steps) * PERIOD_S))]
 
     def latency_s(at: float) -> float:
-        index = int((at - QUIET_S) // PERIOD_S)
+        index = int((at - BASELINE_S) // PERIOD_S)
         nodes = steps[index].nodes if 0 <= index < len(steps) else NODES
         if len(nodes) > 1:
             return 0.1
         if nodes == ("n3",) and n3_s is not None:
             return n3_s
-        return leader_s if nodes == (led(at),) else follower_s
+        return leader_s if nodes == (leader_at(at),) else follower_s
 
-    members = [series("etcd_is_leader", node, {at: float(led(at) == node) for at in seconds}) for node in NODES]
-    other = series("etcd_is_leader", "bystander", dict.fromkeys(seconds, 1.0))
-    found = [
-        series("apiserver_readyz_s", node, {at: factor * latency_s(at) for at in seconds})
+    members = [
+        build_series("etcd_is_leader", node, {at: float(leader_at(at) == node) for at in seconds}) for node in NODES
+    ]
+    other = build_series("etcd_is_leader", "bystander", dict.fromkeys(seconds, 1.0))
+    latencies = [
+        build_series("apiserver_readyz_s", node, {at: factor * latency_s(at) for at in seconds})
         for node, factor in zip(NODES, (1.0, 1.1, 0.9), strict=True)
     ]
-    return phase("cpu", steps, [*members, other, *found])
+    return build_phase("cpu", steps, [*members, other, *latencies])
 
 
-def ratio(result: PhaseResult, against: str) -> float | None:
+def get_ratio(result: PhaseResult, against: str) -> float | None:
     name = f"leader_against_{against}_ratio"
-    (value,) = [one.value for one in result.figures if one.name == name]
+    (value,) = [measurement.value for measurement in result.measurements if measurement.name == name]
     return value
 
 
-def test_load_beside_the_leader_is_worse_than_spread() -> None:
-    result = judge(placed(6))
+def test_slower_load_on_leader_is_reported_with_advice() -> None:
+    result = evaluate_phase(build_rotation(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert result.measured == ("load on the etcd leader gives 1.59 (1.59 to 1.59) times the latency of spread load")
-    assert ratio(result, "spread") == pytest.approx(1.59)
-    assert ratio(result, "follower") == pytest.approx(1.59)
+    assert get_ratio(result, "spread") == pytest.approx(1.59)
+    assert get_ratio(result, "follower") == pytest.approx(1.59)
     first, second = result.findings
     assert first.code == "cpu-leader-vs-spread"
     assert first.advice.startswith("keep CPU-heavy pods off the etcd leader's node")
     assert second.text.startswith("leader against follower: 1.59 times")
-    assert result.binds == "CPU on the etcd leader"
+    assert result.bottleneck == "CPU on the etcd leader"
 
 
 @pytest.mark.parametrize("leader_s", [0.1, 0.08])
 def test_no_advice_where_the_leader_is_no_worse(leader_s: float) -> None:
-    result = judge(placed(6, leader_s))
+    result = evaluate_phase(build_rotation(6, leader_s))
     assert result.verdict is Verdict.PASS
     assert [finding.advice for finding in result.findings] == ["", ""]
-    assert result.binds == ""
+    assert result.bottleneck == ""
 
 
-def test_too_few_blocks_are_said_as_such() -> None:
-    result = judge(placed(2))
+def test_too_few_blocks_give_unknown() -> None:
+    result = evaluate_phase(build_rotation(2))
     assert result.verdict is Verdict.UNKNOWN
-    assert ratio(result, "spread") == pytest.approx(1.59)
+    assert get_ratio(result, "spread") == pytest.approx(1.59)
     assert result.reasons[-1].endswith("so few blocks cannot show p below 0.5: 6 are needed")
     assert result.findings == ()
 
 
 @pytest.mark.parametrize(("turn", "spread", "follower"), [(2, 6, 7), (1, 6, 6)])
-def test_a_turn_in_which_the_leader_moves_is_void(turn: int, spread: int, follower: int) -> None:
+def test_leader_change_invalidates_its_step(turn: int, spread: int, follower: int) -> None:
     """The leader moves permanently in mid-step: under spread load, or under single-node load, which invalidates both
     arms."""
-    assert [len(one.nodes) for one in placed(7).steps[:3]] == [1, 1, 3]
-    moves_s = QUIET_S + turn * PERIOD_S + HOLD_S / 2
-    result = judge(placed(7, led=lambda at: "n1" if at < moves_s else "n3"))
+    assert [len(entry.nodes) for entry in build_rotation(7).steps[:3]] == [1, 1, 3]
+    moves_s = BASELINE_S + turn * PERIOD_S + HOLD_S / 2
+    result = evaluate_phase(build_rotation(7, leader_at=lambda at: "n1" if at < moves_s else "n3"))
     assert result.reasons == (f"step {turn}: etcd's leader moved between n1 and n3",)
     assert result.verdict is Verdict.PASS
-    assert ratio(result, "spread") == pytest.approx(1.59)
-    assert [(one.n, one.expected) for one in result.figures[:2]] == [(spread, 7), (follower, 7)]
+    assert get_ratio(result, "spread") == pytest.approx(1.59)
+    assert [(entry.n, entry.expected) for entry in result.measurements[:2]] == [(spread, 7), (follower, 7)]
 
 
-def test_a_leader_that_nobody_knows_voids_every_turn() -> None:
-    one = placed(6)
-    kept = {key: found for key, found in one.series.items() if key[0] != "etcd_is_leader"}
-    result = judge(replace(one, series=kept))
+def test_unknown_leader_invalidates_every_step() -> None:
+    evidence = build_rotation(6)
+    remaining = {key: entry for key, entry in evidence.series.items() if key[0] != "etcd_is_leader"}
+    result = evaluate_phase(replace(evidence, series=remaining))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0] == "step 0: the etcd leader is unknown"
     assert result.reasons[-1] == "leader against spread: unknown, no whole block; 6 void"
@@ -121,38 +123,38 @@ def test_a_leader_that_nobody_knows_voids_every_turn() -> None:
 
 
 @pytest.mark.parametrize(("node", "spread"), [(LEADER, 6), ("n1", 7)])
-def test_a_turn_whose_load_was_starved_is_void(node: str, spread: int) -> None:
-    one = placed(7)
-    steps = list(one.steps)
+def test_starved_step_is_invalid(node: str, spread: int) -> None:
+    evidence = build_rotation(7)
+    steps = list(evidence.steps)
     at = next(index for index, each in enumerate(steps) if each.nodes == (node,))
-    (whole,) = steps[at].results
-    starved = replace(whole, metrics={"cpu_time_s": 1.2 * HOLD_S, "wall_s": HOLD_S})
+    (original,) = steps[at].results
+    starved = replace(original, metrics={"cpu_time_s": 1.2 * HOLD_S, "wall_s": HOLD_S})
     steps[at] = replace(steps[at], results=(starved,))
-    result = judge(replace(one, steps=tuple(steps)))
-    told = f"step {at}: the load got 1.2 of the 3 requested cores per node"
-    assert result.reasons == (told,)
-    assert [one.n for one in result.figures[:2]] == [spread, 6]
+    result = evaluate_phase(replace(evidence, steps=tuple(steps)))
+    reason = f"step {at}: the load got 1.2 of the 3 requested cores per node"
+    assert result.reasons == (reason,)
+    assert [evidence.n for evidence in result.measurements[:2]] == [spread, 6]
 
 
-def test_answers_that_did_not_come_void_a_turn() -> None:
-    one = placed(6)
+def test_timeouts_invalidate_step() -> None:
+    evidence = build_rotation(6)
     key = ("apiserver_readyz_s", "n1")
-    lost = replace(one.series[key], values=(None,) * len(one.series[key].values))
-    result = judge(replace(one, series={**one.series, key: lost}))
+    lost = replace(evidence.series[key], values=(None,) * len(evidence.series[key].values))
+    result = evaluate_phase(replace(evidence, series={**evidence.series, key: lost}))
     assert result.reasons[0] == "step 0: apiserver_readyz_s of n1 has too few readings"
-    assert ratio(result, "spread") is None
+    assert get_ratio(result, "spread") is None
 
 
-def test_a_run_that_ended_in_a_block_has_the_others() -> None:
-    one = placed(7)
-    result = judge(replace(one, steps=one.steps[:-3]))
+def test_run_ended_mid_block_uses_complete_blocks() -> None:
+    evidence = build_rotation(7)
+    result = evaluate_phase(replace(evidence, steps=evidence.steps[:-3]))
     assert result.verdict is Verdict.PASS
-    assert {found.n for found in result.figures[:2]} <= {6, 7}
-    assert judge(replace(one, steps=one.steps[:3])).verdict is Verdict.UNKNOWN
+    assert {entry.n for entry in result.measurements[:2]} <= {6, 7}
+    assert evaluate_phase(replace(evidence, steps=evidence.steps[:3])).verdict is Verdict.UNKNOWN
 
 
 def test_a_node_without_etcd_is_no_follower() -> None:
-    one = placed(6, n3_s=5.0)
-    assert ratio(judge(one), "follower") == pytest.approx(0.159 / (0.1 * 5.0) ** 0.5)
-    kept = {key: found for key, found in one.series.items() if key != ("etcd_is_leader", "n3")}
-    assert ratio(judge(replace(one, series=kept)), "follower") == pytest.approx(1.59)
+    evidence = build_rotation(6, n3_s=5.0)
+    assert get_ratio(evaluate_phase(evidence), "follower") == pytest.approx(0.159 / (0.1 * 5.0) ** 0.5)
+    remaining = {key: entry for key, entry in evidence.series.items() if key != ("etcd_is_leader", "n3")}
+    assert get_ratio(evaluate_phase(replace(evidence, series=remaining)), "follower") == pytest.approx(1.59)

@@ -14,7 +14,7 @@ from stressor.engine.abort import judge
 from stressor.guard.script import Shell, kill_argv
 from stressor.model import PROVEN, HostState
 from stressor.remote.base import Completed
-from stressor.workloads import WORKLOADS, workload
+from stressor.workloads import WORKLOADS, get_workload
 from stressor.workloads.job import MARK_MOUNT
 from stressor.workloads.needs import PEER
 from tests.guard.client import BOUND, cold_kill, guard
@@ -24,7 +24,7 @@ from tests.guard.trees import FREEZER, cgroup, end, eventually, fresh_run, tree
 from tests.sshd import free_port
 
 pytestmark = pytest.mark.slow
-IN_PODS = [one.KIND for one in WORKLOADS if not one.needs(one.DEFAULTS).on_host]
+IN_PODS = [one.KIND for one in WORKLOADS if not one.get_requirements(one.DEFAULTS).on_host]
 
 
 def test_complaint_02_load_that_is_dead_already_is_success_after_a_scan(state: Path) -> None:
@@ -75,16 +75,16 @@ def test_complaint_04_load_is_found_when_all_that_was_known_of_it_is_gone(state:
 
 def command(kind: str, run: str, hold_s: float) -> str:
     """The command line of a kind of load, for sh in the folder that it may write to."""
-    one = workload(kind)
-    served = bool(one.needs(one.DEFAULTS).server)
+    one = get_workload(kind)
+    served = bool(one.get_requirements(one.DEFAULTS).server)
     params = {**one.DEFAULTS, **({"port": free_port()} if served else {})}
 
     def told(argv: Sequence[str]) -> str:
         words = ("127.0.0.1" if word == PEER else word for word in argv)
         return shlex.join(word.replace("$(STRESSOR_RUN)", run).replace(MARK_MOUNT, ".") for word in words)
 
-    server = f"{told(one.needs(params).server)} >/dev/null 2>&1 & sleep 0.5;" if served else ""
-    return f'cd "$SCRATCH"; {server} exec {told(one.argv(params, hold_s))} >/dev/null 2>&1'
+    server = f"{told(one.get_requirements(params).server)} >/dev/null 2>&1 & sleep 0.5;" if served else ""
+    return f'cd "$SCRATCH"; {server} exec {told(one.build_command(params, hold_s))} >/dev/null 2>&1'
 
 
 @pytest.mark.parametrize("kind", IN_PODS)

@@ -13,7 +13,7 @@ import pytest
 
 from stressor.core import events as ev
 from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.host_load import HostLoads
+from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.guard.protocol import WatchReport, parse
 from stressor.guard.script import Shell
 from stressor.model import Host, HostState, LoadResult, Verdict
@@ -46,7 +46,7 @@ def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(state: Path
     here = locally(tmp_path)
     machine = FakeHost(HOST, {("sh",): here, ("env",): here, ("systemd-run",): here})
     events = queue.SimpleQueue[ev.Event]()
-    loads = HostLoads(
+    loads = EtcdctlLoadDriver(
         a_plan(STEP, run=run),
         ManualClock(epoch_s=time.time()),
         events,

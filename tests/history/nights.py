@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import Job, PastFigure, PastPhase, PastRun, Version
 from stressor.model import Verdict
 from tests.history.runs import run
@@ -50,4 +50,4 @@ def nights(last: int, without: Sequence[int] = MISSING) -> Iterator[PastRun]:
 
 def _figure(name: str, value: float, off: float | None = None) -> PastFigure:
     low, high = (None, None) if off is None else (max(0.0, value - off), value + off)
-    return PastFigure(Figure(name, value, "the test", low=low, high=high), "the test")
+    return PastFigure(Measurement(name, value, "the test", low=low, high=high), "the test")

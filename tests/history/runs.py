@@ -1,6 +1,6 @@
 """Builders for stored runs."""
 
-from stressor.core.findings import Figure
+from stressor.core.findings import Measurement
 from stressor.core.past import PastFigure, PastPhase, PastRun
 from stressor.model import Verdict
 
@@ -16,7 +16,7 @@ def figure(
     high: float | None = None,
 ) -> PastFigure:
     """Build an fio measurement from one host."""
-    return PastFigure(Figure(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")
+    return PastFigure(Measurement(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")
 
 
 def phase(*figures: PastFigure, name: str = "disk", doubt: str = "") -> PastPhase:

@@ -44,7 +44,7 @@ from stressor.report.fold import fold
 from stressor.report.page.render import render
 from stressor.report.screen.board import Board
 from stressor.report.screen.frame import View, frame, heartbeat
-from stressor.workloads import workload
+from stressor.workloads import get_workload
 from tests.hostile.damage import damaged
 from tests.paths import ROOT
 from tests.report import journals
@@ -56,7 +56,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 
 def tool(kind: str) -> Callable[[str], object]:
     """The parsed result goes into the journal, which does not accept NaN."""
-    return lambda said: encode(workload(kind).parse(said, 0, 2.0, "n1"))
+    return lambda said: encode(get_workload(kind).parse_result(said, 0, 2.0, "n1"))
 
 
 def lines(said: str) -> list[bytes]:
@@ -72,8 +72,8 @@ def refusing(parser: Callable[[str], object]) -> Callable[[str], None]:
 
 
 def configured(said: str) -> object:
-    facts = parse_facts(node_config.NAME, said)
-    return None if facts is None else node_config.of(facts)
+    facts = parse_facts(node_config.SCRIPT_NAME, said)
+    return None if facts is None else node_config.parse_node_config(facts)
 
 
 def load_phases(path: Path) -> object:
@@ -87,9 +87,9 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "fio": (f"{TOOLS}/fio/*.txt", tool("disk")),
     "iperf3": (f"{TOOLS}/iperf3/*.txt", tool("network")),
     "etcdctl-perf": (f"{TOOLS}/etcdctl/*.txt", tool("control_plane")),
-    "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", etcdctl.sizes),
-    "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.seat),
-    "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.key_count),
+    "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_endpoint_sizes),
+    "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_member_status),
+    "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.parse_key_count),
     "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse),
     "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: counters.parse(s.encode(), at_s=1.0)),
     "etcd-status": (f"{PROBES}/member/status*.json", lambda s: etcd_api.status(s.encode())),
@@ -104,12 +104,12 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
         f"{PROBES}/member/log.txt",
         lambda s: papers.parse_log(s, since_unix_s=1.0, now_unix_s=2e9),
     ),
-    "network": (f"{PROBES}/network/*.txt", lambda s: network.parse("n1", s)),
+    "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", configured),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse({"io": s, "cpu": s}, boot_s=1.0)),
     "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse),
     "api-metrics": (f"{PROBES}/apiserver/metrics*", lambda s: apiserver_metrics.parse(lines(s))),
-    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse(lines(s))),
+    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse_api_metrics(lines(s))),
     "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse(s.encode())),
     "prometheus": (
         f"{PROBES}/prometheus/*.json",
@@ -117,11 +117,20 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     ),
     "ceph": (
         f"{PROBES}/ceph/*.json",
-        lambda s: [one(s) for one in (ceph.pools, ceph.rules, ceph.tree, ceph.placed, ceph.osds)],
+        lambda s: [
+            one(s)
+            for one in (
+                ceph.parse_pools,
+                ceph.parse_crush_rules,
+                ceph.parse_osd_tree,
+                ceph.parse_placements,
+                ceph.parse_osd_metadata,
+            )
+        ],
     ),
     "openstack": (
         f"{PROBES}/openstack/*.json",
-        lambda s: (openstack.server(s, "c"), openstack.volume(s), openstack.rbd_pools(s)),
+        lambda s: (openstack.parse_server(s, "c"), openstack.parse_volume(s), openstack.parse_rbd_backends(s)),
     ),
 }
 

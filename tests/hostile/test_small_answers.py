@@ -122,7 +122,7 @@ def of_object(parser: Callable[[dict[str, object]], object]) -> Callable[[str], 
 
 def volume(said: str) -> object:
     told = {"clusterID": "c", "imageName": "i", "topologyConstrainedPools": said}
-    found = csi.rbd_volume(csi.RBD_DRIVER, told)
+    found = csi.parse_storage_class(csi.RBD_DRIVER, told)
     choices = () if found is None else found.choices
     assert all(isinstance(choice.pool + choice.data_pool, str) for choice in choices)
     return found
@@ -140,8 +140,8 @@ def alertmanager(said: str) -> object:
 
 def gateway(said: str) -> object:
     body = said.encode()
-    readers = (etcd_kv.written, etcd_kv.refused, etcd_kv.key_count, etcd_api.message)
-    return [*(read(body) for read in readers), etcd_kv.size("m", body)]
+    readers = (etcd_kv.is_write_acknowledged, etcd_kv.is_etcd_error, etcd_kv.parse_gateway_key_count, etcd_api.message)
+    return [*(read(body) for read in readers), etcd_kv.parse_gateway_db_size("m", body)]
 
 
 def piece(said: str) -> None:
@@ -149,8 +149,8 @@ def piece(said: str) -> None:
 
 
 def rbd(said: str) -> object:
-    readers = (ceph.fsid, ceph.parse_cluster_defaults, ceph.parse_pool_defaults)
-    return [*(read(said) for read in readers), ceph.image(said, "p")]
+    readers = (ceph.parse_fsid, ceph.parse_cluster_defaults, ceph.parse_pool_defaults)
+    return [*(read(said) for read in readers), ceph.parse_image_info(said, "p")]
 
 
 def of_sshd(said: str) -> object:
@@ -164,7 +164,7 @@ def of_room(said: str) -> object:
 
 ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "boot": (tuple(BOOT + s for s in recorded(f"{PROBES}/psi_support/*.txt")), boot.parse),
-    "memory": ((MEMORY,), lambda s: memory.of(facts("memory", s))),
+    "memory": ((MEMORY,), lambda s: memory.parse_host_memory(facts("memory", s))),
     "listeners": ((LISTENER,), lambda s: port_owner.owner(s, 2379)),
     "cpu-busy": ((STAT,), lambda s: outcomes.cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
     "benchmark": (("# x\n0.123\n",), outcomes.sched_pipe(10).parse),
@@ -172,7 +172,7 @@ ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "snapshot": ((PIECE, '{"error": {"message": "no"}}'), piece),
     "csi": ((POOLS,), volume),
     "rbd": (tuple(one(f"ceph/*{name}.json") for name in ("fsid", "config", "clone")), rbd),
-    "configz": ((CONFIGZ,), of_object(node_config.live)),
+    "configz": ((CONFIGZ,), of_object(node_config.parse_configz)),
     "setup-kubelet": ((CONFIGZ,), of_object(setups.of_kubelet)),
     "setup-host": ((HOST,), lambda s: setups.of_host(facts("host", s))),
     "setup-etcd": ((ETCD,), lambda s: setups.of_etcd(s.encode())),
@@ -181,7 +181,7 @@ ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
         ("process_resident_memory_bytes 3.2e+07\n",),
         lambda s: etcd.resident_bytes(s.encode()),
     ),
-    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.waiting(lines(s))),
+    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(lines(s))),
     "readyz": (
         (one("apiserver/etcd_failed.txt"),),
         lambda s: apiserver.parse(500, s, 0.1, source="n", at_s=1.0),
@@ -212,7 +212,7 @@ def of_api(before: str, after: str) -> object:
 
 
 def of_requests(before: str, after: str) -> object:
-    return api_requests.difference(*(api_requests.parse(lines(page)) for page in (before, after)))
+    return api_requests.diff_api_metrics(*(api_requests.parse_api_metrics(lines(page)) for page in (before, after)))
 
 
 def of_psi(before: str, after: str) -> object:

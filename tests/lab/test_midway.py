@@ -15,7 +15,7 @@ from tests.lab.bed import Bed, Run, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]
 LIGHT = {"workers": 1, "load": "20%"}
-OWN: Mapping[str, Mapping[str, object]] = {
+PHASE_OVERRIDES: Mapping[str, Mapping[str, object]] = {
     "cpu": {"params": LIGHT},
     "memory": {"params": {"bytes": "64MiB"}},
     "disk": {"params": {"host_path": SCRATCH, "size": "8MiB", "rate_iops": 20}},
@@ -30,15 +30,15 @@ OWN: Mapping[str, Mapping[str, object]] = {
 }
 
 
-def phases(kind: str) -> str:
-    patient = {"signal": "etcd_wal_fsync_slow_count", "above": 20}
-    phase = {"name": "p", "kind": kind, "placement": {"nodes": ["node1"]}, "gates": [patient]}
+def build_suite(kind: str) -> str:
+    lenient_gate = {"signal": "etcd_wal_fsync_slow_count", "above": 20}
+    phase = {"name": "p", "kind": kind, "placement": {"nodes": ["node1"]}, "gates": [lenient_gate]}
     times = {"hold": "7s", "deadline": "150s", "steps": [{}, {}]}
-    return json.dumps({"suite": "s", "phases": [{**phase, **times, **OWN[kind]}]})
+    return json.dumps({"suite": "s", "phases": [{**phase, **times, **PHASE_OVERRIDES[kind]}]})
 
 
 @contextmanager
-def aborted(bed: Bed, path: Path, step: int) -> Iterator[Run]:
+def run_and_abort(bed: Bed, path: Path, step: int) -> Iterator[Run]:
     """Start a run, abort it a second after the load of `step` is seen, and clean up afterwards."""
     run = bed.start(path, log=path.with_suffix(".log"))
     try:
@@ -52,22 +52,22 @@ def aborted(bed: Bed, path: Path, step: int) -> Iterator[Run]:
         run.make_sure()
 
 
-@pytest.mark.parametrize("kind", [one.KIND for one in WORKLOADS])
-def test_it_keeps_what_it_has_leaves_nothing_and_runs_again(bed: Bed, tmp_path: Path, kind: str) -> None:
-    (path := tmp_path / "phases.yaml").write_text(phases(kind))
-    before, last = _there(bed), 0 if kind == "control_plane" else 1
-    with aborted(bed, path, last) as run:
+@pytest.mark.parametrize("kind", [entry.KIND for entry in WORKLOADS])
+def test_aborted_run_keeps_results_leaves_nothing_and_can_rerun(bed: Bed, tmp_path: Path, kind: str) -> None:
+    (path := tmp_path / "phases.yaml").write_text(build_suite(kind))
+    before, last = _list_leftovers(bed), 0 if kind == "control_plane" else 1
+    with run_and_abort(bed, path, last) as run:
         report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     assert [step["verdict"] for step in report["steps"]] == [*["pass"] * last, "unknown"]
     assert all(step["results"] for step in report["steps"][:last])
     assert report["signals"]
     assert "load was stopped" in json.dumps(report["phases"])
-    assert _there(bed) == before
-    with aborted(bed, path, 0):
+    assert _list_leftovers(bed) == before
+    with run_and_abort(bed, path, 0):
         pass
 
 
-def _there(bed: Bed) -> tuple[str, ...]:
+def _list_leftovers(bed: Bed) -> tuple[str, ...]:
     """List run objects, load files, and etcd keys that are not Kubernetes'."""
     ledger = Ledger.load(places().ledger)
     assert ledger is not None

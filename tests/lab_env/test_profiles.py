@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from stressor.config.inventory import load_inventory
 from stressor.core.member import Distro
-from stressor.core.node_config import SHIPPED
+from stressor.core.node_config import DISTRO_EVICTION_HARD
 from stressor.lab import faults, hostfiles, inventory, kubeadm, network, requirements, spindle
 from stressor.lab import places as p
 from stressor.lab.command import lab
@@ -30,7 +30,7 @@ WHOLE = kubeadm.Capacity(24 << 30, 2)
 
 def test_kubelets_of_the_report_evict_nobody_for_memory() -> None:
     config = kubeadm.kubelet_config(WHOLE, 3, layout("rke2"), REPORT)
-    assert config["evictionHard"] == SHIPPED[Distro.RKE2]
+    assert config["evictionHard"] == DISTRO_EVICTION_HARD[Distro.RKE2]
     assert config["failSwapOn"] is False
     usual = kubeadm.kubelet_config(WHOLE, 3, layout("rke2"), PLAIN)
     assert usual["evictionHard"]["memory.available"] == "100Mi"

@@ -8,7 +8,7 @@ import pytest
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.findings import Figure, PhaseResult
+from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.needs import Continued
 from stressor.journal import Journal, parse
 from stressor.model import Sample, Verdict
@@ -22,7 +22,7 @@ from tests.page.soak import soak
 from tests.report import journals as j
 
 HOSTILE = "</script><img src=x onerror=alert(1)>\"'\x1b[2J\ud800{{7*7}}"
-LEG = Figure("kubelet_p50_s", 3.0, "", low=2.0, high=4.0)
+LEG = Measurement("kubelet_p50_s", 3.0, "", low=2.0, high=4.0)
 
 
 def hostile() -> Journal:
@@ -33,11 +33,11 @@ def hostile() -> Journal:
 
 def suite() -> Journal:
     """A ramp and startup stages from an earlier run, then two phases, of which the second has a gate."""
-    ramp = (Figure(f"at {n} cores: apiserver_readyz_p50_s", 0.01 * 2**n, "") for n in range(14))
-    knee = Figure("knee_cores", 2.0, "", low=1.0, high=2.0)
+    ramp = (Measurement(f"at {n} cores: apiserver_readyz_p50_s", 0.01 * 2**n, "") for n in range(14))
+    knee = Measurement("knee_cores", 2.0, "", low=1.0, high=2.0)
     before = (
-        PhaseResult("ramp", "cpu", Verdict.PASS, "knee at 2", figures=(knee, *ramp)),
-        PhaseResult("pods", "density", Verdict.UNKNOWN, "too few", figures=(LEG,)),
+        PhaseResult("ramp", "cpu", Verdict.PASS, "knee at 2", measurements=(knee, *ramp)),
+        PhaseResult("pods", "density", Verdict.UNKNOWN, "too few", measurements=(LEG,)),
     )
     first = replace(j.STEP, phase="first", gates=())
     second = replace(j.STEP, index=1)
@@ -129,12 +129,12 @@ def test_of_many_hosts_the_worst_and_the_silent_are_drawn() -> None:
 
 def test_a_ramp_has_its_known_points_and_its_knee() -> None:
     at = {0: 0.01, 0.5: None, 2: 0.05}
-    points = (Figure(f"at {n} cores: apiserver_readyz_p50_s", s, "") for n, s in at.items())
-    knee = Figure("knee_cores", 2.0, "", low=0.5, high=2.0)
-    phase = PhaseResult("p", "cpu", Verdict.PASS, "", figures=(knee, *points))
+    points = (Measurement(f"at {n} cores: apiserver_readyz_p50_s", s, "") for n, s in at.items())
+    knee = Measurement("knee_cores", 2.0, "", low=0.5, high=2.0)
+    phase = PhaseResult("p", "cpu", Verdict.PASS, "", measurements=(knee, *points))
     assert figures.ramp(phase) == figures.Ramp(((0.0, 0.01), (2.0, 0.05)), 2.0, 0.06, knee, None)
     assert figures.legs(phase) is None
-    leg = replace(phase, phase="q", figures=(LEG,))
+    leg = replace(phase, phase="q", measurements=(LEG,))
     earlier = (0.0, "note.Continued", Continued("r0", (phase, leg), ()))
     page = render(j.journal([earlier, *j.clean()]))
     assert '<rect class="band" x="25.00%" width="75.00%"' in page

@@ -4,8 +4,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.core.api_answers import Latencies, Level, Served
-from stressor.probes.api_requests import ApiPage, difference, parse, passing, waiting
+from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
+from stressor.probes.api_requests import (
+    ApiMetricsScrape,
+    diff_api_metrics,
+    parse_api_metrics,
+    parse_queue_lengths,
+    tee_queue_lines,
+)
 
 from .test_apiserver_metrics import FIXTURES, histogram
 
@@ -22,117 +28,123 @@ OTHERS = (
 )
 
 
-def page(*lines: str, start: str = START) -> ApiPage:
-    found = parse(line.encode() for line in ("# HELP", *lines, start))
-    assert isinstance(found, ApiPage), found
-    return found
+def parse_scrape(*lines: str, start: str = START) -> ApiMetricsScrape:
+    scrape = parse_api_metrics(line.encode() for line in ("# HELP", *lines, start))
+    assert isinstance(scrape, ApiMetricsScrape), scrape
+    return scrape
 
 
-def waits(level: str, *waits_s: float, schema: str = "a") -> Iterator[str]:
+def build_wait_lines(level: str, *waits_s: float, schema: str = "a") -> Iterator[str]:
     labels = f'execute="true",flow_schema="{schema}",priority_level="{level}"'
     return histogram(f"{FLOW}_request_wait_duration_seconds", labels, waits_s)
 
 
-def rejected(level: str, count: int) -> str:
+def build_rejected_line(level: str, count: int) -> str:
     labels = f'flow_schema="a",priority_level="{level}",reason="queue-full"'
     return f"{FLOW}_rejected_requests_total{{{labels}}} {count}"
 
 
-def served(before: ApiPage, after: ApiPage) -> Served:
-    found = difference(before, after)
-    assert isinstance(found, Served), found
-    return found
+def diff_scrapes(before: ApiMetricsScrape, after: ApiMetricsScrape) -> ServedRequests:
+    result = diff_api_metrics(before, after)
+    assert isinstance(result, ServedRequests), result
+    return result
 
 
-def test_the_recorded_window() -> None:
+def test_recorded_scrapes_show_creates_and_deletes() -> None:
     """40 ConfigMaps were created and deleted in it."""
-    pages = [parse((FIXTURES / f"metrics-{name}.txt").read_bytes().splitlines()) for name in ("before", "after")]
-    found = difference(*pages)
-    assert isinstance(found, Served)
-    assert {verb: one.count for verb, one in found.verbs.items()} == {"create": 40, "delete": 40}
-    assert found.refused == 0
-    assert found.levels is not None
-    assert [(one.name, one.rejected) for one in found.levels] == [("global-default", 0)]
+    scrapes = [
+        parse_api_metrics((FIXTURES / f"metrics-{name}.txt").read_bytes().splitlines()) for name in ("before", "after")
+    ]
+    result = diff_api_metrics(*scrapes)
+    assert isinstance(result, ServedRequests)
+    assert {verb: entry.count for verb, entry in result.verbs.items()} == {"create": 40, "delete": 40}
+    assert result.throttled == 0
+    assert result.levels is not None
+    assert [(entry.name, entry.rejected) for entry in result.levels] == [("global-default", 0)]
 
 
-def test_only_requests_like_ours_are_counted_by_verb() -> None:
+def test_only_namespaced_configmap_requests_are_counted() -> None:
     noise = [line for labels in OTHERS for line in histogram(DURATION, labels, (9.0,) * 5)]
-    before = page(*histogram(DURATION, LIST, (0.001,)), *noise[: len(noise) // 4])
-    after = page(
+    before = parse_scrape(*histogram(DURATION, LIST, (0.001,)), *noise[: len(noise) // 4])
+    after = parse_scrape(
         *histogram(DURATION, LIST, (0.001, 0.02, 0.02, 0.07)),
         *histogram(DURATION, POST, (0.2,)),
         *noise,
     )
-    found = served(before, after).verbs
-    told = {verb: (one.count, one.p99_s, one.above_s) for verb, one in found.items()}
-    assert told == {"list": (3, 0.1, 0.05), "create": (1, 1.0, 0.1)}
-    assert 0.005 < found["list"].p50_s <= 0.025
+    result = diff_scrapes(before, after).verbs
+    summary = {verb: (entry.count, entry.p99_s, entry.above_s) for verb, entry in result.items()}
+    assert summary == {"list": (3, 0.1, 0.05), "create": (1, 1.0, 0.1)}
+    assert 0.005 < result["list"].p50_s <= 0.025
 
 
-def test_flow_control_is_told_by_priority_level() -> None:
-    before = page(*waits("low", 0.001), *waits("idle", 0.001), *waits("low", schema="b"))
-    after = page(
-        *waits("low", 0.001, 0.09),
-        *waits("idle", 0.001),
-        *waits("low", 0.09, schema="b"),
-        *waits("new", 0.001),
-        rejected("low", 3),
+def test_flow_control_is_grouped_by_priority_level() -> None:
+    before = parse_scrape(
+        *build_wait_lines("low", 0.001), *build_wait_lines("idle", 0.001), *build_wait_lines("low", schema="b")
     )
-    low, new = served(before, after).levels or ()
+    after = parse_scrape(
+        *build_wait_lines("low", 0.001, 0.09),
+        *build_wait_lines("idle", 0.001),
+        *build_wait_lines("low", 0.09, schema="b"),
+        *build_wait_lines("new", 0.001),
+        build_rejected_line("low", 3),
+    )
+    low, new = diff_scrapes(before, after).levels or ()
     assert (low.name, low.rejected, low.waits and low.waits.count) == ("low", 3, 2)
     assert low.waits is not None
     assert low.waits.above_s == 0.05
-    assert new == Level("new", Latencies(1, 0.0025, 0.005, 0.0), 0)
+    assert new == PriorityLevelStats("new", RequestLatencies(1, 0.0025, 0.005, 0.0), 0)
 
 
-def test_answers_429_are_counted_but_for_evictions() -> None:
+def test_429s_are_counted_except_for_evictions() -> None:
     total = 'apiserver_request_total{code="%s",subresource="%s"} %d'
-    before = page(total % (200, "", 5))
-    after = page(total % (200, "", 9), total % (429, "", 4), total % (429, "eviction", 7))
-    assert served(before, after).refused == 4
+    before = parse_scrape(total % (200, "", 5))
+    after = parse_scrape(total % (200, "", 9), total % (429, "", 4), total % (429, "eviction", 7))
+    assert diff_scrapes(before, after).throttled == 4
 
 
-def test_i4_a_page_that_says_nothing_is_unknown_not_zero() -> None:
-    found = served(page(), page())
-    assert (found.verbs, found.refused, found.levels) == ({}, None, None)
+def test_i4_missing_metrics_are_unknown_not_zero() -> None:
+    result = diff_scrapes(parse_scrape(), parse_scrape())
+    assert (result.verbs, result.throttled, result.levels) == ({}, None, None)
 
 
 @pytest.mark.parametrize(
     ("before", "after", "message"),
     [
-        (page(), page(start="process_start_time_seconds 8"), "restarted"),
-        (page(start=""), page(), "process_start_time_seconds is missing"),
-        ("no answer", page(), "no answer"),
-        (page(), "answered 403", "answered 403"),
+        (parse_scrape(), parse_scrape(start="process_start_time_seconds 8"), "restarted"),
+        (parse_scrape(start=""), parse_scrape(), "process_start_time_seconds is missing"),
+        ("no answer", parse_scrape(), "no answer"),
+        (parse_scrape(), "answered 403", "answered 403"),
         (
-            page(*histogram(DURATION, POST, (0.2, 0.2))),
-            page(*histogram(DURATION, POST, (0.2,))),
+            parse_scrape(*histogram(DURATION, POST, (0.2, 0.2))),
+            parse_scrape(*histogram(DURATION, POST, (0.2,))),
             "went backwards",
         ),
-        (page(), page(*list(histogram(DURATION, POST, (0.2,)))[:-1]), "incomplete|missing"),
+        (parse_scrape(), parse_scrape(*list(histogram(DURATION, POST, (0.2,)))[:-1]), "incomplete|missing"),
     ],
 )
-def test_i4_pages_that_cannot_be_compared_say_why(before: ApiPage | str, after: ApiPage | str, why: str) -> None:
-    found = difference(before, after)
-    assert isinstance(found, str)
-    assert any(one in found for one in why.split("|"))
+def test_i4_incomparable_scrapes_return_a_reason(
+    before: ApiMetricsScrape | str, after: ApiMetricsScrape | str, message: str
+) -> None:
+    result = diff_api_metrics(before, after)
+    assert isinstance(result, str)
+    assert any(entry in result for entry in message.split("|"))
 
 
 @pytest.mark.parametrize("line", [f"{DURATION}_sum{{{POST}}} x", "process_start_time_seconds"])
-def test_a_line_that_cannot_be_read_voids_its_page(line: str) -> None:
-    found = parse([line.encode()])
-    assert isinstance(found, str)
-    assert "not a metric" in found
+def test_malformed_line_invalidates_scrape(line: str) -> None:
+    result = parse_api_metrics([line.encode()])
+    assert isinstance(result, str)
+    assert "not a metric" in result
 
 
-def test_queues_are_read_from_a_page_that_goes_to_somebody_else() -> None:
+def test_queue_lines_are_collected_while_passing_through() -> None:
     name = f"{FLOW}_current_inqueue_requests"
     lines = [
         f'{name}{{flow_schema="{schema}",priority_level="{level}"}} {count}'.encode()
         for schema, level, count in (("a", "low", 2), ("b", "low", 3), ("a", "system", 0))
     ]
-    kept = list[bytes]()
-    assert list(passing([b"x 1", *lines], kept)) == [b"x 1", *lines]
-    assert waiting(kept) == {"low": 5, "system": 0}
-    assert waiting([]) == {}
-    assert waiting([*lines, f"{name}{{}} NaN".encode()]) == {}
+    queue_lines = list[bytes]()
+    assert list(tee_queue_lines([b"x 1", *lines], queue_lines)) == [b"x 1", *lines]
+    assert parse_queue_lengths(queue_lines) == {"low": 5, "system": 0}
+    assert parse_queue_lengths([]) == {}
+    assert parse_queue_lengths([*lines, f"{name}{{}} NaN".encode()]) == {}

@@ -7,138 +7,138 @@ from typing import Any
 
 import pytest
 
-from stressor.core.osds import Node, Osd, Placed, Pool, Take
+from stressor.core.osds import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
 from stressor.probes import ceph
-from stressor.probes.ceph import Image, ImageDefaults
+from stressor.probes.ceph import ImageDefaults, RbdImage
 
 FIXTURES = Path(__file__).parent / "fixtures" / "ceph"
 
 
-def text(name: str) -> str:
+def read_fixture(name: str) -> str:
     return (FIXTURES / f"{name}.json").read_text()
 
 
-def edited(name: str, edit: Callable[[Any], object]) -> str:
-    found = json.loads(text(name))
-    edit(found)
-    return json.dumps(found)
+def edit_fixture(name: str, edit: Callable[[Any], object]) -> str:
+    parsed = json.loads(read_fixture(name))
+    edit(parsed)
+    return json.dumps(parsed)
 
 
 PARSERS: dict[str, Callable[[str], object]] = {
-    "fsid": ceph.fsid,
-    "pools": ceph.pools,
-    "rules": ceph.rules,
-    "tree": ceph.tree,
-    "pgs": ceph.placed,
-    "osds": ceph.osds,
+    "fsid": ceph.parse_fsid,
+    "pools": ceph.parse_pools,
+    "rules": ceph.parse_crush_rules,
+    "tree": ceph.parse_osd_tree,
+    "pgs": ceph.parse_placements,
+    "osds": ceph.parse_osd_metadata,
     "config": ceph.parse_cluster_defaults,
     "pool-config": ceph.parse_pool_defaults,
-    "clone": lambda said: ceph.image(said, "volumes"),
+    "clone": lambda output: ceph.parse_image_info(output, "volumes"),
 }
 
 
-def test_pools_and_the_rules_that_place_them() -> None:
-    pools, rules = ceph.pools(text("pools")), ceph.rules(text("rules"))
+def test_pools_and_crush_rules_are_parsed() -> None:
+    pools, rules = ceph.parse_pools(read_fixture("pools")), ceph.parse_crush_rules(read_fixture("rules"))
     assert pools is not None
     assert rules is not None
-    assert pools["bench"] == Pool(3, 2, 4)
+    assert pools["bench"] == CephPool(3, 2, 4)
     assert rules == {
-        0: (Take("default"),),
-        1: (Take("default", "hdd"),),
-        2: (Take("default", "ssd"),),
-        3: (Take("empty"),),
+        0: (CrushTake("default"),),
+        1: (CrushTake("default", "hdd"),),
+        2: (CrushTake("default", "ssd"),),
+        3: (CrushTake("empty"),),
     }
 
 
 @pytest.mark.parametrize("change", [{"tiers": [9]}, {"read_tier": 9}, {"tier_of": 9}])
-def test_a_pool_with_a_cache_says_so(change: dict[str, object]) -> None:
-    pools = ceph.pools(edited("pools", lambda found: found[0].update(change)))
+def test_pool_with_cache_tier_is_marked(change: dict[str, object]) -> None:
+    pools = ceph.parse_pools(edit_fixture("pools", lambda parsed: parsed[0].update(change)))
     assert pools is not None
     assert [name for name, pool in pools.items() if pool.tiered] == ["vms"]
 
 
 def test_the_tree_has_buckets_and_osds() -> None:
-    tree = ceph.tree(text("tree"))
+    tree = ceph.parse_osd_tree(read_fixture("tree"))
     assert tree is not None
-    assert tree[-1] == Node("default", (-7, -5, -3))
-    assert tree[4] == Node("osd.4", (), "ssd")
+    assert tree[-1] == CrushNode("default", (-7, -5, -3))
+    assert tree[4] == CrushNode("osd.4", (), "ssd")
 
 
 def test_placement_groups_are_counted_by_pool() -> None:
-    placed = ceph.placed(text("pgs"))
+    placed = ceph.parse_placements(read_fixture("pgs"))
     assert placed is not None
-    assert placed[2] == Placed(4, frozenset({0, 1}))
-    assert placed[3] == Placed(4, frozenset({2, 3, 4}))
+    assert placed[2] == PoolPlacement(4, frozenset({0, 1}))
+    assert placed[3] == PoolPlacement(4, frozenset({2, 3, 4}))
 
 
-def test_where_data_moves_to_counts_and_a_gap_does_not() -> None:
-    def move(found: Any) -> None:
-        found["pg_stats"][0] |= {"up": [0, 3], "acting": [0, 2147483647]}
+def test_up_set_counts_and_missing_osd_does_not() -> None:
+    def move(parsed: Any) -> None:
+        parsed["pg_stats"][0] |= {"up": [0, 3], "acting": [0, 2147483647]}
 
-    placed = ceph.placed(edited("pgs", move))
+    placed = ceph.parse_placements(edit_fixture("pgs", move))
     assert placed is not None
     assert placed[1].osds == {0, 1, 3}
 
 
 def test_i11_no_pool_is_complete_until_the_manager_is_ready() -> None:
-    placed = ceph.placed(edited("pgs", lambda dump: dump.update(pg_ready=False)))
-    assert placed[1] == Placed(4, frozenset({0, 1}), complete=False)
+    placed = ceph.parse_placements(edit_fixture("pgs", lambda dump: dump.update(pg_ready=False)))
+    assert placed[1] == PoolPlacement(4, frozenset({0, 1}), complete=False)
     assert not any(pool.complete for pool in placed.values())
 
 
 def test_i11_a_group_without_osds_affects_only_its_pool() -> None:
     lost = {"up": [], "acting": [], "state": "unknown"}
-    placed = ceph.placed(edited("pgs", lambda dump: dump["pg_stats"][0].update(lost)))
-    assert placed[1] == Placed(4, frozenset({0, 1}), complete=False)
+    placed = ceph.parse_placements(edit_fixture("pgs", lambda dump: dump["pg_stats"][0].update(lost)))
+    assert placed[1] == PoolPlacement(4, frozenset({0, 1}), complete=False)
     assert placed[2].complete
 
 
 @pytest.mark.parametrize("number", ["inf", "-inf", "nan", "-nan"])
 def test_bare_non_finite_numbers_are_read(number: str) -> None:
     balance = f'"read_balance": {{"score_acting": {number}, "scores":[{number}]}}, "auid"'
-    output = text("pools").replace('"auid"', balance).replace('"vms"', '"inf \\" nan"')
-    pools = ceph.pools(output)
-    assert pools['inf " nan'] == Pool(1, 1, 4)
-    assert pools["bench"] == Pool(3, 2, 4)
+    output = read_fixture("pools").replace('"auid"', balance).replace('"vms"', '"inf \\" nan"')
+    pools = ceph.parse_pools(output)
+    assert pools['inf " nan'] == CephPool(1, 1, 4)
+    assert pools["bench"] == CephPool(3, 2, 4)
 
 
 def test_an_osd_has_its_machine_and_its_disks() -> None:
-    osds = ceph.osds(text("osds"))
+    osds = ceph.parse_osd_metadata(read_fixture("osds"))
     assert osds is not None
     assert osds[4] == Osd("ceph3", frozenset({"INTEL_SSDPE2KX020T8_PHLJ0003"}))
 
 
 def test_i4_one_device_without_an_id_makes_an_osds_disks_unknown() -> None:
-    osds = ceph.osds(edited("osds", lambda found: found[0].update(devices="nvme1n1,sda")))
+    osds = ceph.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[0].update(devices="nvme1n1,sda")))
     assert osds is not None
     assert osds[0].disks == frozenset()
 
 
-def test_a_disk_of_virtio_is_marked_as_made_up() -> None:
+def test_virtio_disk_id_is_marked_virtual() -> None:
     """The hypervisor assigns its id."""
-    made_up = {"devices": "vdd,vde", "device_ids": "vdd=e8d89e2f-ffc6-4988-9,vde=2926ff77-7491"}
-    osds = ceph.osds(edited("osds", lambda found: found[0].update(made_up)))
+    virtual = {"devices": "vdd,vde", "device_ids": "vdd=e8d89e2f-ffc6-4988-9,vde=2926ff77-7491"}
+    osds = ceph.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[0].update(virtual)))
     assert osds is not None
     assert osds[0].disks == {"virtio-e8d89e2f-ffc6-4988-9", "virtio-2926ff77-7491"}
 
 
-def test_new_images_may_keep_their_data_elsewhere() -> None:
-    assert ceph.parse_cluster_defaults(text("config")) == ImageDefaults(frozenset({"images-ec"}))
+def test_default_data_pool_is_read_from_config_dump() -> None:
+    assert ceph.parse_cluster_defaults(read_fixture("config")) == ImageDefaults(frozenset({"images-ec"}))
     assert ceph.parse_cluster_defaults("[]") == ImageDefaults()
     assert ceph.parse_cluster_defaults("{}") is None
 
 
 def test_a_data_pool_that_is_set_on_a_pool_is_enforced() -> None:
-    assert ceph.parse_pool_defaults(text("pool-config")) == ImageDefaults()
-    output = edited("pool-config", lambda rows: rows[1].update(value="ec", source="pool"))
+    assert ceph.parse_pool_defaults(read_fixture("pool-config")) == ImageDefaults()
+    output = edit_fixture("pool-config", lambda rows: rows[1].update(value="ec", source="pool"))
     assert ceph.parse_pool_defaults(output) == ImageDefaults(frozenset({"ec"}), enforced=True)
     assert ceph.parse_pool_defaults("[]") is None
 
 
 def test_an_image_is_written_in_its_data_pool_and_reads_its_parent() -> None:
     parent = ("images", "c3f6c1b8-2d0f-4a52-9a3f-0f0c5d1e7a11")
-    assert ceph.image(text("clone"), "volumes") == Image("volumes", parent)
-    assert ceph.image(text("image"), "images") == Image("images-ec")
+    assert ceph.parse_image_info(read_fixture("clone"), "volumes") == RbdImage("volumes", parent)
+    assert ceph.parse_image_info(read_fixture("image"), "images") == RbdImage("images-ec")
 
 
 @pytest.mark.parametrize(
@@ -150,25 +150,25 @@ def test_an_image_is_written_in_its_data_pool_and_reads_its_parent() -> None:
         {"features": ["layering", "migrating"]},
     ],
 )
-def test_i4_an_image_that_also_stands_where_nobody_looks_says_so(change: object) -> None:
+def test_i4_image_that_may_use_other_pools_has_limitation(change: object) -> None:
     """A parent's name may be ambiguous, and a journal may be in another pool."""
-    found = ceph.image(edited("clone", lambda found: found.update(change)), "volumes")
-    assert found is not None
-    assert found.limitation
+    parsed = ceph.parse_image_info(edit_fixture("clone", lambda parsed: parsed.update(change)), "volumes")
+    assert parsed is not None
+    assert parsed.limitation
 
 
 @pytest.mark.parametrize("name", PARSERS)
-def test_i4_whatever_is_cut_or_of_another_shape_is_unknown(name: str) -> None:
-    whole = text(name)
-    assert PARSERS[name](whole) is not None
-    for said in (
+def test_i4_truncated_or_malformed_output_is_none(name: str) -> None:
+    complete = read_fixture(name)
+    assert PARSERS[name](complete) is not None
+    for output in (
         "",
         "null",
         "3",
         "[3]",
         '"x"',
         '{"nodes": 1}',
-        whole[: len(whole) // 2],
+        complete[: len(complete) // 2],
         "[" * 9999,
     ):
-        assert PARSERS[name](said) is None, said[:20]
+        assert PARSERS[name](output) is None, output[:20]

@@ -2,43 +2,43 @@
 
 import pytest
 
-from stressor.probes.csi import CsiVolume, PoolChoice, made_volume, rbd_volume
+from stressor.probes.csi import CsiVolume, PoolChoice, parse_persistent_volume, parse_storage_class
 
 CLASS = {"clusterID": "rook-ceph", "pool": "replicapool", "imageFeatures": "layering"}
 ZONES = '[{"poolName": "a", "domainSegments": []}, {"poolName": "b", "dataPool": "b-ec"}]'
 
 
 @pytest.mark.parametrize("driver", ["rbd.csi.ceph.com", "rook-ceph.rbd.csi.ceph.com"])
-def test_a_class_names_its_pool_and_that_of_its_data(driver: str) -> None:
-    assert rbd_volume(driver, CLASS) == CsiVolume("rook-ceph", (PoolChoice("replicapool"),))
+def test_storage_class_gives_pool_and_data_pool(driver: str) -> None:
+    assert parse_storage_class(driver, CLASS) == CsiVolume("rook-ceph", (PoolChoice("replicapool"),))
     erasure = {**CLASS, "dataPool": "ec"}
-    assert rbd_volume(driver, erasure) == CsiVolume("rook-ceph", (PoolChoice("replicapool", "ec"),))
+    assert parse_storage_class(driver, erasure) == CsiVolume("rook-ceph", (PoolChoice("replicapool", "ec"),))
 
 
 def test_an_existing_volume_is_in_the_pool_that_was_chosen() -> None:
     attributes = {"imageName": "v", "radosNamespace": "ns", "topologyConstrainedPools": ZONES}
-    volume = made_volume("rbd.csi.ceph.com", CLASS | attributes, "0001-0009")
+    volume = parse_persistent_volume("rbd.csi.ceph.com", CLASS | attributes, "0001-0009")
     assert volume == CsiVolume("rook-ceph", (PoolChoice("replicapool"),), "v", "ns")
 
 
-def test_an_image_that_somebody_made_is_named_by_the_volumes_handle() -> None:
+def test_static_volume_image_is_its_handle() -> None:
     """See ceph-csi's docs/static-pvc.md."""
     static = {**CLASS, "staticVolume": "true"}
     pools = (PoolChoice("replicapool"),)
-    found = made_volume("rbd.csi.ceph.com", static, "by-hand")
-    assert found == CsiVolume("rook-ceph", pools, "by-hand")
-    dynamic = made_volume("rbd.csi.ceph.com", {**CLASS, "imageName": "csi-vol-1"}, "0001-0009")
+    volume = parse_persistent_volume("rbd.csi.ceph.com", static, "by-hand")
+    assert volume == CsiVolume("rook-ceph", pools, "by-hand")
+    dynamic = parse_persistent_volume("rbd.csi.ceph.com", {**CLASS, "imageName": "csi-vol-1"}, "0001-0009")
     assert dynamic == CsiVolume("rook-ceph", pools, "csi-vol-1")
 
 
 def test_i4_a_volume_that_does_not_name_its_image_is_unknown() -> None:
-    assert made_volume("rbd.csi.ceph.com", CLASS, "0001-0009") is None
-    assert made_volume("rbd.csi.ceph.com", {**CLASS, "staticVolume": "true"}, "") is None
+    assert parse_persistent_volume("rbd.csi.ceph.com", CLASS, "0001-0009") is None
+    assert parse_persistent_volume("rbd.csi.ceph.com", {**CLASS, "staticVolume": "true"}, "") is None
 
 
-def test_where_the_node_chooses_the_pool_each_of_them_counts() -> None:
-    found = rbd_volume("rbd.csi.ceph.com", {"clusterID": "x", "topologyConstrainedPools": ZONES})
-    assert found == CsiVolume("x", (PoolChoice("a"), PoolChoice("b", "b-ec")))
+def test_every_topology_constrained_pool_is_a_choice() -> None:
+    volume = parse_storage_class("rbd.csi.ceph.com", {"clusterID": "x", "topologyConstrainedPools": ZONES})
+    assert volume == CsiVolume("x", (PoolChoice("a"), PoolChoice("b", "b-ec")))
 
 
 @pytest.mark.parametrize(
@@ -52,5 +52,5 @@ def test_where_the_node_chooses_the_pool_each_of_them_counts() -> None:
         ("rbd.csi.ceph.com", {**CLASS, "topologyConstrainedPools": "- poolName: a"}),
     ],
 )
-def test_i4_anything_else_is_unknown(driver: str, attributes: dict[str, str]) -> None:
-    assert rbd_volume(driver, attributes) is None
+def test_i4_other_driver_or_incomplete_class_is_unknown(driver: str, attributes: dict[str, str]) -> None:
+    assert parse_storage_class(driver, attributes) is None

@@ -6,52 +6,64 @@ from pathlib import Path
 import pytest
 
 from stressor.core.write_capacity import DbSize
-from stressor.probes.etcdctl import Endpoint, Seat, key_count, seat, sizes
+from stressor.probes.etcdctl import (
+    MemberEndpoint,
+    MemberLeaderStatus,
+    parse_endpoint_sizes,
+    parse_key_count,
+    parse_member_status,
+)
 
 FIXTURES = Path(__file__).parent / "fixtures" / "etcdctl"
 
 
-def recorded(name: str) -> str:
+def read_fixture(name: str) -> str:
     return (FIXTURES / f"{name}.json").read_text()
 
 
-def status(*addresses: str) -> str:
+def build_status_output(*addresses: str) -> str:
     """Return the recorded status, with the members at these addresses."""
-    rows = json.loads(recorded("status"))
+    rows = json.loads(read_fixture("status"))
     for number, address in enumerate(addresses):
         rows[number]["Endpoint"] = f"https://{address}:2379"
     return json.dumps(rows[: len(addresses)])
 
 
-def test_the_db_of_each_member_once() -> None:
-    (first, second) = sizes(status("10.0.0.1", "10.0.0.2")) or ()
-    assert first == Endpoint("10.0.0.1", DbSize("7889420379162159005", 20480, 16384))
+def test_db_size_is_listed_once_per_member() -> None:
+    (first, second) = parse_endpoint_sizes(build_status_output("10.0.0.1", "10.0.0.2")) or ()
+    assert first == MemberEndpoint("10.0.0.1", DbSize("7889420379162159005", 20480, 16384))
     assert second.address == "10.0.0.2"
-    doubled = json.loads(recorded("status")) * 2
-    assert len(sizes(json.dumps(doubled)) or ()) == 3
+    doubled = json.loads(read_fixture("status")) * 2
+    assert len(parse_endpoint_sizes(json.dumps(doubled)) or ()) == 3
 
 
-def test_a_member_says_who_it_is_and_whom_it_follows() -> None:
-    (_, second, _) = json.loads(recorded("status"))
-    assert seat(json.dumps([second])) == Seat(12426150358283876695, 7889420379162159005)
+def test_member_status_has_member_and_leader_ids() -> None:
+    (_, second, _) = json.loads(read_fixture("status"))
+    assert parse_member_status(json.dumps([second])) == MemberLeaderStatus(12426150358283876695, 7889420379162159005)
     del second["Status"]["leader"]
-    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0), "etcd omits zero values"
+    assert parse_member_status(json.dumps([second])) == MemberLeaderStatus(12426150358283876695, 0), (
+        "etcd omits zero values"
+    )
     second["Status"]["isLearner"] = True
-    assert seat(json.dumps([second])) == Seat(12426150358283876695, 0, "it is a non-voting learner")
-    assert seat(recorded("status")) is None, "the status of several members is ambiguous"
+    assert parse_member_status(json.dumps([second])) == MemberLeaderStatus(
+        12426150358283876695, 0, "it is a non-voting learner"
+    )
+    assert parse_member_status(read_fixture("status")) is None, "the status of several members is ambiguous"
 
 
-def test_warnings_before_the_answer_are_no_answer() -> None:
-    assert sizes('{"level":"warn","msg":"x"}\n' + recorded("status")) == sizes(recorded("status"))
+def test_warnings_before_json_are_ignored() -> None:
+    assert parse_endpoint_sizes('{"level":"warn","msg":"x"}\n' + read_fixture("status")) == parse_endpoint_sizes(
+        read_fixture("status")
+    )
 
 
-def test_keys_are_counted_beyond_the_limit_of_what_is_shown() -> None:
-    assert key_count(recorded("get_none")) == 0
-    assert key_count(recorded("get_some")) == 3
+def test_key_count_ignores_limit() -> None:
+    assert parse_key_count(read_fixture("get_none")) == 0
+    assert parse_key_count(read_fixture("get_some")) == 3
 
 
 @pytest.mark.parametrize("text", ["", "Error: context deadline exceeded", "[]", "{}", '{"count":0}'])
-def test_i4_what_is_no_answer_counts_nothing(text: str) -> None:
-    assert key_count(text) is None
-    assert not sizes(text)
-    assert seat(text) is None
+def test_i4_invalid_output_is_unknown(text: str) -> None:
+    assert parse_key_count(text) is None
+    assert not parse_endpoint_sizes(text)
+    assert parse_member_status(text) is None

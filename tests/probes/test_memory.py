@@ -9,20 +9,20 @@ import pytest
 
 from stressor.framing import parse_facts
 from stressor.probes import memory as probe
-from stressor.probes.memory import Memory
+from stressor.probes.memory import HostMemory
 
 SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 POD = "/kubepods/burstable/pod0d5c1f1e-7a52-4b3a-9c3f-2f8b5d6f1a11"
 SLICE = "/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod0d5c1f1e_7a52_4b3a.slice"
 
 
-def read(*lines: str) -> Memory:
-    facts = parse_facts(probe.NAME, "\n".join(("stressor-facts memory", *lines, "end memory", "")))
+def parse_lines(*lines: str) -> HostMemory:
+    facts = parse_facts(probe.SCRIPT_NAME, "\n".join(("stressor-facts memory", *lines, "end memory", "")))
     assert facts is not None
-    return probe.of(facts)
+    return probe.parse_host_memory(facts)
 
 
-def kill(limit: str, task: str, pid: int) -> str:
+def build_kill_line(limit: str, task: str, pid: int) -> str:
     """Build a kernel log line as mm/oom_kill.c (dump_oom_summary) prints it."""
     where = f"oom_memcg={limit}" if limit else "global_oom"
     constraint = "CONSTRAINT_MEMCG" if limit else "CONSTRAINT_NONE"
@@ -32,18 +32,18 @@ def kill(limit: str, task: str, pid: int) -> str:
     )
 
 
-def test_figures_are_bytes_and_counts() -> None:
-    found = read(
+def test_sizes_are_converted_to_bytes() -> None:
+    memory = parse_lines(
         "meminfo=MemTotal:       24683596 kB",
         "meminfo=MemAvailable:   24063120 kB",
         "vmstat=oom_kill 27",
     )
-    assert found == Memory(24683596 * 1024, 24063120 * 1024, 27)
+    assert memory == HostMemory(24683596 * 1024, 24063120 * 1024, 27)
 
 
-def test_what_is_missing_is_unknown_and_no_zero() -> None:
-    assert read() == Memory(None, None, None)
-    assert read("meminfo=MemTotal: x kB", "vmstat=oom_kill").oom_kills is None
+def test_missing_values_are_unknown_not_zero() -> None:
+    assert parse_lines() == HostMemory(None, None, None)
+    assert parse_lines("meminfo=MemTotal: x kB", "vmstat=oom_kill").oom_kills is None
 
 
 @pytest.mark.parametrize(
@@ -57,32 +57,32 @@ def test_what_is_missing_is_unknown_and_no_zero() -> None:
         ("/system.slice/backup.service", "own"),
     ],
 )
-def test_a_victim_of_its_own_limit_is_told_from_one_of_the_node(limit: str, whose: str) -> None:
-    assert read(kill(limit, "etcd", 99)).killed == (f"{whose} etcd[99]",)
+def test_oom_kill_is_classified_by_cgroup(limit: str, whose: str) -> None:
+    assert parse_lines(build_kill_line(limit, "etcd", 99)).killed == (f"{whose} etcd[99]",)
 
 
-def test_a_name_may_have_commas_and_blanks_in_it() -> None:
-    assert read(kill("", "a b,c", 7), "kill=[1.0] something else").killed == ("node a b,c[7]",)
+def test_task_name_may_contain_commas_and_spaces() -> None:
+    assert parse_lines(build_kill_line("", "a b,c", 7), "kill=[1.0] something else").killed == ("node a b,c[7]",)
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
-def test_this_machine_answers(shell: str) -> None:
-    argv = [*SHELLS[shell], *probe.argv()[1:]]
+def test_script_reports_this_machines_memory(shell: str) -> None:
+    argv = [*SHELLS[shell], *probe.build_memory_command()[1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
-    facts = parse_facts(probe.NAME, done.stdout)
+    facts = parse_facts(probe.SCRIPT_NAME, done.stdout)
     assert facts is not None
-    found = probe.of(facts)
-    assert (done.stderr, found.oom_kills is None) == ("", False)
-    assert found.total_bytes is not None
-    assert found.available_bytes is not None
-    assert 0 < found.available_bytes < found.total_bytes
+    memory = probe.parse_host_memory(facts)
+    assert (done.stderr, memory.oom_kills is None) == ("", False)
+    assert memory.total_bytes is not None
+    assert memory.available_bytes is not None
+    assert 0 < memory.available_bytes < memory.total_bytes
 
 
 def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     done = subprocess.run(
         [shellcheck, "-s", "sh", "-"],
-        input=probe.argv()[2],
+        input=probe.build_memory_command()[2],
         capture_output=True,
         text=True,
         timeout=30,

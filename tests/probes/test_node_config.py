@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from stressor.core.member import Distro
-from stressor.core.node_config import UPSTREAM, Kubelet, NodeConfig
+from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.framing import parse_facts
 from stressor.probes import node_config as probe
 from stressor.probes.host_scripts import shipped
@@ -20,73 +20,75 @@ RANCHER = {"imagefs.available": "5%", "nodefs.available": "5%"}
 SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 
 
-def read(text: str) -> NodeConfig:
-    facts = parse_facts(probe.NAME, text)
+def parse_output(text: str) -> NodeConfig:
+    facts = parse_facts(probe.SCRIPT_NAME, text)
     assert facts is not None
-    return probe.of(facts)
+    return probe.parse_node_config(facts)
 
 
-def recorded(name: str, *changes: tuple[str, str]) -> NodeConfig:
+def load_config(name: str, *changes: tuple[str, str]) -> NodeConfig:
     text = (FIXTURES / f"{name}.txt").read_text()
     for old, new in changes:
         assert old in text
         text = text.replace(old, new)
-    return read(text)
+    return parse_output(text)
 
 
-def kubelet(name: str, *changes: tuple[str, str]) -> Kubelet:
-    found = recorded(name, *changes)
-    assert found.kubelet is not None, found.problem
-    return found.kubelet
+def load_kubelet(name: str, *changes: tuple[str, str]) -> KubeletConfig:
+    config = load_config(name, *changes)
+    assert config.kubelet is not None, config.problem
+    return config.kubelet
 
 
 @pytest.mark.parametrize(
     ("name", "distro", "hard", "fails"),
     [
-        ("kubeadm", Distro.KUBEADM, UPSTREAM, True),
+        ("kubeadm", Distro.KUBEADM, UPSTREAM_EVICTION_HARD, True),
         ("rke2", Distro.RKE2, RANCHER, False),
         ("rke2-flags", Distro.RKE2, RANCHER, False),
         ("k3s", Distro.K3S, {"memory.available": "300Mi", "nodefs.available": "5%"}, False),
     ],
 )
-def test_a_node_of_each_distribution(name: str, distro: Distro, hard: dict[str, str], *, fails: bool) -> None:
-    found = recorded(name)
-    assert found.kubelet is not None
-    assert (found.origin.distro, found.kubelets, found.swap_kib) == (distro, 1, 0)
-    assert (found.kubelet.eviction_hard, found.kubelet.fail_swap_on) == (hard, fails)
-    assert found.sysctls["kernel.panic"] == 10
+def test_each_distribution_is_detected_and_parsed(
+    name: str, distro: Distro, hard: dict[str, str], *, fails: bool
+) -> None:
+    config = load_config(name)
+    assert config.kubelet is not None
+    assert (config.origin.distro, config.kubelet_count, config.swap_kib) == (distro, 1, 0)
+    assert (config.kubelet.eviction_hard, config.kubelet.fail_swap_on) == (hard, fails)
+    assert config.sysctls["kernel.panic"] == 10
 
 
 def test_arguments_of_all_files_of_k3s_count() -> None:
-    assert kubelet("k3s").system_reserved == {"memory": "512Mi"}
-    replaced = kubelet("k3s", ('"kubelet-arg+"', '"kubelet-arg"'))
+    assert load_kubelet("k3s").system_reserved == {"memory": "512Mi"}
+    replaced = load_kubelet("k3s", ('"kubelet-arg+"', '"kubelet-arg"'))
     assert replaced.system_reserved == {}
 
 
-def test_k3s_without_a_folder_hands_its_defaults_over() -> None:
-    old = kubelet("k3s", ("\nfolder=", "\nx="), ("--eviction-hard=", "--eviction-soft="))
+def test_k3s_without_drop_ins_uses_its_default_flags() -> None:
+    old = load_kubelet("k3s", ("\nfolder=", "\nx="), ("--eviction-hard=", "--eviction-soft="))
     assert old.eviction_hard == RANCHER
 
 
-def test_arguments_that_stand_elsewhere_leave_the_kubelet_unknown() -> None:
+def test_kubelet_args_in_systemd_unit_leave_config_unknown() -> None:
     unit = "/etc/systemd/system/k3s.service"
-    found = recorded("k3s", ("\nfolder=", f"\nunread={unit}\nfolder="))
-    assert (found.kubelet, found.problem) == (None, f"kubelet-arg in {unit} could not be read")
+    config = load_config("k3s", ("\nfolder=", f"\nunread={unit}\nfolder="))
+    assert (config.kubelet, config.problem) == (None, f"kubelet-arg in {unit} could not be read")
 
 
 CONFIG = "text=/var/lib/kubelet/config.yaml:"
 
 
-def configured(*lines: str) -> tuple[str, str]:
+def add_config_lines(*lines: str) -> tuple[str, str]:
     """Return a replacement that adds lines to kubeadm's file."""
     return (f"{CONFIG}kind", "".join(f"{CONFIG}{line}\n" for line in lines) + f"{CONFIG}kind")
 
 
 def test_one_threshold_drops_all_others_unless_they_are_merged() -> None:
-    one = ("evictionHard:", '  memory.available: "1Gi"')
-    assert kubelet("kubeadm", configured(*one)).eviction_hard == {"memory.available": "1Gi"}
-    merged = kubelet("kubeadm", configured(*one, "mergeDefaultEvictionSettings: true"))
-    assert merged.eviction_hard == {**UPSTREAM, "memory.available": "1Gi"}
+    threshold = ("evictionHard:", '  memory.available: "1Gi"')
+    assert load_kubelet("kubeadm", add_config_lines(*threshold)).eviction_hard == {"memory.available": "1Gi"}
+    merged = load_kubelet("kubeadm", add_config_lines(*threshold, "mergeDefaultEvictionSettings: true"))
+    assert merged.eviction_hard == {**UPSTREAM_EVICTION_HARD, "memory.available": "1Gi"}
 
 
 def test_a_drop_in_is_merged_key_by_key_and_merges_no_defaults() -> None:
@@ -99,15 +101,15 @@ def test_a_drop_in_is_merged_key_by_key_and_merges_no_defaults() -> None:
             "40-b/c.conf:mergeDefaultEvictionSettings: true",
         )
     )
-    found = kubelet("rke2", ("end node-config", f"{more}end node-config"))
-    assert found.eviction_hard == {"memory.available": "100Mi", "nodefs.available": "7%"}
-    assert found.merges
+    config = load_kubelet("rke2", ("end node-config", f"{more}end node-config"))
+    assert config.eviction_hard == {"memory.available": "100Mi", "nodefs.available": "7%"}
+    assert config.merges_default_eviction
 
 
-def test_a_flag_beats_the_files() -> None:
+def test_flag_overrides_files() -> None:
     flag = "word:11=--eviction-hard=memory.available<1Gi\nword:11=--fail-swap-on\nword:11=--kubeconf"
-    found = kubelet("rke2", ("word:11=--kubeconf", flag))
-    assert (found.eviction_hard, found.fail_swap_on) == ({"memory.available": "1Gi"}, True)
+    config = load_kubelet("rke2", ("word:11=--kubeconf", flag))
+    assert (config.eviction_hard, config.fail_swap_on) == ({"memory.available": "1Gi"}, True)
 
 
 @pytest.mark.parametrize(
@@ -115,22 +117,22 @@ def test_a_flag_beats_the_files() -> None:
     [
         ("kubeadm", (CONFIG, "x="), "/var/lib/kubelet/config.yaml could not be read"),
         ("kubeadm", (f"{CONFIG}kind", f"{CONFIG}: {{"), "/var/lib/kubelet/config.yaml is not valid YAML"),
-        ("kubeadm", configured("evictionHard: none"), "evictionHard is not a map"),
+        ("kubeadm", add_config_lines("evictionHard: none"), "evictionHard is not a map"),
         ("rke2", ("\nfolder=", "\nx="), "kubelet.conf.d could not be read"),
         ("rke2", ("\nprocess=", "\nprocess=7 kubelet /k\nprocess="), "(found 2 kubelets, expected 1)"),
         ("rke2", ("\nprocess=", "\nx="), "(found 0 kubelets, expected 1)"),
     ],
 )
-def test_i4_what_cannot_be_read_whole_is_unknown(name: str, change: tuple[str, str], problem: str) -> None:
-    found = recorded(name, change)
-    assert found.kubelet is None
-    assert found.problem.endswith(problem)
-    assert found.sysctls["kernel.panic"] == 10, "the rest is kept"
+def test_i4_unreadable_config_is_unknown(name: str, change: tuple[str, str], problem: str) -> None:
+    config = load_config(name, change)
+    assert config.kubelet is None
+    assert config.problem.endswith(problem)
+    assert config.sysctls["kernel.panic"] == 10, "the rest is kept"
 
 
-def test_who_may_not_look_cannot_say_that_none_runs() -> None:
-    assert recorded("rke2", ("\nprocess=", "\nx=")).kubelets == 0
-    assert recorded("rke2", ("\nprocess=", "\nx="), ("looked=yes", "x=")).kubelets is None
+def test_kubelet_count_is_unknown_with_hidepid() -> None:
+    assert load_config("rke2", ("\nprocess=", "\nx=")).kubelet_count == 0
+    assert load_config("rke2", ("\nprocess=", "\nx="), ("looked=yes", "x=")).kubelet_count is None
 
 
 @pytest.mark.parametrize(
@@ -141,8 +143,8 @@ def test_who_may_not_look_cannot_say_that_none_runs() -> None:
         ("x=", None),
     ],
 )
-def test_swap_of_proc_swaps(lines: str, swap_kib: int | None) -> None:
-    assert read(f"stressor-facts node-config\n{lines}\nend node-config\n").swap_kib == swap_kib
+def test_swap_size_is_read_from_proc_swaps(lines: str, swap_kib: int | None) -> None:
+    assert parse_output(f"stressor-facts node-config\n{lines}\nend node-config\n").swap_kib == swap_kib
 
 
 @pytest.mark.parametrize(
@@ -155,40 +157,40 @@ def test_swap_of_proc_swaps(lines: str, swap_kib: int | None) -> None:
         ({"kind": "Status"}, None),
     ],
 )
-def test_what_a_kubelet_says_of_itself(said: dict[str, Any], hard: dict[str, str] | None) -> None:
-    found = probe.live(said)
-    assert (None if found is None else found.eviction_hard) == hard
+def test_configz_is_parsed_or_none(document: dict[str, Any], hard: dict[str, str] | None) -> None:
+    config = probe.parse_configz(document)
+    assert (None if config is None else config.eviction_hard) == hard
 
 
 @pytest.mark.parametrize("shell", [name for name in SHELLS if shutil.which(SHELLS[name][0])])
 def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) -> None:
     """The fake kubelet has a unique name, because real ones may run on this machine."""
     name = f"kl{os.getpid()}"
-    own = Path(shutil.copy("/bin/bash", tmp_path / name))
+    binary = Path(shutil.copy("/bin/bash", tmp_path / name))
     (tmp_path / "a b").mkdir()
     (tmp_path / "a b" / "1.conf").write_text("evictionHard:\n  memory.available: 1Gi\n")
     (tmp_path / "c.yaml").write_text("kind: KubeletConfiguration\nfailSwapOn: false\n")
-    words = ("--config", f"{tmp_path}/c.yaml", f"--config-dir={tmp_path}/a b")
-    argv = probe.argv()
+    args = ("--config", f"{tmp_path}/c.yaml", f"--config-dir={tmp_path}/a b")
+    argv = probe.build_node_config_command()
     script = argv[2].replace("'kubelet|", f"'{name}|")
     assert script != argv[2]
     with subprocess.Popen(
-        [own, "-c", "echo; read x", *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        [binary, "-c", "echo; read x", *args], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as stand_in:
         assert stand_in.stdout is not None
         stand_in.stdout.read(1)
         done = subprocess.run([*SHELLS[shell], "-c", script], capture_output=True, text=True, timeout=30)
         stand_in.communicate(b"\n")
     assert (done.stderr, done.returncode) == ("", 0)
-    found = read(done.stdout)
-    assert found.kubelet is not None, found.problem
-    assert found.kubelet.eviction_hard == {**UPSTREAM, "memory.available": "1Gi"}
-    assert not found.kubelet.fail_swap_on
-    assert set(found.sysctls) >= {"vm.overcommit_memory", "kernel.panic"}
+    config = parse_output(done.stdout)
+    assert config.kubelet is not None, config.problem
+    assert config.kubelet.eviction_hard == {**UPSTREAM_EVICTION_HARD, "memory.available": "1Gi"}
+    assert not config.kubelet.fail_swap_on
+    assert set(config.sysctls) >= {"vm.overcommit_memory", "kernel.panic"}
 
 
 @pytest.mark.parametrize("script", ["node_config", "network"])
-def test_the_scripts_are_clean_as_they_are_sent(script: str) -> None:
+def test_shipped_scripts_pass_shellcheck(script: str) -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     done = subprocess.run([shellcheck, "-s", "sh", "-"], input=shipped(script), capture_output=True, text=True)
     assert (done.stdout, done.returncode) == ("", 0)

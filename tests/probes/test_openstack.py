@@ -14,30 +14,30 @@ PROJECT = "project 6f70656e737461636b20342065766572"
 HOST_ID = "2091634baaccdc4c5a1d57069c833e402921df696b7f970791b12ec6"
 
 
-def edited(name: str, **change: object) -> str:
+def edit_fixture(name: str, **change: object) -> str:
     return json.dumps(json.loads((FIXTURES / f"{name}.json").read_text()) | change)
 
 
-def test_a_server_has_a_seat_and_volumes() -> None:
-    server = openstack.server(edited("server"), "staging")
+def test_server_has_hypervisor_and_volumes() -> None:
+    server = openstack.parse_server(edit_fixture("server"), "staging")
     assert server is not None
-    assert server.seats == {PROJECT: HOST_ID, "cloud staging": "compute1.example.org"}
-    assert (server.volumes, server.own_disks) == ((VOLUME,), False)
+    assert server.hypervisors == {PROJECT: HOST_ID, "cloud staging": "compute1.example.org"}
+    assert (server.volumes, server.has_local_disks) == ((VOLUME,), False)
 
 
-def test_who_is_no_administrator_sees_a_hash_of_the_project() -> None:
-    said = edited("server", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
-    server = openstack.server(said, "staging")
+def test_non_admin_sees_only_project_host_id() -> None:
+    output = edit_fixture("server", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
+    server = openstack.parse_server(output, "staging")
     assert server is not None
-    assert server.seats == {PROJECT: HOST_ID}
+    assert server.hypervisors == {PROJECT: HOST_ID}
 
 
-def test_i4_a_server_that_is_nowhere_has_no_seat() -> None:
+def test_i4_unplaced_server_has_no_hypervisor() -> None:
     """For example, a shelved server."""
-    said = edited("server", hostId="", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
-    server = openstack.server(said, "staging")
+    output = edit_fixture("server", hostId="", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
+    server = openstack.parse_server(output, "staging")
     assert server is not None
-    assert server.seats == {}
+    assert server.hypervisors == {}
 
 
 @pytest.mark.parametrize(
@@ -49,29 +49,29 @@ def test_i4_a_server_that_is_nowhere_has_no_seat() -> None:
         ({"flavor": "m1.large (4)"}, None),
     ],
 )
-def test_disks_of_novas_own(change: dict[str, object], own_disks: bool | None) -> None:
-    server = openstack.server(edited("server", **change), "staging")
+def test_local_disks_follow_image_and_flavor(change: dict[str, object], has_local_disks: bool | None) -> None:
+    server = openstack.parse_server(edit_fixture("server", **change), "staging")
     assert server is not None
-    assert server.own_disks is own_disks
+    assert server.has_local_disks is has_local_disks
 
 
-def test_a_volume_says_where_it_is_to_administrators_alone() -> None:
-    volume = openstack.volume(edited("volume"))
+def test_volume_backend_is_visible_only_to_admins() -> None:
+    volume = openstack.parse_volume(edit_fixture("volume"))
     assert volume is not None
     assert (volume.backend, volume.image) == ("ctl@ceph#RBD", f"volume-{VOLUME}")
-    hidden = openstack.volume(edited("volume", **{"os-vol-host-attr:host": None}))
+    hidden = openstack.parse_volume(edit_fixture("volume", **{"os-vol-host-attr:host": None}))
     assert hidden is not None
     assert hidden.backend == ""
-    moved = openstack.volume(edited("volume", **{"os-vol-mig-status-attr:name_id": "old"}))
+    moved = openstack.parse_volume(edit_fixture("volume", **{"os-vol-mig-status-attr:name_id": "old"}))
     assert moved is not None
     assert moved.image == "volume-old"
 
 
-def test_cinders_pools_that_are_cephs() -> None:
+def test_only_ceph_backends_map_to_rbd_pools() -> None:
     text = (FIXTURES / "backend-pools.json").read_text()
     lvm = {"Name": "ctl@lvm#LVM", "Capabilities": {"storage_protocol": "iSCSI"}}
     down = {"Name": "ctl@down#RBD", "Capabilities": {"storage_protocol": "ceph"}}
-    pools = openstack.rbd_pools(json.dumps([*json.loads(text), lvm, down]))
+    pools = openstack.parse_rbd_backends(json.dumps([*json.loads(text), lvm, down]))
     assert pools == {
         "ctl@ceph#RBD": RbdPool("2a0e1996-8aa5-495c-8bdd-02439f539d47", "volumes"),
         "ctl@lvm#LVM": None,
@@ -79,7 +79,7 @@ def test_cinders_pools_that_are_cephs() -> None:
 
 
 @pytest.mark.parametrize("output", ["", "null", "[]x", "[3]", '{"name": "cp1"}'])
-def test_i4_anything_else_is_unknown(said: str) -> None:
-    assert openstack.server(said, "staging") is None
-    assert openstack.volume(said) is None
-    assert openstack.rbd_pools(said) is None
+def test_i4_malformed_output_is_none(output: str) -> None:
+    assert openstack.parse_server(output, "staging") is None
+    assert openstack.parse_volume(output) is None
+    assert openstack.parse_rbd_backends(output) is None

@@ -13,14 +13,14 @@ from stressor.probes import setups as probe
 
 @pytest.mark.slow
 def test_this_machine_is_read_in_the_frame_of_node_config() -> None:
-    argv = node_config.argv(probe.SCRIPT, *probe.FILES)
-    facts = parse_facts(node_config.NAME, subprocess.check_output(argv, text=True, timeout=30))
+    argv = node_config.build_node_config_command(probe.SCRIPT, *probe.FILES)
+    facts = parse_facts(node_config.SCRIPT_NAME, subprocess.check_output(argv, text=True, timeout=30))
     assert facts is not None
     found = probe.of_host(facts)
     own = Path("/proc/sys/kernel/pid_max").read_text().strip()
     assert found[Topic.SYSCTL]["kernel.pid_max"] == own
     assert found[Topic.MACHINE]["memory"].endswith("GiB")
-    assert node_config.of(facts).sysctls
+    assert node_config.parse_node_config(facts).sysctls
 
 
 def test_of_the_command_line_only_the_listed_words_are_kept() -> None:

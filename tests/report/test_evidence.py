@@ -6,8 +6,8 @@ import pytest
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.evidence import Fact, Window
-from stressor.findings import judge
+from stressor.core.evidence import StepFact, TimeWindow
+from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
 from stressor.report.evidence import evidence
 from tests.report.journals import (
@@ -34,12 +34,12 @@ def test_a_phase_has_its_load_and_the_quiet_around_it() -> None:
     found = evidence(journal([*cooling(), sample(80.0, 1.0)]))
     assert [one.phase for one in found] == ["disk"]
     (step,) = found[0].steps
-    assert step.held == Window(7.5, 67.0)
+    assert step.held == TimeWindow(7.5, 67.0)
     assert step.seen == {"node1": 33, "node2": 33}
     assert {result.node for result in step.results} == {"node1", "node2"}
-    assert (found[0].before, found[0].after) == (Window(0.4, 6.1), Window(67.6, 80.0))
-    (series,) = found[0].of("etcd_wal_fsync_slow_count")
-    assert series.within(Window(5.0, 6.0)) == ((5.0, 0.0), (6.0, None))
+    assert (found[0].before, found[0].after) == (TimeWindow(0.4, 6.1), TimeWindow(67.6, 80.0))
+    (series,) = found[0].get_series("etcd_wal_fsync_slow_count")
+    assert series.get_readings(TimeWindow(5.0, 6.0)) == ((5.0, 0.0), (6.0, None))
     assert series.period_s == 1.0
 
 
@@ -49,21 +49,21 @@ def test_the_quiet_after_the_last_phase_is_its_cool_down() -> None:
     cleaning = effect(97.6, fx.CleanUp(suspend_only=False))
     late = [(t + 32.0, kind, data) for t, kind, data in story if kind == "event.HostProven"]
     (phase,) = evidence(journal([*story, cleaning, *late, sample(105.0, 1.0)]))
-    assert phase.after == Window(67.6, 97.6)
+    assert phase.after == TimeWindow(67.6, 97.6)
 
 
 def test_what_storage_proved_before_the_run_is_known_to_its_phases() -> None:
     plan = replace(PLAN, storage_apart={"far1": "by Ceph's CRUSH rules"})
     later = [item for item in clean() if item[1] != "note.Plan"]
     (phase,) = evidence(journal([(0.0, "note.Plan", plan), *later]))
-    assert phase.apart == {"far1": "by Ceph's CRUSH rules"}
+    assert phase.isolation_proofs == {"far1": "by Ceph's CRUSH rules"}
 
 
 def test_what_is_noted_after_the_end_was_not_watched() -> None:
     late = (900.0, "note.Fact", {"step": 0, "topic": "etcd_db", "data": {"n": 1}})
     (phase,) = evidence(journal([*cooling(), sample(80.0, 1.0), late]))
-    assert phase.after == Window(67.6, 80.0)
-    assert phase.steps[0].facts == (Fact(900.0, "etcd_db", {"n": 1}),)
+    assert phase.after == TimeWindow(67.6, 80.0)
+    assert phase.steps[0].facts == (StepFact(900.0, "etcd_db", {"n": 1}),)
 
 
 def test_the_warm_up_does_not_count_and_steps_of_a_phase_belong_together() -> None:
@@ -83,9 +83,9 @@ def test_the_warm_up_does_not_count_and_steps_of_a_phase_belong_together() -> No
             proven(start_s + 22, "node1"),
         ]
     (phase,) = evidence(journal(items))
-    assert [step.held for step in phase.steps] == [Window(17.0, 30.0), Window(57.0, 70.0)]
+    assert [step.held for step in phase.steps] == [TimeWindow(17.0, 30.0), TimeWindow(57.0, 70.0)]
     assert phase.steps[0].seen == {"node1": 4, "node2": 2}
-    assert phase.steps[1].facts == (Fact(59.0, "pods", {"n": 3}),)
+    assert phase.steps[1].facts == (StepFact(59.0, "pods", {"n": 3}),)
 
 
 def test_load_is_held_no_longer_than_it_was_asked_to_run() -> None:
@@ -94,7 +94,7 @@ def test_load_is_held_no_longer_than_it_was_asked_to_run() -> None:
     first = event(ev.LoadSeen(7.0, "node1", 2, ("fio",)))
     items = [one for item in clean() for one in ((short, first) if "Start" in item[1] else (item,))]
     (phase,) = evidence(journal(items))
-    assert phase.steps[0].held == Window(7.5, 57.0)
+    assert phase.steps[0].held == TimeWindow(7.5, 57.0)
 
 
 def test_api_load_is_held_from_its_first_request_on_and_no_guard_sees_it() -> None:
@@ -107,7 +107,7 @@ def test_api_load_is_held_from_its_first_request_on_and_no_guard_sees_it() -> No
         event(ev.LoadFinished(18.9, 0, LoadResult("node1", Verdict.PASS, {}))),
     ]
     (phase,) = evidence(journal(items))
-    assert phase.steps[0].held == Window(12.2, 17.2)
+    assert phase.steps[0].held == TimeWindow(12.2, 17.2)
     assert phase.steps[0].seen == {}
 
 
@@ -123,12 +123,12 @@ def test_a_server_that_waited_for_its_client_is_held_with_it() -> None:
         event(ev.LoadFinished(26.0, 0, result)),
     ]
     (phase,) = evidence(journal(items))
-    assert phase.steps[0].held == Window(19.0, 24.0)
+    assert phase.steps[0].held == TimeWindow(19.0, 24.0)
 
 
 def test_a_stop_ends_what_was_held() -> None:
     ((step,),) = (one.steps for one in evidence(journal(aborted())))
-    assert (step.held, step.stopped, step.results) == (Window(7.5, 12.102), True, ())
+    assert (step.held, step.stopped, step.results) == (TimeWindow(7.5, 12.102), True, ())
 
 
 def test_load_that_ends_within_its_warm_up_held_nothing() -> None:
@@ -159,6 +159,6 @@ def test_load_that_landed_on_the_wrong_node_is_invalid_although_its_tool_passed(
     ]
     (phase,) = evidence(journal(moved))
     assert [result.verdict for result in phase.steps[0].results] == [Verdict.PASS] * 2
-    found = judge(phase)
+    found = evaluate_phase(phase)
     assert found.verdict is Verdict.UNKNOWN
     assert "step 0: node2: no guard saw the load" in found.reasons

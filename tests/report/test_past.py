@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from stressor import __version__
 from stressor.core import events as ev
-from stressor.core.findings import Figure, PhaseResult
+from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.past import Job, Version
 from stressor.errors import JournalError
 from stressor.journal import Journal, parse
@@ -96,8 +96,8 @@ def test_i4_a_step_that_does_not_count_leaves_its_place_to_no_other_one(kind: st
 def test_a_step_is_counted_in_its_phase_whatever_runs_before_it() -> None:
     def sources(first: int) -> list[str]:
         steps = [{"phase": "api", "index": first + at} for at in range(2)]
-        figures = tuple(Figure("api_429_count", 0.0, f"clients of step 7, step {first + at}") for at in range(2))
-        judged = PhaseResult("api", "api", Verdict.PASS, "", figures=figures)
+        figures = tuple(Measurement("api_429_count", 0.0, f"clients of step 7, step {first + at}") for at in range(2))
+        judged = PhaseResult("api", "api", Verdict.PASS, "", measurements=figures)
         kept = kept_phase(judged, {"steps": steps}, fold(journal([])), str)
         return [one.figure.source for one in kept.figures]
 

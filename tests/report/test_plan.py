@@ -14,7 +14,7 @@ from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite, Tra
 from stressor.probes import SIGNALS
 from stressor.report.lines import WIDTH
 from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
-from stressor.workloads.gates import safety_gates
+from stressor.workloads.gates import build_safety_gates
 from stressor.workloads.job import build_job_name
 from tests.footings import NODE
 
@@ -55,7 +55,7 @@ def build_plan(*phases: Phase, inventory: Inventory = INVENTORY) -> Plan:
         run="planned",
         image="image:1",
         signals=SIGNALS,
-        safety_gates=safety_gates(1.0),
+        safety_gates=build_safety_gates(1.0),
     )
 
 

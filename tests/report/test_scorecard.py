@@ -8,7 +8,7 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.core import effects as fx
 from stressor.core.effects import Finish, SkipPhase
-from stressor.core.findings import Figure, Finding, PhaseResult
+from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.needs import Continued
 from stressor.model import StopReason, Verdict
 from stressor.report import json, markdown, text
@@ -22,9 +22,9 @@ PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
 CPU = PhaseResult(
     "cpu", "cpu", PASS, "API twice as slow at 3 of 6 workers", "2 x baseline",
     "the leader's node", "6 of 6 steps",
-    figures=(
-        Figure("knee_workers", 3.0, "hinge fit", 30, 36, 2.5, 3.5),
-        Figure("api_p50_s", None, "apiserver's histogram"),
+    measurements=(
+        Measurement("knee_workers", 3.0, "hinge fit", 30, 36, 2.5, 3.5),
+        Measurement("api_p50_s", None, "apiserver's histogram"),
     ),
     findings=(
         Finding(PASS, "at two workers the API is as fast as without load"),

@@ -24,7 +24,7 @@ from stressor.core import events as ev
 from stressor.engine.clock import BootClock
 from stressor.engine.results import Results
 from stressor.engine.start import Starter
-from stressor.engine.startups import CEILING, PODS, Startups
+from stressor.engine.startups import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
 from stressor.kube.base import Kube
 from stressor.model import Plan
 from tests.engine.test_start import Bench
@@ -70,10 +70,10 @@ def _burst(api: Plane, kube: Kube, plan: Plan, count: int) -> dict[str, float]:
         return sum(map(int, said.split())) == count or None
 
     startups, results = (
-        Startups(plan, kube, str, fact),
+        PodStartupRecorder(plan, kube, str, fact),
         Results(plan, clock, events, kube, str, print, fact),
     )
-    seen, willing = {"ceilings_s": _took_s(startups.look)}, Bench(plan=plan)
+    seen, willing = {"ceilings_s": _took_s(startups.read_capacity)}, Bench(plan=plan)
     order = fx.StartLoad(plan.steps[0], clock.now_s())
     Starter(plan, clock, events, willing, willing, kube, str).start(order)
     created = events.get(timeout=120.0)
@@ -81,11 +81,11 @@ def _burst(api: Plane, kube: Kube, plan: Plan, count: int) -> dict[str, float]:
     seen["create_s"] = round(created.at_s - order.issued_at_s, 2)
     wait_for(all_run, 300.0, lambda: str(api.folder))
     seen["look_s"] = _took_s(lambda: results.look(results.loads(), startups))
-    pods = [pod for topic, data in facts if topic == PODS for pod in data["pods"].values()]
+    pods = [pod for topic, data in facts if topic == PODS_TOPIC for pod in data["pods"].values()]
     seen["pods"] = sum("started_unix_s" in pod for pod in pods)
     assert seen["pods"] == count
     # Eight cores, and 100m for each pod.
-    assert [data["pods"] for topic, data in facts if topic == CEILING] == [80] * LOADED
+    assert [data["pods"] for topic, data in facts if topic == CAPACITY_TOPIC] == [80] * LOADED
     return seen
 
 

@@ -116,7 +116,7 @@ def test_what_was_refused_is_in_the_report() -> None:
     assert result.reasons[-1].startswith("only 3 of 8 steps began: ")
     assert "etcd leader transfer to " in result.reasons[-1]
     (seen,) = evidence(found)
-    assert all(one.leader and one.calm and one.calm.length_s >= SETTLE_S for one in seen.steps)
+    assert all(one.leader and one.idle and one.idle.length_s >= SETTLE_S for one in seen.steps)
 
 
 def test_the_worst_case_end_has_room_for_every_move() -> None:

@@ -12,7 +12,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core import schedule
 from stressor.errors import ExitCode
-from stressor.findings import judge
+from stressor.findings import evaluate_phase
 from stressor.journal import kind_of
 from stressor.model import Host, Inventory, Phase, Role, SignalSpec, Subject, Suite, Turns, Verdict
 from stressor.report.evidence import evidence
@@ -200,7 +200,7 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
         told = [(t, kind_of(kind, e), e) for t, (kind, e) in zip(at_s, sim.history, strict=True)]
         for seen in evidence(journal(told)):
             assert [one.nodes for one in seen.steps] == [step.nodes for step in starts]
-            assert judge(seen).verdict is Verdict.UNKNOWN, "the leader was never reported"
+            assert evaluate_phase(seen).verdict is Verdict.UNKNOWN, "the leader was never reported"
 
 
 def test_a_violation_names_its_seed_and_how_to_replay_it() -> None:

@@ -22,20 +22,22 @@ STEP = one_step(3, kind="api")
         ({"rate": 5}, "unknown parameter `rate`"),
     ],
 )
-def test_each_mistake_names_its_parameter(params: dict[str, ParamValue], text: str) -> None:
-    (found,) = api.validate_params(params)
-    assert found.startswith(text)
+def test_each_error_names_its_parameter(params: dict[str, ParamValue], text: str) -> None:
+    (error,) = api.validate_params(params)
+    assert error.startswith(text)
 
 
-def test_the_defaults_are_sound() -> None:
+def test_defaults_are_valid() -> None:
     assert api.validate_params(api.DEFAULTS) == ()
     assert api.validate_params({"lists": "0%", "watches": "0%"}) == ()
-    assert api.shares({}) == "60% list, 10% watch, 30% create or delete"
+    assert api.describe_request_mix({}) == "60% list, 10% watch, 30% create or delete"
 
 
-def test_its_objects_are_marked_with_their_run_and_have_a_name_for_each_client() -> None:
-    things = [api.config_map("r1", "stressor-r1", STEP, node, client) for node in ("cp1", "cp2") for client in range(3)]
-    metas = [thing["metadata"] for thing in things]
+def test_config_maps_are_labelled_and_unique_per_client() -> None:
+    config_maps = [
+        api.build_config_map("r1", "stressor-r1", STEP, node, client) for node in ("cp1", "cp2") for client in range(3)
+    ]
+    metas = [config_map["metadata"] for config_map in config_maps]
     assert len({meta["name"] for meta in metas}) == 6  # type: ignore[index]
     for meta in metas:
         assert meta["namespace"] == "stressor-r1"  # type: ignore[index]

@@ -22,12 +22,12 @@ FAIL
 """
 
 
-def recorded(name: str, exit_code: int | None) -> LoadResult:
-    return parsed((FIXTURES / f"{name}.txt").read_text(), exit_code)
+def parse_fixture(name: str, exit_code: int | None) -> LoadResult:
+    return parse_output((FIXTURES / f"{name}.txt").read_text(), exit_code)
 
 
-def parsed(text: str, exit_code: int | None) -> LoadResult:
-    return control_plane.parse(text, exit_code, 60.0, "n1")
+def parse_output(text: str, exit_code: int | None) -> LoadResult:
+    return control_plane.parse_result(text, exit_code, 60.0, "n1")
 
 
 @pytest.mark.parametrize(
@@ -43,19 +43,19 @@ def parsed(text: str, exit_code: int | None) -> LoadResult:
         ({"laod": "s"}, "unknown parameter `laod` (did you mean `load`?)"),
     ],
 )
-def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
+def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
     assert control_plane.validate_params(params) == (text,)
 
 
-def test_good_parameters_have_no_mistakes() -> None:
+def test_valid_parameters_have_no_errors() -> None:
     assert control_plane.validate_params(control_plane.DEFAULTS) == ()
-    assert control_plane.argv({"load": "xl"}, 60.0) == ("etcdctl", "check", "perf", "--load=xl")
-    assert control_plane.needs({}).on_host
+    assert control_plane.build_command({"load": "xl"}, 60.0) == ("etcdctl", "check", "perf", "--load=xl")
+    assert control_plane.get_requirements({}).on_host
 
 
-def test_an_etcd_that_is_too_slow_has_carried_out_the_load() -> None:
+def test_slow_etcd_still_gives_valid_load_result() -> None:
     """The limits are evaluated later, by the phase analysis."""
-    result = parsed(SLOW, 1)
+    result = parse_output(SLOW, 1)
     assert (result.verdict, result.problems) == (Verdict.PASS, ())
     assert result.metrics == {
         "etcd_writes_per_s": 105.0,
@@ -67,7 +67,7 @@ def test_an_etcd_that_is_too_slow_has_carried_out_the_load() -> None:
 
 def test_writes_that_failed_are_counted() -> None:
     """Recorded on a machine with forty busy processes on two cores."""
-    result = recorded("slow", 1)
+    result = parse_fixture("slow", 1)
     assert (result.verdict, result.problems) == (Verdict.PASS, ())
     assert result.metrics == {
         "etcd_writes_per_s": 74.0,
@@ -76,12 +76,12 @@ def test_writes_that_failed_are_counted() -> None:
         "etcd_write_error_count": 4.0,
     }
     more = "FAIL: ERROR(context deadline exceeded (5)) -> 3\n"
-    assert parsed(more + SLOW, 1).metrics["etcd_write_error_count"] == 3.0
+    assert parse_output(more + SLOW, 1).metrics["etcd_write_error_count"] == 3.0
 
 
-def test_an_etcd_that_took_no_write_at_all_has_no_deviation() -> None:
+def test_no_successful_write_gives_no_deviation() -> None:
     text = "FAIL: Throughput too low: 1 writes/s\nPASS: Slowest request took 0.000000s\n"
-    result = parsed(f"{text}PASS: Stddev is NaNs\nFAIL\n", 1)
+    result = parse_output(f"{text}PASS: Stddev is NaNs\nFAIL\n", 1)
     assert result.verdict is Verdict.PASS
     assert result.metrics["etcd_writes_per_s"] == 0.0
     assert "etcd_write_stddev_s" not in result.metrics
@@ -91,7 +91,7 @@ def test_progress_in_the_same_lines_changes_nothing() -> None:
     """Before 3.6, etcdctl prints its progress bar on stdout."""
     bar = "\r 59 / 60 Booooooom !  98.33%"
     text = GOOD.replace("PASS: Th", f"{bar}PASS: Th").replace("\nPASS\n", f"\n{bar}PASS\n")
-    assert parsed(text, 0) == parsed(GOOD, 0)
+    assert parse_output(text, 0) == parse_output(GOOD, 0)
 
 
 @pytest.mark.parametrize(
@@ -106,8 +106,8 @@ def test_progress_in_the_same_lines_changes_nothing() -> None:
         ("", 0, "the output is missing or truncated: some `check perf` metrics are absent"),
     ],
 )
-def test_i4_what_is_cut_or_contradicts_its_exit_code_is_unknown(text: str, exit_code: int | None, problem: str) -> None:
-    result = parsed(text, exit_code)
+def test_i4_truncated_or_contradictory_output_is_unknown(text: str, exit_code: int | None, problem: str) -> None:
+    result = parse_output(text, exit_code)
     assert result.verdict is Verdict.UNKNOWN
     assert problem in result.problems
 
@@ -119,12 +119,12 @@ def test_i4_what_is_cut_or_contradicts_its_exit_code_is_unknown(text: str, exit_
         ("sigterm", 143, "exit code 143: terminated (SIGTERM)"),
     ],
 )
-def test_recorded_ends_that_are_no_measurement(name: str, exit_code: int, problem: str) -> None:
-    result = recorded(name, exit_code)
+def test_existing_keys_or_sigterm_give_unknown(name: str, exit_code: int, problem: str) -> None:
+    result = parse_fixture(name, exit_code)
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0].startswith(problem)
 
 
-def test_an_interrupt_looks_like_a_whole_minute() -> None:
+def test_interrupted_output_parses_as_pass() -> None:
     """Interrupted after 8 s with exit code 0. Only the driver's elapsed time shows it."""
-    assert recorded("sigint", 0).verdict is Verdict.PASS
+    assert parse_fixture("sigint", 0).verdict is Verdict.PASS

@@ -18,26 +18,26 @@ from stressor.workloads import density
         ({"pod": 5}, "unknown parameter `pod` (did you mean `pods`?)"),
     ],
 )
-def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
+def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
     assert density.validate_params(params) == (text,)
 
 
-def test_good_parameters_have_no_mistakes() -> None:
+def test_valid_parameters_have_no_errors() -> None:
     assert density.validate_params(density.DEFAULTS) == ()
     assert density.validate_params({"cpu_request": 0.25, "startup_limit_s": 30}) == ()
 
 
-def test_pods_request_what_is_asked_and_are_let_start() -> None:
-    needs = density.needs({"pods": 7, "cpu_request": "20m", "beyond_ceiling": True})
+def test_pods_use_configured_requests_and_minimum_limits() -> None:
+    needs = density.get_requirements({"pods": 7, "cpu_request": "20m", "beyond_ceiling": True})
     assert (needs.pods, needs.cpu_request_cores, needs.may_wait) == (7, 0.02, True)
     assert needs.cpu_limit_cores == 0.1
-    assert density.needs({"cpu_request": 2}).cpu_limit_cores == 2.0
-    assert not density.needs({}).may_wait
+    assert density.get_requirements({"cpu_request": 2}).cpu_limit_cores == 2.0
+    assert not density.get_requirements({}).may_wait
 
 
 def test_a_pod_sleeps_and_ends_by_itself() -> None:
-    assert density.argv({}, 20.0) == ("sleep", "20")
-    assert density.argv({}, 0.2) == ("sleep", "1")
+    assert density.build_command({}, 20.0) == ("sleep", "20")
+    assert density.build_command({}, 0.2) == ("sleep", "1")
 
 
 @pytest.mark.parametrize(
@@ -60,6 +60,8 @@ def test_a_pod_sleeps_and_ends_by_itself() -> None:
         ("", None, Verdict.UNKNOWN, ("the exit code is not known",)),
     ],
 )
-def test_what_a_pod_came_to(said: str, code: int | None, verdict: Verdict, problem: tuple[str, ...]) -> None:
-    result = density.parse(said, code, 20.0, "n1")
+def test_pod_verdict_follows_exit_code_and_output(
+    output: str, code: int | None, verdict: Verdict, problem: tuple[str, ...]
+) -> None:
+    result = density.parse_result(output, code, 20.0, "n1")
     assert (result.node, result.verdict, result.problems) == ("n1", verdict, problem)

@@ -11,7 +11,7 @@ FIXTURES = Path(__file__).parent / "fixtures" / "fio"
 MIB = 1024 * 1024
 
 
-def recorded(name: str) -> str:
+def read_fixture(name: str) -> str:
     return (FIXTURES / f"{name}.txt").read_text()
 
 
@@ -62,24 +62,24 @@ def recorded(name: str) -> str:
         ),
     ],
 )
-def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
+def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
     assert disk.validate_params(params) == (text,)
 
 
 @pytest.mark.parametrize("path", ["/", "/a/../etc", "/a/", "//a", "/a/./b"])
-def test_a_host_path_is_plain(path: str) -> None:
+def test_host_path_must_be_normalized(path: str) -> None:
     (text,) = disk.validate_params({"host_path": path})
     assert text.startswith("`host_path` must be a plain path")
 
 
-def test_good_parameters_have_no_mistakes() -> None:
+def test_valid_parameters_have_no_errors() -> None:
     assert disk.validate_params({}) == ()
     assert disk.validate_params(disk.DEFAULTS) == ()
     assert disk.validate_params({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
 
 
 def test_the_command_line_is_bounded_in_time_and_size() -> None:
-    line = disk.argv({"size": "8MiB", "block": "2300B", "jobs": 2, "rate_iops": 50}, 30.0)
+    line = disk.build_command({"size": "8MiB", "block": "2300B", "jobs": 2, "rate_iops": 50}, 30.0)
     assert line == (
         "fio",
         "--name=stressor-$(STRESSOR_RUN)",
@@ -101,24 +101,24 @@ def test_the_command_line_is_bounded_in_time_and_size() -> None:
 
 
 def test_the_probe_writes_as_etcd_does_and_no_faster_than_twenty_a_second() -> None:
-    line = disk.argv({"profile": "fsync", "host_path": "/data"}, 30.0)
+    line = disk.build_command({"profile": "fsync", "host_path": "/data"}, 30.0)
     wanted = {"--rw=write", "--fdatasync=1", "--bs=2300", "--numjobs=1", "--thinktime=50000"}
     assert wanted < set(line)
-    assert disk.needs({"profile": "fsync"}).ios_per_s == 20
-    slower = disk.argv({"profile": "fsync", "rate_iops": 2}, 30.0)
+    assert disk.get_requirements({"profile": "fsync"}).ios_per_s == 20
+    slower = disk.build_command({"profile": "fsync", "rate_iops": 2}, 30.0)
     assert {"--rate_iops=2", "--thinktime=500000"} < set(slower)
 
 
 @pytest.mark.parametrize("profile", ["write", "read", "randwrite", "randread"])
-def test_nothing_waits_in_memory_to_be_written_after_a_kill(profile: str) -> None:
-    line = disk.argv({"profile": profile}, 5.0)
+def test_unsynced_profiles_use_direct_io(profile: str) -> None:
+    line = disk.build_command({"profile": profile}, 5.0)
     assert f"--rw={profile}" in line
     assert line.count("--direct=1") == line.count("--name=stressor-$(STRESSOR_RUN)")
     assert "--fdatasync=1" not in line
 
 
-def test_what_is_read_is_written_first_at_a_pace() -> None:
-    line = disk.argv({"profile": "randread", "size": "8MiB", "jobs": 4}, 5.0)
+def test_read_profile_lays_out_files_with_rate_limit() -> None:
+    line = disk.build_command({"profile": "randread", "size": "8MiB", "jobs": 4}, 5.0)
     first = line[: line.index("--rw=randread")]
     assert {"--rw=write", "--rate=1048576", f"--size={8 * MIB}", "--numjobs=4"} < set(first)
     assert "--unlink=1" not in first
@@ -126,35 +126,35 @@ def test_what_is_read_is_written_first_at_a_pace() -> None:
 
 
 def test_a_rate_is_optional_and_a_runtime_is_not() -> None:
-    line = disk.argv({}, 0.1)
+    line = disk.build_command({}, 0.1)
     assert "--runtime=1" in line
-    assert not [word for word in line if word.startswith("--rate")]
+    assert not [arg for arg in line if arg.startswith("--rate")]
 
 
 def test_a_host_path_is_written_to_and_mounted() -> None:
     params: dict[str, ParamValue] = {"host_path": "/var/scratch"}
-    assert "--directory=/scratch" in disk.argv(params, 1.0)
-    assert disk.needs(params).host_path == "/var/scratch"
+    assert "--directory=/scratch" in disk.build_command(params, 1.0)
+    assert disk.get_requirements(params).host_path == "/var/scratch"
 
 
 def test_the_volume_holds_the_files_of_all_jobs() -> None:
-    needs = disk.needs({"size": "8MiB", "jobs": 3})
+    needs = disk.get_requirements({"size": "8MiB", "jobs": 3})
     assert needs.host_path is None
     assert 24 * MIB < needs.scratch_bytes <= 48 * MIB
 
 
-def test_a_storage_class_gives_a_volume_with_room_for_the_files() -> None:
+def test_claim_is_larger_than_the_files() -> None:
     params: dict[str, ParamValue] = {"storage_class": "fast.ssd", "size": "4GiB", "jobs": 2}
     assert disk.validate_params(params) == ()
-    assert "--directory=/scratch" in disk.argv(params, 1.0)
-    needs = disk.needs(params)
+    assert "--directory=/scratch" in disk.build_command(params, 1.0)
+    needs = disk.get_requirements(params)
     assert (needs.storage_class, needs.host_path) == ("fast.ssd", None)
     assert needs.claim_file_bytes == 8192 * MIB
     assert 1.1 * needs.claim_file_bytes <= needs.claim_bytes <= 1.2 * needs.claim_file_bytes
 
 
-def test_a_small_volume_is_still_one_that_can_be_formatted() -> None:
-    needs = disk.needs({"storage_class": "fast", "size": "1MiB"})
+def test_claim_is_at_least_one_gib() -> None:
+    needs = disk.get_requirements({"storage_class": "fast", "size": "1MiB"})
     assert needs.claim_bytes == 1024 * MIB
 
 
@@ -163,7 +163,7 @@ def test_disk_load_touches_storage() -> None:
 
 
 def test_a_normal_end_passes() -> None:
-    result = disk.parse(recorded("normal"), 0, 2.0, "w-1")
+    result = disk.parse_result(read_fixture("normal"), 0, 2.0, "w-1")
     assert (result.node, result.verdict) == ("w-1", Verdict.PASS)
     assert result.problems == ("no p99: only 100 fdatasyncs (minimum 500)",)
     assert result.metrics == {
@@ -180,16 +180,16 @@ def test_a_normal_end_passes() -> None:
 
 
 def test_a_p99_needs_many_samples() -> None:
-    text = recorded("normal").replace('"N" : 100,', '"N" : 500,')
-    result = disk.parse(text, 0, 2.0, "w-1")
+    text = read_fixture("normal").replace('"N" : 100,', '"N" : 500,')
+    result = disk.parse_result(text, 0, 2.0, "w-1")
     assert result.metrics["fdatasync_p99_s"] == pytest.approx(0.006979584)
     assert result.problems == ()
 
 
-def test_reads_are_timed_as_such() -> None:
-    text = recorded("randread")
+def test_read_profile_reports_read_latency() -> None:
+    text = read_fixture("randread")
     assert not text.startswith("{"), "fio prints text before its JSON"
-    result = disk.parse(text, 0, 3.0, "w-1")
+    result = disk.parse_result(text, 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.problems == ("no p99: only 300 reads (minimum 500)",)
     assert result.metrics == {
@@ -205,30 +205,30 @@ def test_reads_are_timed_as_such() -> None:
     }
 
 
-def test_writes_without_syncs_are_timed_themselves() -> None:
-    result = disk.parse(recorded("randwrite"), 0, 2.0, "w-1")
+def test_direct_write_profile_reports_write_latency() -> None:
+    result = disk.parse_result(read_fixture("randwrite"), 0, 2.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.metrics["write_count"] == 101
     assert result.metrics["write_max_s"] == pytest.approx(0.0287735)
     assert not [name for name in result.metrics if name.startswith("fdatasync")]
 
 
-def test_a_load_that_never_left_its_preparation_is_no_load() -> None:
-    result = disk.parse(recorded("sigterm_layout"), 128, 1.0, "w-1")
+def test_run_terminated_during_layout_is_unknown() -> None:
+    result = disk.parse_result(read_fixture("sigterm_layout"), 128, 1.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "no read finished" in result.problems
 
 
 def test_reads_of_files_that_could_not_be_written_fail() -> None:
-    result = disk.parse(recorded("error_layout"), 1, 1.0, "w-1")
+    result = disk.parse_result(read_fixture("error_layout"), 1, 1.0, "w-1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].endswith("lower `size` (fio reported error 27)")
 
 
-def test_a_terminated_run_is_unknown_with_its_figures() -> None:
-    text = recorded("sigterm")
+def test_terminated_run_is_unknown_and_keeps_metrics() -> None:
+    text = read_fixture("sigterm")
     assert not text.startswith("{")
-    result = disk.parse(text, 128, 10.0, "w-1")
+    result = disk.parse_result(text, 128, 10.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[:2] == (
         "exit code 128: terminated by a signal",
@@ -238,59 +238,59 @@ def test_a_terminated_run_is_unknown_with_its_figures() -> None:
 
 
 def test_exit_128_is_never_a_pass_even_at_full_length() -> None:
-    assert disk.parse(recorded("sigterm"), 128, 1.0, "w-1").verdict is Verdict.UNKNOWN
+    assert disk.parse_result(read_fixture("sigterm"), 128, 1.0, "w-1").verdict is Verdict.UNKNOWN
 
 
 def test_a_killed_run_is_unknown() -> None:
-    result = disk.parse(recorded("sigkill"), 137, 5.0, "w-1")
+    result = disk.parse_result(read_fixture("sigkill"), 137, 5.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
     assert result.problems[0] == "exit code 137: killed (SIGKILL)"
 
 
 def test_a_full_disk_fails() -> None:
-    result = disk.parse(recorded("enospc"), 1, 2.0, "w-1")
+    result = disk.parse_result(read_fixture("enospc"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].startswith("the storage is full")
     assert result.problems[2].endswith("error=No space left on device")
 
 
-def test_an_error_inside_beats_exit_zero() -> None:
-    assert disk.parse(recorded("enospc"), 0, 0.0, "w-1").verdict is Verdict.FAIL
+def test_error_in_json_fails_despite_exit_zero() -> None:
+    assert disk.parse_result(read_fixture("enospc"), 0, 0.0, "w-1").verdict is Verdict.FAIL
 
 
 def test_an_early_end_with_exit_zero_is_unknown() -> None:
-    result = disk.parse(recorded("short"), 0, 2.0, "w-1")
+    result = disk.parse_result(read_fixture("short"), 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "ended early: ran 0.0 s of 2.0 s" in result.problems
 
 
 def test_of_several_documents_the_last_counts() -> None:
-    result = disk.parse(recorded("usr1"), 0, 3.0, "w-1")
+    result = disk.parse_result(read_fixture("usr1"), 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.metrics["runtime_s"] == 3.001
 
 
-def test_a_refused_folder_is_unknown() -> None:
-    result = disk.parse(recorded("baddir"), 1, 2.0, "w-1")
+def test_invalid_directory_is_unknown() -> None:
+    result = disk.parse_result(read_fixture("baddir"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == "exit code 1: fio reported an error"
 
 
-def test_a_cut_document_is_unknown() -> None:
-    text = recorded("normal")
-    result = disk.parse(text[: len(text) // 2], 0, 2.0, "w-1")
+def test_truncated_json_is_unknown() -> None:
+    text = read_fixture("normal")
+    result = disk.parse_result(text[: len(text) // 2], 0, 2.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
 
 
 def test_an_unknown_exit_code_is_unknown() -> None:
-    result = disk.parse(recorded("normal"), None, 2.0, "w-1")
+    result = disk.parse_result(read_fixture("normal"), None, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == "the exit code is not known"
 
 
 def test_a_run_without_any_sync_is_unknown() -> None:
-    text = recorded("normal").replace('"N" : 100,', '"N" : 0,')
-    result = disk.parse(text, 0, 2.0, "w-1")
+    text = read_fixture("normal").replace('"N" : 100,', '"N" : 0,')
+    result = disk.parse_result(text, 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "no fdatasync finished" in result.problems
     assert "fdatasync_mean_s" not in result.metrics

@@ -2,28 +2,28 @@
 
 import pytest
 
-from stressor.core.pulses import Arm
+from stressor.core.pulses import PulseArm
 from stressor.model import ParamValue
 from stressor.workloads import isolation
 
 
-def line(arm: Arm, **params: ParamValue) -> tuple[str, ...]:
-    return isolation.argv({"arm": arm, "host_path": "/data", **params}, 4.0)
+def build_arm_command(arm: PulseArm, **params: ParamValue) -> tuple[str, ...]:
+    return isolation.build_command({"arm": arm, "host_path": "/data", **params}, 4.0)
 
 
 def test_a_sham_differs_from_a_pulse_by_its_engine_alone() -> None:
-    pulse, sham = line(Arm.PULSE), line(Arm.SHAM)
+    pulse, sham = build_arm_command(PulseArm.PULSE), build_arm_command(PulseArm.SHAM)
     assert set(pulse) ^ set(sham) == {"--ioengine=sync", "--ioengine=null"}
     assert {"--numjobs=8", "--rate_iops=2", "--fdatasync=1", "--directory=/scratch"} < set(pulse)
 
 
-def test_a_rest_hardly_does_anything() -> None:
-    assert {"--ioengine=null", "--numjobs=1", "--rate_iops=1"} < set(line(Arm.REST))
+def test_rest_uses_null_engine_at_minimum_rate() -> None:
+    assert {"--ioengine=null", "--numjobs=1", "--rate_iops=1"} < set(build_arm_command(PulseArm.REST))
 
 
-def test_a_pulse_is_no_more_than_the_probe() -> None:
-    assert isolation.needs({"arm": "pulse"}).ios_per_s == 16
-    assert isolation.needs({"arm": "pulse", "rate_iops": 1}).ios_per_s == 8
+def test_pulse_rate_stays_below_probe_rate() -> None:
+    assert isolation.get_requirements({"arm": "pulse"}).ios_per_s == 16
+    assert isolation.get_requirements({"arm": "pulse", "rate_iops": 1}).ios_per_s == 8
 
 
 @pytest.mark.parametrize(
@@ -38,10 +38,10 @@ def test_a_pulse_is_no_more_than_the_probe() -> None:
         ),
     ],
 )
-def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
+def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
     assert isolation.validate_params(params) == (text,)
 
 
-def test_good_parameters_have_no_mistakes() -> None:
+def test_valid_parameters_have_no_errors() -> None:
     assert isolation.validate_params({}) == ()
     assert isolation.validate_params({"arm": "sham", "storage_class": "fast"}) == ()

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.model import Step
-from stressor.workloads import WORKLOADS, workload
+from stressor.workloads import WORKLOADS, get_workload
 from stressor.workloads.job import (
     Manifest,
     build_job_manifest,
@@ -19,11 +19,11 @@ from stressor.workloads.job import (
 )
 from stressor.workloads.needs import LoadRequirements
 
-IN_PODS = [one.KIND for one in WORKLOADS if not one.needs(one.DEFAULTS).on_host]
+IN_PODS = [module.KIND for module in WORKLOADS if not module.get_requirements(module.DEFAULTS).on_host]
 STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())
 
 
-def built(**changes: Any) -> Any:
+def build_test_job(**changes: Any) -> Any:
     """Build a valid Job, with `changes` applied to the arguments."""
     arguments: dict[str, Any] = {
         "run": "r1",
@@ -40,51 +40,51 @@ def built(**changes: Any) -> Any:
     return build_job_manifest(**(arguments | changes))
 
 
-def pod(manifest: Any) -> Any:
+def get_pod_spec(manifest: Any) -> Any:
     return manifest["spec"]["template"]["spec"]
 
 
-def container(manifest: Any) -> Any:
-    (only,) = pod(manifest)["containers"]
+def get_container(manifest: Any) -> Any:
+    (only,) = get_pod_spec(manifest)["containers"]
     return only
 
 
-def test_i2_a_job_ends_by_its_own_clocks_and_never_starts_again() -> None:
-    job = built()
+def test_i2_job_has_deadlines_and_never_restarts() -> None:
+    job = build_test_job()
     spec = job["spec"]
     assert job["kind"] == "Job"
-    assert (spec["activeDeadlineSeconds"], pod(job)["activeDeadlineSeconds"]) == (60, 60)
+    assert (spec["activeDeadlineSeconds"], get_pod_spec(job)["activeDeadlineSeconds"]) == (60, 60)
     assert (spec["backoffLimit"], spec["completions"], spec["parallelism"]) == (0, 1, 1)
-    assert pod(job)["restartPolicy"] == "Never"
-    assert pod(job)["terminationGracePeriodSeconds"] <= 5
+    assert get_pod_spec(job)["restartPolicy"] == "Never"
+    assert get_pod_spec(job)["terminationGracePeriodSeconds"] <= 5
     assert "ttlSecondsAfterFinished" not in spec
-    assert {"name": "STRESSOR_END_BY", "value": "1060"} in container(job)["env"]
-    assert {"name": "STRESSOR_START_BY", "value": "1000"} in container(job)["env"]
+    assert {"name": "STRESSOR_END_BY", "value": "1060"} in get_container(job)["env"]
+    assert {"name": "STRESSOR_START_BY", "value": "1000"} in get_container(job)["env"]
 
 
-def test_both_marks_are_there() -> None:
-    job = built()
-    assert {"name": "STRESSOR_RUN", "value": "r1"} in container(job)["env"]
-    assert pod(job)["volumes"] == [{"name": "stressor-r1", "emptyDir": {"sizeLimit": str(16 * 1024 * 1024)}}]
-    assert container(job)["volumeMounts"] == [{"name": "stressor-r1", "mountPath": "/stressor"}]
+def test_pod_has_env_and_volume_markers() -> None:
+    job = build_test_job()
+    assert {"name": "STRESSOR_RUN", "value": "r1"} in get_container(job)["env"]
+    assert get_pod_spec(job)["volumes"] == [{"name": "stressor-r1", "emptyDir": {"sizeLimit": str(16 * 1024 * 1024)}}]
+    assert get_container(job)["volumeMounts"] == [{"name": "stressor-r1", "mountPath": "/stressor"}]
 
 
 def test_i2_of_several_pods_each_starts_once_and_one_that_fails_ends_all() -> None:
-    job = built(needs=LoadRequirements(pods=8))
+    job = build_test_job(needs=LoadRequirements(pods=8))
     spec = job["spec"]
     assert (spec["completions"], spec["parallelism"], spec["completionMode"]) == (8, 8, "Indexed")
     assert spec["backoffLimit"] == 0
-    same = built()
-    assert pod(job) == pod(same)
+    same = build_test_job()
+    assert get_pod_spec(job) == get_pod_spec(same)
     assert "completionMode" not in same["spec"]
 
 
 def test_the_entry_point_runs_the_tool() -> None:
-    assert container(built())["command"] == ["/usr/local/bin/stressor-entry", "fio", "--version"]
+    assert get_container(build_test_job())["command"] == ["/usr/local/bin/stressor-entry", "fio", "--version"]
 
 
 def test_job_and_pod_carry_run_and_step() -> None:
-    job = built()
+    job = build_test_job()
     for metadata in (job["metadata"], job["spec"]["template"]["metadata"]):
         assert metadata["labels"] == {
             "app.kubernetes.io/name": "stressor",
@@ -95,49 +95,49 @@ def test_job_and_pod_carry_run_and_step() -> None:
 
 
 def test_the_pod_is_restricted() -> None:
-    job = built()
-    assert pod(job)["enableServiceLinks"] is False
-    assert pod(job)["automountServiceAccountToken"] is False
-    assert pod(job)["nodeSelector"] == {"kubernetes.io/hostname": "w-1"}
-    assert "tolerations" not in pod(job)
-    assert pod(job)["securityContext"]["runAsNonRoot"] is True
-    assert pod(job)["securityContext"]["runAsUser"] == 65534
-    assert pod(job)["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
-    assert container(job)["securityContext"] == {
+    job = build_test_job()
+    assert get_pod_spec(job)["enableServiceLinks"] is False
+    assert get_pod_spec(job)["automountServiceAccountToken"] is False
+    assert get_pod_spec(job)["nodeSelector"] == {"kubernetes.io/hostname": "w-1"}
+    assert "tolerations" not in get_pod_spec(job)
+    assert get_pod_spec(job)["securityContext"]["runAsNonRoot"] is True
+    assert get_pod_spec(job)["securityContext"]["runAsUser"] == 65534
+    assert get_pod_spec(job)["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+    assert get_container(job)["securityContext"] == {
         "allowPrivilegeEscalation": False,
         "capabilities": {"drop": ["ALL"]},
         "readOnlyRootFilesystem": True,
     }
-    assert container(job)["imagePullPolicy"] == "IfNotPresent"
+    assert get_container(job)["imagePullPolicy"] == "IfNotPresent"
 
 
 def test_requests_and_limits_are_set() -> None:
     needs = LoadRequirements(cpu_limit_cores=2.5, memory_limit_bytes=1000)
-    resources = container(built(needs=needs))["resources"]
+    resources = get_container(build_test_job(needs=needs))["resources"]
     assert resources["limits"]["cpu"] == "2500m"
     assert resources["limits"]["memory"] == "1000"
     assert set(resources["requests"]) == {"cpu", "memory"}
 
 
-def test_what_may_stay_on_the_node_is_bounded_by_more_than_the_volume() -> None:
+def test_ephemeral_storage_limit_exceeds_scratch_size() -> None:
     needs = LoadRequirements(scratch_bytes=1 << 30)
     bound = get_ephemeral_limit_bytes(needs)
-    assert container(built(needs=needs))["resources"]["limits"]["ephemeral-storage"] == str(bound)
+    assert get_container(build_test_job(needs=needs))["resources"]["limits"]["ephemeral-storage"] == str(bound)
     assert needs.scratch_bytes < bound < 2 * needs.scratch_bytes
 
 
 def test_a_host_path_must_exist() -> None:
-    job = built(needs=LoadRequirements(host_path="/var/scratch"))
-    assert pod(job)["volumes"][1] == {
+    job = build_test_job(needs=LoadRequirements(host_path="/var/scratch"))
+    assert get_pod_spec(job)["volumes"][1] == {
         "name": "scratch",
         "hostPath": {"path": "/var/scratch", "type": "Directory"},
     }
-    assert container(job)["volumeMounts"][1] == {"name": "scratch", "mountPath": "/scratch"}
+    assert get_container(job)["volumeMounts"][1] == {"name": "scratch", "mountPath": "/scratch"}
 
 
-def test_a_storage_class_gives_each_pod_a_volume_that_goes_with_it() -> None:
-    job = built(needs=LoadRequirements(storage_class="fast", claim_bytes=3 << 30))
-    assert pod(job)["volumes"][1] == {
+def test_storage_class_gives_each_pod_an_ephemeral_volume() -> None:
+    job = build_test_job(needs=LoadRequirements(storage_class="fast", claim_bytes=3 << 30))
+    assert get_pod_spec(job)["volumes"][1] == {
         "name": "scratch",
         "ephemeral": {
             "volumeClaimTemplate": {
@@ -150,14 +150,14 @@ def test_a_storage_class_gives_each_pod_a_volume_that_goes_with_it() -> None:
             }
         },
     }
-    assert container(job)["volumeMounts"][1] == {"name": "scratch", "mountPath": "/scratch"}
+    assert get_container(job)["volumeMounts"][1] == {"name": "scratch", "mountPath": "/scratch"}
     # The marker volume stays, because guards identify load by it.
-    assert pod(job)["volumes"][0]["name"] == "stressor-r1"
+    assert get_pod_spec(job)["volumes"][0]["name"] == "stressor-r1"
 
 
-def test_scratch_has_one_place() -> None:
+def test_host_path_with_storage_class_is_rejected() -> None:
     with pytest.raises(ValueError, match="not both"):
-        built(needs=LoadRequirements(host_path="/var/scratch", storage_class="fast"))
+        build_test_job(needs=LoadRequirements(host_path="/var/scratch", storage_class="fast"))
 
 
 @pytest.mark.parametrize(
@@ -176,7 +176,7 @@ def test_scratch_has_one_place() -> None:
 )
 def test_complaint_46_load_without_a_bound_or_a_name_is_refused(changes: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=r"no command|needs a deadline|not a run id"):
-        built(**changes)
+        build_test_job(**changes)
 
 
 @given(st.text(min_size=1, max_size=253), st.integers(0, 9999))
@@ -187,45 +187,45 @@ def test_names_are_short_and_distinct_for_any_node(node: str, step: int) -> None
     assert name != build_job_name("r" * 40, step + 1, node)
 
 
-def kinds(manifests: tuple[Manifest, ...]) -> Any:
+def index_by_kind(manifests: tuple[Manifest, ...]) -> Any:
     return {m["kind"]: m for m in manifests}
 
 
 def test_the_namespace_is_restricted_and_allows_jobs_only() -> None:
-    made = kinds(build_namespace_manifests(run="r1", namespace="n", jobs=4, host_path=False))
-    assert made["Namespace"]["metadata"]["labels"] == {
+    by_kind = index_by_kind(build_namespace_manifests(run="r1", namespace="n", jobs=4, host_path=False))
+    assert by_kind["Namespace"]["metadata"]["labels"] == {
         "app.kubernetes.io/name": "stressor",
         "stressor.dev/run": "r1",
         "pod-security.kubernetes.io/enforce": "restricted",
         "pod-security.kubernetes.io/warn": "restricted",
     }
-    hard = made["ResourceQuota"]["spec"]["hard"]
+    hard = by_kind["ResourceQuota"]["spec"]["hard"]
     assert (hard["count/jobs.batch"], hard["pods"]) == ("4", "4")
     assert hard["count/deployments.apps"] == hard["count/cronjobs.batch"] == "0"
-    assert made["ResourceQuota"]["metadata"]["namespace"] == "n"
+    assert by_kind["ResourceQuota"]["metadata"]["namespace"] == "n"
 
 
-def test_the_namespace_has_room_for_every_pod_of_its_jobs() -> None:
-    made = kinds(build_namespace_manifests(run="r1", namespace="n", jobs=3, host_path=False, pods=24))
-    hard = made["ResourceQuota"]["spec"]["hard"]
+def test_namespace_quota_covers_all_pods() -> None:
+    by_kind = index_by_kind(build_namespace_manifests(run="r1", namespace="n", jobs=3, host_path=False, pods=24))
+    hard = by_kind["ResourceQuota"]["spec"]["hard"]
     assert (hard["count/jobs.batch"], hard["pods"]) == ("3", "24")
 
 
-def test_only_a_host_path_lifts_the_security_level() -> None:
-    made = kinds(build_namespace_manifests(run="r1", namespace="n", jobs=1, host_path=True))
-    labels = made["Namespace"]["metadata"]["labels"]
+def test_host_path_makes_namespace_privileged() -> None:
+    by_kind = index_by_kind(build_namespace_manifests(run="r1", namespace="n", jobs=1, host_path=True))
+    labels = by_kind["Namespace"]["metadata"]["labels"]
     assert labels["pod-security.kubernetes.io/enforce"] == "privileged"
 
 
-def test_the_nodes_network_lifts_it_too_and_is_for_that_pod_alone() -> None:
+def test_host_network_makes_namespace_privileged_and_is_per_pod() -> None:
     arguments: Any = {"run": "r1", "namespace": "n", "jobs": 1, "host_path": False}
-    labels = kinds(build_namespace_manifests(**arguments, host_network=True))["Namespace"]["metadata"]
+    labels = index_by_kind(build_namespace_manifests(**arguments, host_network=True))["Namespace"]["metadata"]
     assert labels["labels"]["pod-security.kubernetes.io/enforce"] == "privileged"
-    assert pod(built(needs=LoadRequirements(host_network=True)))["hostNetwork"] is True
-    assert "hostNetwork" not in pod(built())
+    assert get_pod_spec(build_test_job(needs=LoadRequirements(host_network=True)))["hostNetwork"] is True
+    assert "hostNetwork" not in get_pod_spec(build_test_job())
 
 
-def test_the_lease_says_who_and_how_to_abort() -> None:
+def test_lease_has_holder_and_abort_command() -> None:
     lease: Any = build_lease_manifest(
         namespace="kube-system",
         holder="ann@desk",
@@ -249,33 +249,37 @@ def test_the_lease_says_who_and_how_to_abort() -> None:
 
 @pytest.mark.parametrize("kind", IN_PODS)
 def test_every_workload_makes_a_job_from_its_defaults(kind: str) -> None:
-    one = workload(kind)
-    job = built(argv=one.argv(one.DEFAULTS, 10.0), needs=one.needs(one.DEFAULTS))
+    module = get_workload(kind)
+    job = build_test_job(
+        argv=module.build_command(module.DEFAULTS, 10.0), needs=module.get_requirements(module.DEFAULTS)
+    )
     assert json.loads(json.dumps(job)) == job
-    words = " ".join(container(job)["command"][1:]).split()
-    assert {"stress-ng", "fio", "iperf3", "sleep"} & set(words)
+    args = " ".join(get_container(job)["command"][1:]).split()
+    assert {"stress-ng", "fio", "iperf3", "sleep"} & set(args)
 
 
 @pytest.mark.parametrize("kind", IN_PODS)
-def test_complaint_14_whoever_deletes_a_pod_gets_no_other(kind: str) -> None:
+def test_complaint_14_deleted_pod_is_not_replaced(kind: str) -> None:
     """The Job controller counts a deleted pod as failed, which ends a Job with backoffLimit 0, unless one of three
     fields exempts deletions (isPodFailed and onlyReplaceFailedPods in job_controller.go)."""
-    one = workload(kind)
-    job = built(argv=one.argv(one.DEFAULTS, 10.0), needs=one.needs(one.DEFAULTS))
+    module = get_workload(kind)
+    job = build_test_job(
+        argv=module.build_command(module.DEFAULTS, 10.0), needs=module.get_requirements(module.DEFAULTS)
+    )
     spec = job["spec"]
-    assert (job["kind"], spec["backoffLimit"], pod(job)["restartPolicy"]) == ("Job", 0, "Never")
+    assert (job["kind"], spec["backoffLimit"], get_pod_spec(job)["restartPolicy"]) == ("Job", 0, "Never")
     assert not {"podFailurePolicy", "podReplacementPolicy", "backoffLimitPerIndex"} & spec.keys()
 
 
 @pytest.mark.parametrize("kind", IN_PODS)
 def test_complaint_18_a_phase_chooses_no_stressor_and_no_option(kind: str) -> None:
-    one = workload(kind)
+    module = get_workload(kind)
     for name in ("io-uring", "io_uring", "ioengine", "stressor", "options", "args"):
-        (told,) = one.validate_params({name: "4"})
-        assert told.startswith(f"unknown parameter `{name}`")
-    assert not any("uring" in word for word in one.argv(one.DEFAULTS, 10.0))
+        (error,) = module.validate_params({name: "4"})
+        assert error.startswith(f"unknown parameter `{name}`")
+    assert not any("uring" in arg for arg in module.build_command(module.DEFAULTS, 10.0))
 
 
 def test_an_unknown_kind_is_refused() -> None:
     with pytest.raises(KeyError):
-        workload("cpuu")
+        get_workload("cpuu")

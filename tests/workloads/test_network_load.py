@@ -12,7 +12,7 @@ FIXTURES = Path(__file__).parent / "fixtures" / "iperf3"
 TOOL = ("env", "TMPDIR=/stressor", "iperf3", "--json", "--interval", "0")
 
 
-def recorded(name: str) -> str:
+def read_fixture(name: str) -> str:
     return (FIXTURES / f"{name}.txt").read_text()
 
 
@@ -31,36 +31,36 @@ def recorded(name: str) -> str:
         ({"stream": 8}, "unknown parameter `stream` (did you mean `streams`?)"),
     ],
 )
-def test_mistakes_are_named(params: dict[str, ParamValue], text: str) -> None:
+def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
     assert network.validate_params(params) == (text,)
 
 
-def test_good_parameters_have_no_mistakes() -> None:
+def test_valid_parameters_have_no_errors() -> None:
     assert network.validate_params({}) == ()
     assert network.validate_params(network.DEFAULTS) == ()
     assert network.validate_params({"protocol": "udp", "datagram": "100B", "rate_pps": 5}) == ()
 
 
-def test_the_sender_is_bounded_and_its_beginning_does_not_count() -> None:
-    assert network.argv({"streams": 8}, 6.0) == (
+def test_tcp_sender_has_time_limit_and_omits_slow_start() -> None:
+    assert network.build_command({"streams": 8}, 6.0) == (
         *TOOL,
         *("--client", PEER, "--port", "5201", "--connect-timeout", "10000"),
         *("--time", "5", "--parallel", "8", "--omit", "1"),
     )
-    assert "--time" in network.argv({}, 0.1)
-    assert network.argv({}, 0.1)[network.argv({}, 0.1).index("--time") + 1] == "1"
+    assert "--time" in network.build_command({}, 0.1)
+    assert network.build_command({}, 0.1)[network.build_command({}, 0.1).index("--time") + 1] == "1"
 
 
-def test_datagrams_go_out_at_the_rate_that_was_asked_for() -> None:
-    line = network.argv({"protocol": "udp", "datagram": "64B", "rate_pps": 20_000}, 6.0)
+def test_udp_bitrate_follows_packet_rate() -> None:
+    line = network.build_command({"protocol": "udp", "datagram": "64B", "rate_pps": 20_000}, 6.0)
     assert line[-5:] == ("--udp", "--length", "64", "--bitrate", "10240000")
     assert line[line.index("--time") + 1] == "6"
     # For iperf3, 0 means unlimited.
-    assert network.argv({"protocol": "udp"}, 6.0)[-1] == "0"
+    assert network.build_command({"protocol": "udp"}, 6.0)[-1] == "0"
 
 
-def test_the_server_takes_one_client_and_waits_for_nobody_else() -> None:
-    needs = network.needs({"port": 6000, "streams": 8})
+def test_server_is_one_off_with_idle_timeout() -> None:
+    needs = network.get_requirements({"port": 6000, "streams": 8})
     assert needs.server == (
         *TOOL,
         *("--server", "--port", "6000", "--one-off", "--idle-timeout", "30"),
@@ -68,13 +68,13 @@ def test_the_server_takes_one_client_and_waits_for_nobody_else() -> None:
     assert (needs.cpu_limit_cores, needs.host_network) == (9.0, False)
 
 
-def test_only_the_path_of_hosts_takes_their_network() -> None:
-    assert network.needs({"path": "host"}).host_network
-    assert not network.needs({"path": "pod"}).host_network
+def test_only_host_path_uses_host_network() -> None:
+    assert network.get_requirements({"path": "host"}).host_network
+    assert not network.get_requirements({"path": "pod"}).host_network
 
 
-def test_each_side_tells_its_own_part() -> None:
-    sender = network.parse(recorded("tcp_client"), 0, 3.0, "n2")
+def test_sender_and_receiver_report_only_their_metrics() -> None:
+    sender = network.parse_result(read_fixture("tcp_client"), 0, 3.0, "n2")
     assert (sender.verdict, sender.problems) == (Verdict.PASS, ())
     assert sender.metrics == {
         "ran_s": pytest.approx(2.991527),
@@ -85,34 +85,34 @@ def test_each_side_tells_its_own_part() -> None:
         "packets_per_s": pytest.approx(5038782964.0271 / 8 / 32768),
         "threads_count": 1.0,
     }
-    receiver = network.parse(recorded("tcp_server"), 0, 3.0, "n1")
+    receiver = network.parse_result(read_fixture("tcp_server"), 0, 3.0, "n1")
     assert (receiver.verdict, receiver.problems) == (Verdict.PASS, ())
     assert receiver.metrics["received_bps"] == pytest.approx(4998536692.249372)
     assert not {"sent_bps", "retransmits_count", "lost_ratio"} & receiver.metrics.keys()
 
 
-def test_a_receiver_says_nothing_of_the_senders_threads() -> None:
-    text = recorded("tcp_server").replace('"num_streams":	1', '"num_streams":	8')
-    result = network.parse(text, 0, 3.0, "n1")
+def test_receiver_gives_no_thread_warning() -> None:
+    text = read_fixture("tcp_server").replace('"num_streams":	1', '"num_streams":	8')
+    result = network.parse_result(text, 0, 3.0, "n1")
     assert (result.metrics["streams_count"], result.problems) == (8.0, ())
 
 
-def test_lost_datagrams_are_counted_where_they_should_have_arrived() -> None:
-    receiver = network.parse(recorded("udp_server"), 0, 2.0, "n1")
+def test_datagram_loss_is_counted_by_receiver() -> None:
+    receiver = network.parse_result(read_fixture("udp_server"), 0, 2.0, "n1")
     assert receiver.verdict is Verdict.PASS
     assert receiver.metrics["lost_ratio"] == pytest.approx(2092 / 39780)
     assert receiver.metrics["packets_per_s"] == pytest.approx((39780 - 2092) / 2.011688)
-    sender = network.parse(recorded("udp_client"), 0, 2.0, "n2")
+    sender = network.parse_result(read_fixture("udp_client"), 0, 2.0, "n2")
     assert sender.verdict is Verdict.PASS
     assert "lost_ratio" not in sender.metrics
 
 
-def test_streams_without_threads_of_their_own_are_the_tools_limit() -> None:
-    result = network.parse(recorded("tcp8_client"), 0, 3.0, "n2")
+def test_old_iperf3_with_many_streams_gets_thread_warning() -> None:
+    result = network.parse_result(read_fixture("tcp8_client"), 0, 3.0, "n2")
     assert result.verdict is Verdict.PASS
     assert (result.metrics["streams_count"], result.metrics["threads_count"]) == (8.0, 1.0)
     assert result.problems[0].startswith("one thread sent all 8 streams")
-    newer = network.parse(recorded("tcp8_client").replace("iperf 3.12", "iperf 3.16"), 0, 3.0, "n2")
+    newer = network.parse_result(read_fixture("tcp8_client").replace("iperf 3.12", "iperf 3.16"), 0, 3.0, "n2")
     assert (newer.metrics["threads_count"], newer.problems) == (8.0, ())
 
 
@@ -127,38 +127,38 @@ def test_streams_without_threads_of_their_own_are_the_tools_limit() -> None:
         ("sigkill_server", "the client has unexpectedly closed the connection"),
     ],
 )
-def test_i4_an_error_inside_beats_exit_zero(name: str, error: str) -> None:
-    result = network.parse(recorded(name), 0, 1.0, "n1")
+def test_i4_error_in_json_is_unknown_despite_exit_zero(name: str, error: str) -> None:
+    result = network.parse_result(read_fixture(name), 0, 1.0, "n1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == f"iperf3: {error}"
 
 
-def test_i4_a_server_to_which_nobody_came_says_nothing() -> None:
-    result = network.parse("", 0, 3.0, "n1")
+def test_i4_server_without_client_is_unknown() -> None:
+    result = network.parse_result("", 0, 3.0, "n1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
     assert "no iperf3 metrics" in result.problems[0]
 
 
 def test_i4_an_early_end_without_an_error_is_unknown() -> None:
-    result = network.parse(recorded("tcp_client"), 0, 10.0, "n2")
+    result = network.parse_result(read_fixture("tcp_client"), 0, 10.0, "n2")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems == ("ended early: ran 3.0 s of 10.0 s",)
 
 
 def test_text_around_the_document_does_no_harm() -> None:
-    text = f"warning: something\n{recorded('tcp_client')}iperf3: done {{\n"
-    assert network.parse(text, 0, 3.0, "n2").verdict is Verdict.PASS
+    text = f"warning: something\n{read_fixture('tcp_client')}iperf3: done {{\n"
+    assert network.parse_result(text, 0, 3.0, "n2").verdict is Verdict.PASS
 
 
 @pytest.mark.parametrize("share", [0.1, 0.5, 0.99])
-def test_i4_a_cut_document_is_unknown(share: float) -> None:
-    text = recorded("tcp_client")
-    result = network.parse(text[: int(len(text) * share)], 0, 3.0, "n2")
+def test_i4_truncated_json_is_unknown(share: float) -> None:
+    text = read_fixture("tcp_client")
+    result = network.parse_result(text[: int(len(text) * share)], 0, 3.0, "n2")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
 
 
 @pytest.mark.parametrize(("code", "expected_text"), [(None, "is not known"), (137, "SIGKILL"), (7, "not")])
-def test_i4_an_exit_code_that_is_not_zero_is_no_pass(code: int | None, words: str) -> None:
-    result = network.parse(recorded("tcp_client"), code, 3.0, "n2")
+def test_i4_an_exit_code_that_is_not_zero_is_no_pass(code: int | None, expected_text: str) -> None:
+    result = network.parse_result(read_fixture("tcp_client"), code, 3.0, "n2")
     assert result.verdict is Verdict.UNKNOWN
-    assert words in result.problems[0]
+    assert expected_text in result.problems[0]

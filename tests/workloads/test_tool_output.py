@@ -22,22 +22,22 @@ def edit_iperf3(name, side, **values):
     return json.dumps(document)
 
 
-def test_fio_io_errors_are_named_with_its_own_line():
+def test_fio_io_error_is_explained_and_quoted():
     output = read_fixture("fio/enospc").replace('"error" : 28', '"error" : 5')
-    result = fio.parse(f"{IO_ERROR}\n{output}", 1, 2.0, "n1")
+    result = fio.parse_result(f"{IO_ERROR}\n{output}", 1, 2.0, "n1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].startswith("the storage returned I/O errors")
     assert result.problems[2] == IO_ERROR
 
 
 def test_fio_error_line_is_kept_when_the_json_is_missing():
-    result = fio.parse(f"{IO_ERROR}\n", 137, 2.0, "n1")
+    result = fio.parse_result(f"{IO_ERROR}\n", 137, 2.0, "n1")
     assert (result.verdict, result.problems[-1]) == (Verdict.UNKNOWN, IO_ERROR)
 
 
 @pytest.mark.parametrize("count", [4294967294, 2**64 - 4, -4])
 def test_impossible_retransmits_are_unknown(count):
-    result = network.parse(edit_iperf3("tcp_client", "sum_sent", retransmits=count), 0, 3.0, "n1")
+    result = network.parse_result(edit_iperf3("tcp_client", "sum_sent", retransmits=count), 0, 3.0, "n1")
     assert result.verdict is Verdict.PASS
     assert "retransmits_count" not in result.metrics
     assert result.metrics["sent_bps"] > 0
@@ -47,7 +47,7 @@ def test_impossible_retransmits_are_unknown(count):
 @pytest.mark.parametrize("lost", [-4, 4294967294])
 def test_impossible_datagram_loss_is_unknown(lost):
     output = edit_iperf3("udp_server", "sum_received", lost_packets=lost)
-    metrics = network.parse(output, 0, 2.0, "n1").metrics
+    metrics = network.parse_result(output, 0, 2.0, "n1").metrics
     assert "received_bps" in metrics
     assert not {"lost_ratio", "packets_per_s"} & metrics.keys()
 

@@ -14,7 +14,7 @@ from stressor.engine.abort import ColdKiller
 from stressor.engine.dialling import NO_THREAD, in_thread
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.engine.fleet import Fleet
-from stressor.engine.host_load import ENTRY
+from stressor.engine.host_load import ENTRY_SCRIPT
 from stressor.engine.maintenance.course import Course, Halted
 from stressor.engine.maintenance.site import LOOK_S, RealSite, each
 from stressor.engine.tidy import tidy
@@ -129,7 +129,7 @@ class Guarded:
             f"--unit=stressor-{run}_{secrets.token_hex(3)}",
             f"--property=RuntimeMaxSec={COMMAND_S}",
             *("env", "LC_ALL=C", f"STRESSOR_RUN={run}"),
-            *("sh", "-c", ENTRY, "stressor-load", f"{STATE_DIR}/{run}"),
+            *("sh", "-c", ENTRY_SCRIPT, "stressor-load", f"{STATE_DIR}/{run}"),
             *(str(start_by), str(start_by + COMMAND_S), *argv),
         )
 

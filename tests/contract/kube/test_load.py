@@ -12,7 +12,7 @@ import pytest
 
 from stressor.errors import KubeError
 from stressor.kube import load
-from stressor.kube.load import Line, request_of
+from stressor.kube.load import HttpsApiConnection, build_request
 from stressor.kube.readyz import load_credentials
 from stressor.model import ApiVerb
 
@@ -27,7 +27,7 @@ HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 @contextmanager
 def open_connection(
     tmp_path: Path, respond: Callable[[ssl.SSLSocket], None]
-) -> Iterator[tuple[Line, list[list[bytes]]]]:
+) -> Iterator[tuple[HttpsApiConnection, list[list[bytes]]]]:
     """Yield a connection to a server that uses `respond` for every request, and the requests per connection."""
     connections = list[list[bytes]]()
 
@@ -47,7 +47,7 @@ def open_connection(
         ("Impersonate-Group", "b"),
     )
     with server(GOOD, tmp_path, serve) as url:
-        connection = Line(url, load_credentials(login(GOOD)), headers)
+        connection = HttpsApiConnection(url, load_credentials(login(GOOD)), headers)
         try:
             yield connection, connections
         finally:
@@ -56,7 +56,7 @@ def open_connection(
 
 def test_requests_share_a_connection_and_carry_credentials(tmp_path: Path) -> None:
     with open_connection(tmp_path, lambda stream: stream.sendall(OK)) as (connection, connections):
-        replies = [connection.send(request_of(verb, CONFIG_MAP), ANSWER_S) for verb in ApiVerb]
+        replies = [connection.send(build_request(verb, CONFIG_MAP), ANSWER_S) for verb in ApiVerb]
     assert [reply.status for reply in replies] == [200] * 4
     assert all(0 < reply.took_s < ANSWER_S for reply in replies)
     (requests,) = connections
@@ -75,7 +75,7 @@ def test_requests_share_a_connection_and_carry_credentials(tmp_path: Path) -> No
 def test_error_status_is_returned_without_retry(tmp_path: Path) -> None:
     busy = b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 1\r\nContent-Length: 2\r\n\r\nno"
     with open_connection(tmp_path, lambda stream: stream.sendall(busy)) as (connection, connections):
-        assert connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S).status == 429
+        assert connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S).status == 429
     assert [len(item) for item in connections] == [1]
 
 
@@ -89,9 +89,9 @@ def test_a_watch_is_timed_until_it_begins_and_read_until_it_ends(tmp_path: Path)
 
     with open_connection(tmp_path, watch) as (connection, connections):
         began_s = time.monotonic()
-        reply = connection.send(request_of(ApiVerb.WATCH, CONFIG_MAP), ANSWER_S)
+        reply = connection.send(build_request(ApiVerb.WATCH, CONFIG_MAP), ANSWER_S)
         assert reply.took_s < 1.0 <= time.monotonic() - began_s
-        assert connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S).took_s >= 1.0
+        assert connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S).took_s >= 1.0
     assert [len(item) for item in connections] == [2]
 
 
@@ -117,25 +117,25 @@ def test_i2_a_request_ends_with_its_deadline_and_is_not_sent_again(
     tmp_path: Path, respond: Callable[[ssl.SSLSocket], None]
 ) -> None:
     with open_connection(tmp_path, respond_after_first(respond)) as (connection, connections):
-        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+        connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
         began_s = time.monotonic()
         with pytest.raises(KubeError, match="GET /api/v1/namespaces/stressor-r1/configmaps"):
-            connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), 0.2)
+            connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), 0.2)
         assert time.monotonic() - began_s < 2.0
         assert [len(item) for item in connections] == [2]
 
 
 def test_i3_severed_connection_aborts_its_request_and_sends_no_more(tmp_path: Path) -> None:
     with open_connection(tmp_path, respond_after_first(silence)) as (connection, connections):
-        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
-        timer = threading.Timer(0.1, connection.sever)
+        connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+        timer = threading.Timer(0.1, connection.abort)
         timer.start()
         began_s = time.monotonic()
         with pytest.raises(KubeError):
-            connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+            connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
         assert time.monotonic() - began_s < 2.0
         with pytest.raises(KubeError, match="the run was stopped"):
-            connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+            connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
     assert sum(map(len, connections)) == 2
 
 
@@ -147,18 +147,18 @@ def test_a_connection_that_has_failed_is_replaced_by_the_next_request(tmp_path: 
     with open_connection(tmp_path, cut) as (connection, connections):
         for _ in range(2):
             with pytest.raises(KubeError):
-                connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+                connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
     assert [len(item) for item in connections] == [1, 1]
 
 
 def test_long_idle_connection_is_replaced(tmp_path: Path) -> None:
     with open_connection(tmp_path, lambda stream: stream.sendall(OK)) as (connection, connections):
-        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
-        connection._used_s -= load.IDLE_S + 1
-        connection.send(request_of(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+        connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
+        connection._last_used_s -= load.MAX_IDLE_S + 1
+        connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
     assert [len(item) for item in connections] == [1, 1]
 
 
 def test_empty_address_is_an_error() -> None:
     with pytest.raises(KubeError, match="not an https"):
-        Line("", load_credentials(login(GOOD))).send(request_of(ApiVerb.LIST, CONFIG_MAP), 0.2)
+        HttpsApiConnection("", load_credentials(login(GOOD))).send(build_request(ApiVerb.LIST, CONFIG_MAP), 0.2)
